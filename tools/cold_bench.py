@@ -20,7 +20,7 @@ import sys
 import tempfile
 import threading
 import time
-from contextlib import suppress
+from contextlib import ExitStack, suppress
 from pathlib import Path
 from subprocess import DEVNULL, PIPE
 from typing import Self
@@ -37,6 +37,7 @@ from tools.server_command import ROOT, server_command
 PIPELINE_BYTES = 200_000
 UNIFORM_ROUNDS = 6
 """The first reads after a load trigger seek compactions in LevelDB, so the last three rounds give the steady rate."""
+APP_ROUNDS = 5
 PROCESS_MADVISE, MADV_PAGEOUT = 440, 21
 
 
@@ -147,7 +148,7 @@ def hot_p99_ms(server: Server, count: int, *, is_cached: bool) -> float:
     return statistics.quantiles(times, n=100)[98]
 
 
-def measure(server: Server, count: int, size: int, *, runs_app: bool) -> dict[str, float]:
+def measure(server: Server, count: int, size: int) -> dict[str, float]:
     with server:
         empty_mb, began = memory_mb(server.process, "RssAnon"), time.monotonic()
         fill(server.port, count, size)
@@ -158,15 +159,24 @@ def measure(server: Server, count: int, size: int, *, runs_app: bool) -> dict[st
             server.fill_page_cache()
             rates.append(uniform_rate(server.port, count))
         shown |= {"uniform_rate_first": rates[0], "uniform_rate": statistics.median(rates[-3:])}
-        server.wait_until_idle()
-        if runs_app:
-            shown["app_rate"] = statistics.median(hot_rate(server.port) for _ in range(5))
     with server:
         shown["start_seconds"] = server.start_seconds
         server.wait_until_idle()
         shown["hot_p99_ms"] = hot_p99_ms(server, count, is_cached=True)
         shown["hot_p99_ms_uncached"] = hot_p99_ms(server, count, is_cached=False)
     return shown | {"peak_mb": server.peak_mb - empty_mb}
+
+
+def hot_rates(cold: Server, memory: Server) -> dict[str, float]:
+    """The servers take turns, so that a change of the machine's speed affects both."""
+    with cold, memory:
+        pairs = [(hot_rate(cold.port), hot_rate(memory.port)) for _ in range(APP_ROUNDS)]
+    rates = {kind: statistics.median(column) for kind, column in zip(("cold", "memory"), zip(*pairs))}
+    return rates | {"ratio": statistics.median(first / second for first, second in pairs)}
+
+
+def show(name: str, figures: dict[str, float]) -> None:
+    print(name, json.dumps({name: round(value, 2) for name, value in figures.items()}), flush=True)
 
 
 def main() -> None:
@@ -178,8 +188,10 @@ def main() -> None:
     options = parser.parse_args()
     limit_mb = options.values * options.bytes // options.share >> 20
     print(f"maxmemory {limit_mb} MB")
-    for kind in ("cold", "memory", *(["kvrocks"] if options.kvrocks else [])):
-        with tempfile.TemporaryDirectory() as folder:
+    servers: dict[str, Server] = {}
+    with ExitStack() as stack:
+        for kind in ("cold", "memory", *(["kvrocks"] if options.kvrocks else [])):
+            folder = stack.enter_context(tempfile.TemporaryDirectory())
             [port] = free_ports(1)
             words = ["--port", str(port), "--dir", folder]
             if kind == "kvrocks":
@@ -188,9 +200,9 @@ def main() -> None:
             else:
                 words = [*server_command(), *words]
                 words += ["--maxmemory", f"{limit_mb}mb", "--cold-values", "yes"] if kind == "cold" else []
-            server = Server(words, port, Path(folder))
-            shown = measure(server, options.values, options.bytes, runs_app=kind != "kvrocks")
-        print(kind, json.dumps({name: round(value, 2) for name, value in shown.items()}), flush=True)
+            servers[kind] = Server(words, port, Path(folder))
+            show(kind, measure(servers[kind], options.values, options.bytes))
+        show("app", hot_rates(servers["cold"], servers["memory"]))
 
 
 if __name__ == "__main__":

@@ -9,7 +9,8 @@ from makoredis.data.access import Access
 from makoredis.data.effects import Delete, MoveValue, PutValue
 from makoredis.data.encoding import encode_moved, weight
 from makoredis.data.keyspace import kind_of
-from makoredis.data.values import TYPE_NAMES, TimeSeries, Value
+from makoredis.data.paging import check_copy
+from makoredis.data.values import TYPE_NAMES, List, Stream, TimeSeries, Value
 from resp.replies import OK, Reply, Simple
 
 NO_SUCH_KEY = ClientError("ERR no such key")
@@ -93,10 +94,16 @@ def _move(access: Access, source: bytes, value: Value, target: Access, destinati
         target.apply(MoveValue(target.database.id, destination, db, source))
         target.notify(events.NEW, b"new", destination)
     else:
-        target.apply(PutValue(target.database.id, destination, encode_moved(value), access.deadline(source)))
+        target.apply(PutValue(target.database.id, destination, _copied(value), access.deadline(source)))
         if is_taken:
             target.notify(events.NEW, b"new", destination)
     access.apply(Delete(db, source))
+
+
+def _copied(value: Value) -> bytes:
+    if isinstance(value, (List, Stream)) and value.is_paged:
+        check_copy(value)
+    return encode_moved(value)
 
 
 @command("COPY", "Copies the value of a key to a new key.")
@@ -112,7 +119,7 @@ def copy(access: Access, source: bytes, destination: bytes, *options: bytes) -> 
     is_taken = target.find(destination, is_use=True) is not None
     if is_taken and not replaces:
         return 0
-    target.apply(PutValue(target.database.id, destination, encode_moved(value), access.deadline(source)))
+    target.apply(PutValue(target.database.id, destination, _copied(value), access.deadline(source)))
     if type(value) is TimeSeries:
         cut_ties(target, destination)
     if is_taken:

@@ -81,9 +81,6 @@ class ColdSource(Protocol):
     def check_fits(self, marker: Cold) -> None:
         """Raises: Unreadable if the value is too large for this node's memory."""
 
-    def check_copy(self, size: int) -> None:
-        """Raises: Unreadable if so many bytes of pages are too many to be sent to another shard."""
-
     def scan(self, key: bytes, marker: Cold) -> Value:
         """For one that does not. Raises: Unreadable."""
 

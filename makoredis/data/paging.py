@@ -8,6 +8,7 @@ from typing import Any
 
 import msgspec
 
+from makoredis.base.errors import Unreadable
 from makoredis.base.record import record
 from makoredis.data import parts
 from makoredis.data.encoding_stream import encode_node
@@ -74,6 +75,23 @@ def memory_bytes(value: Paged) -> int:
 def stored_bytes(value: Paged) -> int:
     """About the size of all elements, without reading a page."""
     return resident_bytes(value) + sum([run.size for run in _runs(value) if type(run) is Page])
+
+
+def exceeds_memory(value: object) -> bool:
+    """Whether it is in pages, and too large to be copied."""
+    if not isinstance(value, List | Stream) or not value.is_paged:
+        return False
+    page = next((run for run in _runs(value) if type(run) is Page), None)
+    return page is not None and stored_bytes(value) > page.content.copy_bytes_max()
+
+
+def check_copy(value: Value) -> None:
+    """Raises: Unreadable if it `exceeds_memory`."""
+    if exceeds_memory(value):
+        raise Unreadable(
+            "this command would copy a list or stream that is larger than maxmemory allows; if its keys are in "
+            "different shards, give them one hash tag"
+        )
 
 
 def page_out(value: Paged, write: Write, sizes: Sizes) -> int:

@@ -9,6 +9,7 @@ import redis
 
 from makoredis.admin.makoctl import main
 from makoredis.data.rdb.file import Entry, read_file
+from makoredis.data.slots import slot_of
 from tests.cluster.processes import ROOT, Cluster, wait_for
 from tests.cluster.test_cold_values import COLD, LIMIT, anonymous_bytes, value_of
 from tests.compat.test_redis_files import configured  # noqa: F401
@@ -125,3 +126,25 @@ def test_the_differential_tests_pass_with_pages_of_a_few_elements():
     environment = {name: value for name, value in environment.items() if not name.startswith("PYTEST_")}
     done = subprocess.run(words, cwd=ROOT, env=environment, capture_output=True, text=True)
     assert done.returncode == 0, done.stdout
+
+
+@pytest.mark.long
+def test_a_list_changes_its_shard_only_when_it_fits_into_memory(tmp_path):
+    with Cluster(tmp_path, 1, shards=2, durability="interval", parameters=COLD).start() as cluster:
+        node = cluster[1]
+        client, slot = node.client(), slot_of(b"list")
+        other = next(name for name in (b"a", b"b") if (slot_of(name) < 8192) != (slot < 8192))
+        for start in range(0, 2000, 20):
+            client.rpush("list", *map(value_of, range(start, start + 20)))
+        client.save()
+        assert client.lmove("list", other, "RIGHT", "LEFT") == value_of(1999)
+        for words in (("RENAME", "list", other), ("COPY", "list", "{list}copy")):
+            with pytest.raises(redis.ResponseError, match="larger than maxmemory"):
+                client.execute_command(*words)
+        words = ["--port", str(node.port), "reshard", str(slot), str(slot), "2" if slot < 8192 else "1"]
+        assert main(["--no-wait", *words]) == 0
+        wait_for(lambda: "too large to be moved" in node.output(), "the list stays")
+        assert node.info("memory")["used_memory_peak"] < 2 * LIMIT
+        client.ltrim("list", 0, 199)
+        assert main(words) == 0
+        assert client.lrange("list", 0, -1) == [*map(value_of, range(200))]

@@ -7,7 +7,8 @@ one before it has stopped, and a batch whose outcome is unknown is looked up the
 A batch is bounded by `BATCH_KEYS` and `BATCH_BYTES` (one key is always taken), so it locks little and not for long.
 Slots without keys go in one batch with those around them. A large value is with the other nodes before its batch begins
 (`makoredis.cluster.net.long_values`), so that others wait for neither locks nor logs while it is on its way. A key that
-is more than an entry of the log may have stays where it is; all others go.
+is more than an entry of the log may have stays where it is, as does a list or stream that is larger than memory; all
+others go.
 
 A draining shard (`shard_set`) sets goals for whatever it still has, and every shard drops its goals towards one.
 """
@@ -24,6 +25,7 @@ from makoredis.cluster.net.chunked_stream import AHEAD_BYTES
 from makoredis.cluster.net.long_values import Ahead, LongValues
 from makoredis.data.effects import Effect
 from makoredis.data.keyspace import Keyspace
+from makoredis.data.paging import exceeds_memory
 from makoredis.data.slot_goals import Goal
 from makoredis.data.slot_table import HASH_BITS, SlotTable
 from makoredis.txn.commit.coordinated import Finished
@@ -70,6 +72,8 @@ class Mover:
         """By shard, the one that is under way or waits for its value."""
         self._is_due = True
         self.long_values = long_values
+        self._in_pages: set[int] = set()
+        """Positions with a value that was too large for memory. Looking at it again costs little."""
         self._too_large: set[int] = set()
         """Positions of keys that cannot go."""
         self._ticks = 0
@@ -80,6 +84,7 @@ class Mover:
         self._ticks += 1
         if self._ticks % LOOK_AGAIN_TICKS == 0:
             self._too_large.clear()
+            self._in_pages.clear()
         for ticket in [each for each in self._batches.values() if not each.is_begun]:
             replica = self.replicas.get(ticket.shard)
             if replica is None or replica.participant is None or not self.slots.set.accepts_slots(ticket.target):
@@ -149,14 +154,14 @@ class Mover:
     def _next_batch(self, space: Keyspace, shard: ShardId, goal: Goal, bytes_max: int) -> tuple[int, int] | None:
         """The first positions that are to go and can, from … to."""
         for first, last, _ in runs_left(space, shard, goal):
-            while first in self._too_large:
+            while first in self._too_large or (first in self._in_pages and _exceeds_memory(space, first)):
                 first += 1
             if first > last:
                 continue
             end = batch_end(space, first, last, bytes_max)
             if end >= first:
                 return first, end
-            self._too_large.add(first)
+            (self._in_pages if _exceeds_memory(space, first) else self._too_large).add(first)
             text = f"slot {first >> HASH_BITS} has a key that is too large to be moved; it stays here"
             console.log("warning", f"shard {shard}: {text}")
             return self._next_batch(space, shard, goal, bytes_max)
@@ -197,6 +202,11 @@ def drain_goals(table: SlotTable, shard: int, targets: Sequence[int]) -> list[Go
     return goals
 
 
+def _exceeds_memory(space: Keyspace, position: int) -> bool:
+    """A batch copies its values, so one that is in pages has to fit whole."""
+    return any(exceeds_memory(space.by_id[db].stored(key)) for _, db, key in keys_in(space, position, position))
+
+
 def batch_end(space: Keyspace, first: int, last: int, bytes_max: int) -> int:
     """Where a batch ends that begins at `first` and must not go beyond `last`.
 
@@ -205,6 +215,8 @@ def batch_end(space: Keyspace, first: int, last: int, bytes_max: int) -> int:
     size = 0
     end = first - 1
     for count, (position, db, key) in enumerate(keys_in(space, first, last)):
+        if exceeds_memory(space.by_id[db].stored(key)):
+            return position - 1
         length = len(key) + len(content(space, db, key)[0])
         if length > bytes_max:
             return position - 1

@@ -129,14 +129,6 @@ class ColdRows:
                 "or delete the key. Only lists and streams can be larger than memory"
             )
 
-    def check_copy(self, size: int) -> None:
-        """Raises: Unreadable."""
-        if size > self._reads.value_bytes_max:
-            raise Unreadable(
-                f"this command would copy a value of {size / 2**20:,.0f} MB to another shard, more than maxmemory "
-                "allows; give its keys one hash tag, or retry on a node whose replica of that value is up to date"
-            )
-
     def scan(self, key: bytes, marker: Cold) -> Value:
         """For the loop. Raises: Unreadable."""
         started = perf_counter()

@@ -51,6 +51,9 @@ class _Content:
     def take(self) -> list[Any]:
         return parts.items_of(self.store.part(self), is_stream=self.is_stream)
 
+    def copy_bytes_max(self) -> float:
+        return self.store.reads.value_bytes_max
+
 
 class PageStore:
     """For the loop.
@@ -63,7 +66,7 @@ class PageStore:
         self._store = store
         self._disk = disk
         self._table = table
-        self._reads = reads
+        self.reads = reads
         self.shard: ShardId = table.shard
         self.reader: Getter = LoopReader(store, reads)
         self._stored = pages.stored_numbers(store.engine, table.shard)
@@ -83,7 +86,7 @@ class PageStore:
         return config.cold_values and self._store.identity.level >= COLD_PARTS
 
     def _limits(self) -> paging.Sizes:
-        return paging.TINY if self._reads.is_eager else paging.USUAL
+        return paging.TINY if self.reads.is_eager else paging.USUAL
 
     def has_pages(self) -> bool:
         return len(self._referenced) > 0
@@ -174,8 +177,8 @@ class PageStore:
             part = pages.read_page(self.reader, self.shard, content.number)
         except StorageError as error:
             raise unreadable(error) from error
-        self._reads.count += 1
-        self._reads.seconds += perf_counter() - started
+        self.reads.count += 1
+        self.reads.seconds += perf_counter() - started
         return part
 
     def cached(self, content: _Content) -> list[Any]:

@@ -4,7 +4,7 @@ from typing import Any, Protocol
 
 
 class PageContent(Protocol):
-    """Keeps one page on disk for as long as it is referenced. Both methods raise Unreadable."""
+    """Keeps one page on disk for as long as it is referenced. Reading it raises Unreadable."""
 
     number: int
 
@@ -13,6 +13,9 @@ class PageContent(Protocol):
 
     def take(self) -> list[Any]:
         """A copy that may be changed."""
+
+    def copy_bytes_max(self) -> float:
+        """Of a value that this node may bring into memory whole."""
 
 
 class Page:

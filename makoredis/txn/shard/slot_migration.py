@@ -154,7 +154,7 @@ def _leave(space: Keyspace, operation: Leave) -> Left:
 def content(space: Keyspace, db: int, key: bytes) -> tuple[bytes, int]:
     """A key's encoded value and its deadline; 0: none."""
     database = space.by_id[db]
-    value = database.scan(key)
+    value = database.get(key)
     assert value is not None
     return encode_value(value), database.expires.get(key, 0)
 
