@@ -56,10 +56,10 @@ def login(node: Node, tool: str) -> list[str]:
 
 
 @contextmanager
-def running(output, *words):
+def running(output, *words, tree=ROOT):
     with output.open("wb") as file:
         command = [sys.executable, "-m", "makoredis.admin.makoctl", *map(str, words)]
-        process = subprocess.Popen(command, cwd=ROOT, stdout=file, stderr=file)
+        process = subprocess.Popen(command, cwd=tree, stdout=file, stderr=file)
     try:
         yield
     finally:
