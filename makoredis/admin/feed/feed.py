@@ -38,7 +38,8 @@ from makoredis.commands.glob import matcher
 from makoredis.data.keyspace import Keyspace
 from makoredis.server.transfer.archives import OTHER_HISTORY, HoldRequest
 
-ROUND_SECONDS = 0.025
+ROUND_SECONDS = 0.04
+"""A round costs a node about a millisecond, however little it fetches."""
 IDLE_ROUND_SECONDS = 0.05
 PROGRESS_SECONDS = 1.0
 """After so long without a change, an item without commands carries the position."""
