@@ -82,7 +82,7 @@ class Writer:
         """Makes the commands and the position take effect together, once."""
         value, databases = self._value(position), self._standby.role.databases
         if (needed := databases_needed(commands)) > databases:
-            raise Failed(f"the source writes to database {needed - 1}; restart the standby with `databases: {needed}`")
+            raise Failed(f"the source writes to database {needed - 1}; restart the standby with `databases {needed}`")
 
         def attempt() -> bool:
             found = self._watch()
