@@ -210,3 +210,10 @@ def test_the_code_that_the_first_index_loads_is_no_data(new_server):
         assert client.info("memory")["mem_account_data"] < 3 * MB
         server.kill()
         server.start()
+
+
+@pytest.mark.long
+def test_eviction_keeps_up_with_requests_that_add_many_keys(new_server):
+    client = new_server(durability="memory", parameters={**CACHE, "maxmemory": "8mb"}).start().client()
+    fill(client, 40_000, 400)
+    assert client.info("memory")["mem_account_data"] < 14 * MB

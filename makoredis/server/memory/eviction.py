@@ -61,6 +61,9 @@ LARGE_READ_SHARE = 64
 SAMPLE_ERROR_FACTOR = 2
 SLACK_SHARE = 1024
 """Once memory is above the limit, so much of the limit is freed besides, so that not every turn has to evict."""
+BEHIND_SHARE = 16
+BEHIND_CHANGES = 40
+"""One part in so many above the limit, a turn evicts for as long as after so many requests: one may add many keys."""
 EXPECTED_SECONDS = 0.2
 """So long other leaders are waited for: deleting, having it chosen, and showing it here."""
 RELIEF_SECONDS = 0.002
@@ -205,7 +208,8 @@ class Eviction:
         if self._is_installing:
             return False
         if is_last_resort and self._usage.estimate(version) > self.limit and self._can_evict():
-            self._evict(now + self._seconds_max * max(changes, 1))
+            is_behind = self._usage.bytes > self.limit + self.limit // BEHIND_SHARE
+            self._evict(now + self._seconds_max * max(changes, BEHIND_CHANGES if is_behind else 1))
             self.latency.note("eviction-cycle", int(1000 * (time.perf_counter() - now)))
         if self._usage.estimate(self.version()) <= self.limit:
             self._within_limit()
@@ -376,7 +380,7 @@ class Eviction:
             victims = self._of_shards[shard] = Victims(participant)
         return victims
 
-    def _evict_from(self, victims: Victims, policy: Policy, size: int, until: float, *, is_for_disk: bool) -> int:
+    def _evict_from(self, victims: Victims, policy: Policy, size: int, until: float, is_for_disk: bool = False) -> int:
         """Returns the bytes that were freed."""
         version = self.version()
         now_ms = self.clock.now_ms
