@@ -37,13 +37,21 @@ REFERENCE_PAGES = 1024
 class _Content:
     """Of one page (`PageContent`)."""
 
-    __slots__ = ("__weakref__", "is_stream", "number", "store", "unwritten")
+    __slots__ = ("__weakref__", "is_stream", "number", "size", "store", "unwritten")
 
     def __init__(self, store: "PageStore", number: int, is_stream: bool, unwritten: bytes | None = None) -> None:
         self.store = store
         self.number = number
         self.is_stream = is_stream
         self.unwritten = unwritten
+        self.size = 0
+
+    def __del__(self) -> None:
+        self.store.stored_bytes -= self.size
+
+    def count_as(self, size: int) -> None:
+        self.store.stored_bytes += size - self.size
+        self.size = size
 
     def read(self) -> list[Any]:
         return self.store.cached(self)
@@ -60,6 +68,7 @@ class PageStore:
 
     Attributes:
         value_count: of the rows that list pages.
+        stored_bytes: of the pages that objects refer to.
     """
 
     def __init__(self, store: Store, disk: Disk, table: StateTable, reads: ColdReads) -> None:
@@ -77,9 +86,7 @@ class PageStore:
         self._cache: OrderedDict[int, tuple[list[Any], int]] = OrderedDict()
         self._cache_bytes = self._unwritten_bytes = 0
         self.cache_bytes_max = CACHE_BYTES_MAX
-        self.value_count = 0
-        self._sizes: dict[int, int] = {}
-        """Of the pages that have been referenced since the start."""
+        self.value_count = self.stored_bytes = 0
 
     def is_used(self, config: DataConfig) -> bool:
         """Whether the forms of feature level `COLD_PARTS` are written."""
@@ -93,10 +100,6 @@ class PageStore:
 
     def memory_bytes(self) -> int:
         return self._cache_bytes + self._unwritten_bytes
-
-    def stored_bytes(self) -> int:
-        """Of the pages that values in memory have."""
-        return sum([self._sizes[number] for number in self._referenced])
 
     # -- writing
 
@@ -149,7 +152,8 @@ class PageStore:
         number, self._next_number = self._next_number, self._next_number + 1
         content = self._referenced[number] = _Content(self, number, is_stream, part)
         self._stored.add(number)
-        self._sizes[number], self._unlisted = len(part), None
+        content.count_as(len(part))
+        self._unlisted = None
         self._unwritten_bytes += len(part)
         self._disk.submit(pages.write_ops(self.shard, number, part), Written(partial(self._written, content)))
         return content
@@ -166,7 +170,8 @@ class PageStore:
         packed, description = pages.split(reference)
         is_stream, known = isinstance(value, Stream), self._referenced
         contents = [known.setdefault(each, _Content(self, each, is_stream)) for each in pages.numbers_in(packed)]
-        self._sizes.update((page.content.number, page.size) for page in paging.attach(value, contents, description))
+        for content, page in zip(contents, paging.attach(value, contents, description)):
+            content.count_as(page.size)
 
     def part(self, content: _Content) -> bytes:
         """Raises: Unreadable."""
@@ -213,7 +218,6 @@ class PageStore:
         self._stored.difference_update(unused)
         self._unlisted = [number for number in self._unlisted if number in self._stored]
         for number in unused:
-            self._sizes.pop(number, None)
             self._cache_bytes -= self._cache.pop(number, ((), 0))[1]
         for at in range(0, len(unused), DELETE_ROWS):
             self._disk.submit(pages.delete_ops(self.shard, unused[at : at + DELETE_ROWS]), Written(nothing))

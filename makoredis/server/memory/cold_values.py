@@ -107,7 +107,7 @@ class ColdValues:
         stores = [each.pages for each in self._node.keepers.checkpointers() if each.pages.has_pages()]
         total, size = sum(each.size for each in databases), sum(each.cold_bytes for each in databases)
         cold = min(total, sum(each.cold_count for each in databases) + sum(each.value_count for each in stores))
-        return total - cold, cold, size + sum(each.stored_bytes() for each in stores)
+        return total - cold, cold, size + sum(each.stored_bytes for each in stores)
 
     def drop_all(self) -> None:
         """Before each turn while `is_eager`."""
@@ -258,7 +258,7 @@ class ColdValues:
             keys, paged = [key for key in keys if key not in suited], list(suited.values())
         yield self._drop_oldest(checkpointer, database, keys)
         least = 1 if self.is_eager else RESIDENT_BYTES_MIN
-        for value in paged:
+        for value in paged if self._node.full_disk.refusal is None else ():
             while pages and self._node.keepers.has(checkpointer) and resident_bytes(value, least) >= least:
                 size = 0 if pages.is_held() else pages.page_out(value)
                 self._found_bytes += size
