@@ -94,5 +94,5 @@ class MemoryAccounts:
 
     def _kept_reply_bytes(self) -> int:
         tables = [each.state().requests for each in self._node.keepers.checkpointers()]
-        lengths = [len(reply) for table in tables for latest in table.latest.values() for _, reply in latest.values()]
-        return REPLY_BYTES * len(lengths) + sum(lengths)
+        replies = [reply for table in tables for latest in table.latest.values() for _, reply in latest.values()]
+        return REPLY_BYTES * len(replies) + sum(map(len, filter(None, replies)))
