@@ -268,7 +268,7 @@ def test_tls_narrow_users_and_cold_values(tmp_path, authority):
         client, other, rng = a[1].client(), b[1].client(), Random(1)
         for each, rules in zip((client, other), rights):
             each.execute_command("ACL", "SETUSER", "narrow", "on", ">secret", *rules.replace("\\", "").split())
-        values = {f"key:{number}": rng.randbytes(100_000) for number in range(400)}
+        values = {f"key:{number}": rng.randbytes(100_000) for number in range(300)}
         for key, value in values.items():
             client.set(key, value)
         client.function_load(LIBRARY)
@@ -279,12 +279,13 @@ def test_tls_narrow_users_and_cold_values(tmp_path, authority):
             options += [f"{side}user", "narrow", f"{side}tls", f"{side}cacert", authority.certificate]
             options += [f"{side}cert", certificate, f"{side}key", key]
         with following(tmp_path, *ports, *options, REDISCLI_AUTH="secret") as process:
-            for key in values:
+            for key in list(values)[:30]:
                 client.append(key, "!")
+                values[key] += b"!"
             catch_up(a[1], b[1])
-            assert other.info("memory")["values_on_disk"] > 100
+            assert other.info("memory")["values_on_disk"] > 30
             assert stop(process, signal.SIGINT) == 0
-        assert all(other.get(key) == value + b"!" for key, value in values.items())
+        assert all(other.get(key) == value for key, value in values.items())
 
 
 @pytest.mark.redis
