@@ -2,6 +2,7 @@
 
 import os
 from contextlib import suppress
+from tempfile import NamedTemporaryFile
 
 import pytest
 import redis
@@ -104,7 +105,15 @@ def test_a_follower_whose_disk_fills_has_the_leader_evict(small_disk, tmp_path) 
         assert client.dbsize() > 200
 
 
-@pytest.mark.parametrize("is_own_doing", [True, False])
+def _take_all(disk) -> None:
+    """But not the ballast's space. The node may take or free some meanwhile."""
+    status = os.statvfs(disk)
+    if (disk / "data/ballast").exists():
+        with suppress(OSError), NamedTemporaryFile(dir=disk, delete=False) as file:
+            os.posix_fallocate(file.fileno(), 0, status.f_bavail * status.f_frsize)
+
+
+@pytest.mark.parametrize("is_own_doing", [pytest.param(True, marks=pytest.mark.long), False])
 def test_deleting_works_after_the_last_byte_is_taken(small_disk, new_server, is_own_doing) -> None:  # noqa: F811
     server = cache(small_disk, new_server, "noeviction", disk_ballast_bytes=72 * MIB, disk_free_bytes_min=2 * MIB)
     client, count = server.client(), 0
@@ -112,8 +121,8 @@ def test_deleting_works_after_the_last_byte_is_taken(small_disk, new_server, is_
         while is_own_doing or count < 300:
             count += client.set(count, os.urandom(100_000))
     if not is_own_doing:
-        fill(small_disk, 0)
-        wait_for(lambda: not accepts(client, "z"), "writes are refused")
+        client.save()
+        wait_for(lambda: _take_all(small_disk) or not (server.data / "ballast").exists(), "the ballast is released")
     wait_for(client.flushall, "FLUSHALL works", 10)
     wait_for(lambda: accepts(client, "z"), "the space is given back")
     assert (server.data / "ballast").stat().st_size == 72 * MIB
