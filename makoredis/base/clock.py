@@ -3,16 +3,36 @@
 Wall time comes from outside, so that a simulation can skew it.
 """
 
+from typing import Final
+
 from makoredis.base.ids import Timestamp
+
+AHEAD_US_MIN: Final = 10_000
+"""Timestamps may be so far ahead of real time with exact clocks: each proposal takes a few microseconds."""
 
 
 class HybridClock:
-    """One shard's clock on one node. Invariant: `last` never decreases, and no two `tick`s return the same."""
+    """One shard's clock on one node. Invariant: `last` never decreases, and no two `tick`s return the same.
 
-    __slots__ = ("last",)
+    It also gives commands their time, which therefore follows the order of timestamps (docs/protocol.md, "Time").
+    """
+
+    __slots__ = ("ahead_us_max", "fixed_ts", "last", "now_us", "shown_us")
 
     def __init__(self, last: int = 0) -> None:
         self.last = last
+        self.ahead_us_max = AHEAD_US_MIN
+        """Commands see no time further ahead of the wall clock. Beyond that, the wall clock has been set back."""
+        self.fixed_ts = 0
+        """The timestamp of the running transaction, if it had one before its run."""
+        self.now_us = 0
+        """The time of the running transaction."""
+        self.shown_us = 0
+        """The last time that TIME has given a script."""
+
+    def allow_offset(self, offset_us: int) -> None:
+        """Wall clocks may differ by so much, and a new leader may start as far ahead of its own."""
+        self.ahead_us_max = 2 * offset_us + AHEAD_US_MIN
 
     def tick(self, wall_us: int) -> Timestamp:
         """A new timestamp: wall time in microseconds, or one more than the last if the wall is behind."""
@@ -26,3 +46,22 @@ class HybridClock:
         """Moves to at least `ts`, which somebody else's clock showed."""
         if ts > self.last:
             self.last = ts
+
+    def read_ms(self, wall_us: int) -> int:
+        """Begins a transaction, and returns its time. Later timestamps are above it."""
+        if wall_us > self.last and not self.fixed_ts:
+            self.last = wall_us
+        self.now_us = min(self.fixed_ts or self.last, wall_us + self.ahead_us_max)
+        return self.now_us // 1000
+
+    def show_us(self) -> int:
+        """The time for one script of that transaction: a later microsecond than any script has seen."""
+        is_taken = self.now_us <= self.shown_us <= self.now_us + self.ahead_us_max
+        self.shown_us = self.shown_us + 1 if is_taken else self.now_us
+        self.observe(self.shown_us)
+        return self.shown_us
+
+    def note_shown(self, shown_us: int) -> None:
+        """A script on another node has seen this time, and has used keys of this shard."""
+        self.shown_us = max(self.shown_us, shown_us)
+        self.observe(shown_us)

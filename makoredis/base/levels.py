@@ -29,6 +29,10 @@ COLD_VALUES: Final = 3
 
 HOME_LAST: Final = 4
 """Shards lend keys to the leader that runs a script."""
+SCRIPT_TIME: Final = 4
+"""Shards and coordinators pass on the last microsecond that a script has seen."""
+UNLOGGED_RESULTS: Final = 4
+"""Coordinators confirm results that are longer than their commands, so these stay out of the log."""
 CLIENT_MEMORY: Final = 4
 """`maxmemory-clients`, and `cold-values` as a shared setting."""
 COLD_PARTS: Final = 4

@@ -10,6 +10,7 @@ from collections.abc import Callable, Iterable
 from random import Random
 from typing import Final
 
+from makoredis.base.clock import HybridClock
 from makoredis.base.errors import ClientError
 from makoredis.data import events
 from makoredis.data.effects import Delete, Effect, ExchangeDatabases, HashDelete, Undo
@@ -30,6 +31,7 @@ class Access:
 
     Attributes:
         now_ms: the transaction's time, Unix milliseconds; the same for all its commands.
+        clock: where that time comes from, if the transaction has a timestamp.
         rng: the only source of chance.
         database: the selected database.
         protocol: 2 or 3, for the few commands whose reply's shape depends on it.
@@ -46,6 +48,7 @@ class Access:
     """
 
     __slots__ = (
+        "clock",
         "count_receivers",
         "database",
         "effects",
@@ -73,6 +76,7 @@ class Access:
         self.number = number
         self.database: Database = space.databases[number]
         self.now_ms = now_ms
+        self.clock: HybridClock | None = None
         self.protocol = protocol
         self.effects: list[Effect] = []
         self.undo: list[Undo] = []
@@ -88,6 +92,10 @@ class Access:
         """Whether looking up a missing key counts as using it, because it may be about to be written."""
         self.unnamed: set[tuple[int, bytes]] | None = None
         self.count_receivers: Callable[[bytes, bool], int] = _nobody
+
+    def read_clock(self, clock: HybridClock, wall_us: int) -> None:
+        """Gives the transaction its time."""
+        self.clock, self.now_ms = clock, clock.read_ms(wall_us)
 
     # -- reading
 
@@ -350,6 +358,16 @@ class Access:
     def force_record(self) -> None:
         """Has the transaction logged even if it changes nothing, by a notice of no class."""
         self.notices.append((0, b"", b"", 0))
+
+
+def first_deadline(database: Database, key: bytes) -> int:
+    """When a key or the first of its fields expires, Unix milliseconds; 0: never."""
+    deadline = database.expires.get(key, 0) if len(database.expires) > 0 else 0
+    value = database.stored(key) if len(database.hash_deadlines.by_name) > 0 else None
+    if type(value) is Hash and value.deadlines is not None:
+        of_field = value.deadlines.next() or deadline
+        return min(deadline or of_field, of_field)
+    return deadline
 
 
 def row_of(key: bytes, value: Content, wanted: KeyRange) -> Row:

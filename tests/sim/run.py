@@ -7,7 +7,8 @@ every reply is `foretold`; those whose clients all want the same keys (`crowd`, 
 `replicas`); those with subscribers and caching clients (`listening`); and those whose shards come and go (`resizing`).
 The kinds `placed…` have a replication factor, and nodes that join, leave and die.
 The kinds `mixed…` have witnesses and observers, and `cold…` drop every value from memory as soon as they may.
-`once` resends transfers under MAKO ONCE, and in `fast-path` leaders lose entries.
+In `deadlines` keys keep expiring. `once` resends transfers under MAKO ONCE.
+In `fast-path` leaders lose entries.
 `mistakes` has emptied disks and strangers, and `lost-majority` ends with `makoctl recover`; `restarted` does that, or
 `--alone`, after the survivors have restarted.
 Says how to repeat what fails, and which rare branches no run has reached.
@@ -31,6 +32,7 @@ from typing import NamedTuple
 from tests.sim.cluster import (
     chaos,
     crowd,
+    deadlines,
     disasters,
     fast_path,
     foretold,
@@ -52,6 +54,7 @@ SERVERS = {
     "crowd": crowd.World,
     "throng": crowd.Throng,
     "tagged": crowd.Tagged,
+    "deadlines": deadlines.World,
     "listening": listening.World,
     "replicas": chaos.World,
     "resizing": resizing.World,

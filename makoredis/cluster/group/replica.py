@@ -58,6 +58,8 @@ class Roster:
         """Of all replicas, since the start."""
         self.is_archived = False
         """Whether timestamps have to follow real time closely. It implies the feature level `ARCHIVE`."""
+        self.reports_clocks = False
+        """Whether the feature level has the reports of `succession`."""
         self.take_over_us = 0
         """The wall clock at which a new leader that waits may take over."""
 
@@ -90,9 +92,8 @@ class ShardReplica(LogOwner):
     ) -> None:
         """
         Args:
-            clock_offset_us: how far two nodes' clocks may differ. A new leader begins so far ahead of its own, because
-                an orderly hand-over takes no time in which its predecessor's promises could pass.
-                In an archived cluster, `succession` takes the place of that.
+            clock_offset_us: how far two nodes' clocks may differ. A new leader begins up to so far ahead of its
+                own (`succession`).
         """
         super().__init__(shard, core, log, disk, send, host)
         self.roster = roster
@@ -466,7 +467,7 @@ class ShardReplica(LogOwner):
             self._serves_from = self.core.status().last_index
             self.elections_won += 1
             self.succession.elected_us = self.roster.time_us
-        if self.roster.is_archived and (was_leader or self.term != old_term):
+        if (self.roster.reports_clocks or self.roster.is_archived) and (was_leader or self.term != old_term):
             self.succession.report(self.clock_offset_us, self.roster.time_us)
         if self.fast is not None:
             self.fast.change_role()
@@ -486,9 +487,9 @@ class ShardReplica(LogOwner):
 
     def _first_ts(self) -> int:
         """For a new leader's clock: at least what its predecessors have promised."""
-        if self.roster.is_archived:
-            return max(self.roster.wall_us, self.succession.clock_ts())
-        return self.roster.wall_us + self.clock_offset_us
+        roster = self.roster
+        wait_us = self.succession.due_us(self._following(), self.clock_offset_us) - roster.time_us
+        return max(roster.wall_us + max(0, wait_us), self.succession.clock_ts())
 
     def _recover(self) -> Participant:
         knowledge = self.snapshot.knowledge
@@ -496,6 +497,7 @@ class ShardReplica(LogOwner):
 
     def _take_over(self) -> None:
         participant = self._recover()
+        participant.clock.allow_offset(self.clock_offset_us)
         participant.is_synchronous = self.is_synchronous
         participant.set_version = self.set_version
         self.participant = self.snapshot.local[self.shard] = participant

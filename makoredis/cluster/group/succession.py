@@ -1,8 +1,9 @@
-"""When a new leader of an archived cluster may take over (docs/adr/0119).
+"""Where a new leader's clock starts, and when it may take over in an archived cluster (docs/adr/0119).
 
-A cross-shard read gets a timestamp that no log has, and its leaders *promise* that later writes get higher ones. A new
-leader normally keeps such promises by starting its clock `max_clock_offset_ms` ahead. An archive is cut by timestamps,
-so there they must not be ahead of real time. The leader starts at its wall clock instead, once one of these holds:
+A read has a time, and perhaps a timestamp, that no log has, and its leader *promises* that later transactions get
+higher ones. A new leader's wall clock may be behind those promises by `max_clock_offset_ms`. It is past them once one
+of the following holds. Until then the leader starts its clock ahead by the time that is left, or waits for that time
+if the cluster is archived: an archive is cut by timestamps, so there they must not be ahead of real time.
 
 * The leader of the log's last epoch has stepped down and reported its clock. A leadership transfer ends so.
 * A quorum has supported no earlier leader for that offset. Every promise needs a quorum's support, by a lease or by a

@@ -5,6 +5,7 @@ from collections.abc import Callable, Mapping, Sequence
 from enum import Enum
 from typing import Final
 
+from makoredis.base.clock import HybridClock
 from makoredis.base.errors import ClientError
 from makoredis.commands.arguments import database_number
 from makoredis.commands.counters import Counters
@@ -325,6 +326,10 @@ class ScriptRun:
     def log(self, level: int, message: bytes) -> None:
         if self._surroundings is not None:
             self._surroundings.log(level, message)
+
+    def clock(self) -> HybridClock | None:
+        """That of its transaction."""
+        return self._access.clock
 
     def lacking(self) -> int:
         """How many keys it has touched that it does not have; if any, it will have to be repeated."""

@@ -27,8 +27,7 @@ def info(server: "Server", session: Session, *sections: bytes) -> Reply:
 
 @session_command("TIME", "Returns the server time.")
 def time_(server: "Server", session: Session) -> Reply:
-    # Within a transaction or a script time stands still, as it does for deadlines.
-    now_us = server.clock.wall_us if server.scripting.answers_within(session) else time.time_ns() // 1000
+    now_us = server.scripting.time_us() if server.scripting.answers_within(session) else time.time_ns() // 1000
     seconds, microseconds = divmod(now_us, 1_000_000)
     return [b"%d" % seconds, b"%d" % microseconds]
 

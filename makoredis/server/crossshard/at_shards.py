@@ -33,6 +33,12 @@ _DIVIDED: Final = -1
 """Likewise: each shard gets the command with its own keys."""
 _WORDS_PER_KEY: Final = {"MGET": 1, "MSET": 2, "DEL": 1, "UNLINK": 1, "EXISTS": 1, "TOUCH": 1}
 """The commands that divide by key."""
+_USING_TIME: Final = frozenset((
+    *("SETEX", "PSETEX", "GETEX", "EXPIRE", "PEXPIRE", "EXPIREAT", "PEXPIREAT", "TTL", "PTTL", "RESTORE"),
+    *("HSETEX", "HGETEX", "HEXPIRE", "HPEXPIRE", "HEXPIREAT", "HPEXPIREAT", "HTTL", "HPTTL", "OBJECT|IDLETIME"),
+    *("XADD", "XREADGROUP", "XCLAIM", "XAUTOCLAIM", "XPENDING", "XGROUP|CREATECONSUMER", "XINFO|CONSUMERS"),
+))  # fmt: skip
+"""The commands whose reply or effect follows the time even if no key expires. So does SET with options."""
 _ERROR: Final = ord("-")
 
 
@@ -73,6 +79,16 @@ def place(member: Member, table: SlotTable) -> bool:
 def is_independent_request(request: Request) -> bool:
     """Of one that executes at the shards: whether no shard has to agree before another commits."""
     return len(request.watches) == 0
+
+
+def uses_time(group: Group) -> bool:
+    """Whether a client could tell that the shards have run a group's commands at different times."""
+    for member in group.members:
+        request = member.request
+        for at, route in enumerate(request.routes):
+            if route.name in _USING_TIME or (route.name == "SET" and len(request.commands[at]) > 3):
+                return True
+    return False
 
 
 class _Share:

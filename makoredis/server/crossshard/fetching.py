@@ -12,7 +12,9 @@ from random import Random
 from typing import Final
 
 from makoredis.base import console
+from makoredis.base.clock import HybridClock
 from makoredis.base.errors import ClientError, Fatal, Unreadable
+from makoredis.base.levels import SCRIPT_TIME
 from makoredis.base.record import from_wire_text, wire_encode
 from makoredis.cluster.full_disk import refusal_for
 from makoredis.cluster.node import Node
@@ -104,13 +106,13 @@ class Fetching:
             needs.seed = self.node.rng.getrandbits(32)
         names = [(watch.db, watch.key) for watch in request.watches] if needs.is_escalated else member.names
         if not names and needs.walks is None:  # whether it gets by without keys is seen by trying
-            self._try([member], names, Values({}), lambda scratch: self.run(member, scratch))
+            self._try([member], names, Values({}), snapshot.time(), lambda scratch: self.run(member, scratch))
             return False
         is_read = not request.is_write and not request.watches and snapshot.may_read(member.session)
         if is_read and snapshot.has(names) and (needs.walks is None or snapshot.has_all()):
             values = self._of_snapshot(needs, names)
             if values is not None:
-                self._try([member], names, values, lambda scratch: self.run(member, scratch))
+                self._try([member], names, values, snapshot.time(), lambda scratch: self.run(member, scratch))
                 member.ts = self.shards.snapshot.ts
                 return False
         divided, member.table = divide(slots, names), slots.table
@@ -187,10 +189,10 @@ class Fetching:
         return parts
 
     def combine(
-        self, group: Group, results: Mapping[int, bytes], run: Callable[[Scratch], None]
+        self, group: Group, results: Mapping[int, bytes], ts: int, run: Callable[[Scratch], None]
     ) -> dict[int, list[Effect]] | None:
-        """Has `run` run the commands on what was fetched. Returns every shard's effects; None if the run was void, or
-        there was none: a disk is full, or a value cannot be borrowed."""
+        """Has `run` run the commands on what was fetched, at a timestamp. Returns every shard's effects; None if the
+        run was void, or there was none: a disk is full, or a value cannot be borrowed."""
         if b"" in results.values():
             return self._fail(group, None)
         first, surveys = group.members[0], {shard: decode_surveyed(results[shard]) for shard in sorted(results)}
@@ -215,13 +217,16 @@ class Fetching:
         owner = self._owner({name[1]: shard for name, shard in group.owners.items()}, surveys)
         if first.own_needs().is_escalated:
             values.read_other = LockedShards(self.shards, surveys, owner).read
-        scratch = self._try(group.members, group.owners, values, run)
+        clock = self.clock.new_hybrid()
+        clock.fixed_ts, clock.shown_us = ts, max([each.shown_us for each in surveys.values()])
+        scratch = self._try(group.members, group.owners, values, clock, run)
         if scratch.missing:
             return None
         if not self.oversize.takes((scratch.effects, scratch.notices)):  # a commit has them all
             return self._fail(group, TOO_LARGE)
         if first.request.is_write:
-            self.shards.coordinator.notify(scratch.notices)
+            shown_us = clock.shown_us if self.node.levels.active >= SCRIPT_TIME else 0
+            self.shards.coordinator.notify(scratch.notices, shown_us)
         return scratch.effects_by_shard(owner, results)
 
     def _fail(self, group: Group, error: ClientError | None) -> dict[int, list[Effect]] | None:
@@ -234,7 +239,12 @@ class Fetching:
         return {}
 
     def _try(
-        self, members: list[Member], names: Iterable[Name], values: Values, run: Callable[[Scratch], None]
+        self,
+        members: list[Member],
+        names: Iterable[Name],
+        values: Values,
+        clock: HybridClock,
+        run: Callable[[Scratch], None],
     ) -> Scratch:
         """Has `run` run requests in a workspace that guesses from this node's snapshot.
 
@@ -245,6 +255,7 @@ class Fetching:
         ranges = dict(zip(needs.ranges, zip(*[each.ranges for each in values.surveys])))
         scratch = Scratch(self.node, self.handlers, names, values, rng, self.snapshot.guess, ranges)
         scratch.access.count_receivers = self.pubsub.count_receivers
+        scratch.access.read_clock(clock, self.clock.wall_us)
         self.scripting.hold()
         try:
             run(scratch)
@@ -261,7 +272,7 @@ class Fetching:
         self.scripting.session = member.session
         began, kill_count, known_count = self.node.now(), self.scripting.kill_count, len(missing.names)
         try:
-            scratch.run(request, needs.refusal, self.clock.now_ms)
+            scratch.run(request, needs.refusal)
         except Fatal:
             raise
         except Exception:  # noqa: BLE001 - a request ends here: what it ran into must not end the node

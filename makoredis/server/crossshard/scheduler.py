@@ -16,7 +16,7 @@ from typing import Final
 from makoredis.cluster.net.batch_messages import Stop
 from makoredis.cluster.node import Node
 from makoredis.data.effects import Effect
-from makoredis.server.crossshard.at_shards import Division, is_independent_request, place
+from makoredis.server.crossshard.at_shards import Division, is_independent_request, place, uses_time
 from makoredis.server.crossshard.contention import Contention
 from makoredis.server.crossshard.fetching import Fetching
 from makoredis.server.crossshard.member import NAMES_MAX, Group, Member
@@ -131,6 +131,7 @@ class Scheduler:
             since_us=first.since_us if is_alone else 0,
             author=first.session.id if is_alone else 0,
             blocked=first.blocked_shards() if is_alone else (),
+            uses_time=not group.is_fetched and (group.is_read_only or not is_independent) and uses_time(group),
         )
 
     def _is_notifying(self) -> bool:
@@ -143,7 +144,7 @@ class Scheduler:
             return None
         if not group.is_fetched:
             return self._count_votes(group, results)
-        return self.fetching.combine(group, results, partial(self._run, group))
+        return self.fetching.combine(group, results, self.coordinator.combined_ts(), partial(self._run, group))
 
     def _count_votes(self, group: Group, results: Mapping[int, bytes]) -> Effects:
         """The shards commit what they have prepared, unless one votes no or a blocked client would be overtaken."""
@@ -226,7 +227,7 @@ class Scheduler:
             elif verdict is Verdict.DONE and member.needs is not None:
                 member.needs.missing = None  # its group may have grown by that
                 if not group.is_shared and group.is_read_only:
-                    self.fetching.combine(group, result.results, partial(self.fetching.run, member))
+                    self.fetching.combine(group, result.results, result.ts, partial(self.fetching.run, member))
                 self._ran(member)
             else:
                 self._end(member, verdict)

@@ -106,9 +106,8 @@ class _ScratchAccess(Access):
         self._walked: list[tuple[int, bytes | None]] = []
         """Databases, and patterns of keys whose names the run was told there."""
 
-    def begin(self, now_ms: int) -> None:
+    def begin(self) -> None:
         """Another run begins."""
-        self.now_ms = now_ms
         self._applied = []
 
     def _look(self, number: int, key: bytes) -> None:
@@ -336,13 +335,13 @@ class Scratch:
                     database.set_deadline(key, deadline_ms)
         return {number: count for number, count in counts.items() if isinstance(self.space.by_id[number], Part)}
 
-    def run(self, request: Request, refusal: str | None, now_ms: int) -> None:
+    def run(self, request: Request, refusal: str | None) -> None:
         """Runs a request, behind those before. The results of all are of use only if nothing is `missing`.
 
         A run that raises is rolled back.
         """
         access = self.access
-        access.begin(now_ms)
+        access.begin()
         access.is_replica = not request.is_write
         execution = Execution(self.handlers, access, None, is_write=request.is_write, is_shared=False)
         execution.refusal, execution.awaited = refusal, self._awaited

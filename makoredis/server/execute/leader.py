@@ -274,6 +274,7 @@ class Leader:
             return batch.requests
         execution = self._begin(participant, is_write=True)
         execution.access.now_ms, after_ts = batch.now_ms, batch.ts
+        participant.clock.observe(1000 * batch.now_ms)
         requests: list[Request] = []
         others: list[Request] = []
         touched: set[Name] = set()
@@ -378,7 +379,7 @@ class Leader:
             self.clock.advance()
         self._is_clock_fresh = False
         access.notes_absent = is_write
-        access.now_ms = self.clock.now_ms
+        access.read_clock(participant.clock, self.clock.wall_us)
         access.notes_new, access.notes_misses = self.conditions.notes_new, False
         access.count_receivers = self._count_receivers
         # A read deletes what has expired only if no other transaction can be reading it.

@@ -324,7 +324,12 @@ class Execution:
         """Has the block's commands on the connection and the server run up to a position, unless it may be refused."""
         before = request.before
         if before is not None and self.refusal is None:
-            before(at, 0 if self.participant is None else self.participant.clock.last)
+            scripting = self.handlers.scripting
+            scripting.block_clock = self.access.clock
+            try:
+                before(at, 0 if self.participant is None else self.participant.clock.last)
+            finally:
+                scripting.block_clock = None
             self.access.notes_new = self.access.notes_new or self.handlers.conditions.notes_new
             self._clock = _nanoseconds()
 

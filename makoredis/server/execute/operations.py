@@ -25,7 +25,7 @@ class RunPart(Wire, tag=1):
 
     batch: Submit
     now_ms: int
-    """The coordinator's time, so that all shards judge deadlines alike."""
+    """The coordinator's time. Only leaders before version 0.4 use it."""
     least: int
     """Behind so many commands it stops when its replies are long. No shard may if any of them writes."""
     is_on_all_keys: bool = False
@@ -191,6 +191,8 @@ class Surveyed(Wire):
     """For each of `Fetch.ranges`."""
     error: str = ""
     """In place of all that: why a value on disk cannot be read."""
+    shown_us: int = 0
+    """The last time that TIME has given a script on this shard's keys; from feature level 4 on."""
 
 
 Operation = RunPart | RunOnDefinitions | Fetch | Look | Expire | Nothing | Log | Administer

@@ -7,11 +7,11 @@ import traceback
 from collections.abc import Callable
 from functools import partial
 from time import perf_counter
-from typing import Any, Final
+from typing import Any
 
 from makoredis.base import console
 from makoredis.base.errors import ClientError, Fatal, Unreadable
-from makoredis.base.levels import COLD_VALUES
+from makoredis.base.levels import COLD_VALUES, SCRIPT_TIME
 from makoredis.base.record import changed, to_wire_text, wire_encode
 from makoredis.cluster.net.batch_messages import Result, Stop
 from makoredis.cluster.node import Node
@@ -50,10 +50,6 @@ from makoredis.txn.shard.slot_routing import moved
 from resp.encode import encode
 from resp.replies import Error
 
-LAG_MS_MAX: Final = 100
-"""A coordinator's time that is further from this node's is not used: the transaction has waited, and its deadlines must
-not count from before that."""
-
 
 class Performer:
     """Runs them on the shards that this node leads."""
@@ -90,25 +86,24 @@ class Performer:
 
     def _run_decided(self, access: Access, operation: RunPart) -> bytes:
         """Runs a part of an independent transaction, which nothing may refuse any more. Empty: it cannot be run."""
-        self.clock.advance()
-        access.now_ms, access.count_receivers = self.clock.now_ms, self._count_receivers
+        self._begin_access(access)
         [request] = requests_in(self.scripting, operation.batch)
         if len(request.routes) < len(request.commands):
             return b""
         execution = self._begin(access, request)
         execution.refusal = None
-        replies = self._run_commands(execution, request, operation, is_decided=True)
+        replies = execution.run_all(request, operation.least, operation.positions, is_decided=True)
         return wire_encode(Voted(replies, request.nanos, []))
 
-    def _run_commands(self, execution: Execution, request: Request, part: RunPart, *, is_decided: bool) -> list[bytes]:
-        access = execution.access
-        if abs(access.now_ms - part.now_ms) <= LAG_MS_MAX:
-            access.now_ms = part.now_ms
-        return execution.run_all(request, part.least, part.positions, is_decided=is_decided)
+    def _begin_access(self, access: Access) -> None:
+        """Reads the clock again: a deadline must not count from before a slow script."""
+        assert access.clock is not None
+        self.clock.advance()
+        access.read_clock(access.clock, self.clock.wall_us)
+        access.count_receivers = self._count_receivers
 
     def _guarded(self, access: Access, run: Callable[[], bytes], operation: object) -> bytes:
-        self.clock.advance()
-        access.now_ms, access.count_receivers = self.clock.now_ms, self._count_receivers
+        self._begin_access(access)
         error = INTERNAL_ERROR
         try:
             results = run()
@@ -216,7 +211,7 @@ class Performer:
             execution.refusal = None
         elif execution.refusal is not None and request.is_write:
             return Voted([], [], is_refused=True)
-        replies = self._run_commands(execution, request, operation, is_decided=False)
+        replies = execution.run_all(request, operation.least, operation.positions, is_decided=False)
         names = self.node.shards.leader_on(access.space).awaited.names
         awaited = [name for name in request.names() if name in names] if names and access.effects else []
         return Voted(replies, request.nanos, awaited)
@@ -238,13 +233,16 @@ class Performer:
         if not operation.no_touch:
             access.note_uses(keys)
         refusal = self.conditions.leader_refusal(access.space) if operation.to_write else None
-        names = shards.leader_on(access.space).awaited.names
+        participant = shards.leader_on(access.space)
+        names, shown_us = participant.awaited.names, participant.clock.shown_us
         awaited = [name for name in keys if name in names] if names else []
+        shown_us = shown_us if self.node.levels.active >= SCRIPT_TIME else 0
         if operation.walks is None:
-            return Surveyed(fetch(shards, access, keys, operation.known_ts), refusal, awaited)
+            return Surveyed(fetch(shards, access, keys, operation.known_ts), refusal, awaited, shown_us=shown_us)
         delta = delta_of(shards, access, operation.known_ts) if operation.wants_delta else None
         found = survey(access, operation.walks, operation.ranges)
-        return changed(found, values=fetch(shards, access, keys), refusal=refusal, awaited=awaited, delta=delta)
+        values = fetch(shards, access, keys)
+        return changed(found, values=values, refusal=refusal, awaited=awaited, delta=delta, shown_us=shown_us)
 
 
 def _elsewhere(access: Access, shard: int, first: int, last: int) -> bytes:

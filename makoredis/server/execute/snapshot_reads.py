@@ -7,9 +7,10 @@ session that has seen something newer, by a write or by a read at a leader, unti
 
 from collections.abc import Iterable
 
+from makoredis.base.clock import HybridClock
 from makoredis.base.errors import ClientError, Unreadable
 from makoredis.cluster.node import Node
-from makoredis.data.access import Access
+from makoredis.data.access import Access, first_deadline
 from makoredis.server.execute.handlers import Handlers
 from makoredis.server.execute.loop import Execution
 from makoredis.server.execute.operations import Look, Looked
@@ -30,6 +31,12 @@ class SnapshotReads:
         self.clock = clock
         self.handlers = handlers
         self.shards = node.shards
+        self._time = clock.new_hybrid()
+
+    def time(self) -> HybridClock:
+        """The clock of the snapshot's readers. It is not behind anything that the snapshot shows."""
+        self._time.observe(self.shards.snapshot.ts)
+        return self._time
 
     def may_read(self, session: Session) -> bool:
         """Whether a session's read may be answered from the snapshot, as far as its keys can be read here."""
@@ -46,14 +53,18 @@ class SnapshotReads:
 
     def has(self, names: Iterable[Name]) -> bool:
         """Whether these keys can be read here: a shard that this node leads may be ahead of the snapshot, and where a
-        key is may be known here before the snapshot shows it there."""
-        slots = self.shards.slots
+        key is may be known here before the snapshot shows it there. A key that has expired since the
+        snapshot may have been renewed in time."""
+        slots, shown_ms = self.shards.slots, self.shards.snapshot.ts // 1000
+        now_ms = self.time().read_ms(self.clock.wall_us)
         for number, key in names:
             shard = slots.shard_of(key)
             if not self.shards.holds(shard) or not slots.claims(shard, self.shards.snapshot.local[shard].space, key):
                 return False
-            id = self.shards.snapshot.local[shard].space.databases[number].id
-            if not self.shards.snapshot.may_read_key(shard, id, key):
+            database = self.shards.snapshot.local[shard].space.databases[number]
+            if not self.shards.snapshot.may_read_key(shard, database.id, key):
+                return False
+            if shown_ms < first_deadline(database, key) <= now_ms:
                 return False
         return True
 
@@ -109,7 +120,8 @@ class SnapshotReads:
 
     def view(self, shard: int) -> Access:
         """An access that reads one shard."""
-        access = Access(self.shards.snapshot.local[shard].space, self.node.rng, now_ms=self.clock.now_ms)
+        access = Access(self.shards.snapshot.local[shard].space, self.node.rng)
+        access.read_clock(self.time(), self.clock.wall_us)
         access.is_replica = True
         return access
 

@@ -14,6 +14,7 @@ from typing import Final
 import trio
 
 from makoredis.base import console
+from makoredis.base.clock import HybridClock
 from makoredis.base.errors import ClientError
 from makoredis.cluster.node import Node
 from makoredis.commands.counters import Counters
@@ -112,6 +113,10 @@ class Scripting(Surroundings):
         """The caller of the handler that runs now, or ran last."""
         self.request: Request | None = None
         """The one whose script runs now. Its result takes the errors to its client's node."""
+        self.block_clock: HybridClock | None = None
+        """That of the transaction in which a MULTI block's commands on the server run now."""
+        self._time_us = 0
+        """What TIME has given the present run; 0: nothing yet."""
         self._started = 0.0
         self._is_killed = False
         self.kill_count = 0
@@ -150,13 +155,24 @@ class Scripting(Surroundings):
         """Whether the present request's reply is a part of that of EXEC or of a script: it can't come later."""
         return bool(session.in_exec) or self.run_of_now is not None
 
+    def time_us(self) -> int:
+        """What TIME answers within a script or a MULTI block. It stands still there, as the time of deadlines does."""
+        run = self.run_of_now
+        clock = self.block_clock if run is None else run.clock()
+        if clock is None:
+            return self.clock.wall_us
+        if run is None:
+            return max(clock.now_us, min(clock.shown_us, clock.now_us + clock.ahead_us_max))
+        self._time_us = self._time_us or clock.show_us()
+        return self._time_us
+
     # -- a run
 
     def begin(self, kind: RunKind, name: bytes, run: ScriptRun) -> None:
         """Takes the time, and remembers who asked."""
         self.kind, self.name, self.run_of_now = kind, name, run
         self._started = _monotonic()
-        self._lacking = 0
+        self._lacking = self._time_us = 0
         self.caller = self.session
 
     def end(self) -> None:

@@ -1,8 +1,9 @@
-"""The wall clock as commands see it: it stands still within a transaction."""
+"""The wall clock of a turn. Commands on keys get their time from a `HybridClock`, which follows it."""
 
 from time import time
 from typing import Final
 
+from makoredis.base.clock import HybridClock
 from makoredis.cluster.node import Node
 
 CHECK_US: Final = 1_000_000
@@ -21,6 +22,12 @@ class TurnClock:
         self.wall_us = 0
         self.advance()
         self.started = self.now
+
+    def new_hybrid(self) -> HybridClock:
+        """A clock for transactions that run outside a shard's leader."""
+        clock, settings = HybridClock(), self._node.settings
+        clock.allow_offset(settings.max_clock_offset_ms * 1000 if settings.is_replicated else 0)
+        return clock
 
     def advance(self) -> None:
         """Reads the system's clock."""

@@ -81,6 +81,7 @@ class Coordinated:
         self.is_tentative = False
         self.is_independent = False
         self.is_mixed = False
+        self.uses_time = False
         self.replaces: TransactionId | None = None
         self.author = 0
         self.set_version = 0
@@ -116,6 +117,7 @@ class Coordinated:
         """`Knowledge.facts_version` when the vector was last found not to be broken."""
         self.effects: list[tuple[int, list[Effect]]] = []
         self.notices: list[tuple[int, bytes, bytes, int]] = []
+        self.shown_us = 0
         self.sending_us = 0
         """How long a commit with them may be on its way."""
         self.may_be_partial = False

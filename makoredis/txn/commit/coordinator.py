@@ -159,6 +159,7 @@ class Coordinator:
         author: int = 0,
         is_mixed: bool = False,
         blocked: Iterable[int] = (),
+        uses_time: bool = False,
     ) -> None:
         """Starts a transaction. `Finished` with this ticket follows, in bounded time.
 
@@ -170,6 +171,7 @@ class Coordinator:
             author: the session of the one client that it stands for, if there is one (`authors`).
             is_mixed: whether a tentative one is declined as soon as a response is late: some clients can do without.
             blocked: the shards at which it will probably wait for a lock. The others are asked after them.
+            uses_time: whether its parts show the time, or set deadlines. Then they need its timestamp to run.
             is_tentative: whether it is declined if the first attempt fails, for whatever reason, or would wait for a
                 shard that is not heard: it is that of several clients, of whom only some may have to.
             replaces: the attempt whose `combine` is running (`combined`), and will decline it; see `Prepare`.
@@ -184,7 +186,7 @@ class Coordinator:
         transaction = Coordinated(ticket, parts, is_read_only, combine, give_up_us, patience_us)
         transaction.is_tentative, transaction.is_mixed, transaction.author = is_tentative, is_mixed, author
         transaction.is_independent, transaction.replaces = is_independent, replaces
-        transaction.set_version = self.knowledge.set_version
+        transaction.set_version, transaction.uses_time = self.knowledge.set_version, uses_time
         transaction.withheld = {shard: [] for shard in blocked}
         if is_independent and not is_read_only:
             transaction.session = self._take_session()
@@ -207,7 +209,7 @@ class Coordinator:
         elif replaced is not None:
             transaction.way = Way.TRY
             transaction.known_ts = replaced.ts or replaced.known_ts
-        elif transaction.is_independent and not transaction.is_read_only:
+        elif transaction.uses_time or (transaction.is_independent and not transaction.is_read_only):
             transaction.way = Way.QUEUE
         elif transaction.is_independent and self._may_read(transaction):
             transaction.way, transaction.known_ts = Way.READ, self.knowledge.global_ts
@@ -223,9 +225,14 @@ class Coordinator:
         known_ts = self.knowledge.global_ts
         return transaction.is_mixed or all(part.after_ts <= known_ts for part in transaction.parts.values())
 
-    def notify(self, notices: list[tuple[int, bytes, bytes, int]]) -> None:
-        """For a `combine` that is running: the notices of the effects that it returns, to be logged with them."""
-        self._by_id[self.combined].notices = notices
+    def notify(self, notices: list[tuple[int, bytes, bytes, int]], shown_us: int = 0) -> None:
+        """For a `combine` that is running: what goes with the effects that it returns (`Commit`)."""
+        transaction = self._by_id[self.combined]
+        transaction.notices, transaction.shown_us = notices, shown_us
+
+    def combined_ts(self) -> int:
+        """For a `combine` that is running: the timestamp of its transaction."""
+        return self._commit_ts(self._by_id[self.combined])
 
     def prolong(self, now_us: int) -> list[tuple[int, Prepare]]:
         """Time passes within a `combine`. It does not count against the time limit, and the commit gets as much again.
@@ -635,8 +642,8 @@ class Coordinator:
         id, ts, vector = transaction.id, transaction.ts, transaction.dependencies
         for shard, epoch in transaction.epochs:
             if shard not in transaction.committed:
-                effects, notices = transaction.effects, transaction.notices
-                commit = Commit(id, self.node, epoch, ts, vector, effects, notices, transaction.session)
+                effects, notices, shown_us = transaction.effects, transaction.notices, transaction.shown_us
+                commit = Commit(id, self.node, epoch, ts, vector, effects, notices, transaction.session, shown_us)
                 self._messages.append((shard, commit))
 
     def _on_committed(self, transaction: Coordinated, message: Committed) -> None:

@@ -190,6 +190,8 @@ class Commit(Wire, tag=4):
     """Those of all these effects (`Access.notices`)."""
     session: int = 0
     """See `Prepare`."""
+    shown_us: int = 0
+    """The last time that TIME has given its scripts; from feature level 4 on."""
 
 
 class Committed(Wire, tag=5):
@@ -242,6 +244,7 @@ class Answer(Wire, tag=9):
     vector: WireVector
     effects: list[tuple[int, list[Effect]]]
     notices: list[tuple[int, bytes, bytes, int]] = field(default_factory=list)
+    shown_us: int = 0
 
 
 class Refusal(IntEnum):

@@ -29,6 +29,8 @@ from collections.abc import Callable, Hashable, Iterable
 from typing import TYPE_CHECKING, Any
 
 from makoredis.base.marks import rare_branch
+from makoredis.data.access import first_deadline
+from makoredis.data.slot_table import SLOT_TABLE_DB
 from makoredis.txn.commit import shard_order
 from makoredis.txn.commit.messages import (
     Abort,
@@ -243,6 +245,8 @@ class TwoPhaseCommit:
             return False
         if (not pending.is_settled() and pending.shows_on(names)) or self._has_writer(names):
             return False
+        if self._has_expired(names):
+            return False
         access = participant.new_access()
         results = participant.program(access, message.part.operation)
         access.rollback()
@@ -261,6 +265,12 @@ class TwoPhaseCommit:
         locks = self.participant.locks
         return not locks.is_empty() and len(locks.blocked_keys(names, is_exclusive=False, is_brief=True)) > 0
 
+    def _has_expired(self, names: list[tuple[int, bytes]]) -> bool:
+        """Whether a key is past its deadline. Then all shards have to agree on the time, so no short way will do."""
+        participant = self.participant
+        now_ms, databases = participant.clock.read_ms(participant.wall_us), participant.space.databases
+        return any(db != SLOT_TABLE_DB and 0 < first_deadline(databases[db], key) <= now_ms for db, key in names)
+
     def is_unchanged(self, names: list[tuple[int, bytes]], ts: int) -> bool:
         """Whether none of these keys was written after a timestamp."""
         written = self.participant.written
@@ -272,7 +282,8 @@ class TwoPhaseCommit:
         if prepare.known_ts:
             has_locks = self._inherit_place(transaction)
         else:
-            has_locks = self.may_pass(transaction) and self.try_lock(transaction)
+            may_try = self.may_pass(transaction) and not self._has_expired(transaction.names())
+            has_locks = may_try and self.try_lock(transaction)
         if has_locks:
             transaction.is_tried = True
             if not self.refuses(transaction, has_watches=True):
@@ -470,6 +481,7 @@ class TwoPhaseCommit:
             self.abort(id, transaction.prepare.started_ts)
             return False
         participant.want(decision.ts)
+        participant.clock.note_shown(decision.shown_us)
         by_shard = dict(decision.effects)
         effects = by_shard.get(self.shard, []) if by_shard else transaction.effects
         participant.space.begins_long(len(effects))
@@ -550,8 +562,8 @@ class TwoPhaseCommit:
             ts, cross = outcome.record.ts, outcome.record.cross
             assert cross is not None
             known = self._decisions.get(message.id) or cross
-            vector = cross.dependencies
-            answer = Answer(message.id, self.shard, Fate.COMMITTED, ts, vector, known.effects, known.notices)
+            vector, shown_us = cross.dependencies, 0 if isinstance(known, CrossShard) else known.shown_us
+            answer = Answer(message.id, self.shard, Fate.COMMITTED, ts, vector, known.effects, known.notices, shown_us)
         elif transaction is None or not transaction.is_bound():
             self.abort(message.id, message.started_ts)
         elif transaction.stage is Stage.DECIDED:

@@ -203,10 +203,10 @@ class Order:
                 if place is None:
                     return
                 if place in self.places:
-                    self.turn = place
+                    self.turn, self.clock.fixed_ts = place, place.ts
                     place.take_turn()
         finally:
-            self.turn, self._is_advancing = None, False
+            self.turn, self.clock.fixed_ts, self._is_advancing = None, 0, False
 
     def _next(self) -> Place | None:
         """Takes fixed places off the heap until one has its keys. The others join the lock queues."""

@@ -692,7 +692,7 @@ class Participant:
 
     def watches_hold(self, watches: Iterable[WatchedKey]) -> bool:
         """Whether none of these keys was written, or has expired, since."""
-        space, now_ms = self.space, self.wall_us // 1000
+        space, now_ms = self.space, self.clock.read_ms(self.wall_us)
         return all(self.written.is_unchanged(watch.db, watch.key, watch.as_of, space, now_ms) for watch in watches)
 
     def changes_since(self, db: int, key: bytes, ts: int) -> tuple[int, list[Change]] | None:
@@ -712,7 +712,9 @@ class Participant:
 
     def new_access(self) -> Access:
         """To run something on the keyspace now."""
-        return Access(self.space, self.rng, now_ms=self.wall_us // 1000)
+        access = Access(self.space, self.rng)
+        access.read_clock(self.clock, self.wall_us)
+        return access
 
     # -- voiding
 

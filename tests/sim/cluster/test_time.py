@@ -1,0 +1,142 @@
+"""The time that commands see never goes back along the order, whichever way a request takes."""
+
+import pytest
+
+from makoredis.base.clock import HybridClock
+from tests.sim.cluster import deadlines
+from tests.sim.cluster.node import EPOCH_US
+from tests.sim.cluster.spread import SpreadWorld
+from tests.sim.cluster.world import MS, World, replies
+
+RENEW = "redis.call('incr', KEYS[2]) return redis.call('pexpire', KEYS[1], 100000)"
+RENEWALS = {
+    "block": ["MULTI", "PEXPIRE a 100000", "INCR b", "INCR c", "EXEC"],
+    "pipeline": ["PEXPIRE a 100000", "INCR b", "INCR c"],
+    "watch": ["WATCH {c}1", "MULTI", "PEXPIRE a 100000", "INCR c", "EXEC"],
+    "script": [["EVAL", RENEW, "2", "a", "c"]],
+    "command": ["PEXPIRE a 100000"],
+}
+LIMITER = """
+local now = redis.call('TIME')
+if redis.call('ZCARD', KEYS[1]) >= 100 then return 0 end
+redis.call('ZADD', KEYS[1], now[1] * 1e6 + now[2], now[1] .. '.' .. now[2])
+if KEYS[2] then redis.call('INCR', KEYS[2]) end
+return 1
+"""
+
+
+def delayed(world, milliseconds):
+    world.slow.update({(one, other): milliseconds * MS for one in world.members for other in world.members})
+
+
+@pytest.mark.parametrize("skew_ms", [0, -60, 60])
+@pytest.mark.parametrize("reads", [["GET a"], ["MGET a c"], ["READONLY", "GET a"]], ids=lambda each: each[0])
+@pytest.mark.parametrize("renewal", RENEWALS)
+def test_an_expired_key_does_not_come_back(renewal, reads, skew_ms):
+    world = SpreadWorld()
+    delayed(world, 20)
+    world.node(1).skew_us = skew_ms * MS
+    world.node(3).server.expiry.is_on = False
+    for early_ms in range(10, 130, 20):
+        world.ask(3, "SET a 1 PX 600")
+        world.run(world.ask(3, "PTTL a") - early_ms)
+        world.send(3, "MSET {a}1 1 {c}2 1")  # while it has a place, reads do not delete what has expired
+        world.send(1, *RENEWALS[renewal])
+        readers = []
+        for _ in range(40):
+            readers.append(world.send(2 if reads[0] == "READONLY" else 3, *reads))
+            world.run(5)
+        world.run(400)
+        seen = [replies(reader)[-1] for reader in readers]
+        has_expired = None in [each[0] if isinstance(each, list) else each for each in seen]
+        assert not (has_expired and world.ask(3, "GET a")), f"renewed {early_ms} ms before its deadline"
+
+
+@pytest.mark.parametrize("fault", ["transfer", "crash"])
+def test_a_leader_whose_clock_is_behind_goes_on_from_its_predecessors_time(fault):
+    world = World()
+    leader, successor = world.leader(), world.follower()
+    leader.skew_us = 240 * MS
+    script = ["EVAL", "local now = redis.call('TIME') return now[1] * 1e6 + now[2]", "1", "k"]
+    shown = [world.ask(leader.id, script)]
+    first_id = world.ask(leader.id, "XADD first * f v")
+    leader.crash() if fault == "crash" else world.transfer(successor)
+    shown.append(world.ask(successor.id, script))
+    assert shown[0] < shown[1] and first_id <= world.ask(successor.id, "XADD second * f v")
+
+
+def test_a_leadership_transfer_lets_no_key_expire_early():
+    world = World()
+    successor = world.follower()
+    world.ask(successor.id, "SET lock 1 PX 200")
+    world.transfer(successor)
+    world.run(50)
+    assert world.leader() is successor and 100 < world.ask(successor.id, "PTTL lock") <= 150
+
+
+def test_deadlines_follow_a_clock_that_was_set_far_back():
+    world = World(size=1)
+    world.ask(1, "SET other 1")
+    world.node(1).skew_us = -3600 * 1000 * MS
+    world.ask(1, "SET k 1 PX 100")
+    world.run(150)
+    assert world.ask(1, "GET k") is None
+
+
+@pytest.mark.parametrize("watch", [[], ["WATCH {c}1"]], ids=["independent", "locking"])
+def test_all_shards_of_a_block_see_one_time(watch):
+    world = SpreadWorld()
+    world.node(3).skew_us = 150 * MS
+    world.ask(1, *watch, "MULTI", "SET a 1 PX 9000", "SET c 1 PX 9000", "EXEC")
+    world.run(500)
+    first, second = world.ask(1, "MULTI", "PTTL a", "PTTL c", "EXEC")
+    assert first == second and world.ask(1, "PEXPIRETIME a") == world.ask(1, "PEXPIRETIME c")
+
+
+def test_keys_with_one_deadline_expire_together_for_a_read_of_both():
+    world = SpreadWorld()
+    world.node(3).skew_us = 150 * MS
+    world.node(3).server.expiry.is_on = False
+    deadline_ms = (EPOCH_US + world.clock.now) // MS + 1600
+    world.ask(1, "MULTI", f"SET a 1 PXAT {deadline_ms}", f"SET c 1 PXAT {deadline_ms}", "EXEC")
+    world.run(1500)
+    assert world.ask(1, "MGET a c") == [None, None]
+
+
+@pytest.mark.parametrize("keys", [["a"], ["a", "c"]], ids=["one shard", "two shards"])
+@pytest.mark.parametrize("nodes", [[3], [1, 2, 3]])
+def test_each_script_sees_a_later_microsecond(keys, nodes):
+    world = SpreadWorld()
+    call = ["EVAL", LIMITER, str(len(keys)), *keys]
+    clients = [world.send(node, *[call] * 60) for node in nodes * 3]
+    world.until(lambda: all(len(replies(client)) == 60 for client in clients))
+    assert sum(sum(replies(client)) for client in clients) == 100
+
+
+def test_so_it_does_on_one_node():
+    world = World(size=1)
+    client = world.send(1, *[["EVAL", LIMITER, "1", "k"]] * 2000)
+    world.until(lambda: len(replies(client)) == 2000)
+    assert sum(replies(client)) == 100
+
+
+@pytest.mark.parametrize("seed", range(4))
+def test_deadlines_under_faults(seed):
+    deadlines.World(seed, 3).run()
+
+
+def by_the_wall_clock(clock, wall_us):
+    clock.now_us = wall_us
+    return wall_us // 1000
+
+
+@pytest.mark.parametrize(
+    ("name", "broken"),
+    [("read_ms", by_the_wall_clock), ("show_us", lambda clock: clock.now_us)],
+    ids=["time-by-the-wall", "repeat-time"],
+)
+def test_a_mutation_is_noticed(monkeypatch, name, broken):
+    monkeypatch.setattr(HybridClock, name, broken)
+    with pytest.raises(AssertionError, match=r" then Sight"):
+        for seed in range(12):
+            deadlines.World(seed, 3).run()
