@@ -55,7 +55,7 @@ HOT = {
     "net/inbound net/inbox net/outbox net/transport net/long_values state/definitions watermark/announcer",
     "makoredis/server": "server turn/agenda turn/clock turn/timer lookup/routes lookup/keys state/conditions "
     "state/monitors state/oversize stats/latencies stats/counters sessions/clients sessions/request sessions/session "
-    "net/reactor notify/feed notify/source notify/stream scripts/scripting "
+    "sessions/used_shards net/reactor notify/feed notify/source notify/stream scripts/scripting "
     "acl/control settings/admission commands/transactions lookup/reach state/topology",
     "makoredis/server/execute": "bounds definitions handlers leader loop performing snapshot_reads values waiters "
     "watching wire",

@@ -9,7 +9,7 @@ from typing import Final, Protocol
 
 from makoredis.base import console
 from makoredis.base.ids import NodeId, ShardId
-from makoredis.base.levels import AGREED_ORDER, ARCHIVE
+from makoredis.base.levels import AGREED_ORDER, ARCHIVE, UNLOGGED_RESULTS
 from makoredis.base.record import changed
 from makoredis.base.tls import Poller
 from makoredis.base.uptime import uptime_seconds
@@ -483,6 +483,7 @@ class Node(Host):
 
     def _follow_level(self) -> None:
         self.shards.coordinator.agrees_on_order = self.levels.active >= AGREED_ORDER
+        self.shards.coordinator.confirms_results = self.levels.active >= UNLOGGED_RESULTS
         self.shards.roster.reports_clocks = self.levels.active >= ARCHIVE
 
     def _resize(self) -> None:

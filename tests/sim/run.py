@@ -8,7 +8,7 @@ every reply is `foretold`; those whose clients all want the same keys (`crowd`, 
 The kinds `placed…` have a replication factor, and nodes that join, leave and die.
 The kinds `mixed…` have witnesses and observers, and `cold…` drop every value from memory as soon as they may.
 In `deadlines` keys keep expiring. `once` resends transfers under MAKO ONCE.
-In `fast-path` leaders lose entries.
+In `fast-path` leaders lose entries, and `bystanders` must not notice a node's failure.
 `mistakes` has emptied disks and strangers, and `lost-majority` ends with `makoctl recover`; `restarted` does that, or
 `--alone`, after the survivors have restarted.
 Says how to repeat what fails, and which rare branches no run has reached.
@@ -30,6 +30,7 @@ from math import inf
 from typing import NamedTuple
 
 from tests.sim.cluster import (
+    bystanders,
     chaos,
     crowd,
     deadlines,
@@ -55,6 +56,7 @@ SERVERS = {
     "throng": crowd.Throng,
     "tagged": crowd.Tagged,
     "deadlines": deadlines.World,
+    "bystanders": bystanders.World,
     "listening": listening.World,
     "replicas": chaos.World,
     "resizing": resizing.World,

@@ -6,8 +6,8 @@
 
 Conflicts are not settled here: all shards take transactions in one order, so a hot key costs what a cold one does.
 
-* While all nodes are near and prompt, all requests share their `Rounds`. Otherwise only those do that need the same
-  nodes, so none waits for a shard that it does not need.
+* Requests share their `Rounds` if they need the same nodes, so none waits for a shard that it does not need.
+* Clients that use all shards anyway share *mixed* rounds, while nodes are near and prompt, and shards can fail over.
 * Where leaders are far away, a round takes too long to wait for. Only groups that queue for locks have rounds there,
   and these end with the votes.
 * A round has about as many requests as there is time to run, oldest first, so the work per request does not grow with
@@ -35,6 +35,9 @@ ROUND_SIZE_MIN: Final = 100
 RUNNING_MAX: Final = 8
 """Requests of one line that cannot share a transaction and run at a time. One holds its locks for only a part of its
 time, so with a single one the key would be idle during replication."""
+FAILOVER_VOTERS_MIN: Final = 3
+ROAMING_SHARDS: Final = 5
+"""A client that has lately used so many shards counts as using all."""
 _ALL_NODES: Final[frozenset[int]] = frozenset()
 
 
@@ -60,6 +63,8 @@ class Contention:
         self._has_changed = False
         """Whether a round may have become due."""
         self._is_far = False
+        self._has_failover = False
+        """Whether a shard outlives its leader's node, or there is no other node."""
         self._due: list[Group] = []
         self._lines: dict[Line, _Waiting] = {}
 
@@ -78,6 +83,9 @@ class Contention:
         """Returns the requests that have waited for as long as a transaction may take. Nothing of them has happened."""
         self._rounds = {nodes: each for nodes, each in self._rounds.items() if not nodes or not each.is_idle()}
         self._has_changed = any(len(each.waiting) > 0 for each in self._rounds.values())
+        shards = self._shards
+        voters = shards.members_of(shards.slots.shards[0]).voters
+        self._has_failover = len(voters) >= FAILOVER_VOTERS_MIN or len(shards.peers()) == 0
         latest_us = self._coordinator.now_us - self._coordinator.give_up_after_us
         overdue: list[Member] = []
         for line in self._lines.values():
@@ -93,7 +101,7 @@ class Contention:
         shards, coordinator, now = self._shards, self._coordinator, self._node.now()
         self._is_far = any(replica.knows_early for replica in shards.replicas.values())
         may_mix = not self._is_far and coordinator.is_prompt() and coordinator.hears(shards.slots.shards)
-        coordinator.may_widen = may_mix and not shards.slots.is_changing
+        may_mix, coordinator.are_shards_near = may_mix and self._has_failover, not self._is_far
         ready, self._ready, self._has_changed = self._ready, [], False
         self._assign(ready, may_mix=may_mix)
         is_delayed = False
@@ -109,11 +117,12 @@ class Contention:
 
     def _assign(self, members: list[Member], *, may_mix: bool) -> None:
         """Has requests wait for a round."""
-        if may_mix:
-            self._rounds[_ALL_NODES].waiting += members
-            return
-        shards = self._shards
+        shards, mixed = self._shards, self._rounds[_ALL_NODES]
+        shard_count = min(len(shards.slots.shards), ROAMING_SHARDS)
         for member in members:
+            if member.session.used_shards.note(member.divided) >= shard_count and may_mix:
+                mixed.waiting.append(member)
+                continue
             if not self._coordinator.hears(member.divided):
                 self._add_alone(member)
                 continue
@@ -122,7 +131,7 @@ class Contention:
             rounds.waiting.append(member)
 
     def _begin_round(self, rounds: Rounds, now: float, *, is_mixed: bool, may_mix: bool) -> None:
-        if is_mixed != may_mix:  # that has changed while they waited
+        if is_mixed and not may_mix:  # that has changed while they waited
             self._ready, rounds.waiting = rounds.waiting + self._ready, []
             return
         members, rounds.waiting = rounds.waiting[: self._round_size], rounds.waiting[self._round_size :]

@@ -20,6 +20,7 @@ from makoredis.server.lookup.reach import EXEC
 from makoredis.server.lookup.routes import Route
 from makoredis.server.sessions.caching import Tracking
 from makoredis.server.sessions.request import NO_WATCHES, Request
+from makoredis.server.sessions.used_shards import UsedShards
 from makoredis.server.users.user import User
 from resp.encode import encode
 from resp.parser import RequestLimits, RequestParser
@@ -154,6 +155,7 @@ class Session(Request):
         """How often in a row its keys were in another shard."""
         self.cut_max = 1 << 30
         """The next request begins no step behind so many commands. It falls when requests are cut short."""
+        self.used_shards = UsedShards()
         self.careful_until = 0.0
         """Until then its scripts run alone, since one was declined in a batch; monotonic seconds."""
         self.hears_after_ts = 0

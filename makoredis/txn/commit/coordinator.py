@@ -97,8 +97,10 @@ class Coordinator:
         self.now_us = 0
         self.agrees_on_order = True
         """Kept by the driver: whether the cluster's feature level allows that (`shard_order`)."""
-        self.may_widen = False
-        """Kept by the driver: whether all shards are near and stay, so that a vector may name more than it has to."""
+        self.confirms_results = True
+        """Kept by the driver: likewise (`Prepare`)."""
+        self.are_shards_near = False
+        """Kept by the driver: whether watermarks come from the leaders sooner than from this node's replicas."""
         self.begun = 0
         """Transactions."""
         self.attempts = 0
@@ -299,7 +301,7 @@ class Coordinator:
         self._heard_us[shard] = self.now_us
         self._late.discard(shard)
         transaction = self._by_id.get(message.id)
-        if type(message) is Committed and is_long(len(message.results or b"")):
+        if type(message) is Committed and (message.is_unlogged or is_long(len(message.results or b""))):
             self._messages.append((shard, Received(message.id)))
         if transaction is None:
             if type(message) is Proposed and message.is_read_only:  # a copy of a read has been queued
@@ -359,9 +361,8 @@ class Coordinator:
         transaction.proposals, transaction.votes, transaction.results = {}, {}, {}
         transaction.committed, transaction.withheld = set(), {}
         transaction.epochs = [(shard, self._epoch_of(shard)) for shard in sorted(parts)]
-        others = len(self.knowledge.shards) - len(parts)
-        is_most = others <= 0 or (transaction.is_mixed and others < len(parts))
-        transaction.is_wide = transaction.is_independent and self.may_widen and is_most
+        has_all_shards = len(parts) >= len(self.knowledge.shards)
+        transaction.is_wide = transaction.is_independent and has_all_shards and self.are_shards_near
         self._send_prepares(transaction)
 
     def _epoch_of(self, shard: int) -> int:
@@ -404,6 +405,7 @@ class Coordinator:
             transaction.is_independent,
             transaction.is_wide,
             transaction.session,
+            self.confirms_results,
         )
 
     def _note_answer(self, transaction: Coordinated, shard: int) -> None:
@@ -451,7 +453,7 @@ class Coordinator:
         if must_lock or transaction.is_read_only:
             self.is_contended = is_contended
         if not must_lock:
-            self._run(transaction, is_wide=transaction.is_wide or (is_contended and self.may_widen))
+            self._run(transaction)
             return
         transaction.phase = Phase.LOCKING
         transaction.phase_ends_us = self.now_us + self.prepare_timeout_us * QUEUED_PATIENCE + transaction.patience_us
@@ -522,7 +524,7 @@ class Coordinator:
 
     # -- committing
 
-    def _run(self, transaction: Coordinated, *, is_wide: bool) -> None:
+    def _run(self, transaction: Coordinated) -> None:
         """Commits an independent transaction. Whatever it will see has a lower timestamp than its own."""
         ts, vector = transaction.ts, self._seen_vector(transaction)
         if transaction.is_tentative and not self.hears([shard for shard, _ in vector]):
@@ -530,8 +532,6 @@ class Coordinator:
             self._finish(transaction, Verdict.DECLINED)
             return
         origins = [origin for proposal in transaction.proposals.values() for origin in proposal.origins]
-        if is_wide and len(transaction.parts) < len(self.knowledge.shards):
-            origins += [(shard, self._epoch_of(shard)) for shard in self.knowledge.shards]
         for origin in origins:
             if origin[0] not in transaction.parts and self._may_name(origin[0], origin[1]):
                 vector[origin] = ts - 1

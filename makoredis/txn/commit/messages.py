@@ -112,9 +112,11 @@ class Prepare(Wire, tag=1):
     is_independent: bool = False
     """Whether the outcome depends on no vote, so that each shard may run its part once, without locks."""
     is_wide: bool = False
-    """Whether its vector will name every shard. Then a participant need not say on which ones its keys depend."""
+    """Whether every shard takes part. Then a participant need not say on which ones its keys depend."""
     session: int = 0
     """Of an independent transaction that writes: under which number the deduplication table keeps its results."""
+    confirms_results: bool = False
+    """Whether the coordinator answers `Committed.is_unlogged`; from feature level 4 on."""
 
 
 class Proposed(Wire, tag=10):
@@ -201,10 +203,12 @@ class Committed(Wire, tag=5):
     shard: int
     results: bytes | None = None
     """Of a transaction that has run without a vote; None if they are lost."""
+    is_unlogged: bool = False
+    """Whether they hold the watermark until `Received` comes."""
 
 
 class Received(Wire, tag=12):
-    """The coordinator has results that were too long for the log."""
+    """The coordinator has results that are long, or not in the log."""
 
     id: TransactionId
 

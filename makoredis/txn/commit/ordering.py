@@ -17,7 +17,7 @@ from typing import TYPE_CHECKING
 
 from makoredis.base.marks import rare_branch
 from makoredis.txn.commit.messages import Aborted, Commit, Committed, Proposed, Refusal, TransactionId
-from makoredis.txn.commit.timing import is_long, sending_us
+from makoredis.txn.commit.timing import LOGGED_EXCESS_BYTES, is_long, sending_us
 from makoredis.txn.commit.undecided import INQUIRIES_MAX, Stage, Undecided
 from makoredis.txn.dedup.records import JointAnswers
 from makoredis.txn.dedup.table import COORDINATOR_SESSIONS
@@ -38,7 +38,8 @@ class Results:
         self.message = message
         self.ts = ts
         self.size = size
-        self.is_long = is_long(size)
+        self.is_long = message.is_unlogged or is_long(size)
+        """Whether they are kept until the coordinator confirms them."""
         self.unlogged_session = session if self.is_long else 0
         """The `Prepare.session` of a write whose results are not in the log. They hold the watermark."""
         self.repeat_us = 0
@@ -268,7 +269,9 @@ class Ordering:
             self._strand(transaction, place)
             return
         id, ts, session = prepare.id, place.ts, prepare.session
-        kept = Results(prepare.coordinator, Committed(id, participant.shard, results), ts, len(results), session)
+        is_excess = len(results) > len(prepare.part.operation) + LOGGED_EXCESS_BYTES
+        message = Committed(id, participant.shard, results, is_excess and session > 0 and prepare.confirms_results)
+        kept = Results(prepare.coordinator, message, ts, len(results), session)
         logged = (session, results) if session and not kept.is_long else None
         reads = participant.reads_of(place.names, access.effects)
         cross = CrossShard(id, transaction.dependencies, [], [], reads, logged)

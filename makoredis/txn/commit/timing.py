@@ -6,6 +6,8 @@ MEBIBYTE_US: Final = 200_000
 """So long each of a message's mebibytes may take to arrive, on a busy machine or a slow network."""
 LONG_BYTES = 1 << 20
 """Results from this length on are logged only if their coordinator does not confirm them in time."""
+LOGGED_EXCESS_BYTES = 1024
+"""The same holds for results that are so much longer than their commands, so the log's size follows the writes."""
 
 
 def sending_us(size: int) -> int:

@@ -64,6 +64,7 @@ LIMITS: dict[str, tuple[float, ...]] = {
     "scheduler.SECONDS_MAX": (-1,),
     "slot_migration.BATCH_KEYS": (1, 3),
     "slot_migration.SCAN_KEYS": (1, 3),
+    "timing.LOGGED_EXCESS_BYTES": (-1000, -50),
     "timing.LONG_BYTES": (10, 60),
     "two_phase.REFUSED_MAX": (2, 10),
     "values.ELEMENTS_PER_CHANGE": (0,),

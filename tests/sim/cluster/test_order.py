@@ -199,9 +199,22 @@ def test_a_read_in_one_round_does_not_pass_a_writer(world, guard):
 LONG = 2 << 20
 
 
-def cut_off_with_long_results(world, monkeypatch):
+@pytest.mark.parametrize(
+    "sent", [["GET a", "INCR b"], ["INCR {a}1", "GET a", "INCR b"], ["MULTI", "INCR b", "GET a", "EXEC"]]
+)
+def test_the_log_does_not_grow_with_what_is_read(world, sent):
+    world.ask(1, "SETRANGE a 20000 x")
+    sizes, core = [], world.node(3).group(3).core
+    propose = core.propose
+    core.propose = lambda payload: sizes.append(len(payload)) or propose(payload)
+    client = world.send(1, *sent)
+    world.run(1000)
+    assert len(client.replies) > 20_000 and client.waited_ms() < 20 and 0 < sum(sizes) < 400
+
+
+def cut_off_with_long_results(world, monkeypatch, size=LONG):
     """Node 1 commits a write with a long read of shard 3, and neither gets its results nor asks for them."""
-    world.ask(1, f"SETRANGE a {LONG - 1} x")
+    world.ask(1, f"SETRANGE a {size - 1} x")
     coordinator = world.node(1).node.shards.coordinator
     step, coordinator.give_up_after_us = coordinator.step, 20_000 * MS
     monkeypatch.setattr(coordinator, "step", lambda message: type(message) is Committed or step(message))
@@ -213,9 +226,10 @@ def cut_off_with_long_results(world, monkeypatch):
 
 @pytest.mark.parametrize("logged_ms", [None, 0, 2, 5, 20, 6000])
 @pytest.mark.parametrize("fault", ["none", "crash", "transfer"])
-def test_long_results_reach_a_coordinator_that_was_cut_off(world, monkeypatch, fault, logged_ms):
+@pytest.mark.parametrize("size", [20_000, LONG])
+def test_long_results_reach_a_coordinator_that_was_cut_off(world, monkeypatch, fault, logged_ms, size):
     """If the leader fails before they are in the log, the transaction is void and runs again."""
-    client = cut_off_with_long_results(world, monkeypatch)
+    client = cut_off_with_long_results(world, monkeypatch, size)
     if logged_ms is not None:
         world.until(lambda: not world.participant(3).two_phase.ordering.results)
     world.run(20 if logged_ms is None else logged_ms)
@@ -226,7 +240,7 @@ def test_long_results_reach_a_coordinator_that_was_cut_off(world, monkeypatch, f
     assert world.ask(2, "MSET {a}1 1 {c}1 1") == "OK", "the watermark goes on"
     monkeypatch.undo()
     world.until(lambda: len(replies(client)) == 4)
-    assert replies(client)[-1] == [1, "\0" * (LONG - 1) + "x"]
+    assert replies(client)[-1] == [1, "\0" * (size - 1) + "x"]
     assert world.ask(2, "GET c") == "1"
 
 

@@ -355,7 +355,7 @@ class World:
         """Begins a transaction, as an independent one if it is that, mostly, and the options do not say."""
         coordinator = node.coordinator
         coordinator.agrees_on_order = self.now_us >= self.options.ordered_from_us * (1 + node.id / 10)
-        coordinator.may_widen = self.options.widens
+        coordinator.are_shards_near = self.options.widens
         needs_votes = "combine" in options or any(part.watches for part in parts.values())
         may_be = coordinator.agrees_on_order and not needs_votes
         if options["is_independent"] if "is_independent" in options else may_be and self.choices.random() < 0.8:
