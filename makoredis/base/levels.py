@@ -33,6 +33,8 @@ SCRIPT_TIME: Final = 4
 """Shards and coordinators pass on the last microsecond that a script has seen."""
 UNLOGGED_RESULTS: Final = 4
 """Coordinators confirm results that are longer than their commands, so these stay out of the log."""
+CHAINED_TRIES: Final = 4
+"""A blocked client that moves an element waits for the clients that it wakes."""
 CLIENT_MEMORY: Final = 4
 """`maxmemory-clients`, and `cold-values` as a shared setting."""
 COLD_PARTS: Final = 4

@@ -205,16 +205,18 @@ class Division:
         return True
 
     def overtakers(self) -> list[Member]:
-        """The pipelines that would get ahead of a blocked client, which is to be served between two of their steps.
+        """The pipelines that could get ahead of a blocked client, which is to be served between two of their steps.
 
-        That takes two uses of awaited keys: the same one again, or another one of the same client.
+        That client may push to any key, so it is enough that a step before the last one has used an awaited key.
         """
-        found: list[Member] = []
-        for member in self.group.members if self._awaited else ():
-            awaited = [name for name in member.names if name in self._awaited]
-            if len(awaited) > 1 and member.request.step_end(0) < len(member.places):
-                found.append(member)
-        return found
+        return [member for member in self.group.members if self._awaited and self._wakes_early(member.request)]
+
+    def _wakes_early(self, request: Request) -> bool:
+        last = 0
+        while request.step_end(last) < len(request.routes):
+            last = request.step_end(last)
+        earlier = [names_of(request.routes[at], request.commands[at], request.context_at(at)[0]) for at in range(last)]
+        return any(not self._awaited.isdisjoint(names) for names in earlier)
 
     def answer(self) -> None:
         """Gives each request its result. Reads whose replies were too long end before their first step without one."""

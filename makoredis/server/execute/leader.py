@@ -312,7 +312,7 @@ class Leader:
         for each in requests:
             ticket, part, program = batch.ticket(each), each.part, None
             if part is not None and part.operation == AWAIT_TRIES:
-                self._await_tries(batch.shard, ticket, part.names)
+                self._await_tries(batch.shard, ticket, part)
                 continue
             if part is None:
                 request, is_write = each.copy(), each.is_write
@@ -462,7 +462,7 @@ class Leader:
         waiters = self.waiters.get(participant.shard)
         if waiters is None or waiters.participant is not participant:
             if waiters is not None:
-                waiters.dismiss(list(waiters.by_origin.values()))
+                waiters.close()
             waiters = self.waiters[participant.shard] = Waiters(participant, self._wake)
         return waiters
 
@@ -479,9 +479,9 @@ class Leader:
         self._waiters_of(participant).add(Waiter(NodeId(batch.node), origin, request.sequence, names, queue, parked))
         request.stop = Stop.PARKED
 
-    def _await_tries(self, shard: int, ticket: Ticket, names: list[Name]) -> None:
+    def _await_tries(self, shard: int, ticket: Ticket, part: Part) -> None:
         waiters, answer = self.waiters.get(shard), EmptyReply(self.shards, ticket)
-        gates = [] if waiters is None else waiters.tries_on(names)
+        gates = [] if waiters is None else waiters.tries_on(part.names, part.after_ts)
         if gates:
             JointGate(gates).waiters.append(answer)
         else:
@@ -514,34 +514,34 @@ class Leader:
 
     def has_ready(self) -> bool:
         """Whether `serve_waiters` has something to do."""
-        return len(self.waiters) > 0 and any(waiters.participant.awaited.ready for waiters in self.waiters.values())
+        return len(self.waiters) > 0 and any(waiters.has_work() for waiters in self.waiters.values())
 
     def serve_waiters(self) -> None:
         """Serves the clients whose keys were changed outside a batch."""
         for shard, waiters in list(self.waiters.items()):
             participant = waiters.participant
-            if not participant.awaited.ready:
-                continue
-            if self.serving(shard) is participant and not self._needs_checks(participant):
+            if participant.awaited.ready and self.serving(shard) is participant and not self._needs_checks(participant):
                 self._serve_waiters(participant)
-                continue
+            tries: list[Gate] = []
             while participant.awaited.ready:
                 ready, participant.awaited.ready = participant.awaited.ready, {}
                 for name in ready:
-                    waiters.serve(name, _decline)
+                    tries += waiters.serve(name, _decline)
+            waiters.follow_ended(tries)
 
     def _serve_waiters(self, participant: Participant) -> None:
         execution = self._begin(participant, is_write=True)
-        execution.waiters = self._waiters_of(participant)
+        waiters = execution.waiters = self._waiters_of(participant)
         execution.serve_waiters()
         self._commit(execution, Batch(self, self.shards.node, 0, ShardId(participant.shard), []), None)
+        waiters.follow_ended(execution.tries or [])
 
     def tick(self) -> None:
         """Ends the queues of leaderships that are over or empty, and the tries that take too long."""
         for shard, waiters in list(self.waiters.items()):
             replica = self.shards.replicas.get(ShardId(shard))
             if replica is None or replica.participant is not waiters.participant or not waiters.by_origin:
-                waiters.dismiss(list(waiters.by_origin.values()))
+                waiters.close()
                 waiters.participant.awaited.ready.clear()
                 del self.waiters[shard]
             else:

@@ -4,7 +4,8 @@ A waiter is one of two kinds:
 
 * *Parked*: all its keys are in this shard. The leader has its request and runs it right behind the change.
 * *Registered*: its command needs other shards, or its client's node. The leader wakes that node, keeps an element back
-  for it, and holds the pusher's reply, and the parked waiters behind it, until the node has tried the command.
+  for it, and holds the pusher's reply, and the waiters behind it, until the node has tried the command. If a change
+  has something for those too, the reply waits for their tries in turn.
 
 Waiters stand in one queue per key and kind of command, in order of arrival. Serving stops at the first that finds
 nothing, so a wake-up costs the same however many wait. The queues end with the leadership; the clients' nodes notice
@@ -22,7 +23,7 @@ from makoredis.data.values import List, SortedSet, Stream
 from makoredis.server.lookup.keys import Name
 from makoredis.server.sessions.request import Request
 from makoredis.txn.dedup.records import Origin
-from makoredis.txn.gate import Gate
+from makoredis.txn.gate import Gate, JointGate
 from makoredis.txn.shard.participant import Participant
 
 LIST: Final = "list"
@@ -46,6 +47,24 @@ def is_exact(queue: str) -> bool:
     return queue in (LIST, SORTED_SET)
 
 
+class Try(Gate):
+    """Opens when a woken client's node has tried its command, and those have been served that waited behind it."""
+
+    def __init__(self, number: int, last_number: int, woken_ts: int, woken_us: int) -> None:
+        super().__init__()
+        self.number = number
+        """That of its waiter."""
+        self.last_number = last_number
+        """Of the last waiter that was there at the change. Later ones could keep it closed for ever."""
+        self.woken_ts = woken_ts
+        self.woken_us = woken_us
+        self.lengths: dict[Name, int] = {}
+        """Of the keys that had something for it, when they first had."""
+
+    def release(self) -> None:
+        self.open()
+
+
 class Waiter:
     """A client that waits."""
 
@@ -59,9 +78,10 @@ class Waiter:
         self.queue = queue
         self.request = request
         """None: it is only registered."""
-        self.tried: Gate | None = None
-        """While it is woken: opens when its node has tried the command."""
-        self.woken_us = 0
+        self.number = 0
+        """Counts the waiters of a leadership, in order of arrival."""
+        self.tried: Try | None = None
+        """While it is woken."""
 
 
 TryParked = Callable[[Waiter, Request], Stop]
@@ -77,6 +97,9 @@ class Waiters:
         self._queues: dict[Name, dict[str, OrderedDict[Origin, Waiter]]] = {}
         self._woken: dict[Origin, Waiter] = {}
         """Those whose `tried` is closed."""
+        self._count = 0
+        self.ended: list[Try] = []
+        """Tries that are over. `follow_ended` opens them, once the waiters behind them have been looked at."""
 
     def add(self, waiter: Waiter) -> None:
         """Queues a waiter. A client that is there already for the same keys keeps its place."""
@@ -88,6 +111,8 @@ class Waiters:
             self._end_try(old)
             if is_new:
                 self.remove(old)
+        self._count += is_new
+        waiter.number = self._count if old is None or is_new else old.number
         awaited = self.participant.awaited
         self.by_origin[waiter.origin] = waiter
         for name in waiter.names:
@@ -129,10 +154,19 @@ class Waiters:
             self.send(waiter.node, WakeWaiter(self.participant.shard, *waiter.origin))
             self.forget(waiter.origin, waiter.sequence)
 
+    def close(self) -> None:
+        """The leadership is over, or nobody waits."""
+        self.dismiss(list(self.by_origin.values()))
+        self.follow_ended([])
+
+    def has_work(self) -> bool:
+        """Whether `serve` or `follow_ended` is due."""
+        return len(self.participant.awaited.ready) > 0 or len(self.ended) > 0
+
     def tick(self) -> None:
         """A node that does not try a woken command holds up nobody for long."""
         latest = self.participant.now_us - self.participant.resolve_after_us
-        for waiter in [waiter for waiter in self._woken.values() if waiter.woken_us < latest]:
+        for waiter in [waiter for waiter in self._woken.values() if waiter.tried and waiter.tried.woken_us < latest]:
             self.dismiss([waiter])
 
     def serve(self, name: Name, try_parked: TryParked) -> list[Gate]:
@@ -146,11 +180,23 @@ class Waiters:
                 self._serve_queue(name, kind, queue, try_parked, tries)
         return tries
 
-    def tries_on(self, names: list[Name]) -> list[Gate]:
-        """The `tried` gates of the waiters of these keys that are woken now."""
+    def follow_ended(self, successors: list[Gate]) -> None:
+        """Opens the tries that are over, or has them wait for those to which they have passed on."""
+        ended, self.ended = self.ended, []
+        for tried in ended:
+            behind = [each for each in successors if isinstance(each, Try) and each.number <= tried.last_number]
+            for each in behind:
+                each.last_number = min(each.last_number, tried.last_number)
+            if behind:
+                JointGate(behind).waiters.append(tried)
+            else:
+                tried.open()
+
+    def tries_on(self, names: list[Name], since_ts: int) -> list[Gate]:
+        """The `tried` gates of the waiters of these keys that are woken now, if that was not before a timestamp."""
         among = set(names)
         gates = [waiter.tried for waiter in self._woken.values() if not among.isdisjoint(waiter.names)]
-        return [gate for gate in gates if gate is not None]
+        return [gate for gate in gates if gate is not None and gate.woken_ts >= since_ts]
 
     def _serve_queue(
         self, name: Name, kind: str, queue: OrderedDict[Origin, Waiter], try_parked: TryParked, tries: list[Gate]
@@ -165,7 +211,7 @@ class Waiters:
             if request is None:
                 if waiter.tried is None or not is_exact(kind):
                     tries.append(self._wake(waiter, name[1]))
-                kept_back += 1
+                kept_back = max(kept_back + 1, self._kept_for(waiter, name) if is_exact(kind) else 0)
             elif kept_back and kind != READERS:
                 break  # it would take the first element, which is for a client ahead of it; that one's try passes on
             elif not self.participant.asked.is_last(*waiter.origin, waiter.sequence, request.attempt):
@@ -180,6 +226,12 @@ class Waiters:
         for waiter in served:
             self.remove(waiter)
         self.dismiss(dismissed)
+
+    def _kept_for(self, waiter: Waiter, name: Name) -> int:
+        """A woken client keeps all elements that it was woken for, or the next one's node could be quicker."""
+        value = self.participant.space.databases[name[0]].get(name[1])
+        assert waiter.tried is not None and isinstance(value, List | SortedSet)
+        return waiter.tried.lengths.setdefault(name, len(value))
 
     def _has_something(self, name: Name, kind: str, kept_back: int) -> bool:
         """Whether a key may serve a queue. A consumer group also has to hear that its stream is gone."""
@@ -197,7 +249,7 @@ class Waiters:
     def _wake(self, waiter: Waiter, key: bytes | None = None) -> Gate:
         self.send(waiter.node, WakeWaiter(self.participant.shard, *waiter.origin, key))
         if waiter.tried is None:
-            waiter.tried, waiter.woken_us = Gate(), self.participant.now_us
+            waiter.tried = Try(waiter.number, self._count, self.participant.clock.last, self.participant.now_us)
             self._woken[waiter.origin] = waiter
         return waiter.tried
 
@@ -210,4 +262,4 @@ class Waiters:
         tried, waiter.tried = waiter.tried, None
         if tried is not None:
             del self._woken[waiter.origin]
-            tried.open()
+            self.ended.append(tried)

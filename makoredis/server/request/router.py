@@ -14,7 +14,7 @@ from typing import Final
 
 from makoredis.base.errors import ClientError
 from makoredis.base.ids import NodeId
-from makoredis.base.levels import AGREED_ORDER
+from makoredis.base.levels import AGREED_ORDER, CHAINED_TRIES
 from makoredis.cluster.directory.shard_set import METADATA
 from makoredis.cluster.net.batch_messages import BatchAnswered, BatchRecorded, Stop
 from makoredis.cluster.node import Node
@@ -301,12 +301,14 @@ class Router:
         """Has a request wait until the clients that it may have woken have tried their commands, as a leader's batch
         does by itself. Returns whether there are any; the request ends again then."""
         names, table = session.own_notes().awaited, self.slots.table
-        is_try = session.routes[0].kind == BLOCKING  # it would wait for itself
-        is_in_block = session.then is not None  # clients are served behind its last command
-        if not names or is_try or is_in_block or self.node.levels.active < AGREED_ORDER:
+        is_try = session.routes[0].kind == BLOCKING
+        has_own_commands = session.before is not None  # clients are served behind its block's last command
+        if not names or has_own_commands or self.node.levels.active < (CHAINED_TRIES if is_try else AGREED_ORDER):
             return False
         shard, end = table.shard_of(names[0][1]), partial(self.requests.end, session)
-        part = Part(AWAIT_TRIES, [], names=[name for name in names if table.shard_of(name[1]) == shard])
+        since_ts = session.seen_ts if is_try else 0  # a client that was woken earlier may be waiting for this one
+        own = [name for name in names if table.shard_of(name[1]) == shard]
+        part = Part(AWAIT_TRIES, [], after_ts=since_ts, names=own)
         names[:] = [name for name in names if table.shard_of(name[1]) != shard]
         self.requests.ask(session, shard, part, lambda reply: end(), end, follows_commit=True)
         return True

@@ -720,7 +720,7 @@ class Coordinator:
             self._attempt(transaction)
         elif self._is_held_up(transaction):
             self._abort(transaction)
-            if transaction.is_mixed:
+            if transaction.is_mixed or (transaction.is_tentative and transaction.withheld):
                 finished = self._finish(transaction, Verdict.DECLINED)
                 finished.is_late = True
                 finished.blocked = [name for names in transaction.withheld.values() for name in names]

@@ -45,12 +45,12 @@ def test_who_waits_for_a_hot_key_goes_with_all_who_come_meanwhile(
         world.send(1, *requests)
         world.run(5)
     world.run(200)
-    assert len(world.participant(3).locks.waiting()) <= 2, "the first one, and one for its line"
+    assert len(world.participant(3).locks.waiting()) == 1
     world.participant(3).unlock("somebody")
     world.run(200)
-    assert executed() <= 3
+    assert executed() == 2
     if requests[0] == "MULTI":
-        assert (world.info(1, "bundles_committed"), world.info(1, "bundled_requests")) == (2, 29)
+        assert (world.info(1, "bundles_committed"), world.info(1, "bundled_requests")) == (1, 29)  # and one alone
     assert world.ask(2, "MGET a c") == ["30", "-30"]
 
 
