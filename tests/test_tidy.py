@@ -167,7 +167,11 @@ def test_cycles_are_found() -> None:
     assert _cycles(graph) == {frozenset("abc"), frozenset("de")}
 
 
-@pytest.mark.parametrize("package", ["server", "cluster", "txn"])
+def test_transactions_have_no_import_cycle() -> None:
+    assert not _cycles(_import_graph("makoredis/txn"))
+
+
+@pytest.mark.parametrize("package", ["server", "cluster"])
 def test_import_cycles_stay_small(package: str) -> None:
     """Imports for the type checker count too."""
     large = [sorted(each) for each in _cycles(_import_graph(f"makoredis/{package}")) if len(each) > CYCLE_FILES_MAX]

@@ -82,7 +82,7 @@ class Clients(Protocol):
     def peer_gone(self, node: NodeId) -> None: ...
 
     def run_part(self, access: Access, operation: bytes) -> bytes:
-        """Runs what a shard has to do for a transaction (`txn.commit.messages.Part`)."""
+        """Runs what a shard has to do for a transaction (`txn.messages.Part`)."""
         ...
 
     def replay(self, participant: Participant, records: list[Record]) -> int:
@@ -482,7 +482,7 @@ class Node(Host):
         self.keepers.tick(self.settings.log_bytes_per_checkpoint, self.disk.state, is_refusing=is_refusing)
 
     def _follow_level(self) -> None:
-        self.shards.coordinator.agrees_on_order = self.levels.active >= AGREED_ORDER
+        self.shards.coordinator.ways.agrees_on_order = self.levels.active >= AGREED_ORDER
         self.shards.coordinator.confirms_results = self.levels.active >= UNLOGGED_RESULTS
         self.shards.roster.reports_clocks = self.levels.active >= ARCHIVE
 

@@ -53,9 +53,11 @@ from makoredis.data.access import Access
 from makoredis.data.keyspace import Keyspace
 from makoredis.data.slot_table import SlotTable
 from makoredis.fastpath.pool import Record
-from makoredis.txn.commit.coordinated import Finished
-from makoredis.txn.commit.coordinator import Coordinator
-from makoredis.txn.commit.messages import (
+from makoredis.txn.coordinator.attempt import Finished
+from makoredis.txn.coordinator.coordinator import Coordinator
+from makoredis.txn.dedup.records import JointAnswers, RequestRecord
+from makoredis.txn.gate import Gate
+from makoredis.txn.messages import (
     Answer,
     Commit,
     CoordinatorMessage,
@@ -69,12 +71,11 @@ from makoredis.txn.commit.messages import (
     decode_coordinator_message,
     decode_shard_message,
 )
-from makoredis.txn.dedup.records import JointAnswers, RequestRecord
-from makoredis.txn.gate import Gate
 from makoredis.txn.shard.order import stride_for
 from makoredis.txn.shard.output import Output, Reply, Turned
-from makoredis.txn.shard.participant import RESOLVE_AFTER_US, Participant
+from makoredis.txn.shard.participant import Participant
 from makoredis.txn.shard.slot_routing import moved
+from makoredis.txn.shard.state import RESOLVE_AFTER_US
 from makoredis.txn.state.follower import Snapshot
 from makoredis.txn.watermark.tracker import Knowledge
 
@@ -308,8 +309,8 @@ class Shards:
 
     def set_patience(self, heartbeat_us: int, election_us: int) -> None:
         """Whoever waits for another node waits as long as befits the network that these times were chosen for."""
-        self.coordinator.resend_after_us = heartbeat_us
-        self.coordinator.prepare_timeout_us = election_us // 2
+        self.coordinator.timeouts.resend_after_us = heartbeat_us
+        self.coordinator.timeouts.prepare_timeout_us = election_us // 2
         self.resolve_after_us = election_us * 3 // 5
         self.leaders.silent_seconds = max(SILENT_SECONDS_MIN, 4e-6 * heartbeat_us)
 
@@ -781,7 +782,7 @@ class Shards:
             if participant is not None and (
                 participant.owes_answers()
                 or participant.is_busy()
-                or participant.two_phase.prepared
+                or participant.prepared
                 or participant.has_entry()
                 or participant.waiting_count()
             ):

@@ -5,7 +5,7 @@ waits for.
 
 * `watermark`: when a transaction is final
 * `shard`: a shard's leader
-* `commit`: two-phase commit
+* `coordinator`: the node that drives a transaction over several shards, by `messages` and with their `timing`
 * `state`: a replica, its checkpoint, and the snapshot over all shards
 * `dedup`: exactly-once execution
 """

@@ -23,7 +23,7 @@ from makoredis.cluster.shards import Shards
 from makoredis.cluster.state.loading import Progress
 from makoredis.consensus.types import Configuration
 from makoredis.data.slot_table import SLOT_TABLE_DB
-from makoredis.txn.commit.messages import Watermark
+from makoredis.txn.messages import Watermark
 from makoredis.txn.shard.participant import Participant
 
 CLOSING_ELECTIONS = 4
@@ -126,7 +126,7 @@ class Resizer:
             return closing(known, list(table.runs())) if table is not None and _is_empty(participant) else None
         if self._closing is None or self._closing[0].shard != replica.shard:
             is_shown = not participant.waiting_count() and participant.ts <= self._shards.snapshot.ts
-            if participant.two_phase.prepared or not is_shown:
+            if participant.prepared or not is_shown:
                 return None
             facts = list(participant.knowledge.closed.get(replica.shard, []))
             self._closing = (Watermark(replica.shard, participant.epoch, participant.pending.kept_ts, facts), now)
@@ -166,5 +166,5 @@ def _is_empty(participant: Participant) -> bool:
     table = participant.space.slot_table
     if table is None or participant.shard in table.shards or participant.pending.handovers:
         return False
-    locks = [lock for prepared in participant.two_phase.prepared.values() for lock in prepared.locks]
+    locks = [lock for prepared in participant.prepared.values() for lock in prepared.locks]
     return not any(lock.db == SLOT_TABLE_DB and lock.is_exclusive for lock in locks)

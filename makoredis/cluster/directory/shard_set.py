@@ -18,7 +18,7 @@ from makoredis.base.errors import ClientError
 from makoredis.base.ids import NodeId, ShardId
 from makoredis.base.record import Wire, changed, field, wire_decoder
 from makoredis.consensus.types import Configuration
-from makoredis.txn.commit.messages import Watermark
+from makoredis.txn.messages import Watermark
 
 SHARDS_MAX = 1024
 

@@ -28,9 +28,9 @@ from makoredis.data.keyspace import Keyspace
 from makoredis.data.paging import exceeds_memory
 from makoredis.data.slot_goals import Goal
 from makoredis.data.slot_table import HASH_BITS, SlotTable
-from makoredis.txn.commit.coordinated import Finished
-from makoredis.txn.commit.coordinator import Coordinator
-from makoredis.txn.commit.messages import Part
+from makoredis.txn.coordinator.attempt import Finished
+from makoredis.txn.coordinator.coordinator import Coordinator
+from makoredis.txn.messages import Part
 from makoredis.txn.shard.slot_migration import aim, batch, batch_effects, content, keys_in, runs_left
 
 BATCH_KEYS = 128

@@ -8,7 +8,7 @@ from enum import IntEnum
 from makoredis.base.record import Wire, field
 from makoredis.data.effects import Effect
 from makoredis.fastpath.pool import Record
-from makoredis.txn.commit.messages import Part, WatchedKey
+from makoredis.txn.messages import Part, WatchedKey
 
 
 class BatchedRequest(Wire):

@@ -18,7 +18,7 @@ from makoredis.cluster.state.log_retention import Hold
 from makoredis.consensus.messages import AppendRequest, encode_message
 from makoredis.consensus.types import Entry
 from makoredis.placement.reports import NodeReport
-from makoredis.txn.commit.messages import Watermark
+from makoredis.txn.messages import Watermark
 
 PROTOCOL_VERSION = 10
 """Nodes with another one refuse each other. `tests/golden/formats` knows what it stands for."""
@@ -189,7 +189,7 @@ class ReportResponse(Wire, tag=71):
 
 
 class ToShard(Wire, tag=20):
-    """For the leader of a shard: an encoded `txn.commit.messages.ShardMessage`."""
+    """For the leader of a shard: an encoded `txn.messages.ShardMessage`."""
 
     shard: int
     encoded: bytes

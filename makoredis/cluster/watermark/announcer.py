@@ -14,7 +14,7 @@ from makoredis.base.ids import NodeId, ShardId
 from makoredis.cluster.directory.leaders import Leaders
 from makoredis.cluster.directory.shard_set import METADATA
 from makoredis.cluster.net.messages import Advance, Announced, PeerMessage
-from makoredis.txn.commit.messages import Commit, Watermark
+from makoredis.txn.messages import Commit, Watermark
 from makoredis.txn.watermark.tracker import Knowledge
 
 PERIOD_SECONDS_MIN = 0.1

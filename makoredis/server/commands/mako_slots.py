@@ -16,7 +16,7 @@ from makoredis.data.slot_goals import Goal
 from makoredis.data.slot_table import SlotTable
 from makoredis.server.lookup.routes import NO_REPLY, session_command
 from makoredis.server.sessions.session import Session
-from makoredis.txn.commit.coordinated import Finished
+from makoredis.txn.coordinator.attempt import Finished
 from makoredis.txn.shard.slot_migration import aim, decode_described, describe
 from resp.encode import encode
 from resp.replies import OK, Map, Reply

@@ -21,7 +21,7 @@ from makoredis.server.lookup.reach import BETWEEN, BLOCKING, EXEC, KEYLESS, MESS
 from makoredis.server.lookup.routes import Route
 from makoredis.server.scripts.scripting import Scripting
 from makoredis.server.sessions.request import NO_STOP, Request
-from makoredis.txn.commit.messages import Part
+from makoredis.txn.messages import Part
 from resp.replies import OK
 
 _WITHOUT_KEYS: Final = KEYLESS | MESSAGE | SELECT | BETWEEN | UNWATCH

@@ -86,7 +86,7 @@ class Contention:
         shards = self._shards
         voters = shards.members_of(shards.slots.shards[0]).voters
         self._has_failover = len(voters) >= FAILOVER_VOTERS_MIN or len(shards.peers()) == 0
-        latest_us = self._coordinator.now_us - self._coordinator.give_up_after_us
+        latest_us = self._coordinator.now_us - self._coordinator.timeouts.give_up_after_us
         overdue: list[Member] = []
         for line in self._lines.values():
             if any(member.since_us <= latest_us for member in line.members):
@@ -100,13 +100,13 @@ class Contention:
         """The groups that begin now."""
         shards, coordinator, now = self._shards, self._coordinator, self._node.now()
         self._is_far = any(replica.knows_early for replica in shards.replicas.values())
-        may_mix = not self._is_far and coordinator.is_prompt() and coordinator.hears(shards.slots.shards)
-        may_mix, coordinator.are_shards_near = may_mix and self._has_failover, not self._is_far
+        is_prompt = coordinator.liveness.is_prompt() and coordinator.liveness.hears(shards.slots.shards)
+        may_mix, coordinator.are_shards_near = is_prompt and self._has_failover and not self._is_far, not self._is_far
         ready, self._ready, self._has_changed = self._ready, [], False
         self._assign(ready, may_mix=may_mix)
         is_delayed = False
         for nodes, rounds in list(self._rounds.items()):
-            if len(rounds.waiting) > 0 and rounds.is_due(now, coordinator.resend_after_us / 1e6):
+            if len(rounds.waiting) > 0 and rounds.is_due(now, coordinator.timeouts.resend_after_us / 1e6):
                 self._begin_round(rounds, now, is_mixed=not nodes, may_mix=may_mix)
             is_delayed = is_delayed or rounds.is_delayed()
         shards.is_round_delayed = is_delayed
@@ -123,7 +123,7 @@ class Contention:
             if member.session.used_shards.note(member.divided) >= shard_count and may_mix:
                 mixed.waiting.append(member)
                 continue
-            if not self._coordinator.hears(member.divided):
+            if not self._coordinator.liveness.hears(member.divided):
                 self._add_alone(member)
                 continue
             nodes = frozenset([shards.node, *[shards.leaders.of(ShardId(shard))[0] for shard in member.divided]])
@@ -145,7 +145,7 @@ class Contention:
         groups = [group for kind in kinds if kind for group in _filled(kind, is_mixed=is_mixed)]
         self._due += groups
         if self._is_far:
-            groups = [group for group in groups if group.is_fetched and self._coordinator.is_contended]
+            groups = [group for group in groups if group.is_fetched and self._coordinator.ways.is_contended]
         rounds.begin(groups, now)
 
     def has_votes(self, group: Group) -> None:

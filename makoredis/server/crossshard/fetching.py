@@ -35,8 +35,8 @@ from makoredis.server.lookup.reach import CENSUS, EXEC, MULTI, OTHER, Reach
 from makoredis.server.notify.pubsub import PubSub
 from makoredis.server.state.oversize import TOO_LARGE, Oversize
 from makoredis.server.turn.clock import TurnClock
-from makoredis.txn.commit.coordinator import PATIENCE_MAX_US
-from makoredis.txn.commit.messages import Part
+from makoredis.txn.coordinator.timeouts import PATIENCE_MAX_US
+from makoredis.txn.messages import Part
 from resp.encode import encode
 
 NAME_US: Final = 25

@@ -7,8 +7,8 @@ from makoredis.server.crossshard.parts import Missing
 from makoredis.server.lookup.keys import Name, Wanted
 from makoredis.server.sessions.request import Request
 from makoredis.server.sessions.session import Session, State
-from makoredis.txn.commit.coordinated import Verdict
-from makoredis.txn.commit.messages import WatchedKey
+from makoredis.txn.coordinator.attempt import Verdict
+from makoredis.txn.messages import WatchedKey
 
 if TYPE_CHECKING:
     from makoredis.server.crossshard.rounds import Rounds

@@ -26,8 +26,8 @@ from makoredis.server.scripts.scripting import Scripting
 from makoredis.server.sessions.clients import ClientTable
 from makoredis.server.sessions.request import NO_NANOS
 from makoredis.server.sessions.session import Session, State
-from makoredis.txn.commit.coordinated import Finished, Verdict
-from makoredis.txn.commit.messages import Part, TransactionId
+from makoredis.txn.coordinator.attempt import Finished, Verdict
+from makoredis.txn.messages import Part, TransactionId
 from makoredis.txn.shard.slot_routing import decode_moved
 from resp.encode import encode
 from resp.replies import NULL_ARRAY
@@ -115,7 +115,7 @@ class Scheduler:
             parts, has_combine = self.fetching.parts(group), not (is_alone and group.is_read_only)
         else:
             division = self._divisions[group] = Division(group, is_notifying=self._is_notifying())
-            is_independent = self.coordinator.agrees_on_order and is_independent_request(first.request)
+            is_independent = self.coordinator.ways.agrees_on_order and is_independent_request(first.request)
             parts = division.parts(self.scripting, self.scripting.clock.now_ms, is_independent=is_independent)
             has_combine = True
         self.coordinator.begin(
@@ -188,7 +188,7 @@ class Scheduler:
         """Passes members and locks on to a group that has these keys, too, if there may be one."""
         more = {name: int(self.shards.slots.shard_of(name[1])) for name in missing.names}
         is_much = missing.needs_all_shards() or len(more) > NAMES_MAX
-        if is_much or group.growths >= GROWTHS_MAX or not self.coordinator.hears(more.values()):
+        if is_much or group.growths >= GROWTHS_MAX or not self.coordinator.liveness.hears(more.values()):
             return
         heir = Group(group.members[0])
         heir.members, group.members = group.members, []

@@ -33,10 +33,10 @@ from makoredis.server.notify.pubsub import PubSub
 from makoredis.server.sessions.request import NO_NANOS, NO_STOP, SHARED, SIGNED, WHOLE, Request
 from makoredis.server.state.conditions import Conditions
 from makoredis.server.turn.clock import TurnClock
-from makoredis.txn.commit.messages import Part
 from makoredis.txn.dedup.records import JointAnswers, RequestRecord
 from makoredis.txn.gate import Gate, JointGate
 from makoredis.txn.gate import Waiter as AtGate
+from makoredis.txn.messages import Part
 from makoredis.txn.shard.output import Reply
 from makoredis.txn.shard.participant import Participant
 from makoredis.txn.shard.pending import NO_SHARDS

@@ -13,7 +13,7 @@ from makoredis.data.effects import Effect
 from makoredis.search.definition import Definition
 from makoredis.server.execute.ranges import Rows
 from makoredis.server.lookup.keys import Wanted
-from makoredis.txn.commit.messages import Part
+from makoredis.txn.messages import Part
 from makoredis.txn.shard.history import Change
 
 Notice = tuple[int, bytes, bytes, int]

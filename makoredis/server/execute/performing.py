@@ -80,7 +80,7 @@ class Performer:
     def run_part(self, access: Access, encoded: bytes) -> bytes:
         """Does a shard's part of a transaction."""
         operation = decode_operation(encoded)
-        if type(operation) is RunPart and self.node.shards.leader_on(access.space).two_phase.ordering.is_running:
+        if type(operation) is RunPart and self.node.shards.leader_on(access.space).is_running_decided:
             return self._run_decided(access, operation)
         return self._guarded(access, partial(self._perform, access, operation), operation)
 

@@ -66,7 +66,7 @@ def _lag_us(server: "Server", watermark: int, shards: Iterable[ShardId]) -> int:
 
 def _has_open_work(replica: ShardReplica) -> bool:
     status, participant = replica.core.status(), replica.participant
-    return status.last_index > status.commit_index or (participant is not None and bool(participant.two_phase.prepared))
+    return status.last_index > status.commit_index or (participant is not None and bool(participant.prepared))
 
 
 def watermark_lags_us(server: "Server") -> dict[ShardId, int]:
@@ -84,7 +84,7 @@ def _replica(replica: ShardReplica) -> str:
         f"role={'leader' if replica.is_leader else 'follower'},leader={replica.leader or 0},term={replica.term},"
         f"first={status.first_index},commit={status.commit_index},applied={replica.applied_index},last={status.last_index},"
         f"lag={max(lags, default=0)},log_bytes={replica.log_size.bytes},elections_won={replica.elections_won},"
-        f"prepared={len(participant.two_phase.prepared) if participant else 0},"
+        f"prepared={len(participant.prepared) if participant else 0},"
         f"voided={participant.voided_count if participant else 0},"
         f"sessions={replica.snapshot.local[replica.shard].requests.client_count()}"
     )

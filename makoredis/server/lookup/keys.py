@@ -14,7 +14,7 @@ from makoredis.commands.time_series.selections import SELECTIONS
 from makoredis.data.key_order import KeyRange
 from makoredis.server.lookup.reach import Reach
 from makoredis.server.lookup.routes import Route
-from makoredis.txn.commit.messages import KeyLock
+from makoredis.txn.messages import KeyLock
 from resp.numbers import parse_integer
 
 Name = tuple[int, bytes]

@@ -11,7 +11,7 @@ from makoredis.server.state.conditions import Conditions
 from makoredis.server.stats.counters import Stats
 from makoredis.server.stats.latency import LatencyMonitor
 from makoredis.server.turn.clock import TurnClock
-from makoredis.txn.commit.messages import Part
+from makoredis.txn.messages import Part
 
 EXPIRE_KEYS_PER_TICK = 2000
 """Per database, over all shards."""

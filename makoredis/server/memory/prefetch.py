@@ -40,7 +40,7 @@ from makoredis.server.request.router import Router
 from makoredis.server.sessions.request import Request
 from makoredis.server.sessions.session import Session, State
 from makoredis.server.state.conditions import Conditions
-from makoredis.txn.commit.messages import Prepare
+from makoredis.txn.messages import Prepare
 from makoredis.txn.shard.participant import Participant
 from makoredis.txn.state.replica import Replica
 
@@ -208,7 +208,7 @@ class Prefetch:
     def _hold_prepare(self, participant: Participant, message: Prepare) -> bool:
         """Returns whether it has to wait."""
         part, space = message.part, participant.space
-        if self._is_releasing or message.id in participant.two_phase.prepared or not self._needs_threads(space):
+        if self._is_releasing or message.id in participant.prepared or not self._needs_threads(space):
             return False
         names = part.names or [(each.db, each.key) for each in part.locks if each.key is not None]
         if not _has_cold(space, [name for name in names if name[0] != SLOT_TABLE_DB]):

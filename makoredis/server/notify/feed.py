@@ -243,7 +243,7 @@ class Feed:
     def _release_replies(self, now: float) -> None:
         """A shard that is down holds up the stream, and must not hold up the replies."""
         shards, stream = self.node.shards, self.stream
-        patience = shards.leaders.silent_seconds if shards.coordinator.hears(shards.slots.shards) else 0.0
+        patience = shards.leaders.silent_seconds if shards.coordinator.liveness.hears(shards.slots.shards) else 0.0
         awaited_ts = self.tracking.release_replies(stream.complete_ts(), now - patience)
         if awaited_ts > self._hurried_ts:
             self._hurried_ts = awaited_ts

@@ -39,8 +39,8 @@ from makoredis.server.request.shares import Shares
 from makoredis.server.sessions.request import Request
 from makoredis.server.sessions.session import Session
 from makoredis.server.turn.clock import TurnClock
-from makoredis.txn.commit.coordinated import Finished
-from makoredis.txn.commit.messages import Part
+from makoredis.txn.coordinator.attempt import Finished
+from makoredis.txn.messages import Part
 from resp.encode import encode
 from resp.replies import OK, Raw
 

@@ -31,7 +31,7 @@ from makoredis.server.lookup.routes import Route, Routes
 from makoredis.server.request.pause import adds_data
 from makoredis.server.sessions.session import Asides, Session
 from makoredis.server.state.conditions import Conditions
-from makoredis.txn.commit.messages import WatchedKey
+from makoredis.txn.messages import WatchedKey
 
 _WITHOUT_KEYS: Final = KEYLESS | SELECT | BETWEEN | UNWATCH | MULTI | EXEC
 _NOT_IN_BLOCKS: Final = MULTI | WATCH | UNWATCH | SELECT | BETWEEN

@@ -25,7 +25,7 @@ from makoredis.server.sessions.clients import ClientTable
 from makoredis.server.sessions.request import Request
 from makoredis.server.sessions.session import Errand, Session, State, Wait
 from makoredis.server.state.outage import timeout_error
-from makoredis.txn.commit.messages import Part
+from makoredis.txn.messages import Part
 from resp.encode import encode
 from resp.replies import Error
 
@@ -55,7 +55,7 @@ class Requests:
 
     def configure(self) -> None:
         """Applies `request-timeout-ms` to transactions over several shards."""
-        self.shards.coordinator.give_up_after_us = int(self.config.request_timeout_seconds * 1e6)
+        self.shards.coordinator.timeouts.give_up_after_us = int(self.config.request_timeout_seconds * 1e6)
 
     def in_flight(self) -> list[Session]:
         if not self._may_wait:

@@ -15,7 +15,7 @@ from makoredis.server.request.in_flight import Requests
 from makoredis.server.scripts.scripting import Scripting
 from makoredis.server.sessions.session import Session
 from makoredis.server.settings.propagation import Propagation
-from makoredis.txn.commit.messages import Part
+from makoredis.txn.messages import Part
 from makoredis.txn.shard.output import Reply
 
 

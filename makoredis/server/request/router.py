@@ -46,8 +46,8 @@ from makoredis.server.sessions.request import ALONE, FETCHED, PARKED, SHARED, SI
 from makoredis.server.sessions.session import Asides, Errand, Session, State
 from makoredis.server.state.conditions import Conditions
 from makoredis.server.state.outage import UNKNOWN_OUTCOME
-from makoredis.txn.commit.coordinated import Finished, Verdict
-from makoredis.txn.commit.messages import Part
+from makoredis.txn.coordinator.attempt import Finished, Verdict
+from makoredis.txn.messages import Part
 from makoredis.txn.shard.output import Reply
 from makoredis.txn.shard.slot_routing import decode_moved, is_moved
 from resp.decode import split_array
@@ -173,7 +173,7 @@ class Router:
         if is_pipeline and (session.watches or session.kinds & (WATCH | BLOCKING)) and self._cut_to_one_shard(session):
             return
         # At the shards a read logs no misses, and below level 3 notifications would be announced shard by shard.
-        is_unordered = self.conditions.config.data.notify_events != 0 and not self.shards.coordinator.agrees_on_order
+        is_unordered = self.conditions.config.data.notify_events != 0 and self.node.levels.active < AGREED_ORDER
         must_fetch = must_fetch or is_unordered or self.conditions.notes_misses
         if not must_fetch and self.scheduler.add(session, must_fetch=False):
             self._note_reads(session)

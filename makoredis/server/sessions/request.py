@@ -16,7 +16,7 @@ from makoredis.data.slot_table import SlotTable
 from makoredis.server.lookup.keys import MESSAGE_KEY, Name, names_of
 from makoredis.server.lookup.reach import EXEC, MESSAGE, MULTI, SELECT
 from makoredis.server.lookup.routes import Route
-from makoredis.txn.commit.messages import Part, WatchedKey
+from makoredis.txn.messages import Part, WatchedKey
 from resp.replies import OK, QUEUED
 
 SHARED: Final = 0

@@ -9,8 +9,8 @@ from collections.abc import Callable, Hashable
 from dataclasses import dataclass, field
 
 from makoredis.data.access import Access
-from makoredis.txn.commit.messages import Commit, Part, TransactionId
 from makoredis.txn.dedup.records import RequestRecord
+from makoredis.txn.messages import Commit, Part, TransactionId
 from makoredis.txn.shard.order import Place
 from makoredis.txn.shard.output import Reply, Turned
 from makoredis.txn.shard.pending import PendingTransaction

@@ -13,18 +13,15 @@ until the entry is chosen, so whoever wants them meanwhile has to be submitted, 
 from collections.abc import Sequence
 from functools import partial
 from random import Random
-from typing import TYPE_CHECKING
 
 from makoredis.data.access import Access
-from makoredis.txn.commit.messages import KeyLock
 from makoredis.txn.dedup.records import JointAnswers, RequestRecord
 from makoredis.txn.gate import Gate, JointGate, Waiter, void
+from makoredis.txn.messages import KeyLock
 from makoredis.txn.shard.locks import Name
 from makoredis.txn.shard.order import Place
 from makoredis.txn.shard.pending import PendingTransaction
-
-if TYPE_CHECKING:
-    from makoredis.txn.shard.participant import Participant
+from makoredis.txn.shard.state import ShardState
 
 
 class InPlace:
@@ -32,7 +29,7 @@ class InPlace:
 
     __slots__ = ("access", "entry_gate", "participant")
 
-    def __init__(self, participant: "Participant", rng: Random) -> None:
+    def __init__(self, participant: ShardState, rng: Random) -> None:
         self.participant = participant
         self.access = Access(participant.space, rng)
         self.entry_gate: Gate | None = None

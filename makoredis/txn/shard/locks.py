@@ -13,7 +13,7 @@ from typing import Any, Final
 
 from makoredis.data.keyspace import Keyspace
 from makoredis.data.slot_table import POSITION_MAX, SLOT_TABLE_DB, position_of
-from makoredis.txn.commit.messages import KeyLock
+from makoredis.txn.messages import KeyLock
 from makoredis.txn.shard.slot_routing import moved
 
 Name = tuple[int, bytes]

@@ -20,7 +20,7 @@ from heapq import heappop, heappush
 from typing import Final
 
 from makoredis.base.clock import HybridClock
-from makoredis.txn.commit.messages import KeyLock
+from makoredis.txn.messages import KeyLock
 from makoredis.txn.shard.locks import LockTable, Name
 
 STRIDE_MAX: Final = 256

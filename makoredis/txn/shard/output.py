@@ -3,8 +3,8 @@
 from collections.abc import Hashable
 
 from makoredis.base.record import record
-from makoredis.txn.commit.messages import Answer, CoordinatorMessage, Query, Watermark
 from makoredis.txn.gate import Gate
+from makoredis.txn.messages import Answer, CoordinatorMessage, Query, Watermark
 
 
 class Reply:

@@ -3,8 +3,8 @@ be shown (Mako §4, §5; docs/protocol.md).
 
 Inputs: `tick`, `submit`, `step`, `proposed`, `chosen`, `settle` (after the node's `Knowledge` has grown), `advance_to`
 (with the node's snapshot). Outputs: `take_entry` (to propose), `take_output` (messages, replies, a watermark to
-announce), and gates. Time comes in by `tick` and `now_us`. What it does for transactions over several shards is in
-`two_phase` and `ordering`.
+announce), and gates. Time comes in by `tick` and `now_us`. Its fields are in `state`, and what it does for
+transactions over several shards is in `commit`.
 
 A transaction of this shard alone is run in one of two ways. `submit` queues it behind locks and answers with its
 ticket. Or the driver runs it on the keyspace itself (`in_place`), and lets the reply wait at a gate.
@@ -25,51 +25,37 @@ an entry that names it is chosen, and all locks of what writes are held until it
 is final: its watermark may wait for somebody prepared beside it, who waits for its locks elsewhere.
 """
 
-from collections.abc import Callable, Hashable, Iterable, Sequence
+from collections.abc import Callable, Hashable, Sequence
 from functools import partial
 from random import Random
 
-from makoredis.base.clock import HybridClock
-from makoredis.base.marks import rare_branch
 from makoredis.base.record import changed
 from makoredis.data.access import Access
-from makoredis.data.effects import Effect, PutSlotTable, Undo
-from makoredis.data.slot_table import SLOT_TABLE_DB, SlotTable
-from makoredis.txn.commit.messages import KeyLock, Part, Prepare, Refusal, ShardMessage, WatchedKey, Watermark
-from makoredis.txn.commit.two_phase import TwoPhaseCommit
-from makoredis.txn.dedup.records import JointAnswers, RequestRecord
+from makoredis.data.effects import PutSlotTable
+from makoredis.txn.dedup.records import RequestRecord
 from makoredis.txn.dedup.sessions import Interval
-from makoredis.txn.dedup.table import AskedLast
 from makoredis.txn.encoding import encode_payload
-from makoredis.txn.entries import CrossShard, EntryPayload, TransactionRecord
+from makoredis.txn.entries import EntryPayload, TransactionRecord
 from makoredis.txn.gate import Gate, void
-from makoredis.txn.shard.awaited import AwaitedKeys
+from makoredis.txn.messages import KeyLock, Part, Prepare, Refusal, ShardMessage, Watermark
+from makoredis.txn.shard.commit.two_phase import TwoPhaseCommit
 from makoredis.txn.shard.held import Held, Submission, Waiting
-from makoredis.txn.shard.history import LAG_MAX_US, Change, History
+from makoredis.txn.shard.history import LAG_MAX_US, Change
 from makoredis.txn.shard.in_place import InPlace
-from makoredis.txn.shard.locks import LockTable, Name, elsewhere
-from makoredis.txn.shard.order import Order, Place, key_names
+from makoredis.txn.shard.locks import elsewhere
+from makoredis.txn.shard.order import Place, key_names
 from makoredis.txn.shard.output import Output, Turned
 from makoredis.txn.shard.pending import (
-    NO_NAMES,
-    PendingList,
     PendingTransaction,
-    has_bound,
     latest_ts,
-    only_read,
-    vector_of,
 )
-from makoredis.txn.shard.proposals import Proposals
 from makoredis.txn.shard.slot_migration import Program
-from makoredis.txn.shard.slot_routing import moved
+from makoredis.txn.shard.state import ShardState
 from makoredis.txn.state.checkpoint import ShardCheckpoint
 from makoredis.txn.state.replica import LoggedTransaction, Replica
 from makoredis.txn.state.stragglers import learn_omitted, passable_ts
 from makoredis.txn.watermark.tracker import Knowledge
-from makoredis.txn.watermark.vectors import to_wire
 
-RESOLVE_AFTER_US = 300_000
-"""A participant that has heard nothing for this long asks the others, and again after as long."""
 IDLE_ADVANCE_US = 1_000_000
 """How often an idle shard follows the others' watermarks by itself, which costs every node a write each time. Whoever
 wants it sooner asks (`want`)."""
@@ -77,62 +63,14 @@ RERUNS_MAX = 4
 """So often a program waits for the lock of a key that it has not named. Then its result stands."""
 
 
-class Participant:
+class Participant(ShardState):
     """The leader of one shard in one epoch. Made by `recovery`; `step_down` ends it."""
 
     def __init__(self, replica: Replica, epoch: int, knowledge: Knowledge, program: Program, rng: Random) -> None:
-        self.shard = replica.shard
-        self.epoch = epoch
-        self.knowledge = knowledge
-        self.program = program
-        self.replica = replica
-        """Knows what is chosen; its keyspace is this leader's as long as it leads."""
-        self.space = replica.space
-        self.rng = rng
-        self.clock = HybridClock()
-        self.now_us = 0
-        """Kept by the driver: a clock that nobody sets, for who waits so long for something."""
-        self.wall_ahead_us = 0
-        """Kept by the driver: by how much the wall clock is ahead of that one (or behind, if negative)."""
-        self.has_lease = True
-        """Kept by the driver: whether nobody else can have been elected."""
-        self.is_serving = False
-        self.is_synchronous = False
-        """Kept by the driver: whether locks are held until what they are for is durable."""
-        self.is_refusing = False
-        """Kept by the driver: whether writes may be refused now, for a full disk for example."""
-        self.first_table: SlotTable | None = None
-        """Kept by the driver: how slots are divided as long as the log does not say it."""
-        self.set_version = 0
-        """Kept by the driver: of the latest shard set that is committed in this shard's log."""
-        self.resolve_after_us = RESOLVE_AFTER_US
-        self.opening_index = 0
-        self.requests = replica.requests
-        self.asked = AskedLast()
+        super().__init__(replica, epoch, knowledge, program, rng)
         self.in_place = InPlace(self, rng)
-        self.pending = PendingList(self.space, self.requests, replica.ts)
-        self.locks = LockTable()
-        """Of the transactions that have no place in the order."""
-        self.order = Order(self.shard, self.clock)
         self.two_phase = TwoPhaseCommit(self)
-        self.closed_ts = replica.closed_ts
-        """Of the last entry proposed."""
-        self.chosen_index = replica.index
-        self.final_ts = 0
-        """The highest timestamp of what has become final in this leadership."""
-        self.executed_ts = 0
-        """Of the transaction that was executed last."""
-        self.voided_count = 0
-        self.written = replica.written
-        """When keys were last written or rolled back."""
-        self.history = History()
-        self.awaited = AwaitedKeys()
-        self.proposals = Proposals(epoch)
-        self.held = Held()
-        self._wanted_ts = 0
-        """Somebody waits for the watermark to get here."""
         self._last_entry_us = 0
-        self.output = Output()
         self._settled = (-1, -1)
         """What was known and chosen when `settle` was called last."""
         self._facts_seen = -1
@@ -174,27 +112,11 @@ class Participant:
         self._start(submission)
         return True
 
-    def reserve(self, place: Place, after_ts: int) -> None:
-        """Queues a transaction of this shard alone, behind all places that are fixed by now."""
-        place.is_fixed = True
-        self.clock.observe(after_ts)
-        self.order.add(place, self.wall_us)
-        self.order.advance()
-
-    @staticmethod
-    def gate_of_item(item: PendingTransaction) -> Gate:
-        """The gate that opens when a transaction is final."""
-        if item.gate is None:
-            item.gate = Gate()
-            if item.is_final:
-                item.gate.open()
-        return item.gate
-
     def step(self, message: ShardMessage) -> None:
         """A message from a coordinator or another shard's leader."""
         if not self.is_serving:
             if isinstance(message, Prepare):
-                self.two_phase.refuse(message, Refusal.NOT_SERVING)
+                self.refuse(message, Refusal.NOT_SERVING)
             return
         self.two_phase.step(message)
 
@@ -244,7 +166,7 @@ class Participant:
             if self.is_synchronous:
                 durable += entry.transactions
                 for id in payload.prepared:
-                    self.two_phase.vote_durably(id)
+                    self.two_phase.voting.vote_durably(id)
         for item in durable:
             self._unlock_item(item)
         self.replica.index = self.chosen_index
@@ -254,7 +176,7 @@ class Participant:
             closed = self.knowledge.closed.get(self.shard, [])
             self.output.watermark = Watermark(self.shard, self.epoch, watermark, list(closed))
             self.knowledge.advance(self.shard, self.epoch, watermark)
-            self.two_phase.ordering.send_results(watermark)
+            self.two_phase.results.send_up_to(watermark)
         self.settle()
 
     def settle(self) -> None:
@@ -452,29 +374,22 @@ class Participant:
             item.request_count = 0
             self.append(item)
 
-    @property
-    def wall_us(self) -> int:
-        """The wall clock."""
-        return self.now_us + self.wall_ahead_us
-
     def _closable_ts(self) -> int:
         return max(self.closed_ts, self.order.closable_ts(self.two_phase.closable_ts(self.clock.last)))
-
-    def want(self, ts: int) -> None:
-        """Somebody waits for the watermark to get to a timestamp."""
-        self.clock.observe(ts)
-        self._wanted_ts = max(self._wanted_ts, ts)
 
     # -- one shard
 
     def _start(self, submission: Submission) -> None:
         is_brief = not self.is_synchronous
         if self.locks.is_blocked(submission.part.locks, is_brief=is_brief):
-            self.locks.wait(submission, submission.part.locks, is_brief=is_brief)
-        else:
-            self._run_or_queue(submission)
-            if self._is_done_with_locks(submission):
-                self.unlock(submission)
+            self.wait_for_locks(submission, submission.part.locks, partial(self._go_on, submission), is_brief=is_brief)
+        elif self._go_on(submission):
+            self.unlock(submission)
+
+    def _go_on(self, submission: Submission) -> bool:
+        """Returns whether it has locks that it needs no longer."""
+        self._run_or_queue(submission)
+        return self._is_done_with_locks(submission)
 
     def _run_or_queue(self, submission: Submission) -> None:
         """No transaction without a place is in its way."""
@@ -558,56 +473,6 @@ class Participant:
             item.lock_owner = submission if self.order.turn is None else self.order.turn
         self._reply(submission, [item], results)
 
-    def must_log(self, names: list[Name], seen: list[PendingTransaction]) -> bool:
-        """Whether a read gets a record. If it shows a transaction that may lack its place on another shard, the next
-        writers of its other keys have to wait for that one too (`PendingList.readers`)."""
-        is_needed = self.pending.logs_reads and has_bound(seen) and len(set(names)) > 1
-        if is_needed:
-            rare_branch("order: a read of several keys is logged")
-        return is_needed
-
-    def note_used(self, names: list[Name], locks: list[KeyLock]) -> None:
-        """See `Order.note_used`."""
-        order = self.order
-        if len(order.places) > 0:
-            order.note_used(names, locks, self.clock.last if order.turn is None else order.turn.ts)
-
-    def execute(
-        self,
-        access: Access,
-        seen: Iterable[PendingTransaction],
-        request: RequestRecord | None,
-        others: JointAnswers | None = None,
-        count: int = 0,
-        ts: int = 0,
-        names: list[Name] = NO_NAMES,
-    ) -> PendingTransaction:
-        """Makes a transaction of what was done on the keyspace, on top of what was seen there.
-
-        Args:
-            others, count: see `InPlace.commit`.
-            ts: in place of the clock's, for the epoch's first entry and for late results; above `closed_ts`.
-            names: the keys that it has touched; needed only while others are bound, or have places.
-        """
-        vector = vector_of(seen, self.knowledge) if self.pending.has_bound else {}
-        cross = CrossShard(None, to_wire(vector), [], [], self.reads_of(names, access.effects)) if vector else None
-        turn = self.order.turn
-        if ts:
-            self.clock.observe(ts)
-        else:
-            ts = self.clock.tick(self.wall_us) if turn is None else turn.ts
-        self.note_used(names, [])
-        record_ = TransactionRecord(ts, access.effects, request, access.notices, [], cross, others)
-        item = PendingTransaction(record_, vector)
-        item.request_count = count or item.request_count
-        undo = access.undo
-        access.effects, access.undo, access.notices = [], [], []
-        return self.append(item, undo)
-
-    def reads_of(self, names: list[Name], effects: list[Effect]) -> list[Name] | None:
-        """For the record of a transaction that depends on other shards."""
-        return only_read(names, effects) if self.pending.logs_reads else None
-
     def _answer_again(self, submission: Submission, request: RequestRecord) -> bool:
         name = (request.incarnation, request.session, request.sequence)
         answer = self.requests.find(*name)
@@ -623,19 +488,6 @@ class Participant:
     def _reply(self, submission: Submission, seen: list[PendingTransaction], results: bytes, round_: int = 0) -> None:
         self.held.hold(Waiting(submission, seen, results, self.ts_behind(seen), round_), self.output.replies)
 
-    def ts_behind(self, seen: list[PendingTransaction]) -> int:
-        """The timestamp of a reply that leaves when these are final.
-
-        Not the clock, which may be ahead of the log: a later leader's begins above what is in that, and no higher if
-        clocks were set back. So what is written later is later than this, whoever leads.
-        """
-        return max(self.settled_ts(), latest_ts(seen))
-
-    def settled_ts(self) -> int:
-        """The same for a reply that shows nothing pending. At a turn, later places may still write its keys."""
-        ts, turn = max(self.final_ts, self.replica.closed_ts), self.order.turn
-        return ts if turn is None else min(ts, turn.ts)
-
     def _release_replies(self) -> None:
         for one in self.held.release(self.output.replies):
             self._start(one.submission)
@@ -645,55 +497,13 @@ class Participant:
         self.held.confirmed = max(self.held.confirmed, round_)
         self._release_replies()
         for message in self.held.take_releases():
-            self.two_phase.tell_released(message)
-
-    def append(self, item: PendingTransaction, undo: list[Undo] | None = None) -> PendingTransaction:
-        """Executes a transaction, unless that was done (`undo` given), and has it logged."""
-        self.pending.execute(item, undo)
-        self.proposals.add(item)
-        self.history.note(item.record)
-        self.executed_ts = item.record.ts
-        self._wanted_ts = max(self._wanted_ts, item.record.ts)  # or no snapshot would ever show it
-        self.note_written(item)
-        return item
-
-    def note_written(self, item: PendingTransaction) -> None:
-        """For WATCH: its keys are as new as it is."""
-        self._note(item.record.effects, item.record.ts)
-
-    def _note(self, effects: list[Effect], ts: int) -> None:
-        """They have been applied, or taken back."""
-        self.written.note(effects, ts)
-        if self.awaited.names:
-            self.awaited.note(effects)
-        if self.space.changes is not None:
-            self.space.changes.note(effects)
+            self.two_phase.voting.tell_released(message)
 
     def _note_rolled_back(self, item: PendingTransaction, ts: int) -> None:
         self._note(item.record.effects, ts)
         self.written.note_rolled_back(item.record.effects)
         if item.gate is not None and not item.is_final and not item.gate.is_void:
             self.output.voided += void(item.gate)
-
-    def is_stuck(self, locks: Sequence[KeyLock]) -> bool:
-        """Whether these keys show a transaction that waits for a shard that is down."""
-        return bool(self.pending.stuck) and self.pending.is_stuck(self.pending.seen_by(locks))
-
-    def misrouted(self, prepare: Prepare) -> bytes:
-        """What to answer a prepare whose participants have to be picked again; empty if they are right.
-
-        A transaction on whole shards or on slot tables is right only for the shard set that it was made for.
-        """
-        locks = prepare.part.locks
-        is_other_set = prepare.set_version != self.set_version
-        if is_other_set and any(lock.key is None or lock.db == SLOT_TABLE_DB for lock in locks):
-            return moved([])
-        return elsewhere(self.space, self.shard, prepare.part.names or key_names(locks))
-
-    def watches_hold(self, watches: Iterable[WatchedKey]) -> bool:
-        """Whether none of these keys was written, or has expired, since."""
-        space, now_ms = self.space, self.clock.read_ms(self.wall_us)
-        return all(self.written.is_unchanged(watch.db, watch.key, watch.as_of, space, now_ms) for watch in watches)
 
     def changes_since(self, db: int, key: bytes, ts: int) -> tuple[int, list[Change]] | None:
         """What leads from a key's state at some timestamp to the present one, for a node whose snapshot was at `ts`.
@@ -709,12 +519,6 @@ class Participant:
             self.history.begin((db, key), self.pending.kept_ts, [item.record for item in self.pending.items])
         base_ts, changes = self.history.since((db, key), ts, self.wall_us)
         return (base_ts, changes) if base_ts <= likely_ts else None
-
-    def new_access(self) -> Access:
-        """To run something on the keyspace now."""
-        access = Access(self.space, self.rng)
-        access.read_clock(self.clock, self.wall_us)
-        return access
 
     # -- voiding
 
@@ -736,28 +540,6 @@ class Participant:
 
     # -- locks
 
-    def unlock(self, id: Hashable) -> None:
-        """Gives up somebody's locks, and runs who waited for them."""
-        if isinstance(id, Place):
-            self.order.remove(id)
-            self.order.advance()
-            return
-        granted = self._release(id)
-        for owner in granted:  # it may grow meanwhile
-            if isinstance(owner, Submission):
-                self._run_or_queue(owner)
-                if self._is_done_with_locks(owner):
-                    granted.extend(self._release(owner))
-            else:
-                self.two_phase.granted(owner)
-
-    def _release(self, id: Hashable) -> list[Hashable]:
-        """Returns who holds the locks next."""
-        for brief in self.locks.release(id):
-            assert isinstance(brief, Submission)
-            self._run_or_queue(brief)
-        return self.locks.grant()
-
     def _is_done_with_locks(self, owner: Submission | Place) -> bool:
         """Synchronous execution: whether a submission that has just run has logged nothing that keeps its locks."""
         items = self.pending.items
@@ -776,9 +558,9 @@ class Participant:
         return {
             "pending": len(self.pending),
             "kept": len(self.pending.items),
-            "prepared": len(self.two_phase.prepared),
+            "prepared": len(self.prepared),
             "locks": len(self.locks) + len(self.order.places),
             "waiting": len(self.held.waiting),
-            "outcomes": len(self.two_phase.outcomes),
+            "outcomes": len(self.outcomes),
             "voided": self.voided_count,
         }

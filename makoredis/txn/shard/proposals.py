@@ -7,9 +7,9 @@ keeps.
 from collections import deque
 from collections.abc import Iterable
 
-from makoredis.txn.commit.messages import TransactionId
 from makoredis.txn.dedup.sessions import SessionRange
 from makoredis.txn.entries import ClosedEpochs, EntryPayload
+from makoredis.txn.messages import TransactionId
 from makoredis.txn.shard.pending import PendingTransaction
 from makoredis.txn.watermark.tracker import Knowledge
 

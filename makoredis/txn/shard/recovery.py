@@ -62,7 +62,7 @@ def _replay(participant: Participant, logged: LoggedTransaction) -> None:
     if cross is not None and cross.reads is not None:
         participant.pending.logs_reads = True
     if cross is not None and cross.id is not None:  # somebody may ask about it
-        participant.two_phase.outcomes[cross.id] = item
+        participant.outcomes[cross.id] = item
     if not participant.knowledge.is_broken(item.vector):
         participant.pending.execute(item)
         participant.note_written(item)

@@ -30,7 +30,7 @@ from makoredis.data.slot_table import (
     SlotTable,
 )
 from makoredis.data.values.scan_dict import ScanDict
-from makoredis.txn.commit.messages import KeyLock, Part
+from makoredis.txn.messages import KeyLock, Part
 
 Program = Callable[[Access, bytes], bytes]
 """Runs an operation on one shard's keyspace and returns its results; a function of both, and of the access's time."""

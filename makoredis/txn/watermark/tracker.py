@@ -15,8 +15,8 @@ from collections.abc import Iterable, Sequence
 from typing import Final
 
 from makoredis.base.errors import Fatal
-from makoredis.txn.commit.messages import Watermark
 from makoredis.txn.entries import ClosedEpochs
+from makoredis.txn.messages import Watermark
 from makoredis.txn.watermark.vectors import Vector, WireVector, join_into
 
 FACTS_MAX: Final = 100

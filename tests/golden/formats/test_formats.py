@@ -31,7 +31,7 @@ from makoredis.data.values.time_series import Rule, Settings
 from makoredis.data.values.vector_set import Vector, VectorSet
 from makoredis.storage import layout, log, state
 from makoredis.storage.directory import Identity
-from makoredis.txn.commit.messages import Fate, Refusal, Way
+from makoredis.txn.messages import Fate, Refusal, Way
 from tests.golden.formats.shapes import broken_forms, by_name, shapes
 from tests.unit.storage.conftest import open_test_store
 

@@ -1,6 +1,6 @@
 """Three whole nodes, of which a story shows the first one's group commits. It leads `b`, the others `c` and `a`."""
 
-from makoredis.txn.commit.messages import KeyLock
+from makoredis.txn.messages import KeyLock
 from tests.sim.cluster.spread import SpreadWorld
 from tests.sim.cluster.world import Client, requests
 
@@ -40,6 +40,7 @@ class Story:
             if name not in self.clients:
                 self.clients[name] = Client(self.world.node(1))
                 self.names[self.clients[name].session.id] = name
+                self.clients[name].session.used_shards.note({1: [], 2: [], 3: []})  # so it joins mixed rounds
             self.clients[name].replies = b""
             self.clients[name].say(*requests(commands))
 

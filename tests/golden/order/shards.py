@@ -4,8 +4,8 @@ import json
 from random import Random
 
 from makoredis.data.keyspace import Keyspace
-from makoredis.txn.commit.coordinator import Coordinator
-from makoredis.txn.commit.messages import Answer, Commit, Fate, Lock, Prepare, Prepared, Proposed, Refusal, Refused, Way
+from makoredis.txn.coordinator.coordinator import Coordinator
+from makoredis.txn.messages import Answer, Commit, Fate, Lock, Prepare, Prepared, Proposed, Refusal, Refused, Way
 from makoredis.txn.shard.recovery import recover
 from makoredis.txn.state.replica import Replica
 from makoredis.txn.watermark.tracker import Knowledge
@@ -45,8 +45,8 @@ class Story:
         """`independent`; `locking`, which may try; `queued`, which does not; or `level-2`."""
         node, parts = int(number), _parts(number, keys)
         coordinator = self.coordinators[node] = Coordinator(node, node, self.knowledge)
-        coordinator.now_us, coordinator.is_contended = self.now_us, kind == "queued"
-        coordinator.agrees_on_order = kind != "level-2"
+        coordinator.now_us, coordinator.ways.is_contended = self.now_us, kind == "queued"
+        coordinator.ways.agrees_on_order = kind != "level-2"
         if kind == "independent":
             parts = {shard: independent(part) for shard, part in parts.items()}
         is_read_only = not any(key.startswith("+") for key in keys)

@@ -66,7 +66,7 @@ LIMITS: dict[str, tuple[float, ...]] = {
     "slot_migration.SCAN_KEYS": (1, 3),
     "timing.LOGGED_EXCESS_BYTES": (-1000, -50),
     "timing.LONG_BYTES": (10, 60),
-    "two_phase.REFUSED_MAX": (2, 10),
+    "undecided.REFUSED_MAX": (2, 10),
     "values.ELEMENTS_PER_CHANGE": (0,),
     "values.WEIGHT_MIN": (0, 2),
     "write_times.WRITES_MAX": (2, 20),

@@ -2,7 +2,7 @@
 
 import pytest
 
-from makoredis.txn.commit.messages import KeyLock
+from makoredis.txn.messages import KeyLock
 from makoredis.txn.shard.locks import LockTable
 from tests.sim.cluster.spread import SpreadWorld
 from tests.sim.cluster.world import replies

@@ -15,7 +15,7 @@ from makoredis.server.execute.leader import Batch, Leader
 from makoredis.server.execute.watching import Watching
 from makoredis.server.request.in_flight import Requests
 from makoredis.server.request.router import Router
-from makoredis.txn.commit.coordinated import Verdict
+from makoredis.txn.coordinator.attempt import Verdict
 from makoredis.txn.shard.history import History
 from makoredis.txn.shard.locks import LockTable
 from tests.sim.cluster.crowd import Tagged, Throng, World

@@ -3,9 +3,10 @@
 import pytest
 
 from makoredis.base.record import changed
-from makoredis.txn.commit.coordinator import Coordinator
-from makoredis.txn.commit.messages import Abort, Commit
-from makoredis.txn.commit.two_phase import TwoPhaseCommit
+from makoredis.txn.coordinator.timeouts import Timeouts
+from makoredis.txn.messages import Abort, Commit
+from makoredis.txn.shard.commit.inquiry import Inquiry
+from makoredis.txn.shard.commit.voting import Voting
 from tests.sim.cluster.spread import SpreadWorld
 from tests.sim.cluster.world import World, replies
 
@@ -30,7 +31,7 @@ def miss_a_commit(world):
     client = world.send(1, ["EVAL", TRANSFER, "2", "b", "c"])
     world.until(lambda: lost)
     world.run(50)
-    assert lost[0].effects and world.participant(1).two_phase.outcomes and not replies(client)
+    assert lost[0].effects and world.participant(1).outcomes and not replies(client)
     return client
 
 
@@ -68,7 +69,7 @@ def test_a_missed_commit_is_void_when_its_effects_are_lost(is_synchronous):
 def test_a_patient_transaction_whose_effects_are_lost_waits_out_its_patience_once():
     world = SpreadWorld()
     miss_a_commit(world)
-    (prepared,) = world.participant(2).two_phase.prepared.values()
+    (prepared,) = world.participant(2).prepared.values()
     prepared.prepare = changed(prepared.prepare, patience_us=10_000_000)
     world.node(1).crash()
     world.run(20_000)
@@ -77,7 +78,7 @@ def test_a_patient_transaction_whose_effects_are_lost_waits_out_its_patience_onc
 
 
 def test_a_commit_without_effects_is_noticed(monkeypatch):
-    monkeypatch.setattr(TwoPhaseCommit, "_has_own_effects", lambda self, answer: True)
+    monkeypatch.setattr(Inquiry, "_has_own_effects", lambda self, answer: True)
     world = SpreadWorld()
     miss_a_commit(world)
     world.node(1).crash()
@@ -86,15 +87,15 @@ def test_a_commit_without_effects_is_noticed(monkeypatch):
 
 def test_a_record_of_format_3_still_completes_a_missed_commit(monkeypatch):
     """It has the effects of all shards."""
-    commit = TwoPhaseCommit._commit
+    commit = Voting.commit
 
     def as_in_format_3(self, transaction, decision):
         is_committed = commit(self, transaction, decision)
-        cross = self.outcomes[decision.id].record.cross
+        cross = self.state.outcomes[decision.id].record.cross
         cross.effects[:], cross.notices[:] = decision.effects, decision.notices
         return is_committed
 
-    monkeypatch.setattr(TwoPhaseCommit, "_commit", as_in_format_3)
+    monkeypatch.setattr(Voting, "commit", as_in_format_3)
     world = SpreadWorld()
     miss_a_commit(world)
     world.node(1).crash()
@@ -127,13 +128,13 @@ def test_a_transaction_over_twelve_shards_logs_at_most_twice_the_bytes_of_its_wr
 def test_a_lost_abort_of_an_escalated_script_blocks_no_shard_for_long(is_repeated, monkeypatch):
     monkeypatch.setattr("makoredis.server.crossshard.fetching.RUNS_MAX", 0)
     if not is_repeated:
-        monkeypatch.setattr(Coordinator, "_repeat_aborts", lambda self: None)
+        monkeypatch.setattr(Timeouts, "due_aborts", lambda self, now_us: [])
     world = SpreadWorld()
     lost = lose(world.participant(2), Abort, 1)
     world.node(3).fill_disk()  # its vote makes the coordinator abort
     world.send(1, ["EVAL", TRANSFER, "2", "b", "c"])
     world.until(lambda: lost)
-    assert world.participant(2).two_phase.prepared[lost[0].id].prepare.patience_us >= 10_000_000
+    assert world.participant(2).prepared[lost[0].id].prepare.patience_us >= 10_000_000
     writer = world.send(2, "SET {c}other 1")
     world.until(lambda: replies(writer))
     assert replies(writer) == ["OK"] and (writer.waited_ms() < 1000) == is_repeated

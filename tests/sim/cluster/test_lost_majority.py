@@ -179,7 +179,7 @@ def test_a_transaction_in_doubt_does_not_hold_back_the_watermark(world):
     origin = world.leader(LOST)
     assert origin is not world.leader(KEPT)
     world.send(origin.id, f"MSET {lost} 1 {kept} 1")
-    world.until(lambda: local(world.leader(KEPT)).two_phase.prepared)
+    world.until(lambda: local(world.leader(KEPT)).prepared)
     lose_majority(world)
     origin.crash()
     world.run(4000)

@@ -3,7 +3,7 @@
 import pytest
 
 from makoredis.server.crossshard.fetching import Fetching
-from makoredis.txn.commit.messages import Commit, Committed
+from makoredis.txn.messages import Commit, Committed
 from makoredis.txn.shard.locks import LockTable
 from tests.sim.cluster.recovering import recover
 from tests.sim.cluster.spread import SpreadWorld
@@ -167,7 +167,7 @@ def test_results_survive_their_leader(world, monkeypatch):
 def test_a_transaction_that_a_recovery_leaves_partial_is_not_retried(world, monkeypatch, guard):
     survivor = world.node(1)
     coordinator = survivor.node.shards.coordinator
-    step, coordinator.give_up_after_us = coordinator.step, 20_000 * MS
+    step, coordinator.timeouts.give_up_after_us = coordinator.step, 20_000 * MS
     monkeypatch.setattr(coordinator, "step", lambda message: type(message) is Committed or step(message))
     survivor.group(3).is_silent = True
     client = world.send(1, *guard, "MULTI", "INCR a", "INCR b", "EXEC")
@@ -216,10 +216,10 @@ def cut_off_with_long_results(world, monkeypatch, size=LONG):
     """Node 1 commits a write with a long read of shard 3, and neither gets its results nor asks for them."""
     world.ask(1, f"SETRANGE a {size - 1} x")
     coordinator = world.node(1).node.shards.coordinator
-    step, coordinator.give_up_after_us = coordinator.step, 20_000 * MS
+    step, coordinator.timeouts.give_up_after_us = coordinator.step, 20_000 * MS
     monkeypatch.setattr(coordinator, "step", lambda message: type(message) is Committed or step(message))
     client = world.send(1, "MULTI", "INCR c", "GET a", "EXEC")
-    world.until(lambda: world.participant(3).two_phase.ordering.results)
+    world.until(lambda: world.participant(3).results)
     monkeypatch.setattr(coordinator, "_send_commits", lambda transaction: None)
     return client
 
@@ -231,7 +231,7 @@ def test_long_results_reach_a_coordinator_that_was_cut_off(world, monkeypatch, f
     """If the leader fails before they are in the log, the transaction is void and runs again."""
     client = cut_off_with_long_results(world, monkeypatch, size)
     if logged_ms is not None:
-        world.until(lambda: not world.participant(3).two_phase.ordering.results)
+        world.until(lambda: not world.participant(3).results)
     world.run(20 if logged_ms is None else logged_ms)
     if fault == "crash":
         world.node(3).crash()
@@ -262,7 +262,7 @@ def test_logged_results_are_not_sent_again_while_they_are_on_a_slow_link(world, 
 def test_a_part_that_cannot_run_voids_the_others(world, monkeypatch):
     participant = world.participant(3)
     program, epoch = participant.program, participant.epoch
-    world.node(1).node.shards.coordinator.give_up_after_us = 20_000 * MS
+    world.node(1).node.shards.coordinator.timeouts.give_up_after_us = 20_000 * MS
     monkeypatch.setattr(
         participant, "program", lambda *arguments: b"" if participant.epoch == epoch else program(*arguments)
     )

@@ -121,9 +121,9 @@ def lose_the_coordinator_of_a_transaction_on_a_removed_shard(world: ResizingWorl
     late.node.shards.slots.follow = lambda shard, space: None
     change(world, asked, b"REMOVESHARD", b"2")
     late.node.shards.coordinator.suspect = lambda silent: None
-    late.node.shards.coordinator._silent = frozenset()
+    late.node.shards.coordinator.liveness.silent = frozenset()
     Client(late).say([b"MSET", *(word for key in COUNTERS for word in (key, b"lost"))])
-    prepared = asked.node.shards.replicas[1].participant.two_phase.prepared
+    prepared = asked.node.shards.replicas[1].participant.prepared
     for _ in range(100):
         if not prepared:
             world.run(1)

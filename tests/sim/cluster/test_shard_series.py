@@ -4,7 +4,7 @@ from typing import Any
 
 import pytest
 
-from makoredis.txn.commit.messages import KeyLock
+from makoredis.txn.messages import KeyLock
 from tests.sim.cluster.spread import SpreadWorld
 from tests.sim.cluster.world import replies
 

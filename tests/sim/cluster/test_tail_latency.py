@@ -2,8 +2,8 @@
 
 import pytest
 
-from makoredis.txn.commit.messages import KeyLock, Way
 from makoredis.txn.dedup.table import AskedLast
+from makoredis.txn.messages import KeyLock, Way
 from makoredis.txn.shard.participant import RERUNS_MAX
 from tests.sim.cluster.spread import SpreadWorld
 from tests.sim.cluster.world import replies
@@ -95,8 +95,8 @@ def test_requests_without_time_in_a_round_keep_their_place(world: SpreadWorld, m
 def test_rounds_are_queued_only_if_other_nodes_want_their_keys(world: SpreadWorld, nodes: tuple) -> None:
     world.delay_us = lambda sender, to: 1000
     coordinator, ordered, clients = world.node(1).node.shards.coordinator, [], []
-    attempt = coordinator._attempt
-    coordinator._attempt = lambda each: (ordered.append(each.way is Way.QUEUE), attempt(each))
+    attempt = coordinator._start
+    coordinator._start = lambda each, blocked: (ordered.append(each.way is Way.QUEUE), attempt(each, blocked))
     for _ in range(100):
         clients += [world.send(node, COUNT) for node in nodes]
         world.run(1)

@@ -5,7 +5,7 @@ from typing import Any
 import pytest
 
 from makoredis.server.request.waiting import Waiting
-from makoredis.txn.commit.messages import KeyLock
+from makoredis.txn.messages import KeyLock
 from tests.sim.cluster.spread import SpreadWorld
 from tests.sim.cluster.test_shard_series import HERE_AND_ELSEWHERE, last_replies
 from tests.sim.cluster.world import replies

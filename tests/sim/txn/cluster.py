@@ -37,9 +37,9 @@ from makoredis.consensus.ready import Ready
 from makoredis.consensus.types import Configuration, EntryKind, HardState, SnapshotMetadata
 from makoredis.data.keyspace import Keyspace
 from makoredis.storage.log import load_hard_states, load_log
-from makoredis.txn.commit.messages import Part
 from makoredis.txn.dedup.records import RequestRecord
 from makoredis.txn.entries import decode_payload
+from makoredis.txn.messages import Part
 from makoredis.txn.shard.output import Reply
 from makoredis.txn.shard.participant import Participant
 from makoredis.txn.state.replica import Replica as TxnReplica
@@ -184,7 +184,7 @@ class Process(Host):
         knowledge.held = self.held  # type: ignore[attr-defined]  # for mutations
         shards.snapshot = machines.snapshot([TxnReplica(shard, Keyspace()) for shard in self.held], knowledge)
         shards.snapshot.patience_seconds = self.world.options.patience_seconds
-        patience_us = shards.coordinator.give_up_after_us
+        patience_us = shards.coordinator.timeouts.give_up_after_us
         shards.coordinator = machines.coordinator(self.id, shards.incarnation, knowledge, patience_us)
 
     def transfer_snapshots(self, shard: ShardId, ready: Ready) -> None:

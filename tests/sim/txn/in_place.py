@@ -2,9 +2,9 @@
 
 from collections.abc import Callable, Iterable, Sequence
 
-from makoredis.txn.commit.messages import Part
 from makoredis.txn.dedup.records import JointAnswers, RequestRecord
 from makoredis.txn.gate import Gate
+from makoredis.txn.messages import Part
 from makoredis.txn.shard.participant import Participant
 from tests.sim.txn.workload import program
 

@@ -3,7 +3,7 @@
 from collections.abc import Callable
 from dataclasses import dataclass, field
 
-from makoredis.txn.commit.coordinator import Coordinator
+from makoredis.txn.coordinator.coordinator import Coordinator
 from makoredis.txn.shard.participant import Participant
 from makoredis.txn.shard.recovery import recover
 from makoredis.txn.state.follower import Snapshot

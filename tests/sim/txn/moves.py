@@ -13,8 +13,8 @@ from typing import Any
 
 from makoredis.base.ids import SLOT_COUNT
 from makoredis.data.slot_goals import Goal
-from makoredis.txn.commit.messages import KeyLock, Part
 from makoredis.txn.dedup.records import RequestRecord
+from makoredis.txn.messages import KeyLock, Part
 from makoredis.txn.shard.slot_migration import aim
 from makoredis.txn.shard.slot_routing import decode_moved, is_moved
 from tests.sim.txn.cluster import ClusterWorld, Process

@@ -4,14 +4,16 @@ from collections.abc import Callable
 from typing import Any
 
 from makoredis.base.errors import Fatal
-from makoredis.txn.commit.coordinator import Coordinator
-from makoredis.txn.commit.messages import Commit, Prepare, Watermark
-from makoredis.txn.commit.ordering import Ordering
-from makoredis.txn.commit.two_phase import TwoPhaseCommit
-from makoredis.txn.commit.undecided import Stage
+from makoredis.txn.coordinator.coordinator import Coordinator
 from makoredis.txn.dedup.table import AskedLast
 from makoredis.txn.entries import ClosedEpochs
 from makoredis.txn.gate import Gate
+from makoredis.txn.messages import Commit, Prepare, Watermark
+from makoredis.txn.shard.commit.inquiry import Inquiry
+from makoredis.txn.shard.commit.ordering import Ordering
+from makoredis.txn.shard.commit.two_phase import TwoPhaseCommit
+from makoredis.txn.shard.commit.undecided import Stage
+from makoredis.txn.shard.commit.voting import Voting
 from makoredis.txn.shard.held import Held, Waiting
 from makoredis.txn.shard.in_place import InPlace
 from makoredis.txn.shard.locks import LockTable
@@ -139,7 +141,7 @@ class QueuesPastLocks(Ordering):
         self.admit(transaction)
 
 
-class ReadsNewKeys(TwoPhaseCommit):
+class ReadsNewKeys(Voting):
     """Answers a read at once, however new its keys are."""
 
     def is_unchanged(self, names: Any, ts: int) -> bool:
@@ -149,11 +151,11 @@ class ReadsNewKeys(TwoPhaseCommit):
 class RunsWhenFrozen(TwoPhaseCommit):
     """Runs an independent transaction on its coordinator's word, after telling another shard that it would not."""
 
-    def _on_commit(self, message: Commit) -> None:
-        transaction = self.prepared.get(message.id)
-        if transaction is not None and transaction.stage is Stage.PROPOSED:
-            transaction.inquiry = None
-        super()._on_commit(message)
+    def step(self, message: Any) -> None:
+        transaction = self.state.prepared.get(message.id)
+        if type(message) is Commit and transaction is not None and transaction.stage is Stage.FROZEN_PROPOSAL:
+            transaction.stage = Stage.PROPOSED
+        super().step(message)
 
 
 def ordered(kind: type[Order]) -> Machines:
@@ -163,17 +165,6 @@ def ordered(kind: type[Order]) -> Machines:
         def __init__(self, *arguments: Any) -> None:
             super().__init__(*arguments)
             self.order = kind(self.shard, self.clock)
-
-    return Machines(participant=Broken)
-
-
-def ordering(kind: type[Ordering]) -> Machines:
-    """Participants with a broken way of giving places and turns."""
-
-    class Broken(Participant):
-        def __init__(self, *arguments: Any) -> None:
-            super().__init__(*arguments)
-            self.two_phase.ordering = kind(self.two_phase)
 
     return Machines(participant=Broken)
 
@@ -254,19 +245,21 @@ class RelabelledWatermark(Knowledge):
 class AcceptsOldCommits(TwoPhaseCommit):
     """A new leader takes part under the name of an earlier epoch, and takes commits meant for it."""
 
-    def _on_prepare(self, message: Prepare) -> None:
-        epochs = [(shard, self.epoch if shard == self.shard else epoch) for shard, epoch in message.epochs]
-        super()._on_prepare(_changed(message, epochs=epochs))
-
-    def _on_commit(self, message: Commit) -> None:
-        if message.epoch < self.epoch and message.id not in self.prepared and message.id not in self.outcomes:
-            self._tell(message, _committed(message, self.shard))
-            return
-        super()._on_commit(_changed(message, epoch=self.epoch))
+    def step(self, message: Any) -> None:
+        state = self.state
+        if type(message) is Prepare:
+            epochs = [(shard, state.epoch if shard == state.shard else epoch) for shard, epoch in message.epochs]
+            message = _changed(message, epochs=epochs)
+        elif type(message) is Commit:
+            if message.epoch < state.epoch and message.id not in state.prepared and message.id not in state.outcomes:
+                state.send(message.coordinator, _committed(message, state.shard))
+                return
+            message = _changed(message, epoch=state.epoch)
+        super().step(message)
 
 
 def _committed(message: Commit, shard: int) -> Any:
-    from makoredis.txn.commit.messages import Committed
+    from makoredis.txn.messages import Committed
 
     return Committed(message.id, shard)
 
@@ -284,12 +277,12 @@ class SkipsWatch(Participant):
         return True
 
 
-class UnlocksEarly(TwoPhaseCommit):
+class UnlocksEarly(Voting):
     """Gives up the locks when it has voted."""
 
-    def _vote(self, transaction: Any) -> None:
-        super()._vote(transaction)
-        self.participant.unlock(transaction.prepare.id)
+    def vote(self, transaction: Any) -> None:
+        super().vote(transaction)
+        self.state.unlock(transaction.prepare.id)
 
 
 class KeepsVoidedRequests(Participant):
@@ -332,19 +325,19 @@ class NeverVoids(Participant):
         self.pending = IgnoresBrokenVectors(self.space, self.requests, self.replica.ts)
 
 
-class LosesVectors(TwoPhaseCommit):
+class LosesVectors(Voting):
     """A transaction does not inherit what the pending writers of its keys depend on."""
 
-    def _vote(self, transaction: Any) -> None:
+    def vote(self, transaction: Any) -> None:
         transaction.vector = {}
-        super()._vote(transaction)
+        super().vote(transaction)
 
 
-class AbortsAlone(TwoPhaseCommit):
+class AbortsAlone(Inquiry):
     """Gives up a silent coordinator's transaction without asking."""
 
-    def _inquire(self, transaction: Any) -> None:
-        self.abort(transaction.prepare.id, transaction.prepare.started_ts)
+    def inquire(self, transaction: Any) -> None:
+        self.state.abort(transaction.prepare.id, transaction.prepare.started_ts)
 
 
 class NoLocks(LockTable):
@@ -387,16 +380,16 @@ class ForgetsUndoTooEarly(Participant):
         self.pending = ForgetsUndo(self.space, self.requests, self.replica.ts)
 
 
-class ForgetsOutcomes(TwoPhaseCommit):
+class ForgetsOutcomes(Voting):
     """Does not know what it has committed."""
 
-    def _commit(self, transaction: Any, decision: Any) -> bool:
-        result = super()._commit(transaction, decision)
-        self.outcomes.clear()
+    def commit(self, transaction: Any, decision: Any) -> bool:
+        result = super().commit(transaction, decision)
+        self.state.outcomes.clear()
         return result
 
 
-class CommitsWithoutEffects(TwoPhaseCommit):
+class CommitsWithoutEffects(Inquiry):
     """Commits on the word of a leader that knows the outcome, but not this shard's effects."""
 
     def _has_own_effects(self, answer: Any) -> bool:
@@ -491,13 +484,14 @@ def in_place(kind: type[InPlace]) -> Machines:
     return Machines(participant=Broken)
 
 
-def voting(kind: type[TwoPhaseCommit]) -> Machines:
+def voting(kind: type) -> Machines:
     """Participants with a broken way of taking part in transactions over several shards."""
 
     class Broken(Participant):
         def __init__(self, *arguments: Any) -> None:
             super().__init__(*arguments)
-            self.two_phase = kind(self)
+            [part] = [each for each in (self.two_phase, *vars(self.two_phase).values()) if type(each) is kind.__base__]
+            part.__class__ = kind
 
     return Machines(participant=Broken)
 
@@ -533,8 +527,8 @@ MUTATIONS: dict[str, Callable[[], Machines]] = {
     "run-out-of-order": lambda: ordered(RunsWhenFixed),
     "pass-places": lambda: ordered(PassesPlaces),
     "in-place-past-places": lambda: ordered(HidesPlaces),
-    "run-uncovered": lambda: ordering(RunsUncovered),
-    "place-past-locks": lambda: ordering(QueuesPastLocks),
+    "run-uncovered": lambda: voting(RunsUncovered),
+    "place-past-locks": lambda: voting(QueuesPastLocks),
     "read-new-keys": lambda: voting(ReadsNewKeys),
     "run-when-frozen": lambda: voting(RunsWhenFrozen),
     "max-for-min": lambda: Machines(knowledge=MaximumForMinimum),

@@ -10,8 +10,8 @@ from typing import Any
 from unittest import mock
 
 from makoredis.consensus.core import ElectionRule
-from makoredis.txn.commit import timing
-from makoredis.txn.commit.coordinated import Finished, Verdict
+from makoredis.txn import timing
+from makoredis.txn.coordinator.attempt import Finished, Verdict
 from makoredis.txn.dedup.records import RequestRecord
 from makoredis.txn.shard.output import Reply
 from makoredis.txn.state import replica

@@ -6,7 +6,7 @@ import pytest
 
 from makoredis.base.ids import NodeId, ShardId
 from makoredis.cluster.shards import Ticket
-from makoredis.txn.commit.messages import KeyLock, Part, WatchedKey
+from makoredis.txn.messages import KeyLock, Part, WatchedKey
 from makoredis.txn.shard.output import Reply
 from tests.sim.txn.cluster import ClusterWorld, Process
 from tests.sim.txn.machines import Machines
@@ -63,11 +63,11 @@ def test_no_lock_stays_of_a_coordinator_that_is_gone(world: ClusterWorld) -> Non
     world.deaf.add((leader.id, node.id))
     begin(world, node, 1, 2)
     world.run_until(world.now_us + 20_000)
-    assert leader.participants[1].two_phase.prepared
+    assert leader.participants[1].prepared
     node.crash()
     set_clocks(world, -MINUTES_US)
     world.run_until(world.now_us + SOON_US)
-    assert not leader.participants[1].two_phase.prepared
+    assert not leader.participants[1].prepared
     assert not leader.participants[1].locks
 
 

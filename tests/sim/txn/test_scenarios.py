@@ -5,7 +5,7 @@ The simulation's own checkers judge the history: it is right with the rule, and 
 
 import pytest
 
-from makoredis.txn.commit.coordinated import Phase
+from makoredis.txn.coordinator.attempt import Phase
 from tests.sim.txn.mutations import CALM, MUTATIONS
 from tests.sim.txn.run import Client, Simulation
 from tests.sim.txn.workload import parts_of, shard_of

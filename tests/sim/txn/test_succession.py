@@ -6,8 +6,8 @@ import pytest
 
 from makoredis.base.ids import NodeId, ShardId
 from makoredis.cluster.group.succession import Succession
-from makoredis.txn.commit.messages import Commit
-from makoredis.txn.commit.two_phase import TwoPhaseCommit
+from makoredis.txn.messages import Commit
+from makoredis.txn.shard.commit.voting import Voting
 from makoredis.txn.shard.participant import Participant
 from tests.sim.txn.cluster import ClusterWorld, Replica
 from tests.sim.txn.machines import Machines
@@ -25,10 +25,10 @@ SKEW_US = 150_000
 def problems_of(seed: int, focus: dict[str, Any]) -> list[str]:
     promises: list[tuple[int, int, int]] = []
     starts: list[tuple[int, int, int, int]] = []
-    tell_released, recover = TwoPhaseCommit.tell_released, Replica._recover
+    tell_released, recover = Voting.tell_released, Replica._recover
 
-    def released(self: TwoPhaseCommit, message: Commit) -> None:
-        promises.append((self.shard, self.epoch, message.ts))
+    def released(self: Voting, message: Commit) -> None:
+        promises.append((self.state.shard, self.state.epoch, message.ts))
         tell_released(self, message)
 
     def recovered(self: Replica) -> Participant:
@@ -37,7 +37,7 @@ def problems_of(seed: int, focus: dict[str, Any]) -> list[str]:
         return leader
 
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(TwoPhaseCommit, "tell_released", released)
+        patch.setattr(Voting, "tell_released", released)
         patch.setattr(Replica, "_recover", recovered)
         simulation = Simulation(seed, is_cluster=True, focus={"is_archived": True, "shards": 2, **focus})
         problems = simulation.run()

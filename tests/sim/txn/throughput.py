@@ -16,11 +16,11 @@ from random import Random
 from typing import Any
 
 from makoredis.cluster.group.distance import FAR_SECONDS
-from makoredis.txn.commit.coordinated import Phase, Verdict
-from makoredis.txn.commit.coordinator import Coordinator
-from makoredis.txn.commit.messages import Part
+from makoredis.txn.coordinator.attempt import Phase, Verdict
+from makoredis.txn.coordinator.coordinator import Coordinator
 from makoredis.txn.dedup.records import RequestRecord
 from makoredis.txn.entries import decode_payload
+from makoredis.txn.messages import Part
 from makoredis.txn.shard.output import Reply
 from tests.sim.txn.machines import Group, Machines
 from tests.sim.txn.workload import Operation, parts_of

@@ -9,7 +9,7 @@ from typing import Any
 from makoredis.data.access import Access
 from makoredis.data.effects import Effect, ListPush, SetString
 from makoredis.data.keyspace import Keyspace
-from makoredis.txn.commit.messages import KeyLock, Part, WatchedKey
+from makoredis.txn.messages import KeyLock, Part, WatchedKey
 from makoredis.txn.state.follower import Snapshot
 
 START_BALANCE = 100

@@ -11,14 +11,15 @@ from random import Random
 from typing import Any
 
 from makoredis.base.record import wire_decoder, wire_encode
-from makoredis.txn.commit.coordinated import Finished
-from makoredis.txn.commit.messages import Aborted, Commit, Committed, Message, Part, Prepared, Proposed, Refused
+from makoredis.txn.coordinator.attempt import Finished
 from makoredis.txn.dedup.records import RequestRecord
 from makoredis.txn.dedup.sessions import Interval, Intervals
 from makoredis.txn.entries import decode_payload
 from makoredis.txn.gate import Gate
+from makoredis.txn.messages import Aborted, Commit, Committed, Message, Part, Prepared, Proposed, Refused
 from makoredis.txn.shard.output import Reply
-from makoredis.txn.shard.participant import RESOLVE_AFTER_US, Participant
+from makoredis.txn.shard.participant import Participant
+from makoredis.txn.shard.state import RESOLVE_AFTER_US
 from makoredis.txn.state.replica import Replica
 from makoredis.txn.watermark.tracker import Knowledge
 from tests.sim.txn.checkpoints import Capture, Saved
@@ -354,10 +355,10 @@ class World:
     def coordinate(self, node: Any, ticket: Hashable, parts: dict[int, Part], **options: Any) -> None:
         """Begins a transaction, as an independent one if it is that, mostly, and the options do not say."""
         coordinator = node.coordinator
-        coordinator.agrees_on_order = self.now_us >= self.options.ordered_from_us * (1 + node.id / 10)
+        coordinator.ways.agrees_on_order = self.now_us >= self.options.ordered_from_us * (1 + node.id / 10)
         coordinator.are_shards_near = self.options.widens
         needs_votes = "combine" in options or any(part.watches for part in parts.values())
-        may_be = coordinator.agrees_on_order and not needs_votes
+        may_be = coordinator.ways.agrees_on_order and not needs_votes
         if options["is_independent"] if "is_independent" in options else may_be and self.choices.random() < 0.8:
             parts = {shard: independent(part) for shard, part in parts.items()}
             options |= {"is_independent": True, "is_mixed": options.get("is_tentative", False)}

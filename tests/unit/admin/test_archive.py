@@ -26,9 +26,9 @@ from makoredis.cluster.state.frames import ending
 from makoredis.cluster.state.log_retention import KeptLog
 from makoredis.data.effects import SetString
 from makoredis.server.transfer.archives import Description, Entries, ReadRequest
-from makoredis.txn.commit.messages import Watermark
 from makoredis.txn.encoding import encode_payload
 from makoredis.txn.entries import ClosedEpochs, CrossShard, EntryPayload, TransactionRecord
+from makoredis.txn.messages import Watermark
 
 MOMENT = 1_798_364_467_250_000
 KEY = bytes(range(32))

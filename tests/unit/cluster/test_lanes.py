@@ -12,7 +12,7 @@ from makoredis.cluster.net.chunked_stream import AHEAD_BYTES, PIECE, PIECE_BYTES
 from makoredis.cluster.net.messages import encode_peer_message
 from makoredis.data.config import DataConfig
 from makoredis.data.rdb.payload import dump
-from makoredis.txn.commit.messages import Part
+from makoredis.txn.messages import Part
 from resp.parser import RequestParser
 
 LONG = bytes(range(256)) * (AHEAD_BYTES // 256 + 1)

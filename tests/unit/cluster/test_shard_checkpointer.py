@@ -21,8 +21,8 @@ from makoredis.consensus.types import Configuration
 from makoredis.data.keyspace import Keyspace
 from makoredis.storage.layout import shard_range
 from makoredis.storage.state import TOMBSTONE, StateTable
-from makoredis.txn.commit.messages import Watermark
 from makoredis.txn.entries import ClosedEpochs, decode_payload
+from makoredis.txn.messages import Watermark
 from makoredis.txn.shard.participant import Participant
 from makoredis.txn.shard.recovery import recover
 from makoredis.txn.state.checkpoint import ShardCheckpoint, decode_checkpoint

@@ -11,9 +11,9 @@ from makoredis.consensus.ready import Ready
 from makoredis.consensus.types import Configuration, Entry, EntryKind, SnapshotMetadata
 from makoredis.data.effects import SetString
 from makoredis.data.keyspace import Keyspace
-from makoredis.txn.commit.messages import Watermark
 from makoredis.txn.encoding import encode_payload
 from makoredis.txn.entries import EntryPayload, TransactionRecord
+from makoredis.txn.messages import Watermark
 from makoredis.txn.state.checkpoint import ShardCheckpoint
 from makoredis.txn.state.follower import Snapshot
 from makoredis.txn.state.replica import Replica

@@ -7,7 +7,7 @@ from time import monotonic
 import pytest
 
 from makoredis.server.server import Server
-from makoredis.txn.commit.messages import KeyLock
+from makoredis.txn.messages import KeyLock
 from resp.encode import encode_command
 
 

@@ -7,7 +7,7 @@ import pytest
 from makoredis.server.net.reactor import REQUESTS_PER_LOOK
 from makoredis.server.server import Server
 from makoredis.server.sessions.session import Session
-from makoredis.txn.commit.messages import KeyLock
+from makoredis.txn.messages import KeyLock
 
 
 class Defect(Exception):

@@ -6,7 +6,7 @@ import pytest
 from makoredis.server.execute.wire import message_of
 from makoredis.server.server import Server
 from makoredis.server.sessions.request import Request
-from makoredis.txn.commit.messages import KeyLock
+from makoredis.txn.messages import KeyLock
 from tests.unit.server.test_shard_time_series import Client
 
 APPEND = "redis.call('rpush', {0}, 'x') return redis.call('llen', {0})"

@@ -5,16 +5,17 @@ from collections.abc import Mapping
 import pytest
 
 from makoredis.data.effects import SetString
-from makoredis.txn.commit.coordinated import Verdict
-from makoredis.txn.commit.coordinator import (
+from makoredis.txn.coordinator.attempt import Verdict
+from makoredis.txn.coordinator.coordinator import Coordinator
+from makoredis.txn.coordinator.timeouts import (
     FEW_KEYS,
     PATIENCE_MAX_US,
     PATIENCE_PER_KEY_US,
     RETRY_AFTER_US,
     SLOW_PATIENCE_MAX_US,
-    Coordinator,
 )
-from makoredis.txn.commit.messages import (
+from makoredis.txn.entries import ClosedEpochs
+from makoredis.txn.messages import (
     Abort,
     Aborted,
     Commit,
@@ -27,8 +28,7 @@ from makoredis.txn.commit.messages import (
     Refusal,
     Refused,
 )
-from makoredis.txn.commit.timing import sending_us
-from makoredis.txn.entries import ClosedEpochs
+from makoredis.txn.timing import sending_us
 from makoredis.txn.watermark.tracker import Knowledge
 
 PARTS = {1: Part(b"x", []), 2: Part(b"y", [])}
@@ -36,7 +36,7 @@ PARTS = {1: Part(b"x", []), 2: Part(b"y", [])}
 
 def begun(*, is_read_only: bool, agrees_on_order: bool = True) -> Coordinator:
     coordinator = Coordinator(1, 7, Knowledge([1, 2]))
-    coordinator.agrees_on_order = agrees_on_order
+    coordinator.ways.agrees_on_order = agrees_on_order
     coordinator.tick(1_000_000)
     coordinator.begin("ticket", PARTS, is_read_only=is_read_only)
     return coordinator
@@ -93,9 +93,9 @@ def test_who_met_a_lock_asks_one_shard_after_the_other_and_tells_those_who_voted
     assert sent(coordinator) == [(1, Abort), (2, Abort), (1, Prepare)]
     prepared(coordinator, 1)
     assert sent(coordinator) == [(2, Prepare)]
-    coordinator.tick(1_000_000 + coordinator.resend_after_us)
+    coordinator.tick(1_000_000 + coordinator.timeouts.resend_after_us)
     assert sent(coordinator) == [(2, Prepare), (1, Prepare)]
-    coordinator.tick(1_000_000 + 2 * coordinator.prepare_timeout_us)
+    coordinator.tick(1_000_000 + 2 * coordinator.timeouts.prepare_timeout_us)
     assert Abort not in [kind for _, kind in sent(coordinator)]
 
 
@@ -106,7 +106,7 @@ def patience_of_attempts(coordinator: Coordinator) -> list[int]:
         messages, _ = coordinator.take_output()
         found += [message.patience_us for _, message in messages if isinstance(message, Prepare)][:1]
         transaction = next(iter(coordinator._by_id.values()))
-        coordinator.tick(min(transaction.phase_ends_us, transaction.give_up_us))
+        coordinator.tick(min(transaction.phase_ends_us, transaction.plan.give_up_us))
     return found
 
 
@@ -135,11 +135,11 @@ def test_what_takes_many_keys_is_waited_for_longer() -> None:
     messages, _ = coordinator.take_output()
     patience_us = (20_000 - FEW_KEYS) * PATIENCE_PER_KEY_US
     assert [message.patience_us for _, message in messages if isinstance(message, Prepare)] == [patience_us] * 2
-    coordinator.tick(1_000_000 + coordinator.prepare_timeout_us)
+    coordinator.tick(1_000_000 + coordinator.timeouts.prepare_timeout_us)
     assert sent(coordinator) == []
-    coordinator.tick(1_000_000 + coordinator.resend_after_us + patience_us // 4)
+    coordinator.tick(1_000_000 + coordinator.timeouts.resend_after_us + patience_us // 4)
     assert sent(coordinator) == [(1, Prepare), (2, Prepare)]
-    coordinator.tick(1_000_000 + coordinator.prepare_timeout_us + patience_us)
+    coordinator.tick(1_000_000 + coordinator.timeouts.prepare_timeout_us + patience_us)
     assert sent(coordinator) == [(1, Abort), (2, Abort), (1, Prepare), (2, Prepare)]
 
 
@@ -168,10 +168,10 @@ def test_a_vote_that_may_be_under_way_is_waited_for() -> None:
     prepared(coordinator, 2)
     for _ in range(5):
         coordinator.wait_for([1])
-        coordinator.tick(coordinator.now_us + coordinator.prepare_timeout_us * 2 // 3)
+        coordinator.tick(coordinator.now_us + coordinator.timeouts.prepare_timeout_us * 2 // 3)
         assert Abort not in [kind for _, kind in sent(coordinator)]
     coordinator.wait_for([2])
-    coordinator.tick(coordinator.now_us + coordinator.prepare_timeout_us)
+    coordinator.tick(coordinator.now_us + coordinator.timeouts.prepare_timeout_us)
     assert (1, Abort) in sent(coordinator)
 
 
@@ -185,7 +185,7 @@ def test_nor_is_it_late(is_under_way: bool) -> None:
     coordinator.take_output()
     for _ in range(3):
         coordinator.wait_for([1] if is_under_way else [])
-        coordinator.tick(coordinator.now_us + coordinator.resend_after_us * 2 // 3)
+        coordinator.tick(coordinator.now_us + coordinator.timeouts.resend_after_us * 2 // 3)
     assert ((2, Abort) in sent(coordinator)) != is_under_way
 
 
@@ -204,9 +204,9 @@ def test_nobody_is_prepared_while_a_silent_shard_is_waited_for() -> None:
     coordinator.suspect(frozenset({2}))
     assert sent(coordinator) == [(1, Abort), (2, Abort), (2, Prepare)], "the first one is let go"
     coordinator.suspect(frozenset({2}))
-    coordinator.tick(1_000_000 + coordinator.resend_after_us)
+    coordinator.tick(1_000_000 + coordinator.timeouts.resend_after_us)
     assert sent(coordinator) == [(2, Prepare)]
-    coordinator.tick(1_000_000 + coordinator.prepare_timeout_us)
+    coordinator.tick(1_000_000 + coordinator.timeouts.prepare_timeout_us)
     assert sent(coordinator) == [(1, Abort), (2, Abort), (2, Prepare)]
     proposed(coordinator, 2)
     assert sent(coordinator) == [(1, Prepare)]
@@ -262,7 +262,7 @@ def test_what_is_declined_lets_go_of_its_locks_and_is_committed_nowhere() -> Non
     messages, finished = coordinator.take_output()
     assert [(shard, type(message)) for shard, message in messages] == [(1, Abort), (2, Abort)]
     assert [(each.ticket, each.verdict) for each in finished] == [("ticket", Verdict.DECLINED)]
-    coordinator.tick(1_000_000 + 10 * coordinator.resend_after_us)
+    coordinator.tick(1_000_000 + 10 * coordinator.timeouts.resend_after_us)
     assert sent(coordinator) == []
 
 

@@ -3,8 +3,8 @@
 from makoredis.data.effects import AssignSlots
 from makoredis.data.keyspace import Keyspace
 from makoredis.data.slot_table import POSITION_MAX, SlotTable, position_of
-from makoredis.txn.commit.messages import KeyLock, Part, Prepare, Refusal, Refused
 from makoredis.txn.dedup.records import RequestRecord
+from makoredis.txn.messages import KeyLock, Part, Prepare, Refusal, Refused
 from makoredis.txn.shard.output import Reply
 from makoredis.txn.shard.participant import Participant
 from makoredis.txn.shard.slot_migration import keys_in

@@ -2,10 +2,10 @@
 
 from makoredis.data.effects import FlushDatabase, SetString
 from makoredis.data.keyspace import Keyspace
-from makoredis.txn.commit.messages import Commit, Watermark
 from makoredis.txn.dedup.records import RequestRecord
 from makoredis.txn.entries import ClosedEpochs, EntryPayload, TransactionRecord, decode_payload
 from makoredis.txn.gate import Gate
+from makoredis.txn.messages import Commit, Watermark
 from makoredis.txn.shard.participant import Participant
 from makoredis.txn.state.replica import Replica
 from tests.sim.txn.in_place import joint

@@ -5,7 +5,7 @@ from random import Random
 import pytest
 
 from makoredis.data.slot_table import POSITION_MAX, position_of
-from makoredis.txn.commit.messages import KeyLock
+from makoredis.txn.messages import KeyLock
 from makoredis.txn.shard.locks import LockTable
 
 NAMES: list[bytes | None] = [b"a", b"b", b"c", b"d", None]

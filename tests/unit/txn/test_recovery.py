@@ -5,8 +5,8 @@ from random import Random
 from makoredis.data.access import Access
 from makoredis.data.effects import ListPush
 from makoredis.data.keyspace import Keyspace
-from makoredis.txn.commit.messages import KeyLock, Part
 from makoredis.txn.entries import ClosedEpochs, CrossShard, EntryPayload, TransactionRecord, decode_payload
+from makoredis.txn.messages import KeyLock, Part
 from makoredis.txn.shard.output import Reply
 from makoredis.txn.shard.participant import Participant
 from makoredis.txn.shard.recovery import recover

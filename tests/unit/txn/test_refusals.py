@@ -2,8 +2,8 @@
 
 import pytest
 
-from makoredis.txn.commit import two_phase
-from makoredis.txn.commit.messages import Abort, KeyLock, Part, Prepare, Prepared, Refused
+from makoredis.txn.messages import Abort, KeyLock, Part, Prepare, Prepared, Refused
+from makoredis.txn.shard.commit import undecided
 from tests.unit.txn.test_participant import fresh
 
 HOUR_US = 3_600_000_000
@@ -14,7 +14,7 @@ PART = Part(b"x", [KeyLock(0, b"k", True)])
 
 @pytest.mark.parametrize("skew_us", [0, -HOUR_US, HOUR_US])
 def test_each_coordinator_has_its_own_clock(monkeypatch: pytest.MonkeyPatch, skew_us: int) -> None:
-    monkeypatch.setattr(two_phase, "REFUSED_MAX", REMEMBERED)
+    monkeypatch.setattr(undecided, "REFUSED_MAX", REMEMBERED)
     participant = fresh()
     started_us = {1: NOW_US, 2: NOW_US + skew_us}
     for number in range(5 * REMEMBERED):

@@ -7,9 +7,9 @@ import pytest
 from makoredis.base.record import wire_encode
 from makoredis.data.effects import ExchangeDatabases, FlushDatabase, ListPush
 from makoredis.data.keyspace import Keyspace
-from makoredis.txn.commit.messages import KeyLock, Part, Watermark
 from makoredis.txn.dedup.records import RequestRecord
 from makoredis.txn.entries import ClosedEpochs, CrossShard, EntryPayload, TransactionRecord
+from makoredis.txn.messages import KeyLock, Part, Watermark
 from makoredis.txn.shard import write_times
 from makoredis.txn.shard.participant import Participant
 from makoredis.txn.shard.recovery import recover

@@ -3,7 +3,7 @@
 import pytest
 
 from makoredis.base.record import changed
-from makoredis.txn.commit.messages import Answer, Fate
+from makoredis.txn.messages import Answer, Fate
 from tests.unit.txn.test_participant import ID, fresh, prepare
 
 
@@ -15,7 +15,7 @@ def fate_after(*answers: tuple[int, Fate]) -> Fate | None:
     ts = participant.clock.last
     for shard, fate in answers:
         participant.step(Answer(ID, shard, fate, ts, [(0, 2, ts)], []))
-    if ID in participant.two_phase.prepared:
+    if ID in participant.prepared:
         return None
     return Fate.COMMITTED if participant.pending.items else Fate.ABORTED
 
@@ -32,7 +32,7 @@ def test_a_queued_prepare_uses_up_its_patience_unless_it_is_repeated(is_repeated
     if is_repeated:
         participant.step(second)
     participant.tick(participant.now_us + participant.resolve_after_us)
-    assert [*participant.two_phase.prepared] == [second.id] * is_repeated
+    assert [*participant.prepared] == [second.id] * is_repeated
 
 
 def test_all_frozen_means_aborted() -> None:

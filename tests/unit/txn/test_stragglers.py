@@ -3,9 +3,9 @@
 from makoredis.base.record import wire_encode
 from makoredis.data.effects import FlushDatabase, ListPush
 from makoredis.data.keyspace import Keyspace
-from makoredis.txn.commit.messages import Watermark
 from makoredis.txn.dedup.records import RequestRecord
 from makoredis.txn.entries import ClosedEpochs, CrossShard, EntryPayload, TransactionRecord
+from makoredis.txn.messages import Watermark
 from makoredis.txn.state.checkpoint import decode_checkpoint, finish
 from makoredis.txn.state.follower import PATIENCE_SECONDS, Snapshot
 from makoredis.txn.state.replica import Replica

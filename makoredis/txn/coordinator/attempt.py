@@ -1,10 +1,10 @@
-"""What a coordinator keeps of a transaction, and what it answers in the end."""
+"""What a coordinator keeps of a transaction: its plan, its present attempt, and in the end its verdict."""
 
 from collections.abc import Callable, Hashable, Mapping
 from enum import IntEnum
 
 from makoredis.data.effects import Effect
-from makoredis.txn.commit.messages import Part, Prepared, Proposed, TransactionId, Way
+from makoredis.txn.messages import Part, Prepared, Proposed, TransactionId, Way
 from makoredis.txn.watermark.vectors import Vector, WireVector
 
 Combine = Callable[[Mapping[int, bytes]], dict[int, list[Effect]] | None]
@@ -60,47 +60,51 @@ class Phase(IntEnum):
     RUNNING = 5
 
 
-class Coordinated:
-    """One transaction, and its present attempt."""
+class Plan:
+    """One transaction, with all that outlasts an attempt. `Coordinator.begin` explains the options."""
 
     def __init__(
-        self,
-        ticket: Hashable,
-        parts: Mapping[int, Part],
-        is_read_only: bool,
-        combine: Combine | None,
-        give_up_us: int,
-        patience_us: int,
+        self, ticket: Hashable, parts: Mapping[int, Part], is_read_only: bool, combine: Combine | None
     ) -> None:
         self.ticket = ticket
         self.parts = parts
         self.is_read_only = is_read_only
         self.combine = combine
-        self.give_up_us = give_up_us
-        self.patience_us = patience_us
-        self.is_tentative = False
         self.is_independent = False
+        self.is_tentative = False
         self.is_mixed = False
         self.uses_time = False
-        self.replaces: TransactionId | None = None
         self.author = 0
         self.set_version = 0
         self.session = 0
         """See `Prepare`."""
+        self.give_up_us = 0
+        self.patience_us = 0
+        """So much longer than usual everybody waits."""
+        self.sending_us = 0
+        """How long a commit with the coordinator's effects may be on its way."""
+        self.has_met_lock = False
+        """Whether a shard has refused an attempt for a lock."""
+
+
+class Attempt:
+    """One try of a plan, under an id of its own."""
+
+    def __init__(self, plan: Plan, way: Way) -> None:
+        self.plan = plan
+        self.way = way
         self.id: TransactionId = (0, 0)
         self.started_ts = 0
-        self.way = Way.QUEUE
-        self.may_wait = False
-        """For `Way.SHARD_ORDER`: whether an attempt has met a lock."""
-        self.is_wide = False
+        self.replaces: TransactionId | None = None
         self.known_ts = 0
-        """See `Prepare`."""
+        self.is_wide = False
+        self.epochs: list[tuple[int, int]] = []
+        """For these, see `Prepare`."""
         self.asked_first: frozenset[int] = frozenset()
-        """Shards that were silent or late when this attempt began: nobody else is asked before they have answered."""
+        """Shards that were silent or late when it began: nobody else is asked before they have answered."""
         self.phase = Phase.PAUSING
         self.phase_ends_us = 0
         self.resend_us = 0
-        self.epochs: list[tuple[int, int]] = []
         self.proposals: dict[int, Proposed] = {}
         self.withheld: dict[int, list[tuple[int, bytes]]] = {}
         """The shards that have said that a proposal will follow, with the keys that they wait for."""
@@ -118,14 +122,20 @@ class Coordinated:
         self.effects: list[tuple[int, list[Effect]]] = []
         self.notices: list[tuple[int, bytes, bytes, int]] = []
         self.shown_us = 0
-        self.sending_us = 0
-        """How long a commit with them may be on its way."""
+        """For these, see `Commit`."""
         self.may_be_partial = False
         """Whether a recovery from a lost majority may keep its effects on some shards only."""
 
+    def enter(self, phase: Phase, ends_us: int) -> None:
+        """The only place where the phase changes. At `ends_us` the attempt is given up."""
+        self.phase, self.phase_ends_us = phase, ends_us
+
     def is_undecided(self) -> bool:
-        """Whether the attempt may be aborted."""
+        """Whether it may be aborted."""
         return self.phase is Phase.PREPARING or self.phase is Phase.LOCKING or self.phase is Phase.AWAITING
+
+    def may_have_written(self) -> bool:
+        return self.phase >= Phase.COMMITTING and not self.plan.is_read_only
 
     def has_answered(self, shard: int) -> bool:
         """Whether a shard has sent what this phase waits for."""

@@ -1,0 +1,688 @@
+"""A session's node drives a transaction over several shards: order first, then execute (docs/protocol.md).
+
+All participants are asked at once. Each proposes a timestamp, and the largest is the transaction's. With it,
+
+* an *independent* transaction is committed. Each shard runs its part at its place, and sends the results;
+* any other locks and votes at its place, and is committed with all votes (speculative two-phase commit, Mako §4).
+
+Two short ways save the round trip for the order while there is no contention: a transaction that locks *tries* to get
+its votes at once, and an independent one that only reads is answered at once if its keys are old (`Way`). A shard that
+cannot do so queues the transaction, and then all do.
+
+The vector joins what the participants saw and, unless they only voted on a read, every participant's epoch at the
+timestamp. Nothing has been replicated up to here. The answer waits until
+
+* writing: one participant has committed, or all have sent results, and the vector is satisfied. Satisfied means that
+  every participant's `closed_ts` has passed the timestamp, so each has decided, and they decide alike;
+* reading under locks: every participant confirms that it held them until the release, and what was read is final.
+
+A broken vector or an `Aborted` means that the attempt has no effect and never will: the whole transaction starts again
+as a new attempt. Without either, after the time limit, the outcome is unknown and said to be so.
+"""
+
+from collections import OrderedDict
+from collections.abc import Callable, Collection, Hashable, Iterable, Mapping
+from typing import Any, Final
+
+from makoredis.base.marks import rare_branch
+from makoredis.base.record import wire_encode
+from makoredis.data.effects import Effect
+from makoredis.txn.coordinator import level2
+from makoredis.txn.coordinator.attempt import Attempt, Combine, Finished, Phase, Plan, Verdict
+from makoredis.txn.coordinator.liveness import Liveness
+from makoredis.txn.coordinator.timeouts import GIVE_UP_AFTER_US, PATIENCE_MAX_US, RETRY_AFTER_US, Timeouts
+from makoredis.txn.coordinator.ways import Ways
+from makoredis.txn.messages import (
+    Abort,
+    Aborted,
+    Commit,
+    Committed,
+    CoordinatorMessage,
+    FromCoordinator,
+    Lock,
+    Part,
+    Prepare,
+    Prepared,
+    Proposed,
+    Received,
+    Refusal,
+    Refused,
+    TransactionId,
+    Way,
+)
+from makoredis.txn.timing import is_long, sending_us
+from makoredis.txn.watermark.tracker import Knowledge
+from makoredis.txn.watermark.vectors import Vector, WireVector, from_wire, join, join_into, to_wire
+
+AUTHORS_MAX: Final = 10_000
+"""Of so many transactions that wrote it is known whose they were, the last ones."""
+
+
+class Coordinator:
+    """All transactions that one node coordinates. `take_output` has what to send to shards' leaders, and answers."""
+
+    def __init__(
+        self, node: int, incarnation: int, knowledge: Knowledge, give_up_after_us: int = GIVE_UP_AFTER_US
+    ) -> None:
+        self.node = node
+        self.incarnation = incarnation
+        self.knowledge = knowledge
+        self.timeouts = Timeouts(give_up_after_us)
+        self.liveness = Liveness()
+        self.ways = Ways()
+        self.now_us = 0
+        self.confirms_results = True
+        """Kept by the driver: whether the cluster's feature level allows that (`Prepare`)."""
+        self.are_shards_near = False
+        """Kept by the driver: whether watermarks come from the leaders sooner than from this node's replicas."""
+        self.begun = 0
+        """Transactions."""
+        self.attempts = 0
+        """All of them took so many."""
+        self.conflicts = 0
+        """Attempts that could not have their locks at once."""
+        self.authors: OrderedDict[TransactionId, tuple[int, int]] = OrderedDict()
+        """Session and timestamp of the last transactions that wrote. Not the tickets: they may hold whole batches."""
+        self.combined: TransactionId = (0, 0)
+        """The attempt whose `combine` was called last."""
+        self.wanted: WireVector = []
+        """Dependencies that are waited for before any commit names them. The driver takes them."""
+        self._combining: Attempt | None = None
+        """The one whose `combine` is running."""
+        self._by_id: dict[TransactionId, Attempt] = {}
+        self._epochs: dict[int, int] = {}
+        """The latest epoch by shard that a refusal has named."""
+        self._free_sessions: list[int] = []
+        self._session_count = 0
+        self._settled = -1
+        """The version of what was known when `settle` was called last."""
+        self._messages: list[tuple[int, FromCoordinator]] = []
+        self._finished: list[Finished] = []
+
+    def __len__(self) -> int:
+        return len(self._by_id)
+
+    # -- inputs and outputs
+
+    def begin(
+        self,
+        ticket: Hashable,
+        parts: Mapping[int, Part],
+        *,
+        is_read_only: bool,
+        combine: Combine | None = None,
+        is_independent: bool = False,
+        is_tentative: bool = False,
+        replaces: TransactionId | None = None,
+        result_bytes: int = 0,
+        combine_us: int = 0,
+        since_us: int = 0,
+        author: int = 0,
+        is_mixed: bool = False,
+        blocked: Iterable[int] = (),
+        uses_time: bool = False,
+    ) -> None:
+        """Starts a transaction. `Finished` with this ticket follows, in bounded time.
+
+        Args:
+            is_independent: see `Prepare`. Its parts have `names`, and it needs `Ways.agrees_on_order`.
+            is_tentative: whether it is declined if the first attempt fails, for whatever reason, or would wait for a
+                silent shard or a long-held lock: it is that of several clients, and only some may have to.
+            replaces: the attempt whose `combine` is running (`combined`), and will decline it; see `Prepare`.
+            result_bytes: how long the results will be, if that is known and much.
+            combine_us: how long it will take to combine them, if that is known.
+            since_us: when its time limit began, if it has waited elsewhere; 0: now.
+            author: the session of the one client that it stands for, if there is one (`authors`).
+            is_mixed: whether a tentative one is declined as soon as a response is late: some clients can do without.
+            blocked: the shards at which it will probably wait for a lock. The others are asked after them.
+            uses_time: whether its parts show the time, or set deadlines. Then they need its timestamp to run.
+        """
+        plan = Plan(ticket, parts, is_read_only, combine)
+        plan.is_independent, plan.is_tentative, plan.is_mixed = is_independent, is_tentative, is_mixed
+        plan.uses_time, plan.author, plan.set_version = uses_time, author, self.knowledge.set_version
+        self.timeouts.set_limits(plan, since_us or self.now_us, result_bytes, combine_us)
+        if is_independent and not is_read_only:
+            plan.session = self._take_session()
+        replaced = None if replaces is None else self._by_id.get(replaces)
+        attempt = self.ways.first(plan, replaced, self.knowledge.global_ts)
+        attempt.replaces = replaces
+        self.begun += 1
+        self._start(attempt, list(blocked))
+
+    def _take_session(self) -> int:
+        """A shard keeps only the last results of a session, so few are in use at a time."""
+        if len(self._free_sessions) > 0:
+            return self._free_sessions.pop()
+        self._session_count += 1
+        return self._session_count
+
+    def step(self, message: CoordinatorMessage) -> None:
+        """A participant answers. Answers to past attempts are ignored."""
+        shard = message.shard
+        is_serving = type(message) is not Refused or message.reason != Refusal.NOT_SERVING
+        self.liveness.hear(shard, self.now_us, is_serving=is_serving)
+        if type(message) is Committed and (message.is_unlogged or is_long(len(message.results or b""))):
+            self._messages.append((shard, Received(message.id)))
+        attempt = self._by_id.get(message.id)
+        if attempt is not None:
+            TABLE[attempt.phase][type(message)](self, attempt, message)
+        elif type(message) is Proposed and message.is_read_only:  # a copy of a read has been queued
+            self._messages.append((shard, Abort(message.id, 0)))
+
+    def tick(self, now_us: int) -> None:
+        """Time has passed: resends, retries, gives up."""
+        self.now_us = now_us
+        for attempt in list(self._by_id.values()):
+            self._on_time(attempt)
+        self._messages += self.timeouts.due_aborts(now_us)
+
+    def settle(self) -> None:
+        """The node's knowledge has grown."""
+        if self.knowledge.version == self._settled:
+            return
+        self._settled = self.knowledge.version
+        for attempt in list(self._by_id.values()):
+            self._settle(attempt)
+
+    def suspect(self, silent: frozenset[int]) -> None:
+        """Names all shards whose leader is unknown, or not heard. To be wrong about that costs a round trip."""
+        lost = self.liveness.suspect(silent)
+        for attempt in list(self._by_id.values()) if lost else []:
+            # A group that waits for locks may be behind those of the lost node.
+            plan = attempt.plan
+            is_queued = plan.is_tentative and (attempt.phase is not Phase.PREPARING or plan.has_met_lock)
+            if attempt.is_undecided() and (is_queued or not lost.isdisjoint(attempt.missing())):
+                self._abort(attempt)
+                self._retry_or_decline(attempt)
+
+    def wait_for(self, shards: Collection[int]) -> None:
+        """Something long is under way from the leaders of these, perhaps a vote: a retry would send it again."""
+        self.liveness.expect(shards, self.now_us)
+        for attempt in self._by_id.values():
+            if attempt.phase is not Phase.PAUSING and any(shard in shards for shard in attempt.missing()):
+                attempt.phase_ends_us = max(attempt.phase_ends_us, self.now_us + self.timeouts.prepare_timeout_us)
+
+    def expect_recovery(self) -> None:
+        """Shards may lose committed entries. Then their `Aborted` no longer proves that the others have no effects."""
+        for attempt in self._by_id.values():
+            attempt.may_be_partial = attempt.may_have_written()
+
+    def forget_authors(self, ts: int) -> None:
+        """Nobody asks any more about the transactions up to a timestamp."""
+        while self.authors and next(iter(self.authors.values()))[1] <= ts:
+            self.authors.popitem(last=False)
+
+    def has_output(self) -> bool:
+        """Whether `take_output` would have something."""
+        return bool(self._messages or self._finished or self.wanted)
+
+    def take_output(self) -> tuple[list[tuple[int, FromCoordinator]], list[Finished]]:
+        """Messages by shard, for its leader; and answers. The driver has to empty `wanted` before."""
+        messages, self._messages = self._messages, []
+        finished, self._finished = self._finished, []
+        if self.wanted:
+            self.wanted = []
+        return messages, finished
+
+    # -- for a `combine` that is running
+
+    def combined_ts(self) -> int:
+        """The timestamp of its transaction."""
+        return self._commit_ts(self._by_id[self.combined])
+
+    def notify(self, notices: list[tuple[int, bytes, bytes, int]], shown_us: int = 0) -> None:
+        """Takes what goes with the effects that it returns (`Commit`)."""
+        attempt = self._by_id[self.combined]
+        attempt.notices, attempt.shown_us = notices, shown_us
+
+    def prolong(self, now_us: int) -> list[tuple[int, Prepare]]:
+        """Time passes within it. That does not count against the time limit, and the commit gets as much again.
+
+        Returns: by shard, what has to be sent at once so that its leader keeps the locks.
+        """
+        attempt = self._combining
+        if attempt is None or now_us <= self.now_us:
+            return []
+        attempt.plan.give_up_us += 2 * (now_us - self.now_us)
+        self.now_us = now_us
+        if now_us < attempt.resend_us:
+            return []
+        self._note_sent(attempt)
+        return [(shard, self._prepare_for(attempt, shard)) for shard in attempt.votes]
+
+    # -- beginnings and ends of attempts
+
+    def _start(self, attempt: Attempt, blocked: list[int]) -> None:
+        plan = attempt.plan
+        self.attempts += 1
+        attempt.id, attempt.started_ts = (self.incarnation, self.attempts), self.now_us
+        self._by_id[attempt.id] = attempt
+        attempt.asked_first = self.liveness.first_to_ask(plan.parts, blocked)
+        attempt.epochs = [(shard, self._epoch_of(shard)) for shard in sorted(plan.parts)]
+        has_all_shards = len(plan.parts) >= len(self.knowledge.shards)
+        attempt.is_wide = plan.is_independent and has_all_shards and self.are_shards_near
+        is_queued = level2.waits_in_shard_order(attempt) or len(blocked) > 0
+        attempt.enter(Phase.PREPARING, self.now_us + self.timeouts.phase_us(plan, is_queued=is_queued))
+        self._send_prepares(attempt)
+
+    def _epoch_of(self, shard: int) -> int:
+        return max(self.knowledge.epoch_of(shard), self._epochs.get(shard, 0))
+
+    def _retry(self, attempt: Attempt) -> None:
+        """Starts the next attempt. This one has no effect, or its abort is on the way."""
+        del self._by_id[attempt.id]
+        self._start(self.ways.next(attempt.plan), list(attempt.withheld))
+
+    def _retry_or_decline(self, attempt: Attempt) -> None:
+        """The same after a failure, which ends a tentative transaction."""
+        if attempt.plan.is_tentative:
+            self._finish(attempt, Verdict.DECLINED)
+        else:
+            self._retry(attempt)
+
+    def _pause(self, attempt: Attempt) -> None:
+        """The same a little later."""
+        attempt.enter(Phase.PAUSING, self.now_us + RETRY_AFTER_US)
+
+    def _abort(self, attempt: Attempt) -> None:
+        """Only of an attempt that was not committed anywhere, only reads, or is void."""
+        for shard in attempt.plan.parts:
+            self._messages.append((shard, Abort(attempt.id, attempt.started_ts)))
+        self.timeouts.note_abort(attempt, self.now_us)
+
+    def _decline(self, attempt: Attempt) -> Finished:
+        self._abort(attempt)
+        return self._finish(attempt, Verdict.DECLINED)
+
+    def _finish(self, attempt: Attempt, verdict: Verdict) -> Finished:
+        del self._by_id[attempt.id]
+        plan = attempt.plan
+        if plan.session and verdict is not Verdict.UNKNOWN:  # that one may still run
+            self._free_sessions.append(plan.session)
+        ts = attempt.ts if verdict is Verdict.DONE or verdict is Verdict.UNKNOWN else 0
+        finished = Finished(plan.ticket, verdict, attempt.results, ts)
+        self._finished.append(finished)
+        return finished
+
+    # -- sending
+
+    def _note_sent(self, attempt: Attempt) -> None:
+        attempt.resend_us = self.now_us + self.timeouts.resend_us(attempt.plan)
+
+    def _send_prepares(self, attempt: Attempt) -> None:
+        self._note_sent(attempt)
+        missing = attempt.missing()
+        first = [shard for shard in missing if shard in attempt.asked_first]
+        for shard in first or level2.next_to_prepare(attempt, missing):
+            self._send_prepare(attempt, shard)
+
+    def _send_prepare(self, attempt: Attempt, shard: int) -> None:
+        self._messages.append((shard, self._prepare_for(attempt, shard)))
+
+    def _prepare_for(self, attempt: Attempt, shard: int) -> Prepare:
+        plan = attempt.plan
+        return Prepare(
+            attempt.id,
+            self.node,
+            attempt.epochs,
+            attempt.started_ts,
+            plan.parts[shard],
+            plan.is_read_only,
+            level2.waits_in_shard_order(attempt),
+            plan.patience_us,
+            attempt.replaces,
+            int(attempt.has_answered(shard)),
+            False,
+            plan.set_version,
+            int(attempt.way),
+            attempt.known_ts,
+            plan.is_independent,
+            attempt.is_wide,
+            plan.session,
+            self.confirms_results,
+        )
+
+    def _send_locks(self, attempt: Attempt) -> None:
+        self._note_sent(attempt)
+        for shard, epoch in attempt.epochs:
+            if shard not in attempt.votes:
+                self._messages.append((shard, Lock(attempt.id, self.node, epoch, attempt.ts)))
+
+    def _send_commits(self, attempt: Attempt) -> None:
+        self._note_sent(attempt)
+        attempt.resend_us += attempt.plan.sending_us
+        id, ts, vector, session = attempt.id, attempt.ts, attempt.dependencies, attempt.plan.session
+        for shard, epoch in attempt.epochs:
+            if shard not in attempt.committed:
+                effects, notices, shown_us = attempt.effects, attempt.notices, attempt.shown_us
+                commit = Commit(id, self.node, epoch, ts, vector, effects, notices, session, shown_us)
+                self._messages.append((shard, commit))
+
+    # -- handlers (`TABLE`)
+
+    def _ignore(self, attempt: Attempt, message: CoordinatorMessage) -> None:
+        """A duplicate, or a response that a later event has overtaken."""
+
+    def _on_proposed(self, attempt: Attempt, proposal: Proposed) -> None:
+        shard = proposal.shard
+        if shard in attempt.proposals:
+            return
+        if proposal.ts:
+            attempt.proposals[shard] = proposal
+        else:
+            attempt.withheld[shard] = proposal.blocked
+        if attempt.way is not Way.QUEUE:
+            self._queue_everywhere(attempt)
+        elif proposal.ts:
+            self._note_response(attempt, shard)
+        if len(attempt.proposals) == len(attempt.plan.parts):
+            self._order(attempt)
+
+    def _on_vote_at_once(self, attempt: Attempt, vote: Prepared) -> None:
+        if attempt.way is Way.QUEUE or vote.shard in attempt.votes:
+            return
+        attempt.votes[vote.shard], attempt.results[vote.shard] = vote, vote.results
+        self._note_response(attempt, vote.shard)
+        if len(attempt.votes) < len(attempt.plan.parts):
+            return
+        if attempt.way is Way.READ:
+            self.ways.note_read()
+            attempt.ts = attempt.known_ts
+            self._finish(attempt, Verdict.DONE)
+        else:
+            self._commit(attempt)
+
+    def _on_vote_at_place(self, attempt: Attempt, vote: Prepared) -> None:
+        if vote.proposal_ts != attempt.ts or vote.shard in attempt.votes:
+            return
+        attempt.votes[vote.shard], attempt.results[vote.shard] = vote, vote.results
+        if len(attempt.votes) == len(attempt.plan.parts):
+            self._commit(attempt)
+
+    def _on_refused(self, attempt: Attempt, refusal: Refused) -> None:
+        self._abort(attempt)
+        self._epochs[refusal.shard] = max(self._epochs.get(refusal.shard, 0), refusal.epoch)
+        if refusal.reason == Refusal.WATCH:
+            self._finish(attempt, Verdict.WATCH_FAILED)
+        elif refusal.reason == Refusal.MOVED:
+            attempt.results = {refusal.shard: refusal.moved}
+            self._finish(attempt, Verdict.MOVED)
+        elif refusal.reason == Refusal.CONFLICT:
+            self.conflicts += 1
+            attempt.plan.has_met_lock = True
+            self._retry(attempt)
+        else:
+            self._pause(attempt)
+
+    def _on_committed(self, attempt: Attempt, message: Committed) -> None:
+        attempt.committed.add(message.shard)
+        self._settle(attempt)
+
+    def _on_results(self, attempt: Attempt, message: Committed) -> None:
+        results = message.results
+        if results is not None:
+            attempt.results[message.shard] = results
+        elif message.shard not in attempt.results and attempt.plan.is_read_only:
+            self._on_aborted(attempt, message)  # they are lost, and it can read again
+            return
+        self._on_committed(attempt, message)
+
+    def _on_aborted(self, attempt: Attempt, message: CoordinatorMessage) -> None:
+        plan = attempt.plan
+        if attempt.may_be_partial and not self.knowledge.is_broken(attempt.vector):
+            self._finish(attempt, Verdict.UNKNOWN)
+            return
+        if attempt.phase is Phase.RUNNING:
+            self._abort(attempt)
+        elif plan.combine is not None:
+            # To combine may take seconds, a script for example. As long they have to wait the next time.
+            took_us = self.now_us - attempt.started_ts
+            plan.patience_us = max(plan.patience_us, min(2 * took_us, PATIENCE_MAX_US))
+        # Not at once: why it was aborted, the lack of a lease for example, may last for the rest of the turn.
+        self._pause(attempt)
+
+    # -- the order
+
+    def _note_response(self, attempt: Attempt, shard: int) -> None:
+        """The first response of a shard to an attempt that is preparing."""
+        if not attempt.plan.has_met_lock and shard not in attempt.withheld:
+            self.liveness.note_response(shard, self.now_us - attempt.started_ts)
+        is_next = level2.waits_in_shard_order(attempt) or shard in attempt.asked_first
+        if is_next and len(attempt.missing()) > 0:
+            self._send_prepares(attempt)
+
+    def _queue_everywhere(self, attempt: Attempt) -> None:
+        """A shard could not take the short way, so what the others have answered does not count."""
+        if attempt.way is Way.READ:
+            rare_branch("order: a read finds a newer key")
+        else:
+            self.conflicts += 1
+        self.ways.note_failure(attempt.way)
+        attempt.way, attempt.votes, attempt.known_ts = Way.QUEUE, {}, 0
+        self._send_prepares(attempt)
+
+    def _order(self, attempt: Attempt) -> None:
+        """All shards have proposed."""
+        plan = attempt.plan
+        must_lock, is_contended = not plan.is_independent, False
+        for proposal in attempt.proposals.values():
+            attempt.ts = max(attempt.ts, proposal.ts)
+            must_lock, is_contended = must_lock or proposal.must_lock, is_contended or proposal.is_contended
+        if must_lock or plan.is_read_only:
+            self.ways.is_contended = is_contended
+        if must_lock:
+            attempt.enter(Phase.LOCKING, self.now_us + self.timeouts.phase_us(plan, is_queued=True))
+            self._send_locks(attempt)
+        else:
+            self._run(attempt)
+
+    # -- decisions
+
+    def _run(self, attempt: Attempt) -> None:
+        """Commits an independent transaction. Whatever it will see has a lower timestamp than its own."""
+        plan, ts, proposals = attempt.plan, attempt.ts, attempt.proposals.values()
+        vector = join([from_wire(each.vector) for each in proposals if len(each.vector) > 0])
+        if plan.is_tentative and not self.liveness.hears([shard for shard, _ in vector]):
+            self._decline(attempt)
+            return
+        for proposal in proposals:
+            for origin in proposal.origins:
+                if origin[0] not in plan.parts and self._may_name(origin[0], origin[1]):
+                    vector[origin] = ts - 1
+        for origin in attempt.epochs:
+            vector[origin] = ts
+        self._note_author(attempt)
+        self._decide(attempt, Phase.RUNNING, vector)
+        attempt.results = {}
+        self._send_commits(attempt)
+
+    def _may_name(self, shard: int, epoch: int) -> bool:
+        """Whether a shard that does not take part is likely to get to a timestamp in this epoch."""
+        is_current = epoch > 0 and epoch >= self.knowledge.epoch_of(shard) and shard in self.knowledge.shards
+        return is_current and shard not in self.liveness.silent and shard not in self.liveness.late
+
+    def _commit(self, attempt: Attempt) -> None:
+        """All shards have voted."""
+        plan, votes = attempt.plan, attempt.votes
+        if plan.is_tentative and not self.liveness.hears([row[0] for vote in votes.values() for row in vote.vector]):
+            self._decline(attempt)
+            return
+        if plan.combine is not None and any(self._is_void(vote) for vote in votes.values()):
+            self._abort(attempt)
+            self._pause(attempt)
+            return
+        combined = self._combine(attempt)
+        if combined is None:
+            self._decline(attempt)
+            return
+        attempt.ts = self._commit_ts(attempt)
+        vector = join(from_wire(vote.vector) for vote in votes.values())
+        if not plan.is_read_only:
+            join_into(vector, {(vote.shard, vote.epoch): attempt.ts for vote in votes.values()})
+        self._note_author(attempt)
+        self._decide(attempt, Phase.AWAITING if self._has_to_await(attempt) else Phase.COMMITTING, vector)
+        if combined:  # else the shards commit what they have prepared
+            attempt.effects = [(shard, combined.get(shard, [])) for shard in sorted(votes)]
+            if not plan.is_read_only:
+                self._announce_long_commit(attempt)
+        if attempt.phase is Phase.AWAITING:
+            self.wanted += attempt.dependencies
+            self._settle(attempt)
+        else:
+            self._send_commits(attempt)
+
+    def _combine(self, attempt: Attempt) -> dict[int, list[Effect]] | None:
+        combine = attempt.plan.combine
+        if combine is None:
+            return {}
+        self.combined, self._combining = attempt.id, attempt
+        combined = combine(attempt.results)
+        self._combining = None
+        return combined
+
+    def _commit_ts(self, attempt: Attempt) -> int:
+        """The largest proposal of the votes. Those that were given at a place all have the agreed timestamp."""
+        return max([vote.proposal_ts for vote in attempt.votes.values()])
+
+    def _has_to_await(self, attempt: Attempt) -> bool:
+        """Whether a reader keeps its locks until what it saw is final. It has no record, so later writers of its other
+        keys would not wait for that (`PendingList.readers`)."""
+        if not attempt.plan.is_read_only or not level2.may_await(attempt):
+            return False
+        return any(row[0] != vote.shard for vote in attempt.votes.values() for row in vote.vector)
+
+    def _is_void(self, vote: Prepared) -> bool:
+        """Whether a vote is known to come from a lost leadership, or to have seen what is lost."""
+        vector = from_wire(vote.vector)
+        vector[vote.shard, vote.epoch] = vote.proposal_ts
+        return self.knowledge.is_broken(vector)
+
+    def _decide(self, attempt: Attempt, phase: Phase, vector: Vector) -> None:
+        plan = attempt.plan
+        ends_us = plan.give_up_us
+        if plan.is_read_only and phase is not Phase.RUNNING:
+            # It has no effect; that no participant can say any more whether its locks were good, is no reason to wait.
+            ends_us = min(ends_us, self.now_us + self.timeouts.phase_us(plan, is_queued=False))
+        attempt.enter(phase, ends_us)
+        attempt.vector, attempt.dependencies, attempt.facts_seen = vector, to_wire(vector), -1
+        attempt.awaited, attempt.effects = list(attempt.dependencies), []
+
+    def _announce_long_commit(self, attempt: Attempt) -> None:
+        """All shards get all effects. They have to wait for them, or would ask each other meanwhile."""
+        plan = attempt.plan
+        size = max(sum(len(vote.results) for vote in attempt.votes.values()), len(wire_encode(attempt.effects)))
+        plan.sending_us = min(sending_us(size), PATIENCE_MAX_US)
+        if plan.sending_us > plan.patience_us:
+            plan.patience_us = plan.sending_us
+            for shard in attempt.votes:
+                self._send_prepare(attempt, shard)
+
+    def _note_author(self, attempt: Attempt) -> None:
+        plan = attempt.plan
+        if not plan.author or plan.is_read_only:
+            return
+        if len(self.authors) >= AUTHORS_MAX:
+            self.authors.popitem(last=False)
+        self.authors[attempt.id] = (plan.author, attempt.ts)
+
+    # -- finality
+
+    def _settle(self, attempt: Attempt) -> None:
+        plan, phase, knowledge = attempt.plan, attempt.phase, self.knowledge
+        if phase < Phase.AWAITING:
+            return
+        if knowledge.facts_version != attempt.facts_seen:
+            attempt.facts_seen = knowledge.facts_version
+            if knowledge.is_broken(attempt.vector):
+                if phase is not Phase.COMMITTING:
+                    self._abort(attempt)
+                self._retry_or_decline(attempt)
+                return
+        needed = len(plan.parts) if plan.is_read_only or phase is Phase.RUNNING else 1
+        if phase is Phase.AWAITING:
+            if self._is_satisfied(attempt):
+                self._decide(attempt, Phase.COMMITTING, attempt.vector)
+                self._send_commits(attempt)
+        elif len(attempt.committed) >= needed and self._is_satisfied(attempt):
+            self._finish(attempt, Verdict.DONE if len(attempt.results) == len(plan.parts) else Verdict.UNKNOWN)
+
+    def _is_satisfied(self, attempt: Attempt) -> bool:
+        """For one that is not broken. A vector may name a shard that was removed before it got to the timestamp."""
+        is_passed = attempt.phase is Phase.RUNNING and attempt.ts <= self.knowledge.global_ts
+        return is_passed or self.knowledge.strike_satisfied(attempt.awaited)
+
+    # -- time
+
+    def _on_time(self, attempt: Attempt) -> None:
+        now_us, plan = self.now_us, attempt.plan
+        if now_us >= plan.give_up_us:
+            self._give_up(attempt)
+        elif now_us >= attempt.phase_ends_us:
+            if attempt.phase is not Phase.PAUSING:
+                self._abort(attempt)
+                if self.liveness.hears(plan.parts):
+                    self.timeouts.wait_longer(plan)
+            self._retry_or_decline(attempt)
+        elif self.liveness.is_held_up(attempt, now_us, self.timeouts.resend_after_us):
+            self._on_held_up(attempt)
+        elif now_us >= attempt.resend_us:
+            self._resend(attempt)
+
+    def _on_held_up(self, attempt: Attempt) -> None:
+        """Some clients of a group may need neither the late shard nor the locked keys."""
+        if attempt.plan.is_mixed or (attempt.plan.is_tentative and attempt.withheld):
+            finished = self._decline(attempt)
+            finished.is_late = True
+            finished.blocked = [name for names in attempt.withheld.values() for name in names]
+        else:
+            self._abort(attempt)
+            self._retry(attempt)
+
+    def _resend(self, attempt: Attempt) -> None:
+        """Repeats what has no response. The shards that have answered hear that this node is alive."""
+        phase = attempt.phase
+        if phase is Phase.PREPARING:
+            self._send_prepares(attempt)
+        elif phase is Phase.LOCKING:
+            self._send_locks(attempt)
+        elif phase is Phase.AWAITING:
+            self._note_sent(attempt)
+            self.wanted += attempt.awaited
+        elif phase is not Phase.PAUSING:
+            self._send_commits(attempt)
+        for shard in attempt.plan.parts if attempt.is_undecided() and attempt.way is not Way.READ else ():
+            if attempt.has_answered(shard):
+                self._send_prepare(attempt, shard)
+
+    def _give_up(self, attempt: Attempt) -> None:
+        if attempt.may_have_written():
+            self._finish(attempt, Verdict.UNKNOWN)
+        else:
+            self._abort(attempt)
+            self._finish(attempt, Verdict.NOT_DONE)
+
+
+Handler = Callable[[Coordinator, Attempt, Any], None]
+
+
+def _row(*handlers: Handler) -> dict[type, Handler]:
+    return dict(zip((Proposed, Prepared, Refused, Committed, Aborted), handlers, strict=True))
+
+
+def _table() -> dict[Phase, dict[type, Handler]]:
+    ignore, refused, aborted = Coordinator._ignore, Coordinator._on_refused, Coordinator._on_aborted
+    proposed, at_once, at_place = Coordinator._on_proposed, Coordinator._on_vote_at_once, Coordinator._on_vote_at_place
+    committed, results = Coordinator._on_committed, Coordinator._on_results
+    return {
+        #                      Proposed  Prepared  Refused  Committed  Aborted
+        Phase.PAUSING:    _row(ignore,   ignore,   ignore,  ignore,    ignore),
+        Phase.PREPARING:  _row(proposed, at_once,  refused, ignore,    ignore),
+        Phase.LOCKING:    _row(ignore,   at_place, refused, ignore,    ignore),
+        Phase.AWAITING:   _row(ignore,   ignore,   refused, ignore,    ignore),
+        Phase.COMMITTING: _row(ignore,   ignore,   ignore,  committed, aborted),
+        Phase.RUNNING:    _row(ignore,   ignore,   ignore,  results,   aborted),
+    }  # fmt: skip
+
+
+TABLE: Final = _table()
+"""What an attempt in each phase does with each response."""

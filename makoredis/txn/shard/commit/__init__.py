@@ -1,0 +1,9 @@
+"""A shard's leader in transactions over several shards. Each file imports only from those below it.
+
+* `two_phase` has the table of (stage, message)
+* `inquiry` decides without the coordinator
+* `level2` has what only a cluster at feature level 2 needs
+* `ordering` proposes timestamps, and runs independent transactions; it leaves their `results` to be sent
+* `voting` locks, votes and commits
+* `undecided` is the state per transaction, which `makoredis.txn.shard.state` holds
+"""

@@ -1,0 +1,253 @@
+"""A shard's part in agreeing on the order of transactions, and in running independent ones (docs/protocol.md).
+
+An *independent* transaction needs no vote: each shard runs its part once, at its place, and logs it. So nothing may
+refuse it after the proposal, and its vector is fixed before anybody knows what it will see. Hence:
+
+* What could make this shard vote no is found before the proposal, which then says `must_lock`.
+* A slot migration does not pass an independent transaction on its keys that has been proposed without that.
+* The proposal names the shards on which the keys depend. If the transaction finds another dependency at its place, it
+  waits until that one is decided. All that it waits for has a lower timestamp, so there is no cycle.
+* If it can never run, the transaction is in doubt, and the end of the epoch voids it everywhere.
+"""
+
+from functools import partial
+
+from makoredis.base.marks import rare_branch
+from makoredis.txn.entries import CrossShard, TransactionRecord
+from makoredis.txn.messages import Aborted, Answer, Commit, Proposed, Refusal
+from makoredis.txn.shard.commit.results import ResultSender
+from makoredis.txn.shard.commit.undecided import INQUIRIES_MAX, Stage, Undecided
+from makoredis.txn.shard.commit.voting import Voting
+from makoredis.txn.shard.order import Place, key_names
+from makoredis.txn.shard.pending import PendingTransaction, vector_of
+from makoredis.txn.shard.state import ShardState
+from makoredis.txn.watermark.vectors import WireVector, from_wire, to_wire
+
+
+class Ordering:
+    """Queues transactions, and runs them at their places."""
+
+    def __init__(self, state: ShardState, voting: Voting, results: ResultSender) -> None:
+        self.state = state
+        self.voting = voting
+        self.results = results
+        self._waiting: list[Undecided] = []
+        """At least those that wait at their places (`Undecided.is_waiting`)."""
+
+    # -- proposals
+
+    def queue(self, transaction: Undecided) -> None:
+        """Gives a transaction a place, now or when no transaction without one holds its keys."""
+        state = self.state
+        if not state.locks.is_empty() and state.locks.is_blocked(transaction.locks):
+            rare_branch("order: a place is withheld behind a try")
+            state.wait_for_locks(transaction.prepare.id, transaction.locks, partial(self._admit_late, transaction))
+            self.propose(transaction)
+        else:
+            self.admit(transaction)
+
+    def _admit_late(self, transaction: Undecided) -> bool:
+        self.admit(transaction)
+        self.state.unlock(transaction.prepare.id)
+        return False
+
+    def admit(self, transaction: Undecided) -> None:
+        """No transaction without a place is in its way."""
+        state, prepare = self.state, transaction.prepare
+        place = self.new_place(transaction)
+        if prepare.is_independent:
+            if self.voting.refuses(transaction, has_watches=False):
+                return
+            transaction.must_lock = self._must_lock(transaction, place)
+        elif transaction.moves_slots() and self._passes_independent(place):
+            rare_branch("order: a migration waits for an independent transaction")
+            transaction.future_place = place
+            state.postponed[transaction] = partial(self._check_migration, transaction, place)
+            self.propose(transaction)
+            return
+        transaction.stage, transaction.place = Stage.PROPOSED, place
+        state.clock.observe(prepare.part.after_ts)
+        state.order.add(place, state.wall_us)
+        self.propose(transaction)
+
+    def new_place(self, transaction: Undecided) -> Place:
+        return transaction.new_place(partial(self._on_due, transaction))
+
+    def _check_migration(self, transaction: Undecided, place: Place) -> None:
+        if not self._passes_independent(place):
+            del self.state.postponed[transaction]
+            self.queue(transaction)
+
+    def _must_lock(self, transaction: Undecided, place: Place) -> bool:
+        state = self.state
+        if state.is_synchronous or state.is_refusing:
+            return True
+        awaited = state.awaited.names
+        if len(awaited) > 0 and not transaction.prepare.is_read_only and any(name in awaited for name in place.names):
+            return True  # the coordinator has to see whether a blocked client would be overtaken
+        moving = [each.future_place for each in state.postponed]
+        for other in state.order.places:
+            owner = other.owner
+            if len(other.areas) > 0 and isinstance(owner, Undecided) and owner.moves_slots():
+                moving.append(other)
+        return any(each is not None and each.overlaps(place) for each in moving)
+
+    def _passes_independent(self, place: Place) -> bool:
+        """Whether a place could end up before a transaction that counts on finding its keys here."""
+        for other in self.state.order.overlapping(place):
+            owner = other.owner
+            if isinstance(owner, Undecided) and owner.prepare.is_independent and not owner.must_lock:  # noqa: SIM102
+                if not other.is_fixed:
+                    return True
+        return False
+
+    def propose(self, transaction: Undecided) -> None:
+        """Sends the proposal of a transaction that is waiting, or has a place that is not fixed."""
+        state, prepare, place = self.state, transaction.prepare, transaction.place
+        others: list[Place] = []
+        vector: WireVector = []
+        origins: set[tuple[int, int]] = set()
+        if place is not None and not prepare.is_wide:
+            others = [other for other in state.order.overlapping(place) if other is not place]
+            if prepare.is_independent:
+                vector = to_wire(vector_of(self._seen(transaction), state.knowledge))
+                origins = {origin for other in others for origin in other.origins}
+        ts, is_contended = 0 if place is None else place.ts, len(others) > 0
+        blocked = key_names(state.locks.blocked(transaction.locks, is_brief=True)) if place is None else []
+        proposal = Proposed(
+            prepare.id, state.shard, state.epoch, ts, prepare.is_read_only, is_contended, vector, sorted(origins),
+            transaction.must_lock, blocked,
+        )  # fmt: skip
+        state.send(prepare.coordinator, proposal)
+
+    def _seen(self, transaction: Undecided) -> list[PendingTransaction]:
+        return self.state.pending.seen_on(transaction.names(), is_write=not transaction.prepare.is_read_only)
+
+    def retract(self, transaction: Undecided) -> None:
+        """Another shard has queued a transaction for which this one has voted at once."""
+        rare_branch("order: a try is retracted")
+        fresh = self.state.prepared[transaction.prepare.id] = Undecided(transaction.prepare, transaction.deadline_us)
+        self.state.let_go(transaction)
+        self.queue(fresh)
+
+    # -- the agreed timestamp
+
+    def fix_to_lock(self, transaction: Undecided, ts: int) -> None:
+        """A transaction will lock and vote at its place."""
+        place = transaction.place
+        assert place is not None
+        if ts >= place.ts:
+            transaction.stage, place.keeps_locks = Stage.PLACED, True
+            place.may_log = not transaction.prepare.is_read_only
+            self._fix(place, ts)
+
+    def fix_to_run(self, transaction: Undecided, decision: Commit | Answer) -> None:
+        """A transaction that has not voted is committed, and will run at its place."""
+        place = transaction.place
+        assert place is not None
+        if decision.ts < place.ts or not transaction.prepare.is_independent:
+            self.state.end(transaction)  # its prepare was a copy that came after all of it was forgotten
+            return
+        transaction.stage, transaction.inquiry_count = Stage.DECIDED, 0
+        transaction.vector, transaction.dependencies = from_wire(decision.vector), decision.vector
+        if len(decision.vector) > len(place.origins):
+            place.origins = list(transaction.vector)
+        self._fix(place, decision.ts)
+
+    def _fix(self, place: Place, ts: int) -> None:
+        self.state.order.fix(place, ts, self.state.wall_us)
+        self.state.advance_order()
+
+    # -- at the place
+
+    def _on_due(self, transaction: Undecided) -> None:
+        state, place = self.state, transaction.place
+        assert place is not None
+        if transaction.stage is Stage.DECIDED:
+            if state.knowledge.any_broken(transaction.dependencies):
+                self._abort(transaction)
+            elif place.is_tied:
+                self._strand(transaction, place)
+            elif self.is_covered(transaction, place.ts):
+                self._run(transaction, place)
+            else:
+                rare_branch("order: a transaction waits for a dependency that it does not name")
+                self._wait(transaction, place)
+        elif place.is_tied:
+            state.give_up(transaction, Refusal.OVER)
+        elif not self.voting.refuses(transaction, has_watches=True):
+            if self.follows_open(transaction, place.ts):
+                rare_branch("order: a write of whole runs waits for earlier transactions")
+                self._wait(transaction, place)
+            else:
+                self.voting.run_and_vote(transaction, place.ts)
+
+    def is_covered(self, transaction: Undecided, ts: int) -> bool:
+        """Whether a decided transaction's vector has all that is open of the transactions that it would see."""
+        pending, knowledge, vector = self.state.pending, self.state.knowledge, transaction.vector
+        if not pending.has_bound or (min(vector.values()) >= ts - 1 and pending.depends_within(vector)):
+            return True
+        for item in self._seen(transaction):
+            for origin, seen_ts in item.vector.items():
+                if seen_ts > vector.get(origin, 0) and not knowledge.is_durable(origin[0], origin[1], seen_ts):
+                    return False
+        return True
+
+    def follows_open(self, transaction: Undecided, ts: int) -> bool:
+        """Whether a writer that cannot list what it reads would see a transaction that is not final."""
+        pending = self.state.pending
+        return not transaction.prepare.is_read_only and transaction.has_area() and len(pending.bound_to(ts - 1)) > 0
+
+    def _wait(self, transaction: Undecided, place: Place) -> None:
+        self.state.order.hold(place)
+        transaction.is_waiting = True
+        self._waiting.append(transaction)
+
+    def wake_waiting(self) -> None:
+        """The log or the knowledge has grown."""
+        if len(self._waiting) == 0:
+            return
+        waiting, self._waiting = self._waiting, []
+        for transaction in waiting:
+            transaction.is_waiting, place = False, transaction.place
+            if place is not None:
+                self.state.order.wake(place)
+        self.state.order.advance()
+
+    def _strand(self, transaction: Undecided, place: Place) -> None:
+        """Other shards may have run a transaction that this one cannot."""
+        rare_branch("order: a decided transaction cannot run")
+        if transaction.prepare.is_read_only:
+            self._abort(transaction)
+        else:
+            self.state.order.hold(place)
+            transaction.inquiry_count = INQUIRIES_MAX
+
+    def _abort(self, transaction: Undecided) -> None:
+        """Ends a decided transaction that is void, or has no effects."""
+        state, prepare = self.state, transaction.prepare
+        state.send(prepare.coordinator, Aborted(prepare.id, state.shard))
+        state.abort(prepare.id, prepare.started_ts)
+
+    def _run(self, transaction: Undecided, place: Place) -> None:
+        state, prepare = self.state, transaction.prepare
+        access = state.new_access()
+        state.is_running_decided = True
+        try:
+            results = state.program(access, prepare.part.operation)
+        finally:
+            state.is_running_decided = False
+        if len(results) == 0:
+            access.rollback()
+            self._strand(transaction, place)
+            return
+        kept = self.results.of_run(prepare, results, place.ts)
+        logged = (prepare.session, results) if prepare.session and not kept.is_long else None
+        reads = state.reads_of(place.names, access.effects)
+        cross = CrossShard(prepare.id, transaction.dependencies, [], [], reads, logged)
+        record = TransactionRecord(place.ts, access.effects, None, access.notices, [], cross)
+        state.space.begins_long(len(access.effects))
+        state.outcomes[prepare.id] = state.append(PendingTransaction(record, transaction.vector), access.undo)
+        state.note_used(place.names, [])
+        self.results.hand_over(kept, may_wait=prepare.is_wide)
+        state.end(transaction)
