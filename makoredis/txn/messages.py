@@ -141,7 +141,7 @@ class Proposed(Wire, tag=10):
 
 
 class Lock(Wire, tag=11):
-    """The agreed timestamp of a transaction that locks and votes at its turn."""
+    """The agreed timestamp of a transaction that locks and votes at its place."""
 
     id: TransactionId
     coordinator: int
@@ -177,7 +177,7 @@ class Refused(Wire, tag=3):
 
 
 class Commit(Wire, tag=4):
-    """The decision. An independent transaction that has not voted runs at its turn. A read-only one that has voted is
+    """The decision. An independent transaction that has not voted runs at its place. A read-only one that has voted is
     released."""
 
     id: TransactionId

@@ -30,7 +30,7 @@ class RequestOptions(Wire):
 
     watches: list[WatchedKey]
     switches: dict[int, tuple[int, int]] | None
-    way: int
+    mode: int
     no_touch: bool
     is_recorded: bool
     part: Part | None

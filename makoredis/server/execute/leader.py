@@ -5,7 +5,7 @@ The requests fall into transactions so that none waits on another's account:
 * Reads of keys on which nothing is pending are answered at once.
 * The other reads, and the writes, are one transaction each for every set of shards whose pending work they see.
 * Requests on the fast path that depend on nothing pending are one transaction, ahead of the others.
-* Requests on keys of queued cross-shard transactions get one place behind them, and run together at its turn.
+* Requests on keys of queued cross-shard transactions get one place behind them, and run together at its place.
 * A request that has to wait, for a lock or a lease, or that cannot share a transaction, goes to the participant's
   queue. The same loop runs it from there (`performing`).
 """
@@ -98,14 +98,14 @@ class Batch(AtGate):
 
 
 class Deferred(AtGate):
-    """Requests that wait for their turn in a shard's order."""
+    """Requests that wait for their place in a shard's order."""
 
     def __init__(self, participant: Participant, batch: Batch) -> None:
         self.participant = participant
         self.batch = batch
 
     def release(self) -> None:
-        self.batch.leader.run_at_turn(self.participant, self.batch)
+        self.batch.leader.run_at_place(self.participant, self.batch)
 
 
 class EmptyReply(AtGate):
@@ -189,7 +189,7 @@ class Leader:
         writes: list[Request] = []
         others: list[Request] = []
         for request in self._run_fast(participant, batch) if batch.now_ms else batch.requests:
-            is_rare = request.way != 0 or request.attempt > 1 or request.part is not None
+            is_rare = request.mode != 0 or request.attempt > 1 or request.part is not None
             if is_rare or not (is_clear or in_place.is_plain(request.names(), is_exclusive=request.is_write)):
                 others.append(request)
             elif request.is_write:
@@ -224,7 +224,7 @@ class Leader:
                 later.append(request)
             else:
                 awaited = in_place.awaited_shards(request.names(), is_write=request.is_write)
-                author = request.id if request.way == SIGNED and request.is_write else 0
+                author = request.id if request.mode == SIGNED and request.is_write else 0
                 groups.setdefault((request.is_write, NO_SHARDS.union(*awaited.values()), author), []).append(request)
         for key in sorted(groups, key=_order):
             self._run_group(participant, batch.of(groups[key]), is_write=key[0])
@@ -236,7 +236,7 @@ class Leader:
         in_place, names = participant.in_place, list[Name]()
         copies: list[Request] = []
         for request in requests:
-            is_plain = request.way == SHARED and request.attempt == 1 and not request.is_recorded
+            is_plain = request.mode == SHARED and request.attempt == 1 and not request.is_recorded
             if not is_plain or participant.is_synchronous:
                 self._submit(batch, [request])
             elif in_place.admit(batch.incarnation, request.id, request.sequence, request.attempt):
@@ -245,9 +245,9 @@ class Leader:
         if copies:
             deferred = Batch(self, batch.node, batch.incarnation, batch.shard, copies)
             deferred.ts = batch.ts
-            in_place.wait_for_turn(names, batch.ts, Deferred(participant, deferred))
+            in_place.wait_for_place(names, batch.ts, Deferred(participant, deferred))
 
-    def run_at_turn(self, participant: Participant, batch: Batch) -> None:
+    def run_at_place(self, participant: Participant, batch: Batch) -> None:
         """Runs deferred requests. They have one timestamp, so all writes are one transaction, and the reads follow."""
         in_place, may_run = participant.in_place, participant.has_lease and not self._needs_checks(participant)
         writes: list[Request] = []
@@ -316,7 +316,7 @@ class Leader:
                 continue
             if part is None:
                 request, is_write = each.copy(), each.is_write
-                locks = lock_on_all(is_exclusive=is_write) if each.way == WHOLE else []
+                locks = lock_on_all(is_exclusive=is_write) if each.mode == WHOLE else []
                 locks = locks or locks_on(each.names(), is_exclusive=is_write)
                 part = Part(b"", locks, after_ts=batch.ts, is_logged=each.is_recorded)
                 program = partial(self.performer.run_request, request, batch.shard, batch.node == self.shards.node)
@@ -355,8 +355,8 @@ class Leader:
                 return
             self._commit(execution, batch.of(requests[:count]), tries)
             batch = batch.of(requests[count:])
-            if is_write and (participant.is_synchronous or participant.order.turn is not None):
-                _hand_back(batch)  # their keys may be locked now, or the turn's timestamp is used up
+            if is_write and (participant.is_synchronous or participant.order.due is not None):
+                _hand_back(batch)  # their keys may be locked now, or the place's timestamp is used up
                 return
 
     def _was_slow(self, request: Request) -> bool:
@@ -433,7 +433,7 @@ class Leader:
         in_place, has_bound = participant.in_place, participant.pending.has_bound
         needs_names = has_bound or participant.is_synchronous or len(participant.order.places) > 0
         names = _names(execution, batch) if needs_names else []
-        if len(requests) == 1 and requests[0].way == SIGNED and requests[0].count and execution.is_write:
+        if len(requests) == 1 and requests[0].mode == SIGNED and requests[0].count and execution.is_write:
             one = requests[0]
             return in_place.commit(names, RequestRecord(batch.incarnation, one.id, one.sequence, 0, one.logged()))
         # On a standalone node a transaction that depends on no other shard is committed or not, and never retried.
@@ -469,7 +469,7 @@ class Leader:
     def _park(self, participant: Participant, batch: Batch, request: Request) -> None:
         """A client with tracking is not parked: its node has to note what it reads before each try."""
         blocked = request.blocked_on
-        if blocked is None or request.way == SIGNED:
+        if blocked is None or request.mode == SIGNED:
             return
         argv, parked = blocked.words or request.commands[0], request.copy()
         parked.set_commands(request.routes[:1], [argv])
@@ -556,7 +556,7 @@ def _order(group: tuple[bool, frozenset[int], int]) -> tuple[bool, int]:
 def _is_apart(participant: Participant, batch: Batch, request: Request) -> bool:
     """Whether a request goes to the participant's queue, whatever is in the shard's order."""
     in_place = participant.in_place
-    if request.way > SIGNED or request.part is not None:
+    if request.mode > SIGNED or request.part is not None:
         return True
     is_known = request.attempt > 1 and (
         request.is_recorded or in_place.has_answered(batch.incarnation, request.id, request.sequence)

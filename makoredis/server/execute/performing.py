@@ -172,11 +172,11 @@ class Performer:
         return execution
 
     def _run_request(self, access: Access, request: Request, shard: int, is_local: bool) -> bytes:
-        redirection = _elsewhere(access, shard, 0, POSITION_MAX) if request.way == WHOLE else b""
+        redirection = _elsewhere(access, shard, 0, POSITION_MAX) if request.mode == WHOLE else b""
         if redirection:
             return redirection
         execution = self._begin(access, request, is_leader=True)
-        if request.way == WHOLE:
+        if request.mode == WHOLE:
             self._run_on_all(execution, request, is_local)
         else:
             execution.run(request)

@@ -24,9 +24,9 @@ def message_of(
         if each.kinds & (SCRIPT | BETWEEN) and each.part is None:
             commands = [_with_script(scripting, scripts, route, argv) for route, argv in zip(each.routes, commands)]
             has_functions = has_functions or _calls_functions(each)
-        has_options = each.way != SHARED or len(each.watches) > 0 or each.no_touch or each.is_recorded
+        has_options = each.mode != SHARED or len(each.watches) > 0 or each.no_touch or each.is_recorded
         if has_options or each.switches is not None or each.part is not None:
-            options = RequestOptions(each.watches, each.switches, each.way, each.no_touch, each.is_recorded, each.part)
+            options = RequestOptions(each.watches, each.switches, each.mode, each.no_touch, each.is_recorded, each.part)
         sent.append(
             BatchedRequest(each.id, each.sequence, each.attempt, each.database, each.protocol, commands, options)
         )
@@ -53,7 +53,7 @@ def requests_in(scripting: Scripting, message: Submit) -> list[Request]:
         if is_outdated and _calls_functions(request):
             request.set_commands([], commands)
         if options is not None:
-            request.watches, request.switches, request.way = options.watches, options.switches, options.way
+            request.watches, request.switches, request.mode = options.watches, options.switches, options.mode
             request.no_touch, request.is_recorded, request.part = options.no_touch, options.is_recorded, options.part
             request.is_write = request.is_write or request.is_recorded
         requests.append(request)

@@ -36,6 +36,11 @@ from makoredis.txn.messages import WatchedKey
 _WITHOUT_KEYS: Final = KEYLESS | SELECT | BETWEEN | UNWATCH | MULTI | EXEC
 _NOT_IN_BLOCKS: Final = MULTI | WATCH | UNWATCH | SELECT | BETWEEN
 _ASIDES: Final = frozenset(("CLIENT|REPLY", "CLIENT|CACHING"))
+_TAKE: Final = 0
+"""What `Cutter._choose` returns. The command joins the request."""
+_SET_ASIDE: Final = 1
+_STOP: Final = 2
+"""The request ends before the command's step."""
 
 
 class Cutter:
@@ -53,57 +58,68 @@ class Cutter:
 
         0: the first one is for the dispatcher.
         """
-        direct, routes = self.routes.direct, list[Route]()
-        end = min(len(commands), first + COMMANDS_MAX)
-        count = size = 0
-        is_in_block = has_keys = False
-        asides: Asides | None = None
-        for at in range(first, end):
-            argv = commands[at]
-            route = direct.get(argv[0])
-            if route is None:
-                route = self.routes.find_valid(argv)
-            if route is None or not route.accepts(len(argv)):
-                break
-            kind = route.kind
-            if kind == OTHER and not is_in_block and self._is_aside(session, route, argv):
-                asides = {} if asides is None else asides
-                asides.setdefault(len(routes), []).append((route, argv))
-                continue
-            if kind and not self._may_join(session, route, argv, is_first=len(routes) == 0, is_in_block=is_in_block):
-                break
-            if kind == SCRIPT and end - first == 1 and self.conditions.monitors.sessions:
-                break  # the dispatcher shows it at once, so that a script that never ends is seen
-            if kind == GUARD and (session.watch_marks or any(each.kind == WATCH for each in routes)):
-                break  # `Transactions` looks for a record if the watch fails
-            if session.is_special and not self._is_permitted(session, route, argv):
-                break
-            if self.conditions.is_special and self._is_refused(session, route, argv, is_in_block=is_in_block):
-                break
-            if end - first > 1:
-                for word in argv:
-                    size += len(word)
-                if count and size > REQUEST_BYTES_MAX:
-                    break
-            routes.append(route)
-            is_in_block = kind == MULTI or (is_in_block and kind != EXEC)
-            has_keys = has_keys or not kind & _WITHOUT_KEYS
-            if not is_in_block and has_keys:
-                count, has_keys = len(routes), False
-                if count >= session.cut_max:
-                    break
-            elif not is_in_block and not count:
-                break
+        routes, asides = self._scan(session, commands, first)
+        count = len(routes)
         if not count:
             return 0
         if asides is None:
             taken, used = commands if count == len(commands) else commands[first : first + count], count
         else:
             taken, used = _set_aside(session, asides, commands, first, count)
-        session.set_commands(routes if count == len(routes) else routes[:count], taken)
+        session.set_commands(routes, taken)
         if session.kinds & (SELECT | EXEC):
             _note_context(session)
         return used
+
+    def _scan(self, session: Session, commands: list[list[bytes]], first: int) -> tuple[list[Route], Asides | None]:
+        """The routes of as many whole steps as may be one request, and the commands that are set aside."""
+        direct, routes = self.routes.direct, list[Route]()
+        end = min(len(commands), first + COMMANDS_MAX)
+        is_special, is_lone = session.is_special or self.conditions.is_special, end - first == 1
+        count = size = 0
+        is_in_block = has_keys = False
+        asides: Asides | None = None
+        for at in range(first, end):
+            argv = commands[at]
+            route = direct.get(argv[0]) or self.routes.find_valid(argv)
+            if route is None or not route.accepts(len(argv)):
+                break
+            kind = route.kind
+            choice = self._choose(session, routes, route, argv, is_in_block, is_lone) if kind or is_special else _TAKE
+            if choice == _SET_ASIDE:
+                asides = _with_aside(asides, len(routes), route, argv)
+                continue
+            size += 0 if is_lone else _size_of(argv)
+            if choice == _STOP or (count and size > REQUEST_BYTES_MAX):
+                break
+            routes.append(route)
+            is_in_block = kind == MULTI or (is_in_block and kind != EXEC)
+            has_keys = has_keys or not kind & _WITHOUT_KEYS
+            if not is_in_block:
+                if has_keys:
+                    count, has_keys = len(routes), False
+                if not count or count >= session.cut_max:
+                    break
+        return routes if count == len(routes) else routes[:count], asides
+
+    def _choose(
+        self, session: Session, before: list[Route], route: Route, argv: list[bytes], is_in_block: bool, is_lone: bool
+    ) -> int:
+        """What becomes of a command: the first rule that applies. `is_lone`: no other command has come with it."""
+        kind = route.kind
+        if kind == OTHER and not is_in_block and self._is_aside(session, route, argv):
+            return _SET_ASIDE
+        if kind and not self._may_join(session, route, argv, is_first=len(before) == 0, is_in_block=is_in_block):
+            return _STOP
+        if kind == SCRIPT and is_lone and self.conditions.monitors.sessions:
+            return _STOP  # the dispatcher shows it at once, so that a script that never ends is seen
+        if kind == GUARD and (session.watch_marks or any(each.kind == WATCH for each in before)):
+            return _STOP  # `Transactions` looks for a record if the watch fails
+        if session.is_special and not self._is_permitted(session, route, argv):
+            return _STOP
+        if self.conditions.is_special and self._is_refused(session, route, argv, is_in_block=is_in_block):
+            return _STOP
+        return _TAKE
 
     def _is_aside(self, session: Session, route: Route, argv: list[bytes]) -> bool:
         return route.name in _ASIDES and self._is_permitted(session, route, argv)
@@ -149,6 +165,19 @@ class Cutter:
 
 def watches_of(session: Session) -> list[WatchedKey]:
     return [WatchedKey(number, key, ts) for (number, key), ts in session.watch_marks.items()]
+
+
+def _size_of(argv: list[bytes]) -> int:
+    size = 0
+    for word in argv:
+        size += len(word)
+    return size
+
+
+def _with_aside(asides: Asides | None, at: int, route: Route, argv: list[bytes]) -> Asides:
+    asides = {} if asides is None else asides
+    asides.setdefault(at, []).append((route, argv))
+    return asides
 
 
 def _set_aside(

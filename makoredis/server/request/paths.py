@@ -62,7 +62,7 @@ class Paths:
         self._snapshot = snapshot
 
     def choose(self, session: Session) -> Path:
-        """The first path whose condition holds. `Session.way` is the least that an earlier attempt has asked for."""
+        """The first path whose condition holds. `Session.mode` is the least that an earlier attempt has asked for."""
         if self._is_for_metadata(session):
             return Path.METADATA
         if session.then is None and self.refusal(session, session.routes[0], session.commands[0]) is not None:
@@ -74,13 +74,13 @@ class Paths:
         if self._begins_with_snapshot_read(session) and _is_pipeline(session):
             return Path.FIRST_STEP
         shard, needs_caller_ = self.shard_of(session), self._needs_caller(session)
-        if session.way == FETCHED or self._is_in_snapshot(session) or (needs_caller_ and not self._is_here(session)):
+        if session.mode == FETCHED or self._is_in_snapshot(session) or (needs_caller_ and not self._is_here(session)):
             return Path.FETCH
         if not shard:
             return Path.AT_SHARDS
-        if session.way >= ALONE or needs_caller_ or session.kinds & ANYWHERE or self.is_careful(session):
+        if session.mode >= ALONE or needs_caller_ or session.kinds & ANYWHERE or self.is_careful(session):
             return Path.WHOLE if self._slots.table.sole_shard and session.kinds & _UNNAMED else Path.ALONE
-        return Path.SIGNED if session.way == SIGNED or session.tracking is not None else Path.BATCH
+        return Path.SIGNED if session.mode == SIGNED or session.tracking is not None else Path.BATCH
 
     def shard_of(self, session: Session) -> int:
         """The one shard that has all that a request may touch; 0 if there is none."""

@@ -62,7 +62,7 @@ CAREFUL_SECONDS: Final = 1.0
 """For this long after a script was declined in a batch, its client's scripts run alone. They would most likely fare the
 same."""
 
-_WAYS: Final = {Path.BATCH: SHARED, Path.SIGNED: SIGNED, Path.ALONE: ALONE, Path.WHOLE: WHOLE}
+_MODES: Final = {Path.BATCH: SHARED, Path.SIGNED: SIGNED, Path.ALONE: ALONE, Path.WHOLE: WHOLE}
 _ON_CONNECTION: Final = SELECT | WATCH | UNWATCH
 
 
@@ -111,7 +111,7 @@ class Router:
         self.requests.begin(session)
         is_rare = session.is_special or session.is_cluster_client or self._redirects_all or session.needs_caller
         kinds = session.kinds
-        if is_rare or kinds & ANYWHERE or session.way or (kinds & SCRIPT and self.paths.is_careful(session)):
+        if is_rare or kinds & ANYWHERE or session.mode or (kinds & SCRIPT and self.paths.is_careful(session)):
             if session.reads_here and kinds & BLOCKING and len(session.routes) == 1:
                 session.is_write = True  # a snapshot may lack what its leader has woken it for
             hold = self.hold
@@ -152,12 +152,12 @@ class Router:
             _cut_reads(session, session.step_end(0))
             self._take_path(session, self.paths.choose(session))
         elif path is Path.FETCH:
-            session.way = FETCHED
+            session.mode = FETCHED
             self._schedule(session, must_fetch=True)
         elif path is Path.AT_SHARDS:
             self._schedule(session, must_fetch=False)
         else:
-            session.way = _WAYS[path]
+            session.mode = _MODES[path]
             self._note_reads(session)
             self.requests.queue(session, self.paths.shard_of(session))
 
@@ -190,7 +190,7 @@ class Router:
         """Shortens a pipeline to its first steps that are for one shard, at least one, and routes that."""
         if session.step_end(0) == len(session.routes):
             return False
-        session.hand_back(session.step_end(0) if session.way == FETCHED else self._one_shard_count(session))
+        session.hand_back(session.step_end(0) if session.mode == FETCHED else self._one_shard_count(session))
         self.start(session)
         return True
 
@@ -353,7 +353,7 @@ class Router:
         self._note_stop(session)
         if session.stop == Stop.DECLINED:
             session.hand_back(session.step_end(0))
-            session.way = ALONE if session.way < ALONE else FETCHED
+            session.mode = ALONE if session.mode < ALONE else FETCHED
         session.is_recorded = False
         if session.routes[0].kind == WATCH and not self.slots.table.shard_of_all(session.commands[0][1:]):
             self._watch_again(session)

@@ -261,7 +261,7 @@ class _Block:
             switches[len(routes)] = (session.database, seen.protocol)
         session.set_commands([*routes, last], [*commands, words])
         if self._own:
-            session.way, session.switches = ALONE, switches
+            session.mode, session.switches = ALONE, switches
         if has_own:
             session.before, session.needs_caller = self._before, needs_place or subscribes
             session.is_write = session.is_write or session.needs_caller  # so it runs under its locks

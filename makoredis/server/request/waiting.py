@@ -168,7 +168,7 @@ class Waiting:
         waiter.is_shortened = argv is not waiter.argv
         session.set_commands([waiter.route], [argv])
         if waiter.is_shortened and session.shard_in(self.shards.slots.table):
-            session.way = SIGNED  # so that it is not parked
+            session.mode = SIGNED  # so that it is not parked
         session.then = partial(self._on_result, waiter)
         self.router.start(session)
 

@@ -20,7 +20,7 @@ from makoredis.txn.messages import Part, WatchedKey
 from resp.replies import OK, QUEUED
 
 SHARED: Final = 0
-"""Ways in which a request runs, in the order in which they are tried. This one: in its leader's batch."""
+"""Modes in which a request runs, in the order in which they are tried. This one: in its leader's batch."""
 SIGNED: Final = 1
 """In the batch too, but as a transaction whose record names the client. Tracking has to know who changed a key."""
 ALONE: Final = 2
@@ -60,7 +60,7 @@ class Request:
         self.kinds = 0
         """The kinds of all its commands."""
         self.is_write = False
-        self.way = SHARED
+        self.mode = SHARED
         self.watches = NO_WATCHES
         """Keys that must be unchanged for its first EXEC to run."""
         self.switches: dict[int, tuple[int, int]] | None = None
@@ -98,7 +98,7 @@ class Request:
     def clear(self) -> None:
         """Forgets the commands and their result."""
         self.commands, self.routes, self.kinds, self.is_write, self._names = NO_COMMANDS, NO_ROUTES, 0, False, None
-        self.way, self.watches, self.switches, self.is_recorded = SHARED, NO_WATCHES, None, False
+        self.mode, self.watches, self.switches, self.is_recorded = SHARED, NO_WATCHES, None, False
         self.part = self.before = None
         self.set_result(b"", 0, NO_NANOS, NO_STOP)
 
@@ -107,9 +107,9 @@ class Request:
         other = Request(self.id, self.database, self.protocol)
         other.sequence, other.attempt, other.no_touch = self.sequence, self.attempt, self.no_touch
         other.commands, other.routes, other.kinds, other._names = self.commands, self.routes, self.kinds, self._names
-        other.is_write, other.way, other.watches, other.switches = self.is_write, self.way, self.watches, self.switches
+        other.is_write, other.mode, other.watches = self.is_write, self.mode, self.watches
         other.scripts, other.is_recorded, other.part = self.scripts, self.is_recorded, self.part
-        other.before = self.before
+        other.before, other.switches = self.before, self.switches
         return other
 
     def names(self) -> list[Name]:

@@ -1,6 +1,6 @@
 """Transactions of one shard that the driver runs itself, on the leader's keyspace, for clients of its own node.
 
-1. `is_free`, for all keys; if not, it has to be submitted, or to `wait_for_turn`.
+1. `is_free`, for all keys; if not, it has to be submitted, or to `wait_for_place`.
 2. The driver runs it, with `access`, and nothing of it waits for anything.
 3. What has changed something is handed over (`commit`); what has only read asks `gate_of`. The reply leaves when the
    gate opens, at once if there is none. If the gate is void, the transaction has to be submitted, under the same name:
@@ -38,7 +38,7 @@ class InPlace:
     def is_free(self, names: list[Name], *, is_exclusive: bool) -> bool:
         """Whether a transaction that touches these may run now: they are here, not `locked`, and not stuck."""
         order = self.participant.order
-        if len(order.places) > 0 and (order.covers(names) if order.turn is None else len(order.taken(names)) > 0):
+        if len(order.places) > 0 and (order.covers(names) if order.due is None else len(order.taken(names)) > 0):
             return False
         return self.may_queue(names, is_exclusive=is_exclusive)
 
@@ -56,17 +56,17 @@ class InPlace:
                     return False
         return participant.locks.is_empty() or not self._held(names, is_exclusive)
 
-    def wait_for_turn(self, names: list[Name], after_ts: int, waiter: Waiter) -> None:
-        """Has a waiter released at a new place's turn, to run a write and then reads on these keys. If the place gets
-        no turn, the waiter's gate is among the void ones."""
+    def wait_for_place(self, names: list[Name], after_ts: int, waiter: Waiter) -> None:
+        """Has a waiter released when a new place is due, to run a write and then reads on these keys. If it never
+        is, the waiter's gate is among the void ones."""
         participant, gate = self.participant, Gate()
         gate.waiters.append(waiter)
-        place = Place(names, [], partial(self._take_turn, gate), gate)
+        place = Place(names, [], partial(self._on_due, gate), gate)
         participant.reserve(place, after_ts)
 
-    def _take_turn(self, gate: Gate) -> None:
+    def _on_due(self, gate: Gate) -> None:
         order = self.participant.order
-        place = order.turn
+        place = order.due
         assert place is not None
         if place.is_tied:
             self.participant.output.voided += void(gate)

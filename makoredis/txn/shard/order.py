@@ -1,15 +1,15 @@
 """One shard's queue of transactions in their agreed timestamp order (Skeen's algorithm; Granola, ATC '12).
 
 A transaction gets a *place* at the timestamp that this shard proposes. Its coordinator then *fixes* the place at the
-largest proposal of all participants. The first place takes its *turn* once it is fixed: no other can end up before it,
+largest proposal of all participants. The first place is *due* once it is fixed: no other can end up before it,
 because a fixed timestamp is never below the proposal, and new proposals are above every timestamp seen here.
 
-    add ──▶ proposed ──fix──▶ fixed ──first──▶ free keys: its turn ──▶ remove
-                                         └───▶ the lock queue ──▶ its turn
+    add ──▶ proposed ──fix──▶ fixed ──first──▶ free keys: due ──▶ remove
+                                         └───▶ the lock queue ──▶ due
 
 Invariants:
-* Places with a common key take their turns in timestamp order, on every shard. So the lock queues have no cycle.
-* A place takes locks only if it keeps them beyond its turn, or has to wait for somebody who does.
+* Places with a common key are due in timestamp order, on every shard. So the lock queues have no cycle.
+* A place takes locks only if it keeps them beyond its run, or has to wait for somebody who does.
 * A transaction outside the queue runs only if it shares no key with a place.
 * No two shards propose the same timestamp, so two places have different ones (`propose`).
 """
@@ -35,26 +35,26 @@ def stride_for(last_shard: int) -> int:
 
 
 class Place:
-    """A transaction that has not finished its turn."""
+    """A transaction that has not run, or still has its locks."""
 
     def __init__(
-        self, names: list[Name], locks: list[KeyLock], take_turn: Callable[[], None], owner: Hashable = None
+        self, names: list[Name], locks: list[KeyLock], when_due: Callable[[], None], owner: Hashable = None
     ) -> None:
         """
         Args:
             names, locks: what it touches, in either form. Names stand for exclusive locks.
-            take_turn: has to call `Order.remove`, at once or later.
+            when_due: has to call `Order.remove`, at once or later.
         """
         self.names = names if len(locks) == 0 else key_names(locks)
         self.areas = [lock for lock in locks if lock.key is None]
-        self.take_turn = take_turn
+        self.when_due = when_due
         self.owner = owner
         self.ts = 0
         """Its timestamp is no lower."""
         self.added_us = 0
         self.is_fixed = False
         self.keeps_locks = False
-        """Whether it lasts beyond its turn."""
+        """Whether it lasts beyond its run."""
         self.has_locks = False
         self.may_log = True
         """Whether a record with its timestamp may follow. Then the watermark stays below."""
@@ -98,10 +98,10 @@ class Order:
         self.unfixed_count = 0
         self.agreement_us = 0
         """How long a place waits to be fixed, as a moving average."""
-        self.turn: Place | None = None
-        """The place whose turn it is, during `take_turn`."""
+        self.due: Place | None = None
+        """The place that is due, during `when_due`."""
         self._heap: list[tuple[int, int, Place]] = []
-        """Those before their turn. An item is outdated if its place has another timestamp, or is gone."""
+        """Those that were not due yet. An item is outdated if its place has another timestamp, or is gone."""
         self._pushes = 0
         self._locks = LockTable()
         self._granted: deque[Place] = deque()
@@ -142,7 +142,7 @@ class Order:
             self._push(place)
 
     def remove(self, place: Place) -> None:
-        """A place is over, before or after its turn. `advance` has to follow."""
+        """A place is over, before or after it was due. `advance` has to follow."""
         del self.places[place]
         self.unfixed_count -= not place.is_fixed
         self._named = None
@@ -158,7 +158,7 @@ class Order:
             self._used.clear()
 
     def hold(self, place: Place) -> None:
-        """During its turn: a place cannot run yet. Nobody passes it, and it gets another turn after `wake`."""
+        """A place that is due cannot run yet. Nobody passes it, and it is due again after `wake`."""
         if not place.has_locks:
             place.has_locks = self._locks.try_lock(place, place.locks())
             assert place.has_locks, "they were free"
@@ -190,10 +190,10 @@ class Order:
         self._pushes += 1
         heappush(self._heap, (place.ts, self._pushes, place))
 
-    # -- turns
+    # -- running
 
     def advance(self) -> None:
-        """Gives turns for as long as any place may have one."""
+        """Runs places for as long as any is due."""
         if self._is_advancing:
             return
         self._is_advancing = True
@@ -203,10 +203,10 @@ class Order:
                 if place is None:
                     return
                 if place in self.places:
-                    self.turn, self.clock.fixed_ts = place, place.ts
-                    place.take_turn()
+                    self.due, self.clock.fixed_ts = place, place.ts
+                    place.when_due()
         finally:
-            self.turn, self.clock.fixed_ts, self._is_advancing = None, 0, False
+            self.due, self.clock.fixed_ts, self._is_advancing = None, 0, False
 
     def _next(self) -> Place | None:
         """Takes fixed places off the heap until one has its keys. The others join the lock queues."""
@@ -275,9 +275,9 @@ class Order:
 
     def taken(self, names: Sequence[Name]) -> list[Name]:
         """Those of some keys that the transaction which is running, or would run now, must not touch."""
-        turn = self.turn
-        if turn is not None:
-            return self._taken(turn, names)
+        due = self.due
+        if due is not None:
+            return self._taken(due, names)
         return [name for name in names if self.covers([name])] if self.covers(names) else []
 
     def _taken(self, own: Place, names: Sequence[Name]) -> list[Name]:
@@ -317,4 +317,4 @@ def _any_in(areas: list[KeyLock], names: Sequence[Name]) -> bool:
 
 
 def _nothing() -> None:
-    """The turn of a stand-in."""
+    """A stand-in is never due."""

@@ -245,7 +245,7 @@ class Participant(ShardState):
         return {request.session for request in requests if request.incarnation == incarnation}
 
     def _queued(self) -> list[Submission]:
-        """Those that wait for locks, or for their turn."""
+        """Those that wait for locks, or for their place."""
         owners = self.locks.waiting() + [place.owner for place in self.order.places]
         return [owner for owner in owners if isinstance(owner, Submission)]
 
@@ -394,14 +394,14 @@ class Participant(ShardState):
     def _run_or_queue(self, submission: Submission) -> None:
         """No transaction without a place is in its way."""
         locks = submission.part.locks
-        if self.order.turn is None and not self.order.conflicts(locks):
+        if self.order.due is None and not self.order.conflicts(locks):
             self._run_single(submission)
             return
-        place = submission.place = Place([], locks, partial(self._take_turn, submission), submission)
+        place = submission.place = Place([], locks, partial(self._on_due, submission), submission)
         place.keeps_locks = self.is_synchronous
         self.reserve(place, submission.part.after_ts)
 
-    def _take_turn(self, submission: Submission) -> None:
+    def _on_due(self, submission: Submission) -> None:
         place, submission.place = submission.place, None
         assert place is not None
         place.owner = None
@@ -428,7 +428,7 @@ class Participant(ShardState):
         if not self.watches_hold(part.watches):
             self._reply(submission, self.pending.seen_by(part.locks), b"")
             return
-        if self.is_synchronous and self.order.turn is None and submission not in self.locks:
+        if self.is_synchronous and self.order.due is None and submission not in self.locks:
             self.locks.try_lock(submission, part.locks)
         self.clock.observe(part.after_ts)
         access = self.new_access()
@@ -470,7 +470,7 @@ class Participant(ShardState):
             request = None  # a retry may read again
         item = self.execute(access, seen, None if request is None else request.answered(results), names=names)
         if self.is_synchronous:
-            item.lock_owner = submission if self.order.turn is None else self.order.turn
+            item.lock_owner = submission if self.order.due is None else self.order.due
         self._reply(submission, [item], results)
 
     def _answer_again(self, submission: Submission, request: RequestRecord) -> bool:

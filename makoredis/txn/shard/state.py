@@ -190,11 +190,11 @@ class ShardState:
         """
         vector = vector_of(seen, self.knowledge) if self.pending.has_bound else {}
         cross = CrossShard(None, to_wire(vector), [], [], self.reads_of(names, access.effects)) if vector else None
-        turn = self.order.turn
+        due = self.order.due
         if ts:
             self.clock.observe(ts)
         else:
-            ts = self.clock.tick(self.wall_us) if turn is None else turn.ts
+            ts = self.clock.tick(self.wall_us) if due is None else due.ts
         self.note_used(names, [])
         record_ = TransactionRecord(ts, access.effects, request, access.notices, [], cross, others)
         item = PendingTransaction(record_, vector)
@@ -241,7 +241,7 @@ class ShardState:
         """See `Order.note_used`."""
         order = self.order
         if len(order.places) > 0:
-            order.note_used(names, locks, self.clock.last if order.turn is None else order.turn.ts)
+            order.note_used(names, locks, self.clock.last if order.due is None else order.due.ts)
 
     @staticmethod
     def gate_of_item(item: PendingTransaction) -> Gate:
@@ -261,9 +261,9 @@ class ShardState:
         return max(self.settled_ts(), latest_ts(seen))
 
     def settled_ts(self) -> int:
-        """The same for a reply that shows nothing pending. At a turn, later places may still write its keys."""
-        ts, turn = max(self.final_ts, self.replica.closed_ts), self.order.turn
-        return ts if turn is None else min(ts, turn.ts)
+        """The same for a reply that shows nothing pending. At a place, later places may still write its keys."""
+        ts, due = max(self.final_ts, self.replica.closed_ts), self.order.due
+        return ts if due is None else min(ts, due.ts)
 
     # -- locks
 
