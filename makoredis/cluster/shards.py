@@ -412,6 +412,14 @@ class Shards:
         replica.announce()
         return replica.serving or replica.look()
 
+    def leading(self, shard: ShardId) -> Participant | None:
+        """The same for what is always logged, and so needs no lease."""
+        replica = self.replicas.get(shard)
+        if replica is None or not replica.is_serving() or replica.core.is_transferring():
+            return None
+        replica.announce()
+        return replica.participant
+
     def leader_on(self, space: Keyspace) -> Participant:
         """The participant of this node that executes on a keyspace."""
         for replica in self.groups.values():

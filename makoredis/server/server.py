@@ -198,7 +198,7 @@ class Server(Stages):
         self.leader = leader = Leader(node, clock, conditions, handlers, self.performer, pubsub)
         snapshot = SnapshotReads(node, clock, handlers)
         fetching = Fetching(node, clock, handlers, pubsub, conditions.oversize, snapshot)
-        self.scheduler = scheduler = Scheduler(node, clients, scripting, fetching)
+        self.scheduler = scheduler = Scheduler(node, clients, leader, fetching)
         self.requests = requests = Requests(node, config, clients, leader, FastPath(node, conditions))
         self.metadata = metadata = Metadata(scripting, requests, settings.propagation)
         self.accounts = accounts = Accounts(config, clock, stats, scripting, self.latency, self.slowlog)

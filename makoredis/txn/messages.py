@@ -79,6 +79,8 @@ class Way(IntEnum):
     """It locks and votes at once if no other transaction wants the keys; otherwise as `QUEUE`."""
     READ = 3
     """It answers at once, and keeps nothing, if no key was written after `known_ts`; otherwise as `QUEUE`."""
+    LEND = 4
+    """It locks and votes without a place, when its keys are free. If it may not wait for that, it refuses."""
 
 
 class Prepare(Wire, tag=1):
@@ -93,7 +95,7 @@ class Prepare(Wire, tag=1):
     part: Part
     is_read_only: bool
     may_wait: bool
-    """Only for `Way.SHARD_ORDER`."""
+    """For `Way.SHARD_ORDER` and `Way.LEND`: whether it waits for its keys."""
     patience_us: int = 0
     """So much later than it does else a participant gives up a coordinator that it hears no more."""
     replaces: TransactionId | None = None
@@ -259,7 +261,7 @@ class Refusal(IntEnum):
     EPOCH = 1
     """It is in another epoch."""
     CONFLICT = 2
-    """Somebody holds a lock; only for `Way.SHARD_ORDER`."""
+    """Others have its keys; only for `Way.SHARD_ORDER` and `Way.LEND`."""
     WATCH = 3
     """A watched key was written."""
     OVER = 4

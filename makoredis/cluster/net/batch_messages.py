@@ -82,6 +82,8 @@ class Stop(IntEnum):
     """It waits for keys at the leader. The request is not over: another result follows."""
     FAILED = 5
     """Its step is answered with the error in `Result.replies`."""
+    ELSEWHERE = 6
+    """Like DECLINED: its script has used a key of another shard. From feature level 4 on."""
 
 
 class Notes(Wire):

@@ -14,6 +14,7 @@ from makoredis.base.errors import Unreadable
 from makoredis.cluster.node import Node
 from makoredis.data.effects import Effect
 from makoredis.data.encoding import decode_value, weight
+from makoredis.server.crossshard.home_keys import HomeKeys
 from makoredis.server.execute.operations import Difference, Fetched, Surveyed
 from makoredis.server.execute.values import WEIGHT_MIN, Stored, stored_in
 from makoredis.server.lookup.keys import Name
@@ -44,6 +45,8 @@ class Values:
         """Whether some are a replica's own, so that whatever is done to them has to be taken back."""
         self.read_other: Callable[[Name], Stored | None] | None = None
         """Gives value and deadline of any other key (`escalation`); None: other keys have to be fetched."""
+        self.home: HomeKeys | None = None
+        """The keys that need not be fetched, because their leader runs the commands."""
 
 
 class Borrowing:

@@ -30,6 +30,9 @@ class Missing:
         self.looks = 0
         """How often a key was looked for that was not fetched."""
 
+    def clear(self) -> None:
+        self.names, self.sizes, self.walks, self.ranges, self.is_building, self.looks = {}, False, set(), {}, False, 0
+
     def with_names(self, names: dict[Name, None]) -> "Missing":
         """A copy for other keys, without `looks`."""
         other = Missing()

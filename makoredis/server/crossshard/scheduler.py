@@ -19,10 +19,11 @@ from makoredis.data.effects import Effect
 from makoredis.server.crossshard.at_shards import Division, is_independent_request, place, uses_time
 from makoredis.server.crossshard.contention import Contention
 from makoredis.server.crossshard.fetching import Fetching
+from makoredis.server.crossshard.home_last import HomeLast
 from makoredis.server.crossshard.member import NAMES_MAX, Group, Member
 from makoredis.server.crossshard.parts import Missing
 from makoredis.server.crossshard.workspace import Scratch
-from makoredis.server.scripts.scripting import Scripting
+from makoredis.server.execute.leader import Leader
 from makoredis.server.sessions.clients import ClientTable
 from makoredis.server.sessions.request import NO_NANOS
 from makoredis.server.sessions.session import Session, State
@@ -51,14 +52,15 @@ Effects = dict[int, list[Effect]] | None
 class Scheduler:
     """The requests of this node's clients that no single leader can run."""
 
-    def __init__(self, node: Node, clients: ClientTable, scripting: Scripting, fetching: Fetching) -> None:
+    def __init__(self, node: Node, clients: ClientTable, leader: Leader, fetching: Fetching) -> None:
         self.node = node
         self.clients = clients
-        self.scripting = scripting
+        self.scripting = fetching.scripting
         self.fetching = fetching
         self.shards = node.shards
         self.coordinator = node.shards.coordinator
         self.contention = Contention(node)
+        self.home_last = HomeLast(leader, fetching)
         self.ended: list[Member] = []
         """Each has its verdict, and with DONE its result. The router takes them."""
         self.committed_groups = 0
@@ -94,7 +96,7 @@ class Scheduler:
         self.contention.add(member)
 
     def has_work(self) -> bool:
-        return len(self.ended) > 0 or self.contention.has_work()
+        return len(self.ended) > 0 or self.contention.has_work() or self.home_last.has_work()
 
     def tick(self) -> None:
         for member in self.contention.tick():
@@ -103,7 +105,9 @@ class Scheduler:
     # -- one group
 
     def begin(self) -> None:
-        """Begins the groups that need not wait."""
+        """Begins the groups and the loans that need not wait."""
+        if self.home_last.has_work() or self.home_last.has_guests():
+            self.home_last.begin()
         if self.contention.has_work() or self.shards.is_round_delayed:
             for group in self.contention.take():
                 self._prepare(group, None)

@@ -6,7 +6,8 @@ with that key (`Scratch.missing`). It goes on with a guess, what the node's snap
 that one run finds many of them, even those whose names are read from others. The same goes for commands on all keys:
 they have to know how many keys there are in all shards, or all their names (`makoredis.server.crossshard.parts`).
 
-Under locks on whole shards no key is missing: each is read when it is first touched (`escalation`).
+Under locks on whole shards no key is missing: each is read when it is first touched (`escalation`). So are the free
+keys of a request's home (`home_keys`).
 
 Several runs may follow each other, of different clients. Large values are not copies (`delta_fetch`), so all that is
 done here can be taken back.
@@ -25,6 +26,7 @@ from makoredis.data.key_order import KeyRange, Row
 from makoredis.data.keyspace import Database, Keyspace
 from makoredis.data.values import Value
 from makoredis.server.crossshard.delta_fetch import Values
+from makoredis.server.crossshard.home_keys import HomeKeys
 from makoredis.server.crossshard.parts import Missing, Part, Whole
 from makoredis.server.execute import limits
 from makoredis.server.execute.definitions import is_change, lent
@@ -74,8 +76,8 @@ class _ScratchAccess(Access):
     """Notes what is touched without having been fetched."""
 
     __slots__ = (
-        "_applied", "_fetched", "_guess", "_guess_length_left", "_keep_alive", "_looks", "_looks_max", "_missing",
-        "_ranges", "_read_other", "_walked",
+        "_applied", "_fetched", "_guess", "_guess_length_left", "_home", "_keep_alive", "_looks", "_looks_max",
+        "_missing", "_ranges", "_read_other", "_walked",
     )  # fmt: skip
 
     def __init__(
@@ -86,12 +88,14 @@ class _ScratchAccess(Access):
         missing: Missing,
         guess: Guess,
         read_other: Guess | None,
+        home: HomeKeys | None,
         keep_alive: Callable[[], None],
         ranges: Ranges,
     ) -> None:
         super().__init__(space, rng)
         self._ranges = ranges
         self._read_other = read_other
+        self._home = home
         self._keep_alive = keep_alive
         self._looks = 0
         self.notes_new = True
@@ -120,6 +124,13 @@ class _ScratchAccess(Access):
             return
         if self._read_other is not None:
             self._load(part, key, self._read_other((part.origin, key)))
+            return
+        home = self._home
+        if home is not None and home.admits((part.origin, key)):
+            found = home.read((part.origin, key))
+            self._fetched.add((part.origin, key))
+            if found is not None:
+                _put(part, key, found[0], found[1])
             return
         if isinstance(part, Whole):
             if part.get(key) is None:  # and nobody can make it meanwhile
@@ -265,8 +276,8 @@ class _ScratchAccess(Access):
 
     def in_database(self, number: int) -> Access:
         other = _ScratchAccess(
-            self.space, self.rng, self._fetched, self._missing, self._guess, self._read_other, self._keep_alive,
-            self._ranges,
+            self.space, self.rng, self._fetched, self._missing, self._guess, self._read_other, self._home,
+            self._keep_alive, self._ranges,
         )  # fmt: skip
         other.select(number)
         other.now_ms, other.protocol, other.is_replica = self.now_ms, self.protocol, self.is_replica
@@ -305,18 +316,20 @@ class Scratch:
         self.space.databases = list(self.space.by_id)
         self.space.scripting = self.handlers.scripting.engine
         self.access = _ScratchAccess(
-            self.space, rng, set(names), self.missing, guess, values.read_other, node.keep_alive, ranges
+            self.space, rng, set(names), self.missing, guess, values.read_other, values.home, node.keep_alive, ranges
         )
         for (database, key), (value, deadline_ms) in values.rows.items():
             _put(self.space.by_id[database], key, value, deadline_ms)
         for database, count in counts.items():
             self.space.by_id[database].size = count
-        self._are_borrowed = values.are_borrowed or values.read_other is not None
+        self._are_borrowed = values.are_borrowed or values.read_other is not None or values.home is not None
         self._awaited = AwaitedKeys()
         self._awaited.names = values.awaited
         self._undo = [effect.apply(self.space) for effect in values.changes]
         self.effects: list[Effect] = []
         self.notices: list[tuple[int, bytes, bytes, int]] = []
+        self._before = (0, 0, 0)
+        """How many effects, inverses and notices there were before the last run."""
 
     def _survey(self, surveys: Iterable[Surveyed]) -> dict[int, int]:
         """Makes databases whole of which all names are known. Returns the sizes of the others, if they are known."""
@@ -342,6 +355,7 @@ class Scratch:
         """
         access = self.access
         access.begin()
+        self._before = (len(self.effects), len(self._undo), len(self.notices))
         access.is_replica = not request.is_write
         execution = Execution(self.handlers, access, None, is_write=request.is_write, is_shared=False)
         execution.refusal, execution.awaited = refusal, self._awaited
@@ -364,6 +378,14 @@ class Scratch:
             assert self.missing
         finally:
             self.access.rollback()
+
+    def discard_last(self) -> None:
+        """Rolls the last run back, and forgets what it has lacked. The runs before it count."""
+        effect_count, undo_count, notice_count = self._before
+        while len(self._undo) > undo_count:
+            self._undo.pop().apply(self.space)
+        del self.effects[effect_count:], self.notices[notice_count:]
+        self.missing.clear()
 
     def close(self) -> None:
         """Leaves what was borrowed, or guessed, as it was."""

@@ -2,9 +2,9 @@
 
 If all keys that a script names are in one shard, its leader runs it on the shard's state, as it runs any command: no
 value has to travel. The script may use more keys than it names, as long as they are there too and nobody has locked
-them. As soon as it wants others, its run is void, and it runs on its client's node with the values of all keys
-(`workspace`). That is also where it runs from the start if its caller matters: for users who may not do everything, and
-clients that are told of changes to what they have read.
+them. As soon as it wants others, its run is void, and the other shards lend it their keys (`crossshard.home_last`). It
+runs on its client's node if its caller matters: for users who may not do everything, and clients that are told of
+changes to what they have read.
 
 It is first tried in a batch (`leader`), within narrower bounds. Outside a batch it waits at the leader for a lock that
 it meets, a few times (`Participant.submit`).
@@ -19,10 +19,12 @@ from makoredis.data.access import Access
 from makoredis.server.execute import limits
 from makoredis.server.lookup.keys import Name, names_of
 from makoredis.server.lookup.reach import BLOCKING, MESSAGE, PLAIN, SCRIPT
+from makoredis.server.lookup.routes import Route
 from makoredis.server.scripts.scripting import Limits, Scripting
 from makoredis.server.sessions.request import Request
 from makoredis.server.sessions.session import Session
 from makoredis.txn.shard.participant import Participant
+from makoredis.txn.shard.pending import NO_SHARDS
 
 BY_SHA1: Final = {"EVALSHA": "EVAL", "EVALSHA_RO": "EVAL_RO"}
 """And the commands that take the text instead."""
@@ -54,6 +56,10 @@ class Bounds(Limits):
         """The keys that were used without being named."""
         self.locked: list[Name] = []
         """The key whose lock has ended a run."""
+        self.is_elsewhere = False
+        """Whether a key of another shard has."""
+        self.awaited_shards: frozenset[int] | None = NO_SHARDS
+        """Where it is shared, the shards that all its clients wait for anyway; None: it has a single client."""
         self._request: Request | None = None
         self._few: list[Name] = []
         """The keys that it names, unless they are in `names`."""
@@ -77,7 +83,7 @@ class Bounds(Limits):
             if len(self._few) > FEW_NAMES:
                 self.names.update(self._few)
                 self._few = []
-        self._are_crossed, self._has_scripts, self._calls = False, has_scripts, 0
+        self._are_crossed, self._has_scripts, self._calls, self.is_elsewhere = False, has_scripts, 0, False
         self.access.unnamed = set()
         if has_scripts:
             scripting, space = self.scripting, self.access.space
@@ -111,7 +117,7 @@ class Bounds(Limits):
                 if not self._is_here(name):
                     self._cross()
             return
-        if route.kind != MESSAGE and row.name not in _WITHOUT_CALLER:
+        if not runs_anywhere(route):
             self._cross()
 
     def check_time(self) -> None:
@@ -138,14 +144,22 @@ class Bounds(Limits):
         in_place = self.participant.in_place
         if not in_place.is_free([name], is_exclusive=True):
             self.locked = in_place.locked([name], is_exclusive=True)
+            table = self.access.space.slot_table
+            self.is_elsewhere = table is not None and table.shard_of(name[1]) != self.participant.shard
             return False
-        if self.is_shared and in_place.awaited_shards([name]):
+        allowed = self.awaited_shards
+        if self.is_shared and allowed is not None and not in_place.awaited_shards([name]).get(name, allowed) <= allowed:
             return False
         if not self.is_shared and self.participant.is_synchronous:
             return False  # it would have to stay locked until it is durable
         self.names.add(name)
         self.added.append(name)
         return True
+
+
+def runs_anywhere(route: Route) -> bool:
+    """Whether a script may call a command without its client's node, if it has the keys that the command names."""
+    return route.kind in (PLAIN, BLOCKING, MESSAGE) or route.name in _WITHOUT_CALLER
 
 
 def needs_caller(scripting: Scripting, session: Session) -> bool:

@@ -6,6 +6,7 @@ The requests fall into transactions so that none waits on another's account:
 * The other reads, and the writes, are one transaction each for every set of shards whose pending work they see.
 * Requests on the fast path that depend on nothing pending are one transaction, ahead of the others.
 * Requests on keys of queued cross-shard transactions get one place behind them, and run together at its place.
+* A request that borrows keys of other shards becomes a *guest* (`crossshard.home_last`).
 * A request that has to wait, for a lock or a lease, or that cannot share a transaction, goes to the participant's
   queue. The same loop runs it from there (`performing`).
 """
@@ -30,7 +31,7 @@ from makoredis.server.execute.waiters import Waiter, Waiters, queue_of
 from makoredis.server.execute.wire import requests_in
 from makoredis.server.lookup.keys import Name, lock_on_all, locks_on
 from makoredis.server.notify.pubsub import PubSub
-from makoredis.server.sessions.request import NO_NANOS, NO_STOP, SHARED, SIGNED, WHOLE, Request
+from makoredis.server.sessions.request import HOME, NO_NANOS, NO_STOP, SHARED, SIGNED, WHOLE, Request
 from makoredis.server.state.conditions import Conditions
 from makoredis.server.turn.clock import TurnClock
 from makoredis.txn.dedup.records import JointAnswers, RequestRecord
@@ -141,6 +142,8 @@ class Leader:
         """Batches of this node's clients whose results may leave. The router takes them."""
         self.woken: list[WakeWaiter] = []
         """Blocked clients of this node whose commands are worth another try; likewise."""
+        self.guests: list[tuple[Participant, Batch]] = []
+        """Requests in the mode HOME, each in a batch of its own, with its home. The scheduler takes them."""
         self.waiters: dict[int, Waiters] = {}
         """By shard. The leadership of each may be over (`tick`)."""
         self.hold: Callable[[Batch], Batch] | None = None
@@ -178,7 +181,7 @@ class Leader:
             if not batch.requests:
                 return
         participant = self.serving(batch.shard)
-        if participant is None or self._needs_checks(participant) or (batch.now_ms and participant.is_synchronous):
+        if participant is None or self.needs_checks(participant) or (batch.now_ms and participant.is_synchronous):
             self._submit(batch, batch.requests)
             return
         if len(participant.awaited.ready) > 0:
@@ -227,7 +230,7 @@ class Leader:
                 author = request.id if request.mode == SIGNED and request.is_write else 0
                 groups.setdefault((request.is_write, NO_SHARDS.union(*awaited.values()), author), []).append(request)
         for key in sorted(groups, key=_order):
-            self._run_group(participant, batch.of(groups[key]), is_write=key[0])
+            self._run_group(participant, batch.of(groups[key]), is_write=key[0], awaited=key[1])
         if later:
             self._defer(participant, batch, later)
 
@@ -249,7 +252,7 @@ class Leader:
 
     def run_at_place(self, participant: Participant, batch: Batch) -> None:
         """Runs deferred requests. They have one timestamp, so all writes are one transaction, and the reads follow."""
-        in_place, may_run = participant.in_place, participant.has_lease and not self._needs_checks(participant)
+        in_place, may_run = participant.in_place, participant.has_lease and not self.needs_checks(participant)
         writes: list[Request] = []
         reads: list[Request] = []
         returned: list[Request] = []
@@ -299,7 +302,7 @@ class Leader:
             replica.gathering.end()  # the votes wait for the entry
         return others
 
-    def _needs_checks(self, participant: Participant) -> bool:
+    def needs_checks(self, participant: Participant) -> bool:
         """Whether each command needs a look of its own: for refused writes, its size, or notifications of misses."""
         return (
             self.conditions.leader_refusal(participant.space) is not None
@@ -314,6 +317,8 @@ class Leader:
             if part is not None and part.operation == AWAIT_TRIES:
                 self._await_tries(batch.shard, ticket, part)
                 continue
+            if part is None and each.mode == HOME and self._takes_guest(batch, each):
+                continue
             if part is None:
                 request, is_write = each.copy(), each.is_write
                 locks = lock_on_all(is_exclusive=is_write) if each.mode == WHOLE else []
@@ -323,17 +328,33 @@ class Leader:
             if not self.shards.submit(batch.shard, ticket, part, program):
                 self.shards.turn_away(ticket)
 
-    def _run_group(self, participant: Participant, batch: Batch, *, is_write: bool) -> None:
-        """Runs requests in as few transactions as their size allows."""
+    def _takes_guest(self, batch: Batch, request: Request) -> bool:
+        """False: the shard is not led here, or its deduplication table has the request."""
+        participant = self.shards.leading(batch.shard)
+        if participant is None or participant.in_place.has_answered(batch.incarnation, request.id, request.sequence):
+            return False
+        if participant.in_place.admit(batch.incarnation, request.id, request.sequence, request.attempt):
+            own = Batch(self, batch.node, batch.incarnation, batch.shard, [request.copy()])
+            own.ts = batch.ts
+            self.guests.append((participant, own))
+        return True
+
+    def _run_group(
+        self, participant: Participant, batch: Batch, *, is_write: bool, awaited: frozenset[int] = NO_SHARDS
+    ) -> None:
+        """Runs requests in as few transactions as their size allows. Their keys show pending work of `awaited`."""
         # Only the network makes a copy late. But a parked request is served only while it is its session's last one.
         if batch.node != self.shards.node or participant.is_synchronous or len(participant.awaited.names) > 0:
             batch = batch.of(self._admit(participant, batch))
-        self._run_admitted(participant, batch, is_write=is_write)
+        self._run_admitted(participant, batch, is_write=is_write, awaited=awaited)
 
-    def _run_admitted(self, participant: Participant, batch: Batch, *, is_write: bool) -> None:
+    def _run_admitted(
+        self, participant: Participant, batch: Batch, *, is_write: bool, awaited: frozenset[int] = NO_SHARDS
+    ) -> None:
         while batch.requests:
             requests = batch.requests
             execution = self._begin(participant, is_write=is_write)
+            execution.awaited_shards = awaited if len(requests) > 1 else None
             tries: dict[Request, list[Gate]] | None = None
             count, is_slow = 0, False
             for request in requests:
@@ -520,7 +541,7 @@ class Leader:
         """Serves the clients whose keys were changed outside a batch."""
         for shard, waiters in list(self.waiters.items()):
             participant = waiters.participant
-            if participant.awaited.ready and self.serving(shard) is participant and not self._needs_checks(participant):
+            if participant.awaited.ready and self.serving(shard) is participant and not self.needs_checks(participant):
                 self._serve_waiters(participant)
             tries: list[Gate] = []
             while participant.awaited.ready:

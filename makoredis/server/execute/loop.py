@@ -13,6 +13,7 @@ from typing import Any, Final
 
 from makoredis.base import console
 from makoredis.base.errors import ClientError, Fatal, Unreadable
+from makoredis.base.levels import HOME_LAST
 from makoredis.cluster.full_disk import refusal_for
 from makoredis.cluster.net.batch_messages import Blocked, Stop
 from makoredis.commands.guards import GUARDS, ONCE, Guards
@@ -34,6 +35,7 @@ from makoredis.server.stats.counters import reply_of
 from makoredis.txn.gate import Gate
 from makoredis.txn.shard.awaited import AwaitedKeys
 from makoredis.txn.shard.participant import Participant
+from makoredis.txn.shard.pending import NO_SHARDS
 from resp.encode import encode
 from resp.replies import NULL_ARRAY, OK, QUEUED, Error
 
@@ -77,6 +79,8 @@ class Execution:
         self.awaited = _NOBODY if participant is None else participant.awaited
         self.waiters: Waiters | None = None
         """The clients to serve; None if this transaction cannot answer others."""
+        self.awaited_shards: frozenset[int] | None = NO_SHARDS
+        """See `Bounds`."""
         self.unnamed: list[Name] | None = None
         """Keys that were touched beside those that the requests name."""
         self.served: list[Waiter] | None = None
@@ -205,7 +209,9 @@ class Execution:
         """A step has not run. A command that would block waits only at the front of a request."""
         block, self._block = self._block, None
         if block is None:
-            request.stop = Stop.DECLINED
+            is_elsewhere = self.is_shared and self._bounds is not None and self._bounds.is_elsewhere
+            may_say = is_elsewhere and self.handlers.scripting.node.levels.active >= HOME_LAST
+            request.stop = Stop.ELSEWHERE if may_say else Stop.DECLINED
         elif not at:
             on_timeout = encode(block.on_timeout, request.protocol)
             started, self._clock = self._clock, _nanoseconds()
@@ -381,7 +387,7 @@ class Execution:
         access, bounds = self.access, self._bounds
         if bounds is None:
             bounds = self._bounds = Bounds(self.handlers.scripting, self.leader(), access, is_shared=self.is_shared)
-            self.unnamed = bounds.added
+            self.unnamed, bounds.awaited_shards = bounds.added, self.awaited_shards
         was_replica, access.is_replica = access.is_replica, not self.is_write
         is_void = True
         bounds.begin(request)

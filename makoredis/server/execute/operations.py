@@ -13,7 +13,7 @@ from makoredis.data.effects import Effect
 from makoredis.search.definition import Definition
 from makoredis.server.execute.ranges import Rows
 from makoredis.server.lookup.keys import Wanted
-from makoredis.txn.messages import Part
+from makoredis.txn.messages import Part, WatchedKey
 from makoredis.txn.shard.history import Change
 
 Notice = tuple[int, bytes, bytes, int]
@@ -74,6 +74,10 @@ class Fetch(Wire, tag=2):
     """Only with `walks`."""
     wants_delta: bool = False
     """Whether a `Delta` is wanted too, for a replica at `known_ts`."""
+    watches: list[WatchedKey] = field(default_factory=list)
+    """Of a loan: those that no longer hold are among the results."""
+    refuses_large: bool = False
+    """Of a loan: whether the results are a refusal, in place of a large value that would have to be sent whole."""
 
 
 class Look(Wire, tag=3):
@@ -193,6 +197,8 @@ class Surveyed(Wire):
     """In place of all that: why a value on disk cannot be read."""
     shown_us: int = 0
     """The last time that TIME has given a script on this shard's keys; from feature level 4 on."""
+    changed: list[WatchedKey] = field(default_factory=list)
+    """Of `Fetch.watches`."""
 
 
 Operation = RunPart | RunOnDefinitions | Fetch | Look | Expire | Nothing | Log | Administer

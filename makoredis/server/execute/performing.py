@@ -7,7 +7,7 @@ import traceback
 from collections.abc import Callable
 from functools import partial
 from time import perf_counter
-from typing import Any
+from typing import Any, Final
 
 from makoredis.base import console
 from makoredis.base.errors import ClientError, Fatal, Unreadable
@@ -37,7 +37,7 @@ from makoredis.server.execute.operations import (
     Voted,
     decode_operation,
 )
-from makoredis.server.execute.values import delta_of, fetch, survey
+from makoredis.server.execute.values import delta_of, fetch, has_large, survey
 from makoredis.server.execute.wire import requests_in
 from makoredis.server.notify.pubsub import PubSub
 from makoredis.server.scripts.libraries import SameLibraries
@@ -49,6 +49,9 @@ from makoredis.server.turn.clock import TurnClock
 from makoredis.txn.shard.slot_routing import moved
 from resp.encode import encode
 from resp.replies import Error
+
+_NOT_LENT: Final = "ERR a value is too large to be lent"
+"""No client sees it: the request then takes another path."""
 
 
 class Performer:
@@ -237,8 +240,12 @@ class Performer:
         names, shown_us = participant.awaited.names, participant.clock.shown_us
         awaited = [name for name in keys if name in names] if names else []
         shown_us = shown_us if self.node.levels.active >= SCRIPT_TIME else 0
+        if operation.refuses_large and has_large(participant, keys, operation.known_ts):
+            return Surveyed([], _NOT_LENT)
         if operation.walks is None:
-            return Surveyed(fetch(shards, access, keys, operation.known_ts), refusal, awaited, shown_us=shown_us)
+            values = fetch(shards, access, keys, operation.known_ts)
+            failed = [each for each in operation.watches if not participant.watches_hold([each])]
+            return Surveyed(values, refusal, awaited, shown_us=shown_us, changed=failed)
         delta = delta_of(shards, access, operation.known_ts) if operation.wants_delta else None
         found = survey(access, operation.walks, operation.ranges)
         values = fetch(shards, access, keys)

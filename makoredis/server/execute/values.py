@@ -51,6 +51,17 @@ def difference(participant: Participant, number: int, key: bytes, value: Value, 
     return Difference(participant.epoch, base_ts, changes)
 
 
+def has_large(participant: Participant, keys: list[Name], known_ts: int) -> bool:
+    """Whether `fetch` would send a large value whole."""
+    for number, key in keys:
+        database = participant.space.databases[number]
+        if weight(database.stored(key)) >= WEIGHT_MIN:
+            value = database.get(key) if known_ts else None
+            if value is None or difference(participant, number, key, value, known_ts) is None:
+                return True
+    return False
+
+
 def fetch(shards: Shards, access: Access, keys: list[tuple[int, bytes]], known_ts: int = 0) -> list[Fetched]:
     """The values of the keys that exist, past their deadline or not. For `known_ts` see `Fetch`."""
     participant = shards.leader_on(access.space) if known_ts else None

@@ -35,6 +35,8 @@ def shards(server: "Server") -> Lines:
         "coordinated_transactions": coordinator.begun,
         "coordinated_attempts": coordinator.attempts,
         "coordinated_conflicts": coordinator.conflicts,
+        "home_last_transactions": server.scheduler.home_last.committed_loans,
+        "home_last_requests": server.scheduler.home_last.committed_requests,
         "bundles_committed": router.scheduler.committed_groups,
         "bundled_requests": router.scheduler.committed_requests,
         "large_values_borrowed": borrowing.borrowed,

@@ -3,7 +3,8 @@
     dispatch ─▶ cutter ─▶ router ─▶ in_flight ─▶ a leader, or the scheduler ─▶ router.finish ─▶ reply
 
 * `dispatch` admits commands, and `cutter` makes a request of those that can run together
-* `paths` chooses where it runs; `router` starts and finishes it; `in_flight` sends and retries it; `accounts` counts it
+* `paths` and `homes` choose where it runs; `router` starts and finishes it; `in_flight` sends and retries it;
+  `accounts` counts it
 * `transactions` has the EXEC of a queued block, `waiting` the blocking commands, and `fast_path` the votes of Jetpack
 * `all_keys` and `shares` (a cluster client's part) have the commands on all keys, and `metadata` those for the
   metadata group

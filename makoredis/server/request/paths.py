@@ -13,7 +13,7 @@ from makoredis.server.lookup.keys import names_of
 from makoredis.server.lookup.reach import BLOCKING, CENSUS, EXEC, GUARD, MULTI, OPEN, OTHER, SCRIPT, TIED, WATCH, Reach
 from makoredis.server.lookup.routes import Route
 from makoredis.server.scripts.scripting import Scripting
-from makoredis.server.sessions.request import ALONE, FETCHED, SIGNED
+from makoredis.server.sessions.request import ALONE, FETCHED, HOME, SIGNED
 from makoredis.server.sessions.session import Session
 from makoredis.server.state.conditions import Conditions
 from makoredis.server.state.topology import moved
@@ -40,7 +40,7 @@ class Path(IntEnum):
     FETCH = 5
     """To the scheduler; it runs here, on the values of its keys."""
     AT_SHARDS = 6
-    """To the scheduler; each leader runs its commands, if they can be divided."""
+    """To a home (`homes`), or to the scheduler: each leader runs its commands, if they can be divided."""
     WHOLE = 7
     """To the only shard's leader, under a lock on all keys."""
     ALONE = 8
@@ -76,9 +76,9 @@ class Paths:
         shard, needs_caller_ = self.shard_of(session), self._needs_caller(session)
         if session.mode == FETCHED or self._is_in_snapshot(session) or (needs_caller_ and not self._is_here(session)):
             return Path.FETCH
-        if not shard:
+        if not shard or session.mode == HOME:
             return Path.AT_SHARDS
-        if session.mode >= ALONE or needs_caller_ or session.kinds & ANYWHERE or self.is_careful(session):
+        if session.mode >= ALONE or needs_caller_ or session.kinds & ANYWHERE:
             return Path.WHOLE if self._slots.table.sole_shard and session.kinds & _UNNAMED else Path.ALONE
         return Path.SIGNED if session.mode == SIGNED or session.tracking is not None else Path.BATCH
 
@@ -86,12 +86,6 @@ class Paths:
         """The one shard that has all that a request may touch; 0 if there is none."""
         table = self._slots.table
         return table.sole_shard or (0 if session.kinds & ANYWHERE else session.shard_in(table))
-
-    def is_careful(self, session: Session) -> bool:
-        """Whether a request has scripts that had better not run in a batch."""
-        if not session.kinds & SCRIPT:
-            return False
-        return session.careful_until > self._shards.turn_began or len(self._conditions.monitors.sessions) > 0
 
     def refusal(self, session: Session, route: Route, argv: list[bytes]) -> ClientError | None:
         """Why a command is not run here: MOVED for a client that follows redirections, STALE for a READONLY one."""

@@ -19,6 +19,7 @@ from makoredis.cluster.directory.shard_set import METADATA
 from makoredis.cluster.net.batch_messages import BatchAnswered, BatchRecorded, Stop
 from makoredis.cluster.node import Node
 from makoredis.cluster.shards import ANY_ATTEMPT, Logged, Ticket
+from makoredis.server.crossshard.loan import Loan
 from makoredis.server.crossshard.member import Group, Member
 from makoredis.server.crossshard.scheduler import Scheduler
 from makoredis.server.execute.leader import Batch, Leader
@@ -38,11 +39,12 @@ from makoredis.server.lookup.reach import (
 from makoredis.server.lookup.routes import NO_REPLY, Route
 from makoredis.server.notify.tracking import TrackingTable
 from makoredis.server.request.accounts import Accounts
+from makoredis.server.request.homes import Homes
 from makoredis.server.request.in_flight import Requests
 from makoredis.server.request.metadata import Metadata
 from makoredis.server.request.paths import ANYWHERE, Path, Paths
 from makoredis.server.sessions.clients import ClientTable
-from makoredis.server.sessions.request import ALONE, FETCHED, PARKED, SHARED, SIGNED, WHOLE, Request
+from makoredis.server.sessions.request import ALONE, FETCHED, HOME, PARKED, SHARED, SIGNED, WHOLE, Request
 from makoredis.server.sessions.session import Asides, Errand, Session, State
 from makoredis.server.state.conditions import Conditions
 from makoredis.server.state.outage import UNKNOWN_OUTCOME
@@ -58,9 +60,6 @@ REDIRECTIONS_MAX: Final = 3
 """So often in a row a request is sent on at once; then it waits for the next tick."""
 FETCHED_STEPS_MAX: Final = 64
 """Of a pipeline that fetches its values."""
-CAREFUL_SECONDS: Final = 1.0
-"""For this long after a script was declined in a batch, its client's scripts run alone. They would most likely fare the
-same."""
 
 _MODES: Final = {Path.BATCH: SHARED, Path.SIGNED: SIGNED, Path.ALONE: ALONE, Path.WHOLE: WHOLE}
 _ON_CONNECTION: Final = SELECT | WATCH | UNWATCH
@@ -96,6 +95,7 @@ class Router:
         self.slots = node.shards.slots
         self.scripting = leader.handlers.scripting
         self.paths = Paths(node, conditions, self.scripting, snapshot)
+        self.homes = Homes(node, self.scripting)
         self.hold: Callable[[Session], bool] | None = None
         """While values may be on disk: whether a READONLY session has to wait for some, until `resume`."""
         self._redirects_all = node.settings.redirects
@@ -111,7 +111,9 @@ class Router:
         self.requests.begin(session)
         is_rare = session.is_special or session.is_cluster_client or self._redirects_all or session.needs_caller
         kinds = session.kinds
-        if is_rare or kinds & ANYWHERE or session.mode or (kinds & SCRIPT and self.paths.is_careful(session)):
+        if (kinds & SCRIPT or len(session.watches) > 0) and not session.mode and not self.slots.table.sole_shard:
+            self.homes.note(session.names())
+        if is_rare or kinds & ANYWHERE or session.mode or (kinds & SCRIPT and self.conditions.monitors.sessions):
             if session.reads_here and kinds & BLOCKING and len(session.routes) == 1:
                 session.is_write = True  # a snapshot may lack what its leader has woken it for
             hold = self.hold
@@ -175,14 +177,19 @@ class Router:
         # At the shards a read logs no misses, and below level 3 notifications would be announced shard by shard.
         is_unordered = self.conditions.config.data.notify_events != 0 and self.node.levels.active < AGREED_ORDER
         must_fetch = must_fetch or is_unordered or self.conditions.notes_misses
+        if is_pipeline and session.kinds & SCRIPT:
+            _cut_to_fetch(session)
+        home = 0 if must_fetch else self.homes.choose(session)
+        if home:
+            session.mode = HOME
+            self.requests.queue(session, home)
+            return
+        session.mode = ALONE if session.mode == HOME else session.mode
         if not must_fetch and self.scheduler.add(session, must_fetch=False):
             self._note_reads(session)
             return
         if is_pipeline:
-            end = 0
-            for _ in range(FETCHED_STEPS_MAX):
-                end = session.step_end(end) if end < len(session.routes) else end
-            session.hand_back(end)
+            _cut_to_fetch(session)
         self._note_reads(session)
         self.scheduler.add(session, must_fetch=True)
 
@@ -269,7 +276,6 @@ class Router:
         if session.kinds & (_ON_CONNECTION | EXEC | SCRIPT) or len(self.conditions.monitors.sessions) > 0:
             self._follow(session, ts)
         if count < len(session.commands):
-            self._note_stop(session)
             session.hand_back(count)
         elif count >= session.cut_max:
             session.cut_max = min(2 * count, COMMANDS_MAX)
@@ -344,16 +350,14 @@ class Router:
         if session.tracking is not None and len(session.routes) == 1 and session.kinds & SCRIPT:
             self.tracking.script_ended(session)
 
-    def _note_stop(self, session: Session) -> None:
-        if session.stop == Stop.DECLINED and session.kinds & SCRIPT:
-            session.careful_until = self.shards.turn_began + CAREFUL_SECONDS
-
     def _start_again(self, session: Session) -> None:
         """Nothing of a request has run."""
-        self._note_stop(session)
-        if session.stop == Stop.DECLINED:
+        if session.stop == Stop.ELSEWHERE:
             session.hand_back(session.step_end(0))
-            session.mode = ALONE if session.mode < ALONE else FETCHED
+            session.mode = HOME
+        elif session.stop == Stop.DECLINED:
+            session.hand_back(session.step_end(0))
+            session.mode = ALONE if session.mode < ALONE or session.mode == HOME else FETCHED
         session.is_recorded = False
         if session.routes[0].kind == WATCH and not self.slots.table.shard_of_all(session.commands[0][1:]):
             self._watch_again(session)
@@ -458,6 +462,8 @@ class Router:
                     self._take(Reply(ticket, reply, result.ts))
             elif isinstance(result, Finished) and isinstance(result.ticket, Group):
                 self.scheduler.finished(result.ticket, result)
+            elif isinstance(result, Finished) and isinstance(result.ticket, Loan):
+                self.scheduler.home_last.finished(result.ticket, result)
             else:
                 self._take(result)
         for ticket in shards.take_turned():
@@ -521,7 +527,7 @@ class Router:
 
     def is_waiting(self) -> bool:
         """Whether a client waits for something that needs ticks."""
-        return bool(self._later) or self.requests.is_asking()
+        return bool(self._later) or self.requests.is_asking() or self.scheduler.home_last.has_guests()
 
     def tick(self) -> None:
         later, self._later = self._later, []
@@ -533,6 +539,14 @@ class Router:
         self.scheduler.tick()
         self.requests.fast_path.tick()
         self.leader.tick()
+
+
+def _cut_to_fetch(session: Session) -> None:
+    """Shortens a pipeline that runs in a workspace."""
+    end = 0
+    for _ in range(FETCHED_STEPS_MAX):
+        end = session.step_end(end) if end < len(session.routes) else end
+    session.hand_back(end)
 
 
 def _cut_reads(session: Session, count: int) -> None:

@@ -29,6 +29,8 @@ WHOLE: Final = 3
 """The same under a lock on a shard that has all slots, so it may touch any key."""
 FETCHED: Final = 4
 """On its client's node, with the values of its keys."""
+HOME: Final = 5
+"""Outside that order, and followed by ALONE: at one leader, with the keys that the other shards lend it."""
 
 NO_STOP: Final = 0
 PARKED: Final = int(Stop.PARKED)

@@ -156,8 +156,6 @@ class Session(Request):
         self.cut_max = 1 << 30
         """The next request begins no step behind so many commands. It falls when requests are cut short."""
         self.used_shards = UsedShards()
-        self.careful_until = 0.0
-        """Until then its scripts run alone, since one was declined in a batch; monotonic seconds."""
         self.hears_after_ts = 0
         """It gets no messages up to this timestamp: its MULTI block has subscribed behind them."""
         self.sock = sock

@@ -4,13 +4,16 @@ from collections.abc import Callable, Hashable, Mapping
 from enum import IntEnum
 
 from makoredis.data.effects import Effect
-from makoredis.txn.messages import Part, Prepared, Proposed, TransactionId, Way
+from makoredis.txn.messages import Commit, Part, Prepared, Proposed, TransactionId, Way
 from makoredis.txn.watermark.vectors import Vector, WireVector
 
 Combine = Callable[[Mapping[int, bytes]], dict[int, list[Effect]] | None]
 """Works out every shard's effects from the results of all; None: the transaction is not to be; empty: the shards
 commit what they have prepared. It is never given results that this node knows to be void. It is not called for a
 transaction that runs without votes."""
+Conclude = Callable[[TransactionId, int, Mapping[int, Prepared]], Commit | None]
+"""Gets a loan's id, its `started_ts` and the lenders' votes, and commits at the home (`shard.commit.home`).
+Returns the decision; None: the loan is returned unused. It is never given votes that this node knows to be void."""
 
 
 class Verdict(IntEnum):
@@ -42,6 +45,8 @@ class Finished:
         """Whether it was declined because a response was late."""
         self.blocked: list[tuple[int, bytes]] = []
         """The keys whose locks were the cause of that, if any."""
+        self.is_contended = False
+        """Whether it is a loan that was declined because others keep using its keys."""
 
 
 class Phase(IntEnum):
@@ -83,8 +88,11 @@ class Plan:
         """So much longer than usual everybody waits."""
         self.sending_us = 0
         """How long a commit with the coordinator's effects may be on its way."""
-        self.has_met_lock = False
-        """Whether a shard has refused an attempt for a lock."""
+        self.conflict_count = 0
+        """How often a shard has refused an attempt for a lock."""
+        self.home: tuple[int, int] | None = None
+        """Of a loan: the shard and epoch that decides it. The parts are the lenders'."""
+        self.conclude: Conclude | None = None
 
 
 class Attempt:
@@ -133,6 +141,10 @@ class Attempt:
     def is_undecided(self) -> bool:
         """Whether it may be aborted."""
         return self.phase is Phase.PREPARING or self.phase is Phase.LOCKING or self.phase is Phase.AWAITING
+
+    def may_wait_at(self, shard: int) -> bool:
+        """Whether a lender may wait for its keys: only while the loan holds nothing, so there is no deadlock."""
+        return self.way is Way.LEND and len(self.votes) == 0 and self.asked_first == {shard}
 
     def may_have_written(self) -> bool:
         return self.phase >= Phase.COMMITTING and not self.plan.is_read_only

@@ -9,6 +9,9 @@ Two short ways save the round trip for the order while there is no contention: a
 its votes at once, and an independent one that only reads is answered at once if its keys are old (`Way`). A shard that
 cannot do so queues the transaction, and then all do.
 
+A *loan* is a transaction of a shard that is led here, its *home*. The other shards lock and vote without places, and
+the home runs it and decides in one step.
+
 The vector joins what the participants saw and, unless they only voted on a read, every participant's epoch at the
 timestamp. Nothing has been replicated up to here. The answer waits until
 
@@ -28,9 +31,15 @@ from makoredis.base.marks import rare_branch
 from makoredis.base.record import wire_encode
 from makoredis.data.effects import Effect
 from makoredis.txn.coordinator import level2
-from makoredis.txn.coordinator.attempt import Attempt, Combine, Finished, Phase, Plan, Verdict
+from makoredis.txn.coordinator.attempt import Attempt, Combine, Conclude, Finished, Phase, Plan, Verdict
 from makoredis.txn.coordinator.liveness import Liveness
-from makoredis.txn.coordinator.timeouts import GIVE_UP_AFTER_US, PATIENCE_MAX_US, RETRY_AFTER_US, Timeouts
+from makoredis.txn.coordinator.timeouts import (
+    GIVE_UP_AFTER_US,
+    LOAN_CONFLICTS_MAX,
+    PATIENCE_MAX_US,
+    RETRY_AFTER_US,
+    Timeouts,
+)
 from makoredis.txn.coordinator.ways import Ways
 from makoredis.txn.messages import (
     Abort,
@@ -149,6 +158,18 @@ class Coordinator:
         self.begun += 1
         self._start(attempt, list(blocked))
 
+    def borrow(self, ticket: Hashable, parts: Mapping[int, Part], home: tuple[int, int], conclude: Conclude) -> None:
+        """Starts a loan of at least one lender. It is tentative, and `Finished` follows as after `begin`.
+
+        Args:
+            home: the shard that decides, and its epoch.
+        """
+        plan = Plan(ticket, parts, False, None)
+        plan.home, plan.conclude, plan.is_tentative, plan.set_version = home, conclude, True, self.knowledge.set_version
+        self.timeouts.set_limits(plan, self.now_us, 0, 0)
+        self.begun += 1
+        self._start(self.ways.next(plan), list(parts) if len(parts) == 1 else [])
+
     def _take_session(self) -> int:
         """A shard keeps only the last results of a session, so few are in use at a time."""
         if len(self._free_sessions) > 0:
@@ -190,7 +211,7 @@ class Coordinator:
         for attempt in list(self._by_id.values()) if lost else []:
             # A group that waits for locks may be behind those of the lost node.
             plan = attempt.plan
-            is_queued = plan.is_tentative and (attempt.phase is not Phase.PREPARING or plan.has_met_lock)
+            is_queued = plan.is_tentative and (attempt.phase is not Phase.PREPARING or plan.conflict_count > 0)
             if attempt.is_undecided() and (is_queued or not lost.isdisjoint(attempt.missing())):
                 self._abort(attempt)
                 self._retry_or_decline(attempt)
@@ -324,11 +345,11 @@ class Coordinator:
         return Prepare(
             attempt.id,
             self.node,
-            attempt.epochs,
+            attempt.epochs if plan.home is None else [*attempt.epochs, plan.home],
             attempt.started_ts,
             plan.parts[shard],
             plan.is_read_only,
-            level2.waits_in_shard_order(attempt),
+            level2.waits_in_shard_order(attempt) or attempt.may_wait_at(shard),
             plan.patience_us,
             attempt.replaces,
             int(attempt.has_answered(shard)),
@@ -408,11 +429,20 @@ class Coordinator:
             attempt.results = {refusal.shard: refusal.moved}
             self._finish(attempt, Verdict.MOVED)
         elif refusal.reason == Refusal.CONFLICT:
-            self.conflicts += 1
-            attempt.plan.has_met_lock = True
-            self._retry(attempt)
+            self._on_conflict(attempt, refusal.shard)
         else:
             self._pause(attempt)
+
+    def _on_conflict(self, attempt: Attempt, shard: int) -> None:
+        """The next attempt waits. A loan does so at this lender alone, and then tries the others."""
+        self.conflicts += 1
+        attempt.plan.conflict_count += 1
+        if attempt.may_wait_at(shard) or (attempt.way is Way.LEND and attempt.plan.conflict_count > LOAN_CONFLICTS_MAX):
+            self._finish(attempt, Verdict.DECLINED).is_contended = True
+            return
+        if attempt.way is Way.LEND:
+            attempt.withheld = {shard: []}
+        self._retry(attempt)
 
     def _on_committed(self, attempt: Attempt, message: Committed) -> None:
         attempt.committed.add(message.shard)
@@ -445,7 +475,7 @@ class Coordinator:
 
     def _note_response(self, attempt: Attempt, shard: int) -> None:
         """The first response of a shard to an attempt that is preparing."""
-        if not attempt.plan.has_met_lock and shard not in attempt.withheld:
+        if not attempt.plan.conflict_count and shard not in attempt.withheld and attempt.way is not Way.LEND:
             self.liveness.note_response(shard, self.now_us - attempt.started_ts)
         is_next = level2.waits_in_shard_order(attempt) or shard in attempt.asked_first
         if is_next and len(attempt.missing()) > 0:
@@ -507,9 +537,13 @@ class Coordinator:
         if plan.is_tentative and not self.liveness.hears([row[0] for vote in votes.values() for row in vote.vector]):
             self._decline(attempt)
             return
-        if plan.combine is not None and any(self._is_void(vote) for vote in votes.values()):
+        is_computed = plan.combine is not None or plan.conclude is not None
+        if is_computed and any(self._is_void(vote) for vote in votes.values()):
             self._abort(attempt)
             self._pause(attempt)
+            return
+        if plan.conclude is not None:
+            self._conclude(attempt, plan.conclude)
             return
         combined = self._combine(attempt)
         if combined is None:
@@ -530,6 +564,20 @@ class Coordinator:
             self._settle(attempt)
         else:
             self._send_commits(attempt)
+
+    def _conclude(self, attempt: Attempt, conclude: Conclude) -> None:
+        """The home's record is the decision, and the lenders are told of it."""
+        self._combining = attempt
+        decision = conclude(attempt.id, attempt.started_ts, attempt.votes)
+        self._combining = None
+        if decision is None:
+            self._decline(attempt)
+            return
+        attempt.ts = decision.ts
+        self._decide(attempt, Phase.COMMITTING, from_wire(decision.vector))
+        attempt.effects = decision.effects
+        self._announce_long_commit(attempt)
+        self._send_commits(attempt)
 
     def _combine(self, attempt: Attempt) -> dict[int, list[Effect]] | None:
         combine = attempt.plan.combine

@@ -12,7 +12,7 @@ from makoredis.txn.messages import Way
 
 
 def waits_in_shard_order(attempt: Attempt) -> bool:
-    return attempt.plan.has_met_lock and attempt.way is Way.SHARD_ORDER and not attempt.asked_first
+    return attempt.plan.conflict_count > 0 and attempt.way is Way.SHARD_ORDER and not attempt.asked_first
 
 
 def next_to_prepare(attempt: Attempt, missing: list[int]) -> list[int]:

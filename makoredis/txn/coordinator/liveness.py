@@ -68,7 +68,7 @@ class Liveness:
         is_harmless = attempt.way is Way.READ and not plan.is_mixed
         if attempt.phase is not Phase.PREPARING or not has_answers or is_harmless:
             return False
-        if plan.has_met_lock or attempt.asked_first:
+        if plan.conflict_count or attempt.asked_first:
             return False
         waited_us = now_us - attempt.started_ts
         for shard in attempt.proposals:

@@ -24,6 +24,8 @@ SLOW_PATIENCE_MAX_US: Final = 2_000_000
 """So much longer they wait at most because earlier attempts took too long."""
 ABORTS_MAX: Final = 64
 """So many aborts are repeated, the last ones."""
+LOAN_CONFLICTS_MAX: Final = 8
+"""So often a loan of several lenders starts again because one of them could not wait."""
 RETRY_AFTER_US: Final = 5_000
 """Pause before an attempt at a shard that is without leader, or in another epoch."""
 

@@ -40,7 +40,9 @@ class Ways:
         return attempt
 
     def next(self, plan: Plan) -> Attempt:
-        """Any later one."""
+        """Any later one, and each of a loan."""
+        if plan.home is not None:
+            return Attempt(plan, Way.LEND)
         return Attempt(plan, Way.QUEUE if self.agrees_on_order else Way.SHARD_ORDER)
 
     def _may_read(self, plan: Plan, global_ts: int) -> bool:

@@ -298,10 +298,14 @@ class ShardState:
 
     def advance_order(self) -> None:
         """A place was fixed or removed."""
+        self.check_postponed()
+        self.order.advance()
+        self.check_postponed()
+
+    def check_postponed(self) -> None:
         for transaction, check in list(self.postponed.items()) if len(self.postponed) > 0 else ():
             if transaction in self.postponed:
                 check()
-        self.order.advance()
 
     # -- the end of a transaction over several shards
 

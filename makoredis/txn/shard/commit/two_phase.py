@@ -23,7 +23,9 @@ from makoredis.txn.messages import (
     Way,
 )
 from makoredis.txn.shard.commit import level2
+from makoredis.txn.shard.commit.home import Home
 from makoredis.txn.shard.commit.inquiry import Inquiry
+from makoredis.txn.shard.commit.lending import Lending
 from makoredis.txn.shard.commit.ordering import Ordering
 from makoredis.txn.shard.commit.results import ResultSender
 from makoredis.txn.shard.commit.undecided import INQUIRIES_MAX, Stage, Undecided
@@ -40,6 +42,8 @@ class TwoPhaseCommit:
         self.voting = Voting(state)
         self.results = ResultSender(state)
         self.ordering = Ordering(state, self.voting, self.results)
+        self.lending = Lending(state, self.voting)
+        self.home = Home(state)
         self.inquiry = Inquiry(state, self.voting, self.ordering)
 
     # -- what the participant calls
@@ -60,6 +64,7 @@ class TwoPhaseCommit:
                 self.inquiry.inquire(transaction)
         self.results.tick(now_us)
         self.voting.tick(now_us)
+        self.state.check_postponed()
 
     def closable_ts(self, last_ts: int) -> int:
         """Up to where no vote is undecided, of what has a timestamp up to `last_ts`."""
@@ -113,7 +118,9 @@ class TwoPhaseCommit:
                 level2.prepare(self.voting, transaction)
                 return
             state.pending.logs_reads = True
-            if message.way != Way.TRY or not self.voting.try_to_vote(transaction):
+            if message.way == Way.LEND:
+                self.lending.lend(transaction)
+            elif message.way != Way.TRY or not self.voting.try_to_vote(transaction):
                 self.ordering.queue(transaction)
 
     def _deny_lock(self, absent: None, message: Lock) -> None:

@@ -9,7 +9,7 @@ from makoredis.data.effects import Effect
 from makoredis.data.slot_table import SLOT_TABLE_DB
 from makoredis.txn.messages import Committed, KeyLock, Prepare, TransactionId, Way
 from makoredis.txn.shard.locks import Name
-from makoredis.txn.shard.order import Place, key_names
+from makoredis.txn.shard.order import Order, Place, key_names
 from makoredis.txn.timing import is_long
 from makoredis.txn.watermark.vectors import Vector, WireVector
 
@@ -97,8 +97,8 @@ class Undecided:
         return self.has_area() and any(lock.db == SLOT_TABLE_DB and lock.is_exclusive for lock in locks)
 
     def is_ordered(self) -> bool:
-        """Whether its coordinator is at feature level 3."""
-        return self.prepare.way != Way.SHARD_ORDER
+        """Whether it takes a place if it cannot vote at once."""
+        return self.prepare.way != Way.SHARD_ORDER and self.prepare.way != Way.LEND
 
     def new_place(self, when_due: Callable[[], None]) -> Place:
         prepare = self.prepare
@@ -116,6 +116,15 @@ class Undecided:
         if self.stage is Stage.PROPOSED:
             return self.prepare.is_independent
         return self.stage >= Stage.DECIDED
+
+
+def meets_independent(order: Order, names: list[Name]) -> bool:
+    """Whether an independent transaction has a place on one of these keys."""
+    for place in order.places:
+        owner = place.owner
+        if isinstance(owner, Undecided) and owner.prepare.is_independent and place.covers(names):
+            return True
+    return False
 
 
 class Results:

@@ -1,0 +1,163 @@
+"""The mode *home last*: a request runs at the leader of its hottest key, on keys that the other shards lend it.
+
+    guest ─▶ its own keys are free ─▶ a loan ─▶ all lenders have voted ─▶ run and commit ─▶ gate ─▶ result
+      ▲                                                                     │
+      └──────────── it has lacked a key, or one of its own is taken ────────┘
+
+The home's keys are never locked (docs/protocol.md, "Home last"). A home has one loan in flight for each set of lenders,
+so loans grow with the load. It never waits while it has a loan: a guest that cannot run goes into a later one.
+
+A guest is *declined* if it needs its client's node or has tried for too long. Its node then locks all its keys, which
+holds up the other guests, so that is the last resort.
+"""
+
+from collections.abc import Mapping
+from functools import partial
+from typing import Final
+
+from makoredis.base.ids import ShardId
+from makoredis.base.marks import rare_branch
+from makoredis.cluster.net.batch_messages import Stop
+from makoredis.server.crossshard.fetching import Fetching
+from makoredis.server.crossshard.home_run import HomeRun
+from makoredis.server.crossshard.loan import NO_ID, Guest, Kind, Loan
+from makoredis.server.crossshard.member import NAMES_MAX
+from makoredis.server.execute.leader import Leader
+from makoredis.server.sessions.request import NO_NANOS
+from makoredis.txn.coordinator.attempt import Finished, Verdict
+from makoredis.txn.messages import Commit, Prepared, TransactionId
+from makoredis.txn.shard.commit.undecided import meets_independent
+from makoredis.txn.shard.slot_routing import decode_moved
+from makoredis.txn.timing import PLACES_PATIENCE_US
+
+LOANS_MAX = 10
+"""A guest that has been in so many is declined."""
+PATIENCE_SECONDS: Final = 0.5
+"""So is one that has waited so long for its own keys."""
+
+
+class HomeLast:
+    """The guests of the shards that this node leads."""
+
+    def __init__(self, leader: Leader, fetching: Fetching) -> None:
+        self.leader = leader
+        self.fetching = fetching
+        self.shards = leader.shards
+        self.coordinator = leader.shards.coordinator
+        self.committed_loans = 0
+        self.committed_requests = 0
+        self._waiting: dict[Kind, list[Guest]] = {}
+        self._in_flight: dict[Kind, Loan] = {}
+        """Those that wait for their lenders' votes."""
+        self._has_changed = False
+        """Whether a loan may have become due."""
+
+    def has_work(self) -> bool:
+        return self._has_changed or len(self.leader.guests) > 0
+
+    def has_guests(self) -> bool:
+        """Whether `begin` has to look at every turn: no event says that a guest's keys have become free."""
+        return len(self._waiting) > 0
+
+    def begin(self) -> None:
+        """Begins the loans that need not wait."""
+        arrived, self.leader.guests = self.leader.guests, []
+        for participant, batch in arrived:
+            self._queue(Guest(participant, batch, self.shards.turn_began))
+        self._has_changed = False
+        for kind in [each for each in self._waiting if each not in self._in_flight]:
+            ready = self._ready_of(kind)
+            if ready:
+                self._lend(Loan(kind, ready))
+
+    def _queue(self, guest: Guest) -> None:
+        if guest.loan_count >= LOANS_MAX or len(guest.names) > NAMES_MAX or not guest.request.routes:
+            self._decline(guest)
+        else:
+            self._waiting.setdefault(guest.divide(self.shards.slots.table), []).append(guest)
+            self._has_changed = True
+
+    def _ready_of(self, kind: Kind) -> list[Guest]:
+        """Takes the guests of the next loan from those that wait, and those that can wait no longer."""
+        participant, ready, later = self.shards.leading(ShardId(kind[0])), list[Guest](), list[Guest]()
+        is_possible = participant is not None and not self.leader.needs_checks(participant)
+        is_possible = is_possible and self.coordinator.liveness.hears(kind[1])
+        name_count = 0
+        for guest in self._waiting.pop(kind):
+            if guest.participant is not participant:
+                self.shards.turn_away(guest.batch.ticket(guest.request))
+            elif not guest.is_wanted():
+                continue
+            elif is_possible and guest.is_free() and name_count < NAMES_MAX:
+                ready.append(guest)
+                name_count += len(guest.names)
+            elif is_possible and not self._is_overdue(guest):
+                later.append(guest)
+            else:
+                self._decline(guest)
+        if later:
+            self._waiting[kind] = later
+        return ready
+
+    def _is_overdue(self, guest: Guest) -> bool:
+        """Whether a guest had better not wait any longer. Its keys may have moved away, too."""
+        seconds = self.shards.turn_began - guest.since
+        if seconds * 1e6 <= PLACES_PATIENCE_US:
+            return False
+        participant = guest.participant
+        is_there = participant.in_place.may_queue(guest.own, is_exclusive=True)
+        is_there = is_there or len(participant.in_place.locked(guest.own, is_exclusive=True)) > 0
+        return seconds > PATIENCE_SECONDS or not is_there or meets_independent(participant.order, guest.own)
+
+    def _lend(self, loan: Loan) -> None:
+        for guest in loan.guests:
+            guest.loan_count += 1
+        participant = loan.participant
+        if not loan.kind[1]:  # a run finds out which keys it lacks
+            self._conclude(loan, NO_ID, self.coordinator.now_us, {})
+            return
+        self._in_flight[loan.kind] = loan
+        parts, home = loan.parts(self.fetching.borrowing), (participant.shard, participant.epoch)
+        self.coordinator.borrow(loan, parts, home, partial(self._conclude, loan))
+
+    def _conclude(self, loan: Loan, id: TransactionId, started_ts: int, votes: Mapping[int, Prepared]) -> Commit | None:
+        """All lenders have voted (`Conclude`)."""
+        guests, participant = self._take_guests(loan), loan.participant
+        is_home = self.shards.leading(ShardId(participant.shard)) is participant
+        if not is_home or not participant.two_phase.home.begin(id, started_ts, votes.values()):
+            self._hand_on(guests, [])
+            return None
+        run = HomeRun(self.leader, self.fetching, loan)
+        decision = run.run(id, votes, guests)
+        self._hand_on(run.later, run.declined)
+        if decision is not None:
+            self.committed_loans += 1
+            self.committed_requests += len(run.done)
+            self.shards.announcer.participating(participant.shard, decision)
+        return decision
+
+    def finished(self, loan: Loan, result: Finished) -> None:
+        """A loan is over. If its guests have run, their gates answer them."""
+        guests = self._take_guests(loan)
+        for moved in result.results.values() if result.verdict is Verdict.MOVED else ():
+            rare_branch("loan: a lender's key has moved")
+            self.shards.slots.learn(decode_moved(moved))
+        self._hand_on([] if result.is_contended else guests, guests if result.is_contended else [])
+
+    def _take_guests(self, loan: Loan) -> list[Guest]:
+        guests, loan.guests = loan.guests, []
+        if self._in_flight.get(loan.kind) is loan:
+            del self._in_flight[loan.kind]
+            self._has_changed = self._has_changed or loan.kind in self._waiting
+        return guests
+
+    def _hand_on(self, later: list[Guest], declined: list[Guest]) -> None:
+        for guest in later:
+            self._queue(guest)
+        for guest in declined:
+            self._decline(guest)
+
+    def _decline(self, guest: Guest) -> None:
+        """Nothing of it has run, or will: this was its latest attempt, or its node ignores the result."""
+        guest.request.set_result(b"", 0, NO_NANOS, Stop.DECLINED)
+        guest.batch.wait_at(None, 0)

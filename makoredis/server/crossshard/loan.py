@@ -1,0 +1,89 @@
+"""A request at its home, and a loan for several of them (`home_last`)."""
+
+from typing import Final
+
+from makoredis.base.record import wire_encode
+from makoredis.data.slot_table import SlotTable
+from makoredis.server.crossshard.delta_fetch import Borrowing
+from makoredis.server.execute.leader import Batch
+from makoredis.server.execute.operations import Fetch
+from makoredis.server.lookup.keys import Name, locks_on
+from makoredis.server.lookup.reach import SCRIPT
+from makoredis.txn.messages import Part
+from makoredis.txn.shard.participant import Participant
+
+Kind = tuple[int, tuple[int, ...], bool]
+"""What the guests of a loan have in common: the home, the lenders, and whether they have scripts."""
+NO_ID: Final = (0, 0)
+"""Of a loan without lenders."""
+
+
+class Guest:
+    """One attempt of a request, from its arrival at its home to its result."""
+
+    def __init__(self, participant: Participant, batch: Batch, since: float) -> None:
+        self.participant = participant
+        self.batch = batch
+        """Has the request alone."""
+        self.request = batch.requests[0]
+        self.since = since
+        """When it arrived; monotonic seconds."""
+        self.names = self.request.names()
+        """With those that a run has lacked."""
+        self.own: list[Name] = []
+        self.lent: dict[int, list[Name]] = {}
+        """The other keys, by shard."""
+        self.loan_count = 0
+        """How many loans it has been in."""
+        self.may_borrow = True
+        """Whether large values may be those of this node's replicas (`delta_fetch`)."""
+
+    def divide(self, table: SlotTable) -> Kind:
+        """Finds the shard of each key. The home's own table decides what is here; the node's may be behind or ahead."""
+        home, own_table = self.participant.shard, self.participant.space.slot_table or table
+        self.own, self.lent = [], {}
+        for name in self.names:
+            shard = own_table.shard_of(name[1])
+            if shard == home:
+                self.own.append(name)
+            else:
+                known = table.shard_of(name[1])
+                self.lent.setdefault(shard if known == home else known, []).append(name)
+        return home, tuple(sorted(self.lent)), self.request.kinds & SCRIPT != 0
+
+    def is_wanted(self) -> bool:
+        """Whether its client has neither left nor sent a later attempt."""
+        request = self.request
+        return self.participant.asked.is_last(self.batch.incarnation, request.id, request.sequence, request.attempt)
+
+    def is_free(self) -> bool:
+        return self.participant.in_place.is_free(self.own, is_exclusive=True)
+
+
+class Loan:
+    """Guests that become one transaction. It is its own ticket at the coordinator."""
+
+    def __init__(self, kind: Kind, guests: list[Guest]) -> None:
+        self.kind = kind
+        self.participant = guests[0].participant
+        self.guests = guests
+        """Empty once they have been run, or handed on."""
+        self.lenders: dict[Name, int] = {}
+        """The shard of each lent key."""
+        for guest in guests:
+            for shard, names in guest.lent.items():
+                for name in names:
+                    self.lenders[name] = shard
+
+    def parts(self, borrowing: Borrowing) -> dict[int, Part]:
+        """What each lender is asked for. A block does without its large values, because it can run at the shards."""
+        parts: dict[int, Part] = {}
+        may_borrow = all(guest.may_borrow for guest in self.guests)
+        watches = [watch for guest in self.guests for watch in guest.request.watches]
+        for shard in self.kind[1]:
+            names = [name for name, lender in self.lenders.items() if lender == shard]
+            own = [watch for watch in watches if self.lenders.get((watch.db, watch.key)) == shard]
+            known_ts = borrowing.known_ts(shard) if may_borrow else 0
+            fetch = Fetch(names, False, True, known_ts, watches=own, refuses_large=not self.kind[2])
+            parts[shard] = Part(wire_encode(fetch), locks_on(names, is_exclusive=True))
+        return parts

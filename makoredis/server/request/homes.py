@@ -1,0 +1,75 @@
+"""Which requests over several shards run *home last*, and where (docs/protocol.md, "The choice of a way").
+
+A group commit locks all keys of its scripts for a round trip, and is cheapest per request. A loan costs more, and never
+locks its home's keys. So a script goes to a home only if it has a hot key, as this node's own clients show.
+"""
+
+from typing import Final
+
+from makoredis.base.ids import ShardId
+from makoredis.base.levels import HOME_LAST
+from makoredis.cluster.node import Node
+from makoredis.server.execute.bounds import needs_caller
+from makoredis.server.lookup.keys import Name
+from makoredis.server.lookup.reach import BLOCKING, CENSUS, OPEN, OTHER, SCRIPT, TIED, WATCH
+from makoredis.server.scripts.scripting import Scripting
+from makoredis.server.sessions.request import HOME, SHARED
+from makoredis.server.sessions.session import Session
+
+WINDOW_KEYS: Final = 8192
+"""After so many keys all counts are halved."""
+HOT_COUNT = 4
+"""A key is hot with this count."""
+_NEVER: Final = BLOCKING | CENSUS | OPEN | OTHER | TIED | WATCH
+
+
+class Homes:
+    """How often this node's clients have lately named each key in scripts."""
+
+    def __init__(self, node: Node, scripting: Scripting) -> None:
+        self._node = node
+        self._shards = node.shards
+        self._scripting = scripting
+        self._counts: dict[int, int] = {}
+        """By the hash of a key, which may be long."""
+        self._key_count = 0
+
+    def note(self, names: list[Name]) -> None:
+        counts = self._counts
+        for name in names[:WINDOW_KEYS]:
+            hashed = hash(name[1])
+            counts[hashed] = counts.get(hashed, 0) + 1
+        self._key_count += len(names)
+        if self._key_count >= WINDOW_KEYS:
+            self._counts = {hashed: count // 2 for hashed, count in counts.items() if count > 1}
+            self._key_count = 0
+
+    def choose(self, session: Session) -> int:
+        """The home of a request that has keys in several shards, named or not; 0: it has none."""
+        has_scripts = session.kinds & SCRIPT != 0
+        if not (has_scripts or session.watches) or not self._may_leave(session):
+            return 0
+        table, names = self._shards.slots.table, session.names()
+        shards = [table.shard_of(name[1]) for name in names]
+        if not shards or not self._shards.coordinator.liveness.hears(shards):
+            return 0
+        counts = [self._counts.get(hash(name[1]), 0) for name in names]
+        most = max(counts)
+        if most >= HOT_COUNT or session.mode == HOME:
+            # Of keys that are about as hot, all nodes should pick the same, or two homes would lend to each other.
+            return min([shards[at] for at, count in enumerate(counts) if 2 * count > most] or shards)
+        if has_scripts or not self._shards.coordinator.are_shards_near:
+            return 0
+        # A block with WATCH shares no group commit, but it can share a loan.
+        leaders, node = self._shards.leaders, self._shards.node
+        return next((shard for shard in shards if leaders.of(ShardId(shard))[0] == node), shards[0])
+
+    def _may_leave(self, session: Session) -> bool:
+        """Whether a request needs neither its client's node nor locks, and has not been declined."""
+        if session.mode not in (SHARED, HOME) or session.kinds & _NEVER:
+            return False
+        if session.before is not None or session.no_touch or session.needs_caller:
+            return False
+        node = self._node
+        is_possible = node.levels.active >= HOME_LAST and not node.settings.is_synchronous
+        return is_possible and not needs_caller(self._scripting, session)
