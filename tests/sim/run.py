@@ -7,7 +7,7 @@ every reply is `foretold`; those whose clients all want the same keys (`crowd`, 
 `replicas`); those with subscribers and caching clients (`listening`); and those whose shards come and go (`resizing`).
 The kinds `placed…` have a replication factor, and nodes that join, leave and die.
 The kinds `mixed…` have witnesses and observers, and `cold…` drop every value from memory as soon as they may.
-In `deadlines` keys keep expiring. `once` resends transfers under MAKO ONCE.
+In `loans` scripts have hot keys, and in `deadlines` keys keep expiring. `once` resends transfers under MAKO ONCE.
 In `fast-path` leaders lose entries, and `bystanders` must not notice a node's failure.
 `mistakes` has emptied disks and strangers, and `lost-majority` ends with `makoctl recover`; `restarted` does that, or
 `--alone`, after the survivors have restarted.
@@ -38,6 +38,7 @@ from tests.sim.cluster import (
     fast_path,
     foretold,
     listening,
+    loans,
     mixed,
     once,
     placed,
@@ -55,6 +56,7 @@ SERVERS = {
     "crowd": crowd.World,
     "throng": crowd.Throng,
     "tagged": crowd.Tagged,
+    "loans": loans.World,
     "deadlines": deadlines.World,
     "bystanders": bystanders.World,
     "listening": listening.World,

@@ -1,0 +1,268 @@
+"""Home last: a script runs once at the leader of its hot key, whatever fails and when; and broken rules show."""
+
+from collections import Counter
+
+import hiredis
+import pytest
+
+from makoredis.data.slots import slot_of
+from makoredis.server.crossshard.home_keys import HomeKeys
+from makoredis.server.crossshard.home_run import HomeRun
+from makoredis.server.crossshard.workspace import Scratch
+from makoredis.txn.shard.commit.home import Home
+from makoredis.txn.shard.commit.lending import Lending
+from tests.sim.cluster import loans
+from tests.sim.cluster.spread import SpreadWorld
+from tests.sim.cluster.world import MS, replies
+from tests.sim.marks import reaches
+
+HOME, LENDER, THIRD = 1, 2, 3
+COUNT_ALL = "local last for _, key in ipairs(KEYS) do last = redis.call('INCR', key) end return last"
+
+
+def script(*keys, text=COUNT_ALL):
+    return ["EVAL", text, str(len(keys)), *keys]
+
+
+class HotWorld(SpreadWorld):
+    """Every node knows `b` to be hot. Messages take 5 ms, so that there is time between the steps of a loan."""
+
+    def __init__(self, **settings):
+        super().__init__(**settings)
+        for node in self.members:
+            self.ask(node, *[script("b", text="return 1")] * 50)
+        self.slow.update({(one, other): 5 * MS for one in self.members for other in self.members})
+
+    def loans(self):
+        return self.node(HOME).server.scheduler.home_last.committed_loans
+
+    def has_voted(self, shard=LENDER):
+        return any(each.has_voted() for each in self.participant(shard).prepared.values())
+
+    def run_to(self, window):
+        self.until(self.has_voted)
+        if window != "before the run":
+            self.until(self.loans)
+        if window == "after the run":
+            self.until(lambda: not self.has_voted())
+
+    def answer(self, client):
+        self.until(lambda: replies(client))
+        return replies(client)[0]
+
+    def is_clean(self):
+        statuses = [self.leader(shard).group(shard).participant.status() for shard in (1, 2, 3)]
+        return not any(status[name] for status in statuses for name in ("prepared", "locks", "waiting"))
+
+
+@pytest.mark.parametrize("node", [HOME, LENDER, THIRD])
+@pytest.mark.parametrize("keys", [("b", "c"), ("c", "b"), ("a", "c", "b")])
+def test_the_hot_key_is_never_locked(node, keys):
+    world = HotWorld()
+    client = world.send(node, script(*keys))
+    while not replies(client):
+        assert not world.participant(HOME).status()["locks"]
+        world.clock.run_next()
+    assert replies(client) == [1] and world.info(HOME, "home_last_requests") == 1
+    assert world.ask(node, ["MGET", *keys]) == ["1"] * len(keys)
+
+
+def test_the_home_goes_on_while_a_lender_hangs():
+    world = HotWorld()
+    world.node(LENDER).pause()
+    borrower = world.send(HOME, script("b", "c"))
+    world.run(20)
+    other = world.send(HOME, "INCR b")
+    assert world.answer(other) == 1 and other.waited_ms() < 20
+    assert world.answer(borrower) == 1 and world.ask(HOME, "GET b") == "2"
+
+
+def test_unnamed_keys_of_the_home_need_no_second_run():
+    world = HotWorld()
+    attempts = world.node(HOME).node.shards.coordinator.attempts
+    assert world.ask(THIRD, script("b", "c", text="redis.call('INCR', '{b}more') " + COUNT_ALL)) == 1
+    assert world.node(HOME).node.shards.coordinator.attempts == attempts + 1
+    assert world.ask(THIRD, "GET {b}more") == "1"
+
+
+def test_an_unnamed_key_of_another_shard_is_borrowed():
+    world = HotWorld()
+    assert world.ask(THIRD, script("b", text="redis.call('INCR', 'c') " + COUNT_ALL)) == 1
+    assert world.loans() == 1 and world.ask(THIRD, "MGET b c") == ["1", "1"]
+
+
+def test_an_error_keeps_the_writes_before_it_as_in_redis():
+    world = HotWorld()
+    reply = world.ask(THIRD, script("b", "c", text="redis.call('INCR', KEYS[2]) redis.call('LPOP', KEYS[2])"))
+    assert isinstance(reply, hiredis.ReplyError) and "WRONGTYPE" in str(reply)
+    assert world.loans() == 1 and world.ask(THIRD, "GET c") == "1"
+
+
+def test_a_loan_wakes_blocked_clients_of_the_home_and_of_a_lender():
+    world = HotWorld()
+    waiters = [world.send(THIRD, f"BLPOP {key} 0") for key in ("{b}list", "c")]
+    world.run(100)
+    world.ask(THIRD, script("b", "c", text="redis.call('RPUSH', '{b}list', 'x') redis.call('RPUSH', KEYS[2], 'y')"))
+    assert [world.answer(each) for each in waiters] == [["{b}list", "x"], ["c", "y"]] and world.loans() == 1
+
+
+FAULTS = {
+    "crash": lambda world, process: process.crash(),
+    "hang": lambda world, process: process.pause(),
+    "isolation": lambda world, process: world.isolate(process),
+    "transfer": lambda world, process: world.transfer(world.node(THIRD), process.id),
+}
+
+
+@pytest.mark.parametrize("fault", FAULTS)
+@pytest.mark.parametrize("window", ["before the run", "at the run", "after the run"])
+@pytest.mark.parametrize("victim", [HOME, LENDER], ids=["home", "lender"])
+def test_a_script_runs_once_whoever_fails(victim, window, fault):
+    world = HotWorld()
+    client = world.send(THIRD, script("b", "c"))
+    world.run_to(window)
+    FAULTS[fault](world, world.node(victim))
+    assert world.answer(client) == 1 and world.ask(THIRD, "MGET b c") == ["1", "1"]
+    world.heal()
+    world.node(victim).resume() if world.node(victim).is_up else world.node(victim).start()
+    world.run(4000)
+    assert world.ask(victim, "MGET b c") == ["1", "1"] and world.is_clean()
+
+
+@reaches("loan: a lender has asked before the run")
+def test_a_lender_that_was_told_no_is_not_overruled():
+    world = HotWorld()
+    world.slow[THIRD, HOME] = 0
+    client = world.send(THIRD, script("b", "c"))
+    world.run_to("before the run")
+    home, lender = world.participant(HOME), world.participant(LENDER)
+    (transaction,) = lender.prepared.values()
+    home.abort(transaction.prepare.id, transaction.prepare.started_ts)  # as its query does, if it passes its vote
+    lender.abort(transaction.prepare.id, transaction.prepare.started_ts)
+    assert world.answer(client) == 1 and client.waited_ms() < 200
+    assert world.ask(THIRD, "MGET b c") == ["1", "1"]
+
+
+def move(world, key, shard):
+    slot = slot_of(key.encode())
+    return world.send(THIRD, f"MAKO MOVE SLOTS {slot} {slot} TO {shard}")
+
+
+@pytest.mark.parametrize("key", ["b", "c"])
+@pytest.mark.parametrize("window", ["before the run", "after the run"])
+def test_a_retry_that_meets_a_moved_slot_runs_once(window, key):
+    world = HotWorld()
+    client = world.send(THIRD, script("b", "c"))
+    world.run_to(window)
+    world.cut((HOME, THIRD), is_noticed=False)  # the result is lost
+    slot = slot_of(key.encode())
+    world.ask(LENDER, f"MAKO MOVE SLOTS {slot} {slot} TO {LENDER if key == 'b' else HOME}")
+    world.run(1500)
+    world.heal()
+    assert world.answer(client) == 1 and world.ask(THIRD, "MGET b c") == ["1", "1"]
+
+
+@reaches("loan: a lender's key has moved")
+def test_a_home_learns_from_the_lender_that_its_key_has_moved():
+    world = HotWorld()
+    world.ask(HOME, "SET c 10")
+    move(world, "c", THIRD)
+    clients = []
+    for _ in range(100):
+        clients.append(world.send(HOME, script("b", "c")))
+        world.run(4)
+    assert sorted(world.answer(each) for each in clients) == list(range(11, 111))
+
+
+@reaches("loan: the home's key is taken at the run")
+def test_two_homes_that_borrow_each_others_hot_key_both_finish():
+    world = HotWorld()
+    world.ask(LENDER, *[script("c", text="return 1")] * 500)
+    clients = [world.send(node, *[script("b", "c")] * 5) for node in world.members * 3]
+    world.until(lambda: all(len(replies(each)) == 5 for each in clients), 3000)
+    assert sorted(reply for each in clients for reply in replies(each)) == list(range(1, 46))
+
+
+@reaches("loan: a lender waits for a lock")
+def test_two_homes_borrow_one_key_in_turn():
+    world = HotWorld()
+    world.ask(THIRD, *[script("a", text="return 1")] * 50)
+    clients = [world.send(HOME, script("b", "c")), world.send(THIRD, script("a", "c"))]
+    assert sorted(map(world.answer, clients)) == [1, 2] and world.info(THIRD, "home_last_requests") == 1
+
+
+@reaches("loan: a lender waits for places")
+def test_a_lender_lets_a_block_that_has_a_place_go_first():
+    world = HotWorld()
+    world.slow[THIRD, LENDER] = 8 * MS
+    world.send(THIRD, "MULTI", "INCR c", "INCR a", "EXEC")
+    world.until(lambda: world.participant(LENDER).prepared)
+    assert world.ask(HOME, script("b", "c")) == 2 and world.loans() == 1
+
+
+def with_three_nodes(seed):
+    return loans.World(seed, size=3)
+
+
+def test_histories_are_strictly_serializable():
+    counts = Counter()
+    for seed in range(12):
+        world = with_three_nodes(seed)
+        world.run()
+        counts += world.counts()
+    assert counts["guests"] > counts["loans"] > 500, counts
+
+
+def forget_the_lenders_vectors(home, votes, names, ts, sound=Home._vector):
+    return sound(home, {}, names, ts)
+
+
+def run_before_the_votes(home, id, started_ts, votes, sound=Home.begin):
+    return sound(home, id, started_ts, [])
+
+
+def commit_without_answers(home, id, node, votes, run, sound=Home.commit):
+    run.answers = []
+    return sound(home, id, node, votes, run)
+
+
+def admit_locked_keys(keys, name):
+    return keys.participant.space.slot_table.shard_of(name[1]) == keys.participant.shard
+
+
+def lend_without_a_lock(lending, transaction):
+    lending._vote(transaction)
+
+
+def keep_a_void_run(scratch):
+    scratch.missing.clear()
+
+
+MUTATIONS = {
+    "home-ignores-lenders": (Home, "_vector", forget_the_lenders_vectors),
+    "home-before-votes": (Home, "begin", run_before_the_votes),
+    "home-forgets-answers": (Home, "commit", commit_without_answers),
+    "home-past-locks": (HomeKeys, "admits", admit_locked_keys),
+    "lend-unlocked": (Lending, "lend", lend_without_a_lock),
+    "lend-past-places": (Lending, "meets_places", lambda *arguments: False),
+    "keep-void-run": (Scratch, "discard_last", keep_a_void_run),
+    "loan-ignores-watches": (HomeRun, "_watches_hold", lambda *arguments: True),
+}
+FIRST_SEEDS = {
+    "home-ignores-lenders": 5,
+    "home-forgets-answers": 3,
+    "home-past-locks": 17,
+    "lend-past-places": 2,
+    "keep-void-run": 3,
+}
+"""Seeds that catch a mutation, where 0 does not. They only save time; `pytest -s` prints the present ones."""
+
+
+@pytest.mark.parametrize("name", MUTATIONS)
+def test_a_broken_rule_is_noticed(name, monkeypatch):
+    monkeypatch.setattr(*MUTATIONS[name])
+    first = FIRST_SEEDS.get(name, 0)
+    with pytest.raises(AssertionError) as found:
+        for seed in (*range(first, 40), *range(first)):
+            with_three_nodes(seed).run()
+    print(f"{name}, seed {seed}: {str(found.value)[:100]}")
