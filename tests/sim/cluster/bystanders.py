@@ -1,7 +1,8 @@
 """Clients under load that need nothing of one node, while that node hangs, dies or is slow. They must not notice.
 
 The seed draws the deployment, the fault, the clients' requests and how hot their keys are. Other clients of the same
-nodes may use the lost shard meanwhile, with keys of their own.
+nodes may use the lost shard meanwhile, with keys of their own. Two limits of a watermark apply to these *users*
+(docs/protocol.md, "Limits"): their round trips to a slow node delay it, and a lost home holds it back for a while.
 """
 
 from random import Random
@@ -30,15 +31,15 @@ REQUESTS = {
 class Client(Connection):
     """Sends again when it has all replies."""
 
-    def __init__(self, world, process, keys):
+    def __init__(self, world, process, keys, kinds):
         super().__init__(ClientSocket(process, self._hear))
-        self.world, self.keys, self.reader = world, keys, hiredis.Reader()
+        self.world, self.keys, self.kinds, self.reader = world, keys, kinds, hiredis.Reader()
         self.answered = self.longest_us = 0
         self._send()
 
     def _send(self):
         rng = self.world.rng
-        commands = REQUESTS[rng.choice(self.world.kinds)](*map(rng.choice, rng.sample(self.keys, 2)))
+        commands = REQUESTS[rng.choice(self.kinds)](*map(rng.choice, rng.sample(self.keys, 2)))
         self.due, self.sent_us = len(commands), self.world.clock.now
         self.say(*commands)
 
@@ -82,16 +83,18 @@ class World:
         lost = self.rng.choice(shards)
         victim, used = cluster.leader(lost), [each for each in shards if each != lost]
         nodes = [cluster.leader(each) for each in used[: self.rng.randint(1, 2)]]
-        clients = [Client(self, self.rng.choice(nodes), self._keys("bystander", used)) for _ in range(8)]
+        clients = [Client(self, self.rng.choice(nodes), self._keys("bystander", used), self.kinds) for _ in range(8)]
+        without_homes = [kind for kind in self.kinds if kind not in ("script", "watch")]
         for _ in range(self.drawn["users"]):
-            Client(self, self.rng.choice(nodes), self._keys("user", shards))
+            Client(self, self.rng.choice(nodes), self._keys("user", shards), without_homes)
         cluster.run(100)
         usual = self._rate(clients, 300)
         self._fail(victim)
         rate = self._rate(clients, FAULT_MS)
         waited_ms = max(client.waited_us() for client in clients) // MS
         assert waited_ms <= WAIT_MS_MAX, f"a bystander has waited for {waited_ms} ms"
-        assert rate >= RATE_SHARE_MIN * usual, f"the bystanders have {rate / usual:.2f} of their rate"
+        if not (self.drawn["users"] and self.drawn["fault"] == "slow"):
+            assert rate >= RATE_SHARE_MIN * usual, f"the bystanders have {rate / usual:.2f} of their rate"
 
     def _keys(self, prefix, shards):
         """A list for each shard."""

@@ -25,7 +25,7 @@ def test_a_record_that_is_stored_in_a_second_commit_is_found(monkeypatch) -> Non
         def keep(effect) -> None:
             records[effect.key] = effect.value
 
-        view = {"peek": access.peek, "protocol": access.protocol, "database": access.database}
+        view = {"find": access.find, "protocol": access.protocol, "database": access.database}
         store(self, SimpleNamespace(**view, apply=keep), replies)
 
     class World(once.World):

@@ -4,7 +4,9 @@
 import pytest
 
 from makoredis.server.execute.wire import message_of
+from makoredis.server.lookup.reach import SCRIPT
 from makoredis.server.server import Server
+from makoredis.server.sessions.request import ALONE, SHARED
 from makoredis.server.sessions.request import Request
 from makoredis.txn.messages import KeyLock
 from tests.unit.server.test_shard_time_series import Client
@@ -14,8 +16,14 @@ APPEND = "redis.call('rpush', {0}, 'x') return redis.call('llen', {0})"
 
 @pytest.fixture(params=["in a batch", "alone"])
 def client(server_with_shards: Server, request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> Client:
+    requests = server_with_shards.router.requests
+
+    def begin_alone(session, begin=requests.begin):
+        begin(session)
+        session.mode = session.mode or (ALONE if session.kinds & SCRIPT else SHARED)
+
     if request.param == "alone":
-        monkeypatch.setattr(server_with_shards.router.paths, "is_careful", lambda session: True)
+        monkeypatch.setattr(requests, "begin", begin_alone)
     return Client(server_with_shards)
 
 
