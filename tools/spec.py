@@ -62,6 +62,12 @@ RUNS = {
     "run-and-read": Run("RunAB_ReadAB", "Leaders12"),
     "inversion": _calm("Inversion"),
     "random-order": Run("AllWays", "Leaders22", walks=1_000, clocks="FirstAhead"),
+    "lend": Run("LendAB", "Leaders22"),
+    "lend-and-write": Run("LendAB_WriteA", "Leaders12"),
+    "lend-and-run": _calm("LendAB_RunAB"),
+    "lend-and-try": _calm("LendAB_TryAB"),
+    "inversion-by-loan": _calm("InversionByLoan", leaders="Leaders111"),
+    "random-loans": Run("Loaned", "Leaders22", walks=1_000, clocks="FirstAhead"),
     # One rule broken.
     "answer-before-chosen": Run("WriteA", "Leaders11", "MayAnswerSingle <- Always1", "AcknowledgedIsDurable"),
     "answer-before-watermark": Run("WriteAB", "Leaders12", "MayAnswerSeveral <- Committed", "AcknowledgedIsDurable"),
@@ -91,6 +97,11 @@ RUNS = {
     "invert-timestamps": _calm("Inversion", "Readers <- NothingSeen", "StrictlySerializable"),
     "invert-by-read": _calm("InversionByRead", "MustLog <- Never3", "StrictlySerializable"),
     "release-early": _calm("InversionByLockedRead", "MayRelease <- Always1", "StrictlySerializable"),
+    "home-overrules-denial": Run("LendAB", "Leaders11", "HasNotDenied <- Always3", "ParticipantsAgree"),
+    "home-ignores-lenders": Run("LendAB_WriteA", "Leaders12", "LentVector <- NothingLent", "NoReplyIsDirty"),
+    "home-before-votes": _calm("LendAB_WriteB", "HomeTs <- OwnClock", "AcknowledgedIsDurable"),
+    "home-past-locks": _calm("LendAB_TryAB", "IsHomeFree <- Always3", "StrictlySerializable"),
+    "lend-past-places": _calm("LendAB_RunAB", "MayLend <- Always3", "NoReplyIsDirty"),
 }
 
 

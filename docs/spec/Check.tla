@@ -43,6 +43,16 @@ Inversion == [t |-> By("run", Cross("a", "b")), v |-> W({"a"}), w |-> By("run", 
 InversionBy(u) == [t |-> By("run", W({"a", "b"})), u |-> u, v |-> W({"d"}), w |-> By("run", W({"b"}))]
 InversionByRead == InversionBy(R({"a", "d"}))
 InversionByLockedRead == InversionBy(By("lock", R({"a", "d"})))
+LendAB == [t |-> By("lend", W({"a", "b"}))]
+LendAB_WriteA == [t |-> By("lend", W({"a", "b"})), u |-> W({"a"})]
+LendAB_WriteB == [t |-> By("lend", W({"a", "b"})), u |-> W({"b"})]
+LendAB_RunAB == [t |-> By("lend", W({"a", "b"})), u |-> By("run", W({"a", "b"}))]
+LendAB_TryAB == [t |-> By("lend", Cross("a", "b")), u |-> Cross("b", "a")]
+\* A loan in the place of the transaction that comes after the independent one on its first shard.
+InversionByLoan == [t |-> By("run", Cross("a", "b")), v |-> By("lend", W({"a", "c"})), w |-> By("run", W({"b"}))]
+Loaned ==
+  [t |-> By("lend", W({"a", "b"})), u |-> By("lend", Cross("b", "d")), v |-> W({"a"}), w |-> By("run", W({"a", "b"})),
+   x |-> By("read", R({"a", "b"}))]
 AllWays ==
   [t |-> By("run", Cross("a", "b")), u |-> By("lock", W({"a", "b"})), v |-> W({"a"}), w |-> By("read", R({"a", "b"})),
    x |-> By("run", W({"b"}))]
@@ -74,5 +84,7 @@ SinceElected(s, e) == e <= Epoch(s)
 NothingSeen(s, e, t) == {}
 UnlessVoted(s, e, t) == \A v \in votes[t] : v.shard # s
 WhereItWrites(s, t) == \E k \in Writes[t] : Home[k] = s
+OwnClock(s, e, t) == Clock(s, e) + 1
+NothingLent(t, ts) == {}
 Committed(t) == \E s \in Parts[t] : HasSome(s, t, "committed")
 ==================================================================================

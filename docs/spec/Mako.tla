@@ -15,9 +15,10 @@ CONSTANTS
   Wall,       \* Shard -> its wall clock, which stands still. Proposals are above it.
   Workload    \* Transaction -> [reads, writes, way]. To write a key is to append one's name to its value. The ways:
               \* "try": it runs, or locks and votes, as soon as no other transaction wants its keys;
-              \* "lock": it gets a place in each shard's order, and locks and votes at its turn;
-              \* "run": it gets places too, and is run and logged at its turn, without a vote;
-              \* "read": each shard answers at once, if its keys are older than the transaction.
+              \* "lock": it gets a place in each shard's order, and locks and votes when it is due;
+              \* "run": it gets places too, and is run and logged when it is due, without a vote;
+              \* "read": each shard answers at once, if its keys are older than the transaction;
+              \* "lend": the others lock and vote, and then the first shard, its home, runs and commits it in one step.
 
 VARIABLES
   log,        \* log[s][e]: the log of the leader of shard s in epoch e.
@@ -37,6 +38,7 @@ Parts == [t \in Txns |-> {Home[k] : k \in Keys[t]}]
 Here == [s \in Shards |-> [t \in Txns |-> {k \in Keys[t] : Home[k] = s}]]
 Way == [t \in Txns |-> Workload[t].way]
 Independent == {t \in Txns : Way[t] = "run"}
+Loans == {t \in Txns : Way[t] = "lend"}
 ReadOnly == {t \in Txns \ Independent : Writes[t] = {}}
 Single == {t \in Txns : Cardinality(Parts[t]) = 1 /\ Way[t] = "try"}
 
@@ -101,7 +103,9 @@ AgreedTs(t) == Max({p.ts : p \in places[t]})
 
 Promises(t) == IF t \in Independent THEN places[t] ELSE votes[t]
 HasAllPromises(t) == {v.shard : v \in Promises(t)} = Parts[t]
-DecidedTs(t) == Max({v.ts : v \in Promises(t)})
+IsHome(s, t) == t \in Loans /\ s = Min(Parts[t])
+DecidedTs(t) ==
+  LET run == {v \in votes[t] : IsHome(v.shard, t)} IN Max({v.ts : v \in IF run = {} THEN Promises(t) ELSE run})
 DecidedVector(t) ==
   Join(UNION {v.vector : v \in Promises(t)} \union
        IF t \in ReadOnly THEN {} ELSE {[shard |-> v.shard, epoch |-> v.epoch, ts |-> DecidedTs(t)] : v \in Promises(t)})
@@ -230,6 +234,30 @@ Try(s, e, t) ==
   /\ Vote(s, e, t, Clock(s, e) + 1, LockedVector(s, e, t))
   /\ UNCHANGED <<log, chosen, places, said>>
 
+\* A lender's vote has no place, so it waits for the places on its keys to end.
+MayLend(s, e, t) == IsFree(s, e, t)
+Lend(s, e, t) ==
+  /\ t \in Loans /\ ~ IsHome(s, t) /\ Arrives(s, e, t) /\ MayLend(s, e, t)
+  /\ Vote(s, e, t, Clock(s, e) + 1, LockedVector(s, e, t))
+  /\ UNCHANGED <<log, chosen, places, said>>
+
+\* The home never holds a lock. Its record is the decision, unless it has told a lender no.
+HasNotDenied(s, e, t) == ~ Has(s, e, t, "aborted")
+IsHomeFree(s, e, t) == IsFree(s, e, t)
+HomeTs(s, e, t) == Max({Clock(s, e)} \union {v.ts : v \in votes[t]}) + 1
+LentVector(t, ts) == UNION {v.vector \union {[shard |-> v.shard, epoch |-> v.epoch, ts |-> ts]} : v \in votes[t]}
+RunAtHome(s, e, t) ==
+  /\ IsHome(s, t) /\ {v.shard : v \in votes[t]} = Parts[t] \ {s} /\ Accepts(s, e, t) /\ Serves(s, e)
+  /\ HasNotDenied(s, e, t) /\ IsHomeFree(s, e, t)
+  /\ LET ts == HomeTs(s, e, t)
+         seen == Open(SeenVector(s, e, t))
+         vector == Join(seen \union LentVector(t, ts) \union {[shard |-> s, epoch |-> e, ts |-> ts]})
+     IN  /\ ~ IsBroken(vector, Known(s, e))
+         /\ Vote(s, e, t, ts, seen)
+         /\ Log(s, e, Closable(s, e, ts, Undecided(s, e)), Known(s, e), t, ts, vector)
+  /\ said' = [said EXCEPT ![t] = @ \union {<<s, e, "committed">>}]
+  /\ UNCHANGED <<chosen, begun, places>>
+
 \* A read in one round: no key was written after the global watermark with which it began.
 IsOld(s, e, t) == \A r \in SeenBy(s, e, t) : r.ts <= begun'[t].w /\ IsFinal(s, r.txn)
 Read(s, e, t) ==
@@ -260,7 +288,7 @@ IsFirst(s, e, t) == \A u \in Queued(s, e) \ {t} : Shares(s, t, u) => PlaceTs(s, 
 \* Its vector was fixed before it ran, so it waits for whatever else it would depend on.
 IsCovered(s, e, t) ==
   \A d \in Open(SeenVector(s, e, t)) : \E o \in DecidedVector(t) : o.shard = d.shard /\ o.epoch = d.epoch /\ o.ts >= d.ts
-Turn(s, e, t) ==
+RunDue(s, e, t) ==
   /\ t \in Queued(s, e) /\ Has(s, e, t, "fixed") /\ ~ HasVoted(s, e, t) /\ IsFirst(s, e, t)
   /\ IF t \in Independent
      THEN /\ IsCovered(s, e, t) /\ ~ IsBroken(DecidedVector(t), Known(s, e))
@@ -272,7 +300,7 @@ Turn(s, e, t) ==
 
 \* A shard logs only its own effects. Those of a transaction that reads and writes are computed by its coordinator, and
 \* other shards have them only in the memory of a leader that has committed. A later leader knows just the outcome.
-Computed == {t \in Txns : Workload[t].reads # {} /\ Writes[t] # {}}
+Computed == Loans \union {t \in Txns : Workload[t].reads # {} /\ Writes[t] # {}}
 Reports(o, f, t) == Has(o, f, t, "committed") \/ (Serves(o, f) /\ \E r \in Range(log[o][f]) : r.txn = t)
 HasEffects(o, f, t) == t \in Computed => Has(o, f, t, "committed")
 IsEnough(o, f, t) == HasEffects(o, f, t)
@@ -354,8 +382,8 @@ Next ==
   \/ \E s \in Shards : Choose(s) \/ Elect(s) \/ \E e \in 1..Leaders[s] :
        \/ Advance(s, e)
        \/ \E t \in Txns :
-            \/ Run(s, e, t) \/ Try(s, e, t) \/ Read(s, e, t) \/ Enqueue(s, e, t) \/ Fix(s, e, t) \/ Turn(s, e, t)
-            \/ Commit(s, e, t) \/ Resolve(s, e, t)
+            \/ Run(s, e, t) \/ Try(s, e, t) \/ Read(s, e, t) \/ Enqueue(s, e, t) \/ Fix(s, e, t) \/ RunDue(s, e, t)
+            \/ Lend(s, e, t) \/ RunAtHome(s, e, t) \/ Commit(s, e, t) \/ Resolve(s, e, t)
 
 Spec == Init /\ [][Next]_vars
 

@@ -4,8 +4,9 @@ N nodes have N shards with three replicas each. `--nodes 1` is one shard on thre
 leader. A turn takes the CPU time that it uses here, scaled by a reference loop, plus 5 µs per socket call. Clients are
 closed loops. Bandwidth, faults and the garbage collector are not simulated.
 
-Loads: `app`, `transfer`, `zipf` (transfers on hot accounts), `script-zipf`, `mget` (10 keys), and `mix` (`app` with
-10 % transfers). `name/16` is a pipeline of 16, and `name@routed` sends each request to the leader of its first key.
+Loads: `app`, `transfer`, `zipf` (transfers on hot accounts), `script-zipf`, `mget` (10 keys), `mix` (`app` with
+10 % transfers), and `tpcc` (a warehouse for each shard, at a tenth of its size). `name/16` is a pipeline of 16, and
+`name@routed` sends each request to the leader of its first key.
 
 `CPU` and `in sync` are shares of the nodes' time. `µs`, `frames`, `turns` and `entries` are per request. `group` is
 requests per group commit, and `refused` the share of attempts that could not take their locks at once.

@@ -9,6 +9,8 @@ from statistics import median
 
 import hiredis
 
+from makobench.workloads.tpcc.workload import Tpcc
+from makoredis.data.access import Access
 from resp.encode import encode_command
 from tests.sim.cluster.node import Process
 from tests.sim.cluster.sockets import ClientSocket
@@ -19,6 +21,8 @@ SYNC_CPU_US = 50
 REFERENCE_US = 150
 """What `Cluster.calibrate` takes on a simulated core."""
 KEYS = 100_000
+TPCC_SCALE = 0.1
+"""Of the standard's items and customers. Smaller warehouses conflict more."""
 TRANSFER = "local left = redis.call('DECRBY', KEYS[1], 5) redis.call('INCRBY', KEYS[2], 5) return left"
 
 
@@ -58,6 +62,13 @@ def requests_of(load):
         data = b"".join(encode_command([str(word).encode() for word in command]) for command in commands)
         found.append((first.encode(), len(commands), data))
     return found
+
+
+def commands_in(data):
+    """Without MULTI and EXEC."""
+    reader = hiredis.Reader()
+    reader.feed(data)
+    return [words for words in iter(reader.gets, False) if len(words) > 1]
 
 
 class Core(Process):
@@ -147,6 +158,7 @@ class Cluster(World):
     def __init__(self, size, speed=1.0, network_us=100, sync_us=300):
         self.shards, self.speed, self.message_us, self.sync_us = size, speed, network_us, sync_us
         self.latencies, self.scale, self._samples, self._sampled_us = [], 1.0, deque(maxlen=15), 0.0
+        self._tpcc = []
         super().__init__(size=max(size, 3), replication_factor=3, spreads_leaders=True)
         for _ in range(300):
             self.run(100)
@@ -174,7 +186,8 @@ class Cluster(World):
         """Returns the cells of a row, from `k/s` on."""
         load, _, is_routed = load.partition("@")
         load, _, depth = load.partition("/")
-        depth, every, shard_of = int(depth or 1), requests_of(load), self.node(1).node.shards.slots.shard_of
+        depth, shard_of = int(depth or 1), self.node(1).node.shards.slots.shard_of
+        every = (self._tpcc or self._load_tpcc()) if load == "tpcc" else requests_of(load)
         leaders, shared, clients = {n: self.leader(n) for n in range(1, self.shards + 1)}, cycle(every), []
         for shard, process in leaders.items():
             supply = cycle([each for each in every if shard_of(each[0]) == shard]) if is_routed else shared
@@ -186,6 +199,8 @@ class Cluster(World):
         used, times = sum((each.figures() for each in leaders.values()), Counter()) - before, sorted(self.latencies)
         # Clients move in lockstep, so each one's rate is taken between two of its own replies.
         rate = sum((c.rounds - n) / (c.sent_us - us) for c, (n, us) in zip(clients, starts) if c.rounds > n) * depth
+        if load == "tpcc":  # they do not, and that would leave out requests that starve
+            rate = len(times) * depth * self.shards / core_us
         for client in clients:
             client.supply = ()
         self.until(lambda: not any(client.due for client in clients))
@@ -201,6 +216,24 @@ class Cluster(World):
             f"{used['grouped'] / max(used['groups'], 1):.0f}",
             f"{used['conflicts'] / max(used['attempts'], 1):.0%}",
         ]
+
+    def _load_tpcc(self):
+        """Puts a warehouse for each shard straight into the replicas. Returns requests like `requests_of`."""
+        workload, first, replicas = Tpcc(self.shards, TPCC_SCALE), self.node(1), {}
+        for process in self.up():
+            for shard, local in process.node.shards.snapshot.local.items():
+                replicas.setdefault(shard, []).append(Access(local.space, Random(0)))
+        for row in workload.rows():
+            for words in commands_in(row.data):
+                for access in replicas[first.node.shards.slots.shard_of(words[1])]:
+                    first.server.routes.find(words).run(access, words)
+                    access.effects.clear()
+                    access.undo.clear()
+        for process in self.up():
+            self.ask(process.id, *[["SCRIPT", "LOAD", text] for text in workload.scripts])
+        requests = islice(workload.requests(1), 3000 * self.shards)
+        self._tpcc = [(commands_in(each.data)[0][3], each.replies, each.data) for each in requests]
+        return self._tpcc
 
     def _run_rounds(self, rounds, client_count):
         began, self.latencies = self.clock.now, []
