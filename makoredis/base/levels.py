@@ -35,6 +35,8 @@ UNLOGGED_RESULTS: Final = 4
 """Coordinators confirm results that are longer than their commands, so these stay out of the log."""
 CHAINED_TRIES: Final = 4
 """A blocked client that moves an element waits for the clients that it wakes."""
+INTEREST: Final = 4
+"""A node with readers or listeners has leaders send it each entry and commit at once."""
 CLIENT_MEMORY: Final = 4
 """`maxmemory-clients`, and `cold-values` as a shared setting."""
 COLD_PARTS: Final = 4

@@ -9,7 +9,7 @@ from typing import Final, Protocol
 
 from makoredis.base import console
 from makoredis.base.ids import NodeId, ShardId
-from makoredis.base.levels import AGREED_ORDER, ARCHIVE, UNLOGGED_RESULTS
+from makoredis.base.levels import AGREED_ORDER, ARCHIVE, INTEREST, UNLOGGED_RESULTS
 from makoredis.base.record import changed
 from makoredis.base.tls import Poller
 from makoredis.base.uptime import uptime_seconds
@@ -200,7 +200,7 @@ class Node(Host):
         outbox = self.outbox
         outside = Outside(
             outbox.send, self.inbox.take, outbox.flush, outbox.groups, self._peers, self.is_connected, disk,
-            self.long_values, self.clients.replay, self.clients.refuses_writes,
+            self.long_values, self.clients.replay, self.clients.refuses_writes, outbox.interested,
         )  # fmt: skip
         # Without a lease, and with synchronous execution, a leader accepts nothing on the fast path.
         uses_fast_path = settings.fast_path != "never" and settings.lease_reads and not settings.is_synchronous
@@ -484,6 +484,7 @@ class Node(Host):
     def _follow_level(self) -> None:
         self.shards.coordinator.ways.agrees_on_order = self.levels.active >= AGREED_ORDER
         self.shards.coordinator.confirms_results = self.levels.active >= UNLOGGED_RESULTS
+        self.shards.freshness.may_register = self.levels.active >= INTEREST
         self.shards.roster.reports_clocks = self.levels.active >= ARCHIVE
 
     def _resize(self) -> None:

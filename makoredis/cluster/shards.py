@@ -32,6 +32,7 @@ from makoredis.cluster.net.messages import (
     AskReplicas,
     CloseSessions,
     Consensus,
+    Interest,
     LastPromise,
     PeerMessage,
     ReplicaCount,
@@ -135,6 +136,7 @@ class Outside:
         long_values: LongValues,
         replay: Callable[[Participant, list[Record]], int],
         refuses_writes: Callable[[Keyspace], bool],
+        interested: dict[NodeId, float],
     ) -> None:
         self.send = send
         """Has a message sent to another node, or drops it."""
@@ -152,6 +154,8 @@ class Outside:
         """See `FastNode`."""
         self.refuses_writes = refuses_writes
         """See `Participant.is_refusing`."""
+        self.interested = interested
+        """See `Outbox.interested`."""
 
 
 class Shards:
@@ -185,7 +189,7 @@ class Shards:
         self.replicated = Replicated(node, self.replicas, self._held, self.leaders.of, send, rng)
         self.sessions = ClosedSessions(self)
         self.fast_path = FastNode(node, self.tell, outside.replay, is_used=uses_fast_path)
-        self.freshness = Freshness(self)
+        self.freshness = Freshness(self, outside.interested)
         self.set_news: dict[NodeId, ShardSetNews] = {}
         """The last from each peer, for `resizing`."""
         self._removed_versions = 0
@@ -257,7 +261,6 @@ class Shards:
             self._note_group(shard)
         for replica in self.replicas.values():
             replica.gathering.keeps_clients = len(new.shards) == 1
-        self._outside.disk.has_several_shards = len(new.shards) > 1
         self.knowledge.change_shards(new.replicated(), new.version)
         self._is_stirred = True
 
@@ -468,6 +471,7 @@ class Shards:
             ToShard: self._to_shard,
             ToCoordinator: self._from_shard,
             Advance: self._advance,
+            Interest: self.freshness.register,
             LastPromise: self._note_promise,
             AskReplicas: self.replicated.asked,
             ReplicaCount: lambda sender, message: self.replicated.answered(message),
@@ -485,6 +489,7 @@ class Shards:
     def deliver(self, shard: ShardId, message: ShardMessage) -> None:
         """A message for a shard's leader, of another node or one that was held."""
         self._is_stirred = True
+        self._outside.disk.note_cross_shard()
         self._for_shard(shard, message)
 
     def _from_shard(self, sender: NodeId, message: ToCoordinator) -> None:
@@ -573,6 +578,9 @@ class Shards:
             replica.defer_commit()
         self._perform_all()
         while self._find_work():
+            self._perform_all()
+        if self.freshness.has_readers and self.freshness.keep_up(self.knowledge.logged_ts):
+            self._find_work()
             self._perform_all()
         if self._tell_commits():
             self._perform_all()
@@ -728,6 +736,7 @@ class Shards:
 
     def _to_leader(self, shard: ShardId, message: ShardMessage) -> None:
         leader, _ = self.leaders.of(shard)
+        self._outside.disk.note_cross_shard()
         if shard not in self.replicas and self.slots.set.is_removed(shard):
             self._answer_for_removed(shard, message)
         elif leader == self.node:

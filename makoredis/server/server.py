@@ -184,7 +184,7 @@ class Server(Stages):
         clients, conditions = self.clients, self.conditions
         self.pubsub = pubsub = PubSub(node, config, clients, conditions)
         self.tracking = tracking = TrackingTable(node, config, clients)
-        self.feed = feed = Feed(node, config, agenda, clock, timer, routes, clients, pubsub, tracking)
+        self.feed = feed = Feed(node, config, agenda, routes, clients, pubsub, tracking)
         acl_log = AclLog(config, clock, stats, self._describe)
         self.acl = acl = AccessControl(node, config, clients, acl_log, self._user_changed)
         local = LocalSettings(node, config, acl, self.config_changed)

@@ -100,6 +100,7 @@ class NodeMetrics:
         yield _one("redis_up", 1.0)
         yield _one("makoredis_ready", float(not unserved_groups(server)))
         yield _one("makoredis_watermark_lag_seconds", cast(int, sections["mako"]["watermark_lag_us"]) / 1e6)
+        yield _one("makoredis_snapshot_lag_seconds", cast(int, sections["mako"]["snapshot_lag_us"]) / 1e6)
         for name, fields in FIELDS.items():
             for field, metric in fields.items():
                 yield _one(metric, float(cast(float, sections[name][field])), f"`{field}` of INFO {name}")

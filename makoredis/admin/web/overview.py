@@ -161,7 +161,8 @@ def _node(member: Member, health: str, state: NodeState | None, shards: list[Fac
     }
     for name in ("version", "uptime_seconds", "clients", "memory_bytes", "disk_free_bytes", "is_disk_full"):
         facts[name] = getattr(state, name, None)
-    facts["accounts"] = getattr(state, "accounts", None)
+    for name in ("accounts", "snapshot_lag_us"):
+        facts[name] = getattr(state, name, None)
     facts["cold"] = None if state is None or state.cold is None else fields_of(state.cold)
     return facts
 

@@ -7,7 +7,7 @@ from makoredis.admin.web.overview import Layout, Member, ShardSlots
 from makoredis.admin.web.reports import ColdState, NodeState, ReplicaState, ShardState, SlotMove
 from makoredis.base.addresses import address_text
 from makoredis.base.ids import ShardId
-from makoredis.base.levels import CLIENT_MEMORY
+from makoredis.base.levels import CLIENT_MEMORY, INTEREST
 from makoredis.base.record import record
 from makoredis.cluster.directory.shard_set import METADATA
 from makoredis.cluster.directory.slots import count_slots
@@ -133,6 +133,7 @@ def node_state(server: Server, memory_bytes: int, watermark_lag_us: int) -> Node
         shards=[_shard_state(server, shard, core.status()) for shard, core in node.cores().items()],
         cold=_cold_state(server),
         accounts=server.eviction.recent_accounts() if node.levels.active >= CLIENT_MEMORY else None,
+        snapshot_lag_us=node.shards.freshness.lag_us(node.now()) if node.levels.active >= INTEREST else None,
     )
 
 

@@ -100,6 +100,8 @@ class NodeState(Wire):
     """None while `cold-values` is off and all values are in memory."""
     accounts: dict[str, int] | None = None
     """Bytes of memory; None below the feature level `CLIENT_MEMORY`."""
+    snapshot_lag_us: int | None = None
+    """None below the feature level `INTEREST`."""
 
 
 class Report(Wire):

@@ -248,6 +248,13 @@ class Advance(Wire, tag=41):
     """By shard, a timestamp."""
 
 
+class Interest(Wire, tag=140):
+    """The sender has clients that wait for what is committed (`cluster.watermark.freshness`)."""
+
+    milliseconds: int
+    """For so long, unless it says so again."""
+
+
 class LastPromise(Wire, tag=130):
     """For a group's next leader: what earlier ones may have promised with the sender's help (`group.succession`)."""
 
@@ -423,6 +430,7 @@ ShardPeerMessage = (
     | Submitted
     | TurnedAway
     | Advance
+    | Interest
     | LastPromise
     | AskReplicas
     | ReplicaCount

@@ -50,6 +50,8 @@ class Outbox:
         self.transport: Transport | None = None
         self.groups = groups
         """The node's replicas."""
+        self.interested: dict[NodeId, float] = {}
+        """The nodes for which nothing waits, and until when (`cluster.watermark.freshness`)."""
         self._settings = settings
         self._now = now
         self._disk = disk
@@ -86,9 +88,10 @@ class Outbox:
                     continue
                 if not entries and transport.is_under_way(node, lane):
                     continue  # it is repeated until it is answered, which on a slow way would be again and again
-                may_wait = node in spares
+                may_wait = node in spares and node not in self.interested
             elif type(message) is Heartbeat:  # one that has only the commit index goes with the next entry
                 may_wait = len(spares) > 0 and not (message.round or message.patience or message.supported)
+                may_wait = may_wait and node not in self.interested
             elif type(message) is HeartbeatResponse and message.round:
                 may_wait = self._settings.lease_reads and (transport.holds(node) or self._is_gathering())
             elif type(message) is SnapshotChunk and transport.is_under_way(node, (SnapshotChunk, shard)):

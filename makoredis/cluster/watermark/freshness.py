@@ -1,35 +1,49 @@
 """How new a node's snapshot of all shards is.
 
-It shows what the watermarks of *all* shards cover, and that of an idle shard stands still. So these are asked to follow
-the others, as often as somebody looks at the snapshot or waits for it.
+It shows what the watermarks of *all* shards cover, and that of an idle shard stands still. A node with READONLY readers
+or listeners does two things about that (docs/protocol.md, "Who waits is told at once"):
+
+* It registers its `Interest` with its peers, whose leaders then hold back no entry and no commit index for it.
+* When a commit waits for other shards, it asks these to follow. One such round is in flight, so rounds cover more as
+  the load rises. The periodic round only makes up for lost messages.
 """
 
 from math import inf
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Final
 
-from makoredis.base.ids import ShardId
+from makoredis.base.ids import NodeId, ShardId
+from makoredis.cluster.net.messages import Interest
 from makoredis.cluster.watermark.recency import Recency
 
 if TYPE_CHECKING:
     from makoredis.cluster.shards import Shards
 
-FOLLOW_SECONDS = 0.25
-"""How old the snapshot may be while somebody looks at it: as often idle shards are asked to let it go on."""
-HURRY_SECONDS = 0.02
+FOLLOW_SECONDS: Final = 0.25
+"""How often idle shards are asked to follow all others while somebody looks at the snapshot."""
+HURRY_SECONDS: Final = 0.02
 """The same while transactions have to make up for what it lacks."""
-KEEP_UP_SECONDS = 0.005
-"""The same while clients get invalidations or notifications. Each time may cost every idle shard an entry."""
-WATCHED_SECONDS = 2.0
-"""So long after a client has read it, others are expected to."""
+WATCHED_SECONDS: Final = 2.0
+"""So long after a client has looked, that goes on."""
+READERS_SECONDS: Final = 60.0
+"""So long after a READONLY read, others are expected."""
+INTEREST_SECONDS: Final = 5.0
+"""How long a registration lasts. It is renewed after a third of that, so a peer that has restarted soon has it."""
 
 
 class Freshness:
     """Of one node's snapshot. Times are monotonic seconds."""
 
-    def __init__(self, shards: "Shards") -> None:
+    def __init__(self, shards: "Shards", interested: dict[NodeId, float]) -> None:
         self.shards = shards
+        self.may_register = False
+        """Whether the feature level has `Interest`."""
         self.read_at = -inf
         """When a client last read it, or listened for what it shows."""
+        self.has_readers = False
+        """Whether it has to show each commit of this node's replicas, not only those that somebody listens for."""
+        self._interested = interested
+        self._readers_until = 0.0
+        self._renew_at = 0.0
         self._recency = Recency()
         self._wanted_ts = 0
         self._followed_at = 0.0
@@ -39,40 +53,63 @@ class Freshness:
         """The snapshot has everything that was final then."""
         return self._recency.at(self.shards.snapshot.ts)
 
+    def lag_us(self, now: float) -> int:
+        """The age of the oldest commit that is here and not shown; of the snapshot, if a shard's leader is silent."""
+        shards, shown_ts = self.shards, self.shards.snapshot.ts
+        stamps = [record.ts for local in shards.snapshot.local.values() for record in local.unsettled()]
+        oldest_ts = min([ts for ts in stamps if ts > shown_ts], default=shards.wall_us)
+        silent_us = int(1e6 * (now - self.at())) if self.at() and shards.leaders.silent() else 0
+        return max(shards.wall_us - oldest_ts, silent_us, 0)
+
+    def note_reader(self, now: float) -> None:
+        """A READONLY client reads, or is about to."""
+        self.has_readers, self._readers_until = True, now + READERS_SECONDS
+        self.note_listener(now)
+
+    def note_listener(self, now: float) -> None:
+        """A client waits for what the snapshot shows."""
+        self.read_at = now
+        if now >= self._renew_at:
+            self._renew(now)
+
+    def _renew(self, now: float) -> None:
+        self._renew_at = now + INTEREST_SECONDS / 3
+        for peer in self.shards.peers() if self.may_register else ():
+            self.shards.send(peer, Interest(int(1000 * INTEREST_SECONDS)))
+
+    def register(self, sender: NodeId, message: Interest) -> None:
+        self._interested[sender] = self.shards.turn_began + message.milliseconds / 1000
+
     def tick(self, now: float) -> None:
         """One heartbeat has passed."""
         shards = self.shards
         snapshot, knowledge = shards.snapshot, shards.knowledge
+        for node in [node for node, until in self._interested.items() if until <= now]:
+            del self._interested[node]
+        self.has_readers = now < self._readers_until
+        if self.has_readers and now >= self._renew_at:
+            self._renew(now)
         earliest = now - max(FOLLOW_SECONDS, shards.leaders.announce_seconds)
-        if self._followed_at <= earliest and now - self.read_at < WATCHED_SECONDS:
-            self._have_followed(now)
+        is_watched = now - self.read_at < WATCHED_SECONDS or knowledge.global_ts < self._wanted_ts
+        if self._followed_at <= earliest and is_watched:
+            self._have_followed(now, knowledge.highest_ts)
         self._recency.hear(knowledge.global_ts, shards.leaders.all_known_at(), snapshot.ts)
 
     def hurry(self, now: float) -> None:
         """A transaction had much to make up for."""
         if now - self._followed_at >= HURRY_SECONDS:
-            self._have_followed(now)
+            self._have_followed(now, self.shards.knowledge.highest_ts)
 
-    def keep_up(self, now: float, waiting_ts: int) -> float | None:
-        """Has the snapshot follow the latest watermark closely, since clients are told of what it shows.
+    def keep_up(self, ts: int) -> bool:
+        """A client waits for the snapshot to get to a timestamp. Returns whether shards were asked to follow."""
+        global_ts = self.shards.knowledge.global_ts
+        if ts <= global_ts or global_ts < self._wanted_ts:
+            return False
+        self._have_followed(self.shards.turn_began, ts)
+        return True
 
-        Args:
-            waiting_ts: of the latest change that waits for the snapshot; its watermark may not have been heard yet.
-        Returns: in how many seconds to call again; 0 if the shards were asked now; None if there is nothing to ask.
-        """
-        knowledge = self.shards.knowledge
-        highest = max(knowledge.highest_ts, waiting_ts)
-        if highest <= knowledge.global_ts or knowledge.global_ts < self._wanted_ts:
-            return None
-        if now < self._followed_at + KEEP_UP_SECONDS:
-            return self._followed_at + KEEP_UP_SECONDS - now
-        self._have_followed(now, highest)
-        return 0.0
-
-    def _have_followed(self, now: float, ts: int = 0) -> None:
-        """Has the shards go on whose watermarks hold up the others'."""
-        self._followed_at = now
-        self._wanted_ts = max(ts, self.shards.knowledge.highest_ts)
+    def _have_followed(self, now: float, ts: int) -> None:
+        self._followed_at, self._wanted_ts = now, max(ts, self._wanted_ts)
         self.want(self._wanted_ts)
 
     def want(self, ts: int) -> None:

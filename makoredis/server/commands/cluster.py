@@ -135,6 +135,7 @@ def _zone(server: "Server", node: NodeId) -> list[tuple[bytes, bytes]]:
 @session_command("READONLY", "Enables read-only queries for a connection to a Redis Cluster replica node.")
 def readonly(server: "Server", session: Session) -> Reply:
     _need_followers(server)
+    server.node.shards.freshness.note_reader(server.node.now())
     session.reads_here = True
     session.refresh_special()
     return OK

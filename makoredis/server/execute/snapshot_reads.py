@@ -42,7 +42,7 @@ class SnapshotReads:
         """Whether a session's read may be answered from the snapshot, as far as its keys can be read here."""
         if not session.reads_here:
             return False
-        self.shards.freshness.read_at = self.node.now()
+        self.shards.freshness.note_reader(self.node.now())
         return self.shards.snapshot.may_read(session.seen_ts) and not self.is_stale()
 
     def read(self, shard: int, request: Request) -> None:
@@ -88,7 +88,7 @@ class SnapshotReads:
 
     def refusal(self, route: Route, argv: list[bytes]) -> ClientError | None:
         """Why a READONLY session gets no answer to a read that this node's replicas are responsible for."""
-        self.shards.freshness.read_at = self.node.now()
+        self.shards.freshness.note_reader(self.node.now())
         if not self.is_stale() or not self.node.is_member():
             return None
         shards = [self.shards.slots.shard_of(key) for key in route.row.keys(argv)]

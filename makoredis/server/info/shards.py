@@ -31,6 +31,7 @@ def shards(server: "Server") -> Lines:
         "watermark_us": knowledge.global_ts,
         "watermark_lag_us": _lag_us(server, knowledge.global_ts, numbers),
         "snapshot_ts_us": snapshot.ts,
+        "snapshot_lag_us": shards.freshness.lag_us(server.node.now()),
         "snapshot_waiting_transactions": snapshot.waiting_count(),
         "coordinated_transactions": coordinator.begun,
         "coordinated_attempts": coordinator.attempts,

@@ -14,7 +14,6 @@ The events of a Sentinel (`+switch-master`) come from this node itself, so they 
 import re
 from functools import partial
 from itertools import chain, takewhile
-from math import ceil
 
 from makoredis.base.errors import ClientError
 from makoredis.base.ids import NodeId
@@ -40,8 +39,6 @@ from makoredis.server.notify.tracking import TrackingTable
 from makoredis.server.sessions.clients import ClientTable
 from makoredis.server.sessions.session import Session, Wait
 from makoredis.server.turn.agenda import FEED, Agenda
-from makoredis.server.turn.clock import TurnClock
-from makoredis.server.turn.timer import Timer
 from resp.replies import Error
 
 LOOK_SECONDS = 0.1
@@ -61,8 +58,6 @@ class Feed:
         node: Node,
         config: Config,
         agenda: Agenda,
-        clock: TurnClock,
-        timer: Timer,
         routes: Routes,
         clients: ClientTable,
         pubsub: PubSub,
@@ -71,8 +66,6 @@ class Feed:
         self.node = node
         self.config = config
         self.agenda = agenda
-        self.clock = clock
-        self.timer = timer
         self.routes = routes
         self.clients = clients
         self.pubsub = pubsub
@@ -142,6 +135,7 @@ class Feed:
             return False
         self._expected[session] = wants | self._expected.get(session, 0)
         self.stream.begin_turn(self.stream.wants | wants)
+        self.node.shards.freshness.note_listener(self.node.now())
         needs_barrier = wants & NOTICES or self.stream.cursors or (is_broadcast and self.stream.waiting)
         if not (needs_barrier and self._may_lag()):
             return False
@@ -269,14 +263,7 @@ class Feed:
                 pubsub.announce(change.notices, change.ts)
             if change.keys and tracking.concerns(change):
                 tracking.announce(change)
-        if stream.awaited_ts > self.node.shards.knowledge.global_ts:
-            self._keep_up()
-
-    def _keep_up(self) -> None:
-        seconds = self.node.shards.freshness.keep_up(self.node.now(), self.stream.awaited_ts)
-        if seconds:
-            self.timer.wake_at(self.clock.now_ms + ceil(1000 * seconds))
-        elif seconds is not None:
+        if self.node.shards.freshness.keep_up(stream.awaited_ts):
             self.clients.defer(nothing)  # a shard that is led here may have to propose
 
     # -- gaps
@@ -286,7 +273,7 @@ class Feed:
         self.source.tick(now)
         self.stream.poll()
         if self.stream.wants:
-            node.shards.freshness.read_at = now
+            node.shards.freshness.note_listener(now)
         if self._waiting:
             self._give_up(now, is_member=node.is_member())
         if not (self.stream.wants and node.is_replicated):

@@ -90,6 +90,8 @@ class Replica:
         """An entry is chosen; its transactions are somebody else's business."""
         if self.reported is not None:
             self.reported += entry.transactions
+        if len(entry.transactions) > 0:
+            knowledge.logged_ts = max(knowledge.logged_ts, entry.closed_ts, entry.transactions[-1].ts)
         self.index = index
         self.closed_ts = max(self.closed_ts, entry.closed_ts)
         self.clock_ts = max(self.clock_ts, self.closed_ts)

@@ -47,6 +47,8 @@ class Knowledge:
         """`W`: every shard's log is chosen up to here."""
         self.highest_ts = 0
         """Of all watermarks."""
+        self.logged_ts = 0
+        """How far `W` has to get to show what is committed in this node's replicas."""
         self.set_version = 0
         """Of the shard set that `shards` come from."""
         self.heard_version = 0

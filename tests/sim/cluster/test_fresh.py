@@ -1,5 +1,7 @@
 """A node with readers or listeners is told of each commit at once; without them, nobody pays for that."""
 
+from functools import partial
+
 import pytest
 
 from makoredis.cluster.watermark.freshness import INTEREST_SECONDS, READERS_SECONDS, Freshness
@@ -32,10 +34,14 @@ def delay_us(world, write, is_shown):
     return world.clock.now - began
 
 
-def shows(world, process, key, value):
+def shows(process, key, value):
     shards = process.node.shards
     local = shards.snapshot.local[shards.slots.shard_of(key)]
     return local.space.databases[0].get(key) == value and shards.snapshot.may_read_key(local.shard, 0, key)
+
+
+def all_have(clients, count):
+    return all(len(replies(each)) == count for each in clients)
 
 
 def longest_delay_of_reads(world, gap_ms):
@@ -45,7 +51,7 @@ def longest_delay_of_reads(world, gap_ms):
         for number in range(4):
             world.run(gap_ms)
             value = b"%d.%d" % (process.id, number)
-            delays.append(delay_us(world, f"SET k {value.decode()}", lambda: shows(world, process, b"k", value)))
+            delays.append(delay_us(world, f"SET k {value.decode()}", partial(shows, process, b"k", value)))
     return max(delays)
 
 
@@ -63,8 +69,7 @@ def test_a_subscriber_gets_a_message_at_once(deployment, gap_ms):
     world.until(lambda: all(map(replies, subscribers)))
     for count in range(2, 6):
         world.run(gap_ms)
-        is_heard = lambda: all(len(replies(each)) == count for each in subscribers)  # noqa: E731
-        assert delay_us(world, "PUBLISH news x", is_heard) < DELAY_US_MAX
+        assert delay_us(world, "PUBLISH news x", partial(all_have, subscribers, count)) < DELAY_US_MAX
 
 
 @pytest.mark.parametrize(

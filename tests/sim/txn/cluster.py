@@ -162,7 +162,7 @@ class Process(Host):
             self._send, self.receive, nothing, {},
             lambda: [NodeId(node.id) for node in world.nodes if node is not self],
             lambda node: True, self.joint_disk, NO_LONG_VALUES, lambda participant, records: 0,
-            lambda space: world.is_refusing(),
+            lambda space: world.is_refusing(), {},
         )  # fmt: skip
         self.shards = SimulatedShards(NodeId(self.id), incarnation, slots, outside, Random(0), uses_fast_path=False)
         self.shards.world = world

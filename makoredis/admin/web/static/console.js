@@ -65,6 +65,7 @@ function nodeCard(node) {
   const facts = element("dl", {},
     fact("Leads shards", `${node.leads} of ${node.replicas}`),
     fact("Clients", format.count(node.clients)),
+    fact("Snapshot lag", format.milliseconds(node.snapshot_lag_us == null ? null : node.snapshot_lag_us / 1000)),
     fact("Uptime", format.duration(node.uptime_seconds)),
     fact("Memory", format.bytes(node.memory_bytes)),
     ...Object.entries(node.accounts ?? {}).map(([name, size]) => fact(`· ${name.replace("_", " ")}`, format.bytes(size))),
