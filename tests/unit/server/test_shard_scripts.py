@@ -6,8 +6,7 @@ import pytest
 from makoredis.server.execute.wire import message_of
 from makoredis.server.lookup.reach import SCRIPT
 from makoredis.server.server import Server
-from makoredis.server.sessions.request import ALONE, SHARED
-from makoredis.server.sessions.request import Request
+from makoredis.server.sessions.request import ALONE, SHARED, Request
 from makoredis.txn.messages import KeyLock
 from tests.unit.server.test_shard_time_series import Client
 
