@@ -51,7 +51,7 @@ HOT = {
     "makoredis/txn": "gate encoding timing coordinator/* shard/* shard/commit/* -shard/recovery -shard/slot_migration "
     "dedup/table dedup/sessions "
     "state/follower state/journal state/replica watermark/tracker watermark/vectors",
-    "makoredis/cluster": "node shards full_disk directory/leaders directory/slot_migration directory/slots "
+    "makoredis/cluster": "node shards tickets full_disk directory/leaders directory/slot_migration directory/slots "
     "group/batched_disk group/commit_delay group/distance group/fast_path group/log_owner group/log_size group/replica "
     "identity/levels net/inbound net/inbox net/outbox net/transport net/long_values state/definitions "
     "watermark/announcer",

@@ -15,7 +15,7 @@ from random import Random
 from typing import Any, Final
 
 from makoredis.base.ids import NodeId, ShardId, Term
-from makoredis.base.record import record, wire_encode
+from makoredis.base.record import wire_encode
 from makoredis.cluster.directory.leaders import SILENT_SECONDS_MIN, Leaders
 from makoredis.cluster.directory.shard_set import METADATA, ShardSet
 from makoredis.cluster.directory.slot_migration import Mover, MoveTicket
@@ -44,6 +44,7 @@ from makoredis.cluster.net.messages import (
     TurnedAway,
 )
 from makoredis.cluster.sessions import ClosedSessions
+from makoredis.cluster.tickets import ANY_ATTEMPT, Logged, Ticket
 from makoredis.cluster.watermark.announcer import Announcer
 from makoredis.cluster.watermark.freshness import Freshness
 from makoredis.cluster.watermark.in_doubt import end_epoch_if_in_doubt
@@ -56,7 +57,7 @@ from makoredis.data.slot_table import SlotTable
 from makoredis.fastpath.pool import Record
 from makoredis.txn.coordinator.attempt import Finished
 from makoredis.txn.coordinator.coordinator import Coordinator
-from makoredis.txn.dedup.records import JointAnswers, RequestRecord
+from makoredis.txn.dedup.records import RequestRecord
 from makoredis.txn.gate import Gate
 from makoredis.txn.messages import (
     Answer,
@@ -87,38 +88,6 @@ _WAKE: Final = encode_message(Wake(Term(0)))
 """Restarts the timers of a quiesced replica, in whatever term."""
 
 Program = Callable[[Access], bytes]
-
-ANY_ATTEMPT = -1
-"""Of a ticket whose answer is in the log: it is the same for all of them."""
-
-
-class Ticket:
-    """Whose request it is: a client of a node. `node` is this one for its own clients."""
-
-    def __init__(self, node: int, incarnation: int, session: int, sequence: int, attempt: int = 1) -> None:
-        self.node = node
-        self.incarnation = incarnation
-        self.session = session
-        self.sequence = sequence
-        self.attempt = attempt
-        """Numbers how often it was asked, whomever."""
-
-    def _fields(self) -> tuple[int, int, int, int, int]:
-        return self.node, self.incarnation, self.session, self.sequence, self.attempt
-
-    def __eq__(self, other: object) -> bool:
-        return isinstance(other, Ticket) and self._fields() == other._fields()
-
-    def __hash__(self) -> int:
-        return hash(self._fields())
-
-
-@record
-class Logged:
-    """What a shard's log says that clients of this node were answered, whose requests were one transaction."""
-
-    answers: JointAnswers
-    ts: int
 
 
 class Outside:

@@ -44,6 +44,7 @@ class HomeRun:
         self._written: set[tuple[int, bytes | None]] = set()
         """The keys of the first `_written_count` effects."""
         self._written_count = 0
+        self._lacked: set[Name] = set()
 
     def run(self, id: TransactionId, votes: Mapping[int, Prepared], guests: list[Guest]) -> Commit | None:
         """Returns the decision; None if nothing was committed."""
@@ -133,8 +134,11 @@ class HomeRun:
             self.done.append(guest)
             keys.used += guest.own
             return
-        if len(missing.names) > 0 and not missing.needs_all_shards():
-            guest.names = [*guest.names, *missing.names]
+        # Names that are made of a counter change with each guest that commits. A group commit finds them all at once.
+        has_rival = guest.has_lacked and not self._lacked.isdisjoint(missing.names)
+        self._lacked.update(missing.names)
+        if len(missing.names) > 0 and not missing.needs_all_shards() and not has_rival:
+            guest.names, guest.has_lacked = [*guest.names, *missing.names], True
             self.later.append(guest)
         else:
             self.declined.append(guest)

@@ -30,6 +30,7 @@ class Guest:
         """When it arrived; monotonic seconds."""
         self.names = self.request.names()
         """With those that a run has lacked."""
+        self.has_lacked = False
         self.own: list[Name] = []
         self.lent: dict[int, list[Name]] = {}
         """The other keys, by shard."""

@@ -20,7 +20,8 @@ from makoredis.base.levels import WAKE_HINTS
 from makoredis.base.record import changed
 from makoredis.cluster.net.batch_messages import AwaitKeys, BatchAnswered, ForgetWaiter, Stop, Submit, WakeWaiter
 from makoredis.cluster.node import Node
-from makoredis.cluster.shards import Shards, Ticket
+from makoredis.cluster.shards import Shards
+from makoredis.cluster.tickets import Ticket
 from makoredis.server.execute import limits
 from makoredis.server.execute.handlers import Handlers
 from makoredis.server.execute.loop import Execution

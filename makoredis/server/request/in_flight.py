@@ -14,7 +14,7 @@ from typing import Any, Final
 from makoredis.base.ids import NodeId, ShardId
 from makoredis.cluster.directory.shard_set import METADATA
 from makoredis.cluster.node import Node
-from makoredis.cluster.shards import ANY_ATTEMPT
+from makoredis.cluster.tickets import ANY_ATTEMPT
 from makoredis.server.config.config import Config
 from makoredis.server.execute.leader import Batch, Leader
 from makoredis.server.execute.limits import REQUEST_BYTES_MAX

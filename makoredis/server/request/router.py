@@ -18,7 +18,7 @@ from makoredis.base.levels import AGREED_ORDER, CHAINED_TRIES
 from makoredis.cluster.directory.shard_set import METADATA
 from makoredis.cluster.net.batch_messages import BatchAnswered, BatchRecorded, Stop
 from makoredis.cluster.node import Node
-from makoredis.cluster.shards import ANY_ATTEMPT, Logged, Ticket
+from makoredis.cluster.tickets import ANY_ATTEMPT, Logged, Ticket
 from makoredis.server.crossshard.loan import Loan
 from makoredis.server.crossshard.member import Group, Member
 from makoredis.server.crossshard.scheduler import Scheduler

@@ -1,5 +1,7 @@
 """Requests of several clients share a transaction over shards; to each client it is as if they did not."""
 
+import re
+
 import pytest
 
 from makoredis.txn.messages import KeyLock
@@ -135,7 +137,8 @@ def test_scripts_that_make_names_of_a_counter_do_not_starve_each_other(world: Sp
     assert sorted(replies(client) for client in clients) == [[id] for id in range(1, 61)]
     assert sum(world.info(node, "coordinated_attempts") for node in NODES) < 20
     assert world.ask(1, ["MGET", *(f"job:{id}" for id in range(1, 62))]) == [*map(str, range(1, 61)), None]
-    assert "cmdstat_incr:calls=20," in world.ask(1, "INFO commandstats"), "runs that were void do not count"
+    calls = [re.findall(r"cmdstat_incr:calls=(\d+)", world.ask(node, "INFO commandstats")) for node in NODES]
+    assert sum(int(each) for found in calls for each in found) == 60, "runs that were void do not count"
 
 
 @pytest.mark.parametrize(

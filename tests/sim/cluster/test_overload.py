@@ -24,8 +24,8 @@ CLIENTS = 100
 """On each of the nodes 1 and 2."""
 QUEUE_MAX = 20
 """Transactions that wait for locks at one leader."""
-RATE_MIN = 550
-"""Per second. Rounds of the two nodes overlap at first; once they take turns, as after a fault, it is 600."""
+RATE_MIN = 1400
+"""Per second. It is 1,600 to 2,400, depending on how the rounds of the two nodes overlap."""
 
 
 class LoopingClient(Client):

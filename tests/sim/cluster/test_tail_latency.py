@@ -2,6 +2,7 @@
 
 import pytest
 
+from makoredis.server.request import homes
 from makoredis.txn.dedup.table import AskedLast
 from makoredis.txn.messages import KeyLock, Way
 from makoredis.txn.shard.participant import RERUNS_MAX
@@ -12,7 +13,9 @@ COUNT = ["EVAL", "return redis.call('INCR', KEYS[1])", "3", "a", "b", "c"]
 
 
 @pytest.fixture
-def world() -> SpreadWorld:
+def world(monkeypatch: pytest.MonkeyPatch) -> SpreadWorld:
+    """These tests are about group commits, so no key counts as hot. `test_loans.py` has the others."""
+    monkeypatch.setattr(homes, "HOT_COUNT", 10**9)
     return SpreadWorld()
 
 
@@ -73,7 +76,7 @@ def test_a_group_runs_for_as_long_as_it_has_waited(world: SpreadWorld, monkeypat
     slow_down(world, monkeypatch, 0.002)
     lock(world, "a")
     clients = [world.send(1, COUNT) for _ in range(20)]
-    world.run(45)
+    world.run(45)  # after one heartbeat interval a group splits, so that those who need no locked key go on
     world.participant(3).unlock("a")
     world.run(300)
     assert all(map(replies, clients)) and world.info(1, "bundles_committed") == 1
@@ -102,6 +105,7 @@ def test_rounds_are_queued_only_if_other_nodes_want_their_keys(world: SpreadWorl
         world.run(1)
     world.run(200)
     assert sorted(map(replies, clients)) == [[count + 1] for count in range(len(clients))]
+    # A round that has met nobody lets the next one try again. That is no retry: a failed try goes on as a queued one.
     assert any(ordered) == (len(nodes) > 1) and coordinator.attempts == coordinator.begun
 
 

@@ -27,9 +27,10 @@ from makoredis.cluster.net.messages import (
     decode_peer_message,
     encode_peer_message,
 )
-from makoredis.cluster.shards import ANY_ATTEMPT, Logged, Outside, Shards, Ticket
+from makoredis.cluster.shards import Outside, Shards
 from makoredis.cluster.state.checkpointer import ShardCheckpointer
 from makoredis.cluster.state.loading import load_replica
+from makoredis.cluster.tickets import ANY_ATTEMPT, Logged, Ticket
 from makoredis.consensus.core import CoreConfig, Limits, Outgoing
 from makoredis.consensus.messages import decode_message, encode_message
 from makoredis.consensus.raft import Raft

@@ -5,7 +5,7 @@ from typing import Any
 import pytest
 
 from makoredis.base.ids import NodeId, ShardId
-from makoredis.cluster.shards import Ticket
+from makoredis.cluster.tickets import Ticket
 from makoredis.txn.messages import KeyLock, Part, WatchedKey
 from makoredis.txn.shard.output import Reply
 from tests.sim.txn.cluster import ClusterWorld, Process
