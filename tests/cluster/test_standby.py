@@ -186,12 +186,17 @@ def test_mistakes_change_nothing(tmp_path, pair):
     assert "same cluster" in refusal(tmp_path, source, source, "--replace")
     assert "--replace deletes" in refusal(tmp_path, source, standby)
     assert other.keys() == [b"own"] and other.set("own", 2)
+    scripts = [("redis.call('DEL', unpack(KEYS))", len(keys), *keys) for keys in ("a", "abcd")]
+    assert [other.eval(*each) for each in scripts] == [None, None]
     worker = standby.client().connection_pool.get_connection()
     worker.send_command("BLPOP", "jobs", 0)
     wait_for(lambda: standby.info("clients")["blocked_clients"], "a worker waits")
     with following(tmp_path, source, standby, "--replace") as first:
         client.rpush("jobs", 1)
         check_equal(source, standby, "the worker has taken nothing")
+        for each in scripts:
+            with pytest.raises(redis.ResponseError, match="read only"):
+                other.eval(*each)
         assert "promote it first" in refusal(tmp_path, standby, source, "--replace")
         with following(tmp_path, source, standby, "--replace") as second:
             assert first.wait(WAIT_SECONDS) == 1 and "taken over" in first.output() and "resumed" in second.output()
