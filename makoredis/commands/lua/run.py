@@ -62,6 +62,14 @@ class Surroundings(ABC):
         """Whether nothing has to be looked at for a single command: permissions, monitors, refused writes."""
 
     @abstractmethod
+    def has_only_bounds(self) -> bool:
+        """Whether that holds but for `check_bounds`."""
+
+    @abstractmethod
+    def check_bounds(self, command: "ScriptCommand", argv: Sequence[bytes]) -> None:
+        """A command is about to run and be counted at a shard's leader. Raises: RunEnded."""
+
+    @abstractmethod
     def is_restricted(self) -> bool:
         """Whether the caller's permissions have to be looked at."""
 
@@ -183,8 +191,8 @@ class ScriptRun:
     """
 
     __slots__ = (
-        "_access", "_allows_oom", "_commands", "_is_free", "_is_monitored", "_is_read_only", "_is_restricted",
-        "_protocol", "_surroundings", "has_written",
+        "_access", "_allows_oom", "_bounded", "_commands", "_is_free", "_is_monitored", "_is_read_only",
+        "_is_restricted", "_protocol", "_surroundings", "has_written",
     )  # fmt: skip
 
     def __init__(
@@ -204,7 +212,9 @@ class ScriptRun:
         is_plain = surroundings is None or surroundings.is_plain()
         self._is_restricted = not is_plain and surroundings is not None and surroundings.is_restricted()
         self._is_monitored = not is_plain and surroundings is not None and surroundings.has_monitors()
-        self._is_free = is_plain and not is_read_only
+        is_bounded = not is_plain and surroundings is not None and surroundings.has_only_bounds()
+        self._bounded = surroundings if is_bounded else None
+        self._is_free = (is_plain or is_bounded) and not is_read_only
         self._protocol = 0
         """What replies are wanted in, as the last command was told; 0: it is to be told anew."""
         self.has_written = False
@@ -226,6 +236,8 @@ class ScriptRun:
             or (count != command.arity and (command.arity > 0 or count < -command.arity))
         ):
             return self._call_checked(command, argv, protocol)
+        if self._bounded is not None:
+            self._bounded.check_bounds(command, argv)
         command.counters.calls += 1
         if command.is_write:
             self.has_written = True

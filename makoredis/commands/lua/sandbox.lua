@@ -393,6 +393,9 @@ function core.loaders(environment)
 end
 
 local gcinfo, collectgarbage = gcinfo, collectgarbage
+
+-- Each cycle marks the libraries and all scripts, and what is live is mostly that.
+collectgarbage("setpause", 400)
 local SCRIPT_KB_MAX = core.script_kb_max
 
 -- Python may not be entered without memory to spare: an allocation that fails there ends the process.

@@ -263,7 +263,7 @@ class Hash:
         elif at < 0:
             self._packed = packed + _entry(field, value)
             self._count += 1
-        else:
+        elif value != old:
             self._packed = b"%b%b%b%b%b" % (packed[: at + 1], _TWO_BYTES[len(value)], field, value, packed[stop:])
         return old
 
@@ -276,6 +276,13 @@ class Hash:
         if was_packed and len(pairs) > _ONE_BY_ONE_MAX:
             self.assign(self.fields)
         return replaced
+
+    def fill(self, pairs: list[bytes]) -> None:
+        """The same for a new hash."""
+        if len(pairs) == 2:
+            self.put(pairs[0], pairs[1])
+        else:
+            self.assign({pairs[at]: pairs[at + 1] for at in range(0, len(pairs), 2)})
 
     def extend(self, fields: dict[bytes, bytes]) -> None:
         """Adds new fields to a large hash that is being loaded."""

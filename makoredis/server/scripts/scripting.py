@@ -19,7 +19,7 @@ from makoredis.base.errors import ClientError
 from makoredis.cluster.node import Node
 from makoredis.commands.counters import Counters
 from makoredis.commands.lua.engine import ScriptEngine
-from makoredis.commands.lua.run import RunEnded, RunKind, ScriptRun, Surroundings
+from makoredis.commands.lua.run import RunEnded, RunKind, ScriptCommand, ScriptRun, Surroundings
 from makoredis.commands.table import TABLE, CommandRow
 from makoredis.data.access import Access
 from makoredis.server.acl.control import AccessControl
@@ -231,6 +231,17 @@ class Scripting(Surroundings):
         is_watched = self._held is not None or self.disk_refusal is not None
         is_watched = is_watched or self.conditions.is_special or self.has_monitors()
         return session is not None and not (session.is_special or is_watched or self.conditions.replicas_min)
+
+    def has_only_bounds(self) -> bool:
+        conditions = self.conditions
+        is_watched = conditions.is_special or conditions.notes_misses or self.disk_refusal is not None
+        is_watched = is_watched or conditions.replicas_min > 0 or self.config.data.is_standby or self.has_monitors()
+        return self.bounds is not None and self.session is self.nobody and not is_watched
+
+    def check_bounds(self, command: ScriptCommand, argv: Sequence[bytes]) -> None:
+        self.will_count(command.counters)
+        if self.bounds is not None:
+            self.bounds.check(command.row, argv)
 
     def is_restricted(self) -> bool:
         session = self.session

@@ -29,7 +29,7 @@ def hash_set(effect: HashSet, space: Keyspace) -> Undo:
     pairs = effect.pairs
     if value is None:
         value = Hash()
-        value.put_all(pairs)
+        value.fill(pairs)
         value.convert(pairs, space.config)
         database.put(effect.key, value)
         return Forget(effect.db, effect.key)
