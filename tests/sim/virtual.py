@@ -6,7 +6,9 @@ closed loops. Bandwidth, faults and the garbage collector are not simulated.
 
 Loads: `app`, `transfer`, `zipf` (transfers on hot accounts), `script-zipf`, `mget` (10 keys), `mix` (`app` with
 10 % transfers), and `tpcc` (a warehouse for each shard, at a tenth of its size). `name/16` is a pipeline of 16, and
-`name@routed` sends each request to the leader of its first key.
+`name@routed` sends each request to the leader of its first key. `reads` is GETs with 5 % SETs, and `name@followers` has
+as many READONLY clients on each replica. `name@watched` adds a reader and a subscriber on each node; `delay` is their
+median and p99 in ms. Put these two last: nodes remember readers for a minute.
 
 `CPU` and `in sync` are shares of the nodes' time. `µs`, `frames`, `turns` and `entries` are per request. `group` is
 requests per group commit, and `refused` the share of attempts that could not take their locks at once.
@@ -19,7 +21,7 @@ import sys
 
 from tests.sim.compiled import use_compiled_build, use_sources
 
-COLUMNS = "nodes, load, clients, k/s, p50 ms, p99 ms, CPU, in sync, µs, frames, turns, entries, group, refused"
+COLUMNS = "nodes, load, clients, k/s, p50 ms, p99 ms, CPU, in sync, µs, frames, turns, entries, group, refused, delay"
 
 
 def main(arguments):

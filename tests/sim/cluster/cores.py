@@ -48,7 +48,10 @@ def requests_of(load):
     for _ in range(KEYS // 3):
         kind = ("transfer" if rng.random() < 0.1 else "app") if load == "mix" else load
         first, second = (f"a:{next(hot) if 'zipf' in kind else rng.randrange(KEYS)}" for _ in range(2))
-        if kind == "app":
+        if kind == "reads":
+            first = f"k:{rng.randrange(KEYS)}"
+            commands = [["SET", first, "v" * 100] if rng.random() < 0.05 else ["GET", first]]
+        elif kind == "app":
             commands = [_app(rng, next(hot))]
             first = commands[0][1]
         else:
@@ -126,8 +129,10 @@ class Core(Process):
 class Loop(Connection):
     """A client that sends again when it has all replies."""
 
-    def __init__(self, process, supply, depth):
+    def __init__(self, process, supply, depth, *, is_readonly=False):
         super().__init__(ClientSocket(process, self._on_data))
+        self.session.reads_here = is_readonly
+        self.session.refresh_special()
         self.world, self.supply, self.depth = process.world, supply, depth
         self.reader, self.due, self.rounds, self.sent_us = hiredis.Reader(), 0, 0, 0
         self.world.clock.after(self.world.rng.randrange(5000), self._send)
@@ -150,6 +155,58 @@ class Loop(Connection):
             self.world.latencies.append(self.world.clock.now - self.sent_us)
             self.rounds += 1
             self._send()
+
+
+class Probe:
+    """A reader and a subscriber on each node. Every 5 ms some node writes and publishes; the delays count from the
+    acknowledgement to the first read that shows it, and to the message."""
+
+    def __init__(self, world):
+        self.world, self.delays, self.is_on, self._acknowledged, self._count = world, [], True, {}, 0
+        self.connections = []
+        for process in world.up():
+            self._connect(process, self._on_message).say([b"SUBSCRIBE", b"probe"])
+            self._connect(process, lambda reply: None).say([b"READONLY"])
+        world.run(100)
+        self._write()
+
+    def _connect(self, process, on_reply):
+        reader = hiredis.Reader()
+
+        def on_data(data):
+            reader.feed(data)
+            for reply in iter(reader.gets, False):
+                self.world.clock.after(process.charge(0), partial(on_reply, reply))
+
+        self.connections.append(Connection(ClientSocket(process, on_data)))
+        return self.connections[-1]
+
+    def _write(self):
+        self._count += 1
+        world, name = self.world, b"probe:%d" % self._count
+        if self.is_on:
+            writer = self._connect(world.rng.choice(world.up()), partial(self._on_written, name))
+            writer.say([b"SET", name, b"1"] if self._count % 2 else [b"PUBLISH", b"probe", name])
+            world.clock.after(5000, self._write)
+
+    def _on_written(self, name, reply):
+        world = self.world
+        self._acknowledged[name] = world.clock.now
+        if reply == b"OK":
+            shard = world.node(1).node.shards.slots.shard_of(name)
+            follower = world.rng.choice([each for each in world.holders(shard) if each is not world.leader(shard)])
+            reader = self._connect(follower, lambda reply: self._on_read(reader, name, reply))
+            reader.say([b"READONLY"])
+
+    def _on_read(self, reader, name, reply):
+        if reply == b"1":
+            self.delays.append(self.world.clock.now - self._acknowledged[name])
+        else:
+            self.world.clock.after(0 if reply else 500, partial(reader.say, [b"GET", name]))
+
+    def _on_message(self, reply):
+        if reply[0] == b"message":
+            self.delays.append(self.world.clock.now - self._acknowledged.get(reply[2], self.world.clock.now))
 
 
 class Cluster(World):
@@ -184,14 +241,16 @@ class Cluster(World):
 
     def measure(self, load, count, rounds):
         """Returns the cells of a row, from `k/s` on."""
-        load, _, is_routed = load.partition("@")
+        load, _, how = load.partition("@")
+        is_routed, probe = how == "routed", Probe(self) if how == "watched" else None
         load, _, depth = load.partition("/")
         depth, shard_of = int(depth or 1), self.node(1).node.shards.slots.shard_of
         every = (self._tpcc or self._load_tpcc()) if load == "tpcc" else requests_of(load)
         leaders, shared, clients = {n: self.leader(n) for n in range(1, self.shards + 1)}, cycle(every), []
         for shard, process in leaders.items():
             supply = cycle([each for each in every if shard_of(each[0]) == shard]) if is_routed else shared
-            clients += [Loop(process, supply, depth) for _ in range(count)]
+            for each in self.holders(shard) if how == "followers" else [process]:
+                clients += [Loop(each, supply, depth, is_readonly=how == "followers") for _ in range(count)]
         self._run_rounds(rounds / 3, len(clients))
         before = sum((each.figures() for each in leaders.values()), Counter())
         starts = [(client.rounds, client.sent_us) for client in clients]
@@ -203,8 +262,11 @@ class Cluster(World):
             rate = len(times) * depth * self.shards / core_us
         for client in clients:
             client.supply = ()
+        delays = sorted(probe.delays) if probe else []
+        if probe:
+            probe.is_on = False
         self.until(lambda: not any(client.due for client in clients))
-        for client in clients:
+        for client in clients + (probe.connections if probe else []):
             client.close()
         self.run(200)
         done = len(times) * depth
@@ -215,6 +277,7 @@ class Cluster(World):
             *(f"{used[name] / done:.3f}" for name in ("frames", "turns", "entries")),
             f"{used['grouped'] / max(used['groups'], 1):.0f}",
             f"{used['conflicts'] / max(used['attempts'], 1):.0%}",
+            f"{median(delays) / 1e3:.1f}, {delays[len(delays) * 99 // 100] / 1e3:.1f}" if delays else "",
         ]
 
     def _load_tpcc(self):

@@ -83,6 +83,8 @@ def test_a_broken_rule_delays_readers(monkeypatch, broken):
 
 
 def test_a_snapshot_that_does_not_wait_for_the_shards_that_it_has_asked_is_noticed(monkeypatch):
+    """The mutation show-at-once."""
+
     def show_at_once(freshness, ts, sound=Freshness.keep_up):
         has_asked = sound(freshness, ts)
         if has_asked:
