@@ -230,6 +230,7 @@ class Shards:
             self._note_group(shard)
         for replica in self.replicas.values():
             replica.gathering.keeps_clients = len(new.shards) == 1
+        self._outside.disk.has_several_shards = len(new.shards) > 1
         self.knowledge.change_shards(new.replicated(), new.version)
         self._is_stirred = True
 
@@ -458,7 +459,6 @@ class Shards:
     def deliver(self, shard: ShardId, message: ShardMessage) -> None:
         """A message for a shard's leader, of another node or one that was held."""
         self._is_stirred = True
-        self._outside.disk.note_cross_shard()
         self._for_shard(shard, message)
 
     def _from_shard(self, sender: NodeId, message: ToCoordinator) -> None:
@@ -705,7 +705,6 @@ class Shards:
 
     def _to_leader(self, shard: ShardId, message: ShardMessage) -> None:
         leader, _ = self.leaders.of(shard)
-        self._outside.disk.note_cross_shard()
         if shard not in self.replicas and self.slots.set.is_removed(shard):
             self._answer_for_removed(shard, message)
         elif leader == self.node:

@@ -3,8 +3,9 @@
 Each log by itself would wait for a sync of its own. So `write` only collects, and when nothing more of the turn will
 join it, `write_all` hands everything over, and waits for it where the disk is quick.
 
-A busy node that takes part in transactions over several shards does not wait: other nodes need its proposals and votes,
-which have nothing to do with this write. Without such transactions the change of threads would only cost CPU time.
+A busy node of a cluster with several shards does not wait: other nodes need its responses for transactions that have
+nothing to do with this write. With one shard every writer waits for this write in any case, and the change of threads
+would only cost CPU time.
 """
 
 import os
@@ -18,8 +19,6 @@ from makoredis.storage.engine import Ops
 
 BUSY_EVENTS: Final = 8
 """With more inputs per write a node is busy. A lone client causes fewer, also with the peers' messages."""
-SHARED_WRITES: Final = 16
-"""For so many writes after a transaction over several shards, more of them are expected."""
 
 
 def _report(tokens: list[Written]) -> None:
@@ -34,7 +33,8 @@ class JointDisk:
         self.disk = disk
         self.flush_peers = flush_peers
         """Has messages leave before the turn's end."""
-        self._shared_writes_left = 0
+        self.has_several_shards = False
+        """Kept by the driver."""
         self.event_count = 0
         """Kept by the driver: how often a socket had input since the last write."""
         self._load = 0.0
@@ -60,10 +60,6 @@ class JointDisk:
         self._tokens.append(token)
         return False
 
-    def note_cross_shard(self) -> None:
-        """This node coordinates a transaction over several shards, or takes part in one."""
-        self._shared_writes_left = SHARED_WRITES
-
     def write_all(self) -> bool:
         """Writes what was collected. Returns whether it is on the disk, and has been reported."""
         if not self._tokens:
@@ -72,8 +68,7 @@ class JointDisk:
         self.flush_peers()  # they write while this node does
         self._load += (self.event_count - self._load) / AVERAGED_WRITES
         self.event_count = 0
-        self._shared_writes_left = max(0, self._shared_writes_left - 1)
-        if self._shared_writes_left and self._load > BUSY_EVENTS:
+        if self.has_several_shards and self._load > BUSY_EVENTS:
             self.disk.submit(ops, tokens)
             return False
         if not self.disk.write(ops, tokens):
