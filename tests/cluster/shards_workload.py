@@ -25,10 +25,10 @@ START_AMOUNT = 100
 TOTAL = START_AMOUNT * len(ACCOUNTS)
 TRANSFER = """
 local have = tonumber(redis.call('GET', KEYS[1]))
-local amount = tonumber(ARGV[1])
+local target, amount = KEYS[2] or ARGV[1], tonumber(ARGV[#ARGV])
 if have < amount then return 0 end
 redis.call('DECRBY', KEYS[1], amount)
-redis.call('INCRBY', KEYS[2], amount)
+redis.call('INCRBY', target, amount)
 return 1
 """
 
@@ -194,7 +194,7 @@ def transfer(work: Workload, client: Any, rng: Random, process: int) -> None:
     source, target = rng.sample(ACCOUNTS, 2)
     amount = rng.randint(1, 20)
     if rng.random() < 0.5:
-        client.eval(TRANSFER, 2, source, target, amount)
+        client.eval(TRANSFER, rng.choice((1, 2)), source, target, amount)  # an unnamed key is borrowed
         work.count("transfer")
         return
     pipe = client.pipeline(transaction=True)

@@ -1,12 +1,12 @@
 """Which requests over several shards run *home last*, and where (docs/protocol.md, "The choice of a way").
 
 A group commit locks all keys of its scripts for a round trip, and is cheapest per request. A loan costs more, and never
-locks its home's keys. So a script goes to a home only if it has a hot key, as this node's own clients show.
+locks its home's keys. So a script goes to a home only if it has a hot key, as this node's own clients show. Where
+the other shards' keys are often hot too, loans would lock those for one request each, and group commits are better.
 """
 
 from typing import Final
 
-from makoredis.base.ids import ShardId
 from makoredis.base.levels import HOME_LAST
 from makoredis.cluster.node import Node
 from makoredis.server.execute.bounds import needs_caller
@@ -20,6 +20,11 @@ WINDOW_KEYS: Final = 8192
 """After so many keys all counts are halved."""
 HOT_COUNT = 4
 """A key is hot with this count."""
+RIVAL_FACTOR: Final = 8
+"""A hot key of a lender is a *rival* unless the hottest key has so many times its count."""
+RIVAL_SHARE_MAX = 0.08
+"""Of requests with a hot key. Two keys by Zipf's law have twice that share, and TPC-C has a quarter of it."""
+AVERAGED_REQUESTS: Final = 256
 _NEVER: Final = BLOCKING | CENSUS | OPEN | OTHER | TIED | WATCH
 
 
@@ -33,6 +38,7 @@ class Homes:
         self._counts: dict[int, int] = {}
         """By the hash of a key, which may be long."""
         self._key_count = 0
+        self._rival_share = 0.0
 
     def note(self, names: list[Name]) -> None:
         counts = self._counts
@@ -46,23 +52,24 @@ class Homes:
 
     def choose(self, session: Session) -> int:
         """The home of a request that has keys in several shards, named or not; 0: it has none."""
-        has_scripts = session.kinds & SCRIPT != 0
-        if not (has_scripts or session.watches) or not self._may_leave(session):
+        if not (session.kinds & SCRIPT or session.watches) or not self._may_leave(session):
             return 0
         table, names = self._shards.slots.table, session.names()
-        shards = [table.shard_of(name[1]) for name in names]
-        if not shards or not self._shards.coordinator.liveness.hears(shards):
-            return 0
         counts = [self._counts.get(hash(name[1]), 0) for name in names]
-        most = max(counts)
-        if most >= HOT_COUNT or session.mode == HOME:
-            # Of keys that are about as hot, all nodes should pick the same, or two homes would lend to each other.
-            return min([shards[at] for at, count in enumerate(counts) if 2 * count > most] or shards)
-        if has_scripts or not self._shards.coordinator.are_shards_near:
+        most, is_bound = max(counts, default=-1), session.mode == HOME
+        if most < (0 if is_bound else HOT_COUNT):
             return 0
-        # A block with WATCH shares no group commit, but it can share a loan.
-        leaders, node = self._shards.leaders, self._shards.node
-        return next((shard for shard in shards if leaders.of(ShardId(shard))[0] == node), shards[0])
+        shards = [table.shard_of(name[1]) for name in names]
+        if not self._shards.coordinator.liveness.hears(shards):
+            return 0
+        # Of keys that are about as hot, all nodes should pick the same, or two homes would lend to each other.
+        home = min([shards[at] for at, count in enumerate(counts) if 2 * count > most] or shards)
+        if is_bound:
+            return home
+        lent = max([count for at, count in enumerate(counts) if shards[at] != home], default=0)
+        has_rival = lent >= HOT_COUNT and RIVAL_FACTOR * lent >= most
+        self._rival_share += (float(has_rival) - self._rival_share) / AVERAGED_REQUESTS
+        return home if self._rival_share <= RIVAL_SHARE_MAX else 0
 
     def _may_leave(self, session: Session) -> bool:
         """Whether a request needs neither its client's node nor locks, and has not been declined."""

@@ -41,6 +41,7 @@ LIMITS: dict[str, tuple[float, ...]] = {
     "history.LAG_MAX_US": (0,),
     "home_last.LOANS_MAX": (1, 2),
     "homes.HOT_COUNT": (0, 40, 10**9),
+    "homes.RIVAL_SHARE_MAX": (1.0,),
     "limits.COMMANDS_MAX": (1, 3),
     "limits.LOGGED_BYTES_MAX": (10, 100),
     "limits.PIPELINE_SECONDS_MAX": (-1,),

@@ -3,7 +3,9 @@
 from collections import Counter
 from random import Random
 from typing import Any
+from unittest.mock import patch
 
+from makoredis.server.request import homes
 from tests.sim.cluster import crowd
 from tests.sim.cluster.own_requests import Words
 from tests.sim.txn.workload import Operation
@@ -28,6 +30,11 @@ class World(crowd.World):
         self.hot = ["{a}hot", "{b}hot", "{c}hot"]
         self.cold = self.keys
         self.keys = self.hot + self.cold
+
+    def run(self, milliseconds: int = 0) -> None:
+        """Hot keys are lent too."""
+        with patch.object(homes, "RIVAL_SHARE_MAX", 1.0):
+            super().run(milliseconds)
 
     def keys_for(self, rng: Random) -> list[str]:
         return [rng.choice(self.hot), *rng.sample(self.cold, 2)]

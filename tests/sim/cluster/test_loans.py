@@ -67,6 +67,15 @@ def test_the_hot_key_is_never_locked(node, keys):
     assert world.ask(node, ["MGET", *keys]) == ["1"] * len(keys)
 
 
+@pytest.mark.parametrize(("others", "goes_home"), [(1, False), (1000, True)])
+def test_scripts_share_group_commits_if_the_lenders_keys_are_hot_too(others, goes_home):
+    world = SpreadWorld()
+    for first in range(0, 600, 50):
+        clients = [world.send(THIRD, script("b", f"{{c}}{number % others}")) for number in range(first, first + 50)]
+        world.run(100)
+    assert all(map(replies, clients)) and (world.info(HOME, "home_last_requests") > 500) == goes_home
+
+
 def test_the_home_goes_on_while_a_lender_hangs():
     world = HotWorld()
     world.node(LENDER).pause()
