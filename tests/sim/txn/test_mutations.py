@@ -1,4 +1,4 @@
-"""Every rule of the protocol that is broken on purpose must be noticed; the tables are in docs/testing.md."""
+"""Every rule of the protocol that is broken on purpose must be noticed; the tables are in tests/sim/README.md."""
 
 import pytest
 
