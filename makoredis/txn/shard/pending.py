@@ -225,10 +225,14 @@ class PendingList:
         found: dict[tuple[int, bytes], frozenset[int]] = {}
         self._note_rest()
         is_keyed = self.barrier is None and not self.handovers
-        for name in names:
-            if is_keyed and not (is_write and name in self.readers):
+        boxed: Sequence[Any] = names  # so compiled code leaves each tuple as it is
+        for name in boxed:
+            if is_keyed:
                 writer = self.writers.get(name)
                 shards = NO_SHARDS if writer is None or not writer.vector else writer.shards
+                readers = self.readers.get(name) if is_write else None
+                if readers is not None:
+                    shards = shards.union(*[reader.shards for reader in readers])
             else:
                 shards = NO_SHARDS.union(*[item.shards for item in self.seen_on([name], is_write=is_write)])
             if shards:
