@@ -158,6 +158,8 @@ def test_no_password_or_value_appears_and_no_text_forges_a_line(server, admin, l
     for words in [
         ["ACL", "SETUSER", "eve", "hidden"],
         ["ACL", "SETUSER", ">hidden"],
+        ["ACL", "SETUSER", "eve on >hidden ~*"],
+        ["ACL", "DELUSER", "nobody", ">hidden"],
         ["ACL", "SETUSER", "eve", "(>hidden)"],
         ["ACL", "SETUSER", "eve", f"#{hashed}", f"!{hashed}", ">hidden", "<hidden"],
         ["CONFIG", "SET", "masterauth", "hidden", "masteruser", "hidden"],

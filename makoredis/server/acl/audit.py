@@ -4,6 +4,7 @@ A line is written on the client's node, with the command's reply. Only names and
 table that allows them command by command, and only the code from an error: its text may quote a password.
 """
 
+import re
 import time
 from collections.abc import Sequence
 from functools import partial
@@ -50,9 +51,11 @@ _SHOWN_COUNTS = {
     **dict.fromkeys(("MAKO|SET", "MAKO|UNSET", "MAKO|JOIN", "MAKO|RECOVER", "MAKO|DEFINE", "FUNCTION|DELETE"), 1),
     **dict.fromkeys(("MAKO|ADD", "MAKO|REMOVE", "MAKO|REPLACE", "MAKO|PROMOTE", "MAKO|TRANSFER"), WORDS_MAX),
     **dict.fromkeys(("MAKO|ADDSHARD", "MAKO|REMOVESHARD", "MAKO|MOVE", "MAKO|DRAIN", "MAKO|UNDRAIN"), WORDS_MAX),
-    **dict.fromkeys(("MAKO|ARCHIVE", "MAKO|BALANCER", "ACL|DELUSER", "SWAPDB"), WORDS_MAX),
+    **dict.fromkeys(("MAKO|ARCHIVE", "MAKO|BALANCER", "SWAPDB"), WORDS_MAX),
 }
 """How many of their first arguments are names or numbers."""
+_has_password = re.compile(rb"(?:^|[\s(])[><#!]").search
+"""Whether a word has a rule with a password or its hash, also where rules were quoted as one word."""
 _NOT_RUN = (b"-EXECABORT", b"*-1", b"_")
 """Replies of EXEC."""
 _STARTED = b"started"
@@ -186,8 +189,8 @@ def _shown(route: Route, words: list[bytes], reply: bytes, *, has_succeeded: boo
     if route.name == "CONFIG|SET":
         names = [word.lower() for word in words[::2]]
         return [name for name in names if (text := name.decode("latin-1")) in PARAMETERS or text in ALIASES]
-    if route.name == "ACL|SETUSER":
-        return [HIDDEN if word[:1] in b"><#!" else word for word in words[: None if has_succeeded else 1]]
+    if route.name in ("ACL|SETUSER", "ACL|DELUSER"):
+        return [HIDDEN if _has_password(word) else word for word in words[: None if has_succeeded else 1]]
     if route.name == "FUNCTION|LOAD":
         return reply.split(b"\r\n")[1:2] if has_succeeded else []  # the library's name
     return words[: _SHOWN_COUNTS.get(route.name, 0)]
