@@ -242,6 +242,10 @@ def test_a_copy_that_may_differ_is_not_reported_as_complete(tmp_path, node):
         replica.config_resetstat()
         error = wait_replica(node, replica, status=1)["error"]
         assert "needs `databases 10`" in error and "lacks JSON.SET" in error and "needs JSON.SET" in master.output()
+        replica.config_set("replica-ignore-maxmemory", "no", "maxmemory-policy", "allkeys-lru", "maxmemory", 1)
+        wait_for(lambda: replica.info("stats")["evicted_keys"], "it evicts")
+        replica.config_set("maxmemory", 0)
+        assert "has evicted" in wait_replica(node, replica, status=1)["error"]
 
 
 def psync(port, id="?", offset=-1):

@@ -107,6 +107,28 @@ def write_every_type(client):
     client.function_load(LIBRARY)
 
 
+def test_a_limit_on_clients_does_not_close_the_tool(tmp_path, pair):
+    source, standby = pair
+    with source.client() as client, standby.client() as other, following(tmp_path, source, standby):
+        client.set("long", bytes(5 << 20))
+        try:
+            for each in (client, other):
+                each.config_set("maxmemory-clients", "1mb")
+            client.copy("long", "copy")
+            wait_for(lambda: other.strlen("copy") == 5 << 20, "the copy has arrived")
+        finally:
+            for each in (client, other):
+                each.config_set("maxmemory-clients", 0)
+
+
+def test_a_switch_compares_the_keys_without_the_node_that_was_named(tmp_path, pair):
+    with Cluster(tmp_path / "source").start() as source, following(tmp_path, source[1], pair[1], "--verify") as process:
+        catch_up(source[2], pair[1])
+        source[1].kill()
+        catch_up(source[2], pair[1])
+        assert stop(process, signal.SIGINT) == 0 and "1 keys verified" in process.output()
+
+
 def test_every_type_is_copied_and_followed(tmp_path, pair):
     source, standby = pair
     with source.client() as client, standby.client() as other:

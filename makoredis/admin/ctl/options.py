@@ -68,7 +68,7 @@ def _parser() -> argparse.ArgumentParser:
     recovery.add_parser(commands.add)
     commands.add("finalize", "end a rolling upgrade: enable the new features, and give up the way back")
     commands.add("snapshot", "write a checkpoint on the node at --host and --port")
-    each = commands.add("each", "run a Redis command on every node, to change per-node settings such as users")
+    each = commands.add("each", "run a Redis command on every node, to change per-node settings such as loglevel")
     each.add_argument("words", nargs=argparse.REMAINDER, metavar="COMMAND", help="for example: CONFIG SET timeout 60")
     backup = commands.add("backup", "write a consistent backup to a file")
     backup.add_argument("file", type=arguments.file, help="the file to write")

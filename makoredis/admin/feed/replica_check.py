@@ -78,6 +78,8 @@ def _problems(replica: Address, receipt: Receipt) -> list[str]:
         problems.append(f"it lacks {', '.join(missing)}, and has dropped the transactions with them")
     if errors := int(info.get("unexpected_error_replies", 0)):
         problems.append(f"{errors:,} commands of a master have failed there since its start or CONFIG RESETSTAT")
+    if evicted := int(info.get("evicted_keys", 0)):
+        problems.append(f"it has evicted {evicted:,} keys since its start or CONFIG RESETSTAT")
     if info.get("slave_read_only") == "0":
         problems.append("its clients may write (replica-read-only no)")
     if receipt.left_out:

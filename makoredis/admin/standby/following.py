@@ -189,6 +189,7 @@ class Following:
                 self._apply_up_to(writer, self._feed.present_ts())
                 return ""
             with closing(Feed(self._source, Subscription(), CATCH_UP_SECONDS, report)) as second:
+                second.add_members(self._feed.members())
                 second.start(None)
                 with second.snapshot() as snapshot:
                     self._apply_up_to(writer, second.ts)

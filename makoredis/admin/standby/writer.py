@@ -175,5 +175,8 @@ def _check(replies: list[Reply]) -> list[Reply]:
     for reply in replies:
         if isinstance(reply, Error):
             text = error_text(reply).removeprefix(_ABORTED)
-            raise Refused(text) if text.startswith(_TRANSIENT) else Failed(f"the standby has refused a write: {text}")
+            if text.startswith(_TRANSIENT):
+                raise Refused(text)
+            remedy = "; raise the standby's maxmemory, and run the same command again" if "maxmemory" in text else ""
+            raise Failed(f"the standby has refused a write: {text.partition(';')[0] if remedy else text}{remedy}")
     return replies

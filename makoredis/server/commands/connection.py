@@ -59,6 +59,7 @@ def mako_restore(server: "Server", session: Session, *options: bytes) -> Reply:
     if options and (len(options) > 1 or options[0].upper() != b"OVERCOMMIT"):
         raise SYNTAX_ERROR
     session.is_restoring, session.ignores_maxmemory = True, bool(options)
+    session.is_tool = True
     size_max = server.node.metadata.core.entry_bytes_max
     session.parser.set_limits(RequestLimits(size_max, size_max))
     reserve = server.node.settings.disk_free_bytes_min

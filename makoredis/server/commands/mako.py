@@ -560,6 +560,7 @@ def mako_backup(server: "Server", session: Session, action: bytes) -> Reply:
         raise ClientError("ERR syntax error: MAKO BACKUP BEGIN | READ | END")
     if session.in_exec:
         raise ClientError("ERR Command not allowed inside a transaction")
+    session.is_tool = True
     if word == b"BEGIN":
         server.backups.begin(session)
     else:
@@ -569,6 +570,7 @@ def mako_backup(server: "Server", session: Session, action: bytes) -> Reply:
 
 @session_command("MAKO|ARCHIVE", "Keeps and returns this node's log for `makoctl archive`, or forgets an archive.")
 def mako_archive(server: "Server", session: Session, action: bytes, argument: bytes) -> Reply:
+    session.is_tool = True
     return server.archives.command(session, action.upper(), argument)
 
 

@@ -97,7 +97,8 @@ class ClientLimit:
         if not self._time.is_due():
             return
         started = thread_time()
-        sizes = [(session_bytes(each), each) for each in self._clients.by_id.values() if not each.is_internal]
+        sessions = [each for each in self._clients.by_id.values() if not (each.is_internal or each.is_tool)]
+        sizes = [(session_bytes(each), each) for each in sessions]
         total = sum(map(itemgetter(0), sizes))
         self._time.spend(thread_time() - started)
         if total < self.limit:

@@ -206,6 +206,8 @@ class Session(Request):
         """How many queued commands EXEC is running, whose replies are elements of one array; 0: it is not."""
         self.is_monitor = False
         self.no_evict = False
+        self.is_tool = False
+        """Whether it copies data in or out. As a replica in Redis, it is exempt from `maxmemory-clients`."""
         self.reply_mode = ""
         """"" on; "off"; "skip" this request's; "skip_next" the next one's (CLIENT REPLY)."""
         self.reply_mode_waiting = ""
