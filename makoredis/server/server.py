@@ -7,6 +7,7 @@ way are the callbacks here. Only command handlers and INFO take the `Server`.
 import secrets
 import socket
 from collections.abc import Callable
+from functools import partial
 from pathlib import Path
 from typing import Any, Protocol
 
@@ -40,6 +41,7 @@ from makoredis.cluster.net.messages import (
     Holds,
     SettingsNews,
     SettingsRequest,
+    ToShard,
 )
 from makoredis.cluster.net.messages import Listeners as ListenersMessage
 from makoredis.cluster.net.own_address import OwnAddress
@@ -244,6 +246,7 @@ class Server(Stages):
         of_propagation = self._announcing(SETTINGS, self.settings.propagation.peer_message)
         receivers: dict[type, Callable[[NodeId, Any], None]] = {
             Submit: self._take_batch,
+            ToShard: partial(self._take_for_shard, node.inbox.receivers[ToShard]),
             BatchAnswered: self.router.batch_answered,
             BatchRecorded: self.router.batch_recorded,
             AwaitKeys: self.leader.register,
@@ -264,9 +267,17 @@ class Server(Stages):
         node.inbox.receivers.update(receivers)
 
     def _take_batch(self, sender: NodeId, message: Submit) -> None:
-        if self.node.shards.roster.is_archived:
-            self.clock.advance()  # its requests may have begun after this turn did
+        self._keep_real_time()
         self.leader.take(sender, message)
+
+    def _take_for_shard(self, receiver: Callable[[NodeId, Any], None], sender: NodeId, message: ToShard) -> None:
+        self._keep_real_time()
+        receiver(sender, message)
+
+    def _keep_real_time(self) -> None:
+        """Requests that were just read may have begun after this turn did, and an archive's moments must show that."""
+        if self.node.shards.roster.is_archived:
+            self.clock.advance()
 
     def _announcing(self, stage: int, receiver: Callable[[NodeId, Any], None]) -> Callable[[NodeId, Any], None]:
         def receive(sender: NodeId, message: Any) -> None:
@@ -392,6 +403,7 @@ class Server(Stages):
             self.feed.ask()
         if self._has_cold:
             self.prefetch.release()
+        self._keep_real_time()
         self.router.end_turn()
         while self.waiting.has_work():
             self.waiting.serve()

@@ -42,8 +42,14 @@ def _leaders(server: Command) -> list[int]:
 
 def _client_id_from(source: str, server: Command) -> int:
     with socket.create_connection((server.host, server.port), WAIT_SECONDS, (source, 0)) as connection:
-        connection.sendall(b"CLIENT ID\r\n")
-        return int(connection.recv(64)[1:])
+
+        def answer():
+            """A worker that takes longer than a quarter of a second to start says LOADING meanwhile."""
+            connection.sendall(b"CLIENT ID\r\n")
+            reply = connection.recv(64)
+            return not reply.startswith(b"-LOADING") and reply
+
+        return int(wait_for(answer, "the worker has started")[1:])
 
 
 def test_an_existing_directory_is_divided_among_workers_and_merged_again(tmp_path: Path) -> None:

@@ -65,6 +65,28 @@ def test_a_leader_whose_clock_is_behind_goes_on_from_its_predecessors_time(fault
     assert shown[0] < shown[1] and first_id <= world.ask(successor.id, "XADD second * f v")
 
 
+@pytest.mark.parametrize("node", [1, 2], ids=["its own client", "a peer's"])
+def test_an_archived_timestamp_is_not_from_before_its_request_was_read(node):
+    """A process may be descheduled between the start of a turn and its reads."""
+    world = World(shards=3, spreads_leaders=False)
+    leader, began_us = world.node(1), []
+    for process in world.up():
+        process.begin_archiving()
+    world.until(lambda: all(world.leader(shard) is leader for shard in (1, 2, 3)))
+    world.run(1000)
+
+    def begin_late(begin=leader.server.begin_turn):
+        begin()
+        leader.stalled_us += 20 * MS
+        if not leader.group(2).participant.clock.last > sent_us:
+            began_us.append(EPOCH_US + world.clock.now + leader.stalled_us)
+
+    leader.server.begin_turn, sent_us = begin_late, EPOCH_US + world.clock.now
+    client = world.send(node, "MULTI", "INCR a", "INCR c", "EXEC")
+    world.until(lambda: leader.group(2).participant.clock.last > sent_us)
+    assert leader.group(2).participant.clock.last >= began_us[-1], client
+
+
 def test_a_leadership_transfer_lets_no_key_expire_early():
     world = World()
     successor = world.follower()
