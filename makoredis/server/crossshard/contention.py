@@ -6,7 +6,8 @@
 
 Conflicts are not settled here: all shards take transactions in one order, so a hot key costs what a cold one does.
 
-* Requests share their `Rounds` if they need the same nodes, so none waits for a shard that it does not need.
+* Requests share their `Rounds` if they and their clients need the same nodes, so none waits for a shard that it
+  does not need.
 * Clients that use all shards anyway share *mixed* rounds, while nodes are near and prompt, and shards can fail over.
 * Where leaders are far away, a round takes too long to wait for. Only groups that queue for locks have rounds there,
   and these end with the votes.
@@ -38,6 +39,7 @@ time, so with a single one the key would be idle during replication."""
 FAILOVER_VOTERS_MIN: Final = 3
 ROAMING_SHARDS: Final = 5
 """A client that has lately used so many shards counts as using all."""
+_ANY_NODE: Final = -(1 << 40)
 _ALL_NODES: Final[frozenset[int]] = frozenset()
 
 
@@ -58,7 +60,7 @@ class Contention:
         self._coordinator = node.shards.coordinator
         self._ready: list[Member] = []
         self._rounds: dict[frozenset[int], Rounds] = {_ALL_NODES: Rounds()}
-        """By the other nodes that their requests need."""
+        """By the nodes that their requests need and, negated, the others that their clients use."""
         self._round_size = ROUND_SIZE_FIRST
         self._has_changed = False
         """Whether a round may have become due."""
@@ -127,6 +129,11 @@ class Contention:
                 self._add_alone(member)
                 continue
             nodes = frozenset([shards.node, *[shards.leaders.of(ShardId(shard))[0] for shard in member.divided]])
+            # Its keys may show pending work of the other shards that its client uses, and a group would inherit that.
+            used = member.session.used_shards.among(shards.slots.shards)
+            if len(used) > len(member.divided):
+                others = {shards.leaders.of(ShardId(shard))[0] for shard in used} - nodes
+                nodes = nodes.union([_ANY_NODE] if len(used) >= shard_count and others else [-node for node in others])
             rounds = self._rounds.get(nodes) or self._rounds.setdefault(nodes, Rounds())
             rounds.waiting.append(member)
 

@@ -1,5 +1,6 @@
 """The shards that a client has lately used in its requests over several (`crossshard.contention`)."""
 
+from collections.abc import Sequence
 from typing import Final
 
 REQUESTS_MIN: Final = 16
@@ -27,3 +28,8 @@ class UsedShards:
         if self._newer | self._older != before:
             self._shard_count = (self._newer | self._older).bit_count()
         return self._shard_count
+
+    def among(self, shards: Sequence[int]) -> list[int]:
+        """Those that it has used, and perhaps others whose numbers differ by `BITS`."""
+        used = self._newer | self._older
+        return [shard for shard in shards if used >> shard % BITS & 1]

@@ -16,6 +16,8 @@ from tests.sim.cluster.world import World as Cluster
 FAULT_MS = 1200
 WAIT_MS_MAX = 120
 """A quarter of the election timeout."""
+WAIT_MS_MAX_BESIDE_USERS = 250
+"""Their places hold the watermark back until their coordinator finds the shard late, or their prepare times out."""
 RATE_SHARE_MIN = 0.6
 TRANSFER = b"redis.call('DECR', KEYS[1]) return redis.call('INCR', KEYS[2])"
 REQUESTS = {
@@ -92,7 +94,8 @@ class World:
         self._fail(victim)
         rate = self._rate(clients, FAULT_MS)
         waited_ms = max(client.waited_us() for client in clients) // MS
-        assert waited_ms <= WAIT_MS_MAX, f"a bystander has waited for {waited_ms} ms"
+        wait_ms_max = WAIT_MS_MAX_BESIDE_USERS if self.drawn["users"] else WAIT_MS_MAX
+        assert waited_ms <= wait_ms_max, f"a bystander has waited for {waited_ms} ms"
         if not (self.drawn["users"] and self.drawn["fault"] == "slow"):
             assert rate >= RATE_SHARE_MIN * usual, f"the bystanders have {rate / usual:.2f} of their rate"
 
