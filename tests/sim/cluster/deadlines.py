@@ -95,6 +95,11 @@ class World(crowd.World):
         self.taken_us: dict[bytes, int] = {}
         """By lease, when its taker was answered."""
 
+    def _set_clocks(self) -> None:
+        """A standalone node follows a wall clock that is set back, as Redis does."""
+        if len(self.members) > 1:
+            super()._set_clocks()
+
     def _make_clients(self) -> list[Any]:
         return [Client(self, number) for number in range(self.rng.choice((6, 15)))]
 
