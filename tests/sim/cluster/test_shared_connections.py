@@ -23,12 +23,17 @@ def said(world: SpreadWorld, *requests: str | list[str], milliseconds: int = 200
     return [str(reply).split()[0] if isinstance(reply, Exception) else reply for reply in replies(client)]
 
 
+def coordinated(world: SpreadWorld) -> int:
+    """By the client's node, or by the home of a key that its scripts name often."""
+    return sum(world.info(node, "coordinated_transactions") for node in world.members)
+
+
 def test_all_kinds_of_request_are_one_transaction(world: SpreadWorld) -> None:
     answers = said(world, "SET a 10", *TRANSFER, "PING", COUNT, "MGET a b c", *TRANSFER, "GET c")
     queued = ["OK", "QUEUED", "QUEUED"]
     assert answers == ["OK", *queued, [9, 1], "PONG", 1, ["9", "1", "1"], *queued, [8, 2], "2"]
-    assert world.info(1, "coordinated_transactions") == 1
-    stats = world.ask(1, "INFO commandstats")
+    assert coordinated(world) == 1
+    stats = "".join(world.ask(node, "INFO commandstats") for node in world.members)
     assert all(f"cmdstat_{name}:calls=2," in stats for name in ("multi", "decr", "exec"))
 
 
@@ -60,7 +65,7 @@ def test_nothing_is_cut_within_a_transaction(world: SpreadWorld, monkeypatch: py
     monkeypatch.setattr(constants, "PIPELINE_SECONDS_MAX", -1)
     answers = said(world, *(*TRANSFER[:-1], "EVAL return(0) 0", "EXEC") * 3)  # with a script it runs in a workspace
     assert answers[4::5] == [[-1, 1, 0], [-2, 2, 0], [-3, 3, 0]]
-    assert world.info(1, "coordinated_transactions") == 3
+    assert coordinated(world) == 3
 
 
 def test_what_transactions_publish_is_heard_in_order(world: SpreadWorld) -> None:
