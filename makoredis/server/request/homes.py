@@ -21,9 +21,9 @@ WINDOW_KEYS: Final = 8192
 HOT_COUNT = 4
 """A key is hot with this count."""
 RIVAL_FACTOR: Final = 8
-"""A hot key of a lender is a *rival* unless the hottest key has so many times its count."""
+"""A lender's key that was named before is a *rival*, unless the hottest key has so many times its count."""
 RIVAL_SHARE_MAX = 0.08
-"""Of requests with a hot key. Two keys by Zipf's law have twice that share, and TPC-C has a quarter of it."""
+"""Of requests with a hot key. Two keys by Zipf's law have 0.2, and TPC-C has less than 0.01."""
 AVERAGED_REQUESTS: Final = 256
 _NEVER: Final = BLOCKING | CENSUS | OPEN | OTHER | TIED | WATCH
 
@@ -39,6 +39,9 @@ class Homes:
         """By the hash of a key, which may be long."""
         self._key_count = 0
         self._rival_share = 0.0
+        self._averaged = AVERAGED_REQUESTS // 8
+        """The first requests count for more."""
+        self._has_rivals = False
 
     def note(self, names: list[Name]) -> None:
         counts = self._counts
@@ -67,9 +70,12 @@ class Homes:
         if is_bound:
             return home
         lent = max([count for at, count in enumerate(counts) if shards[at] != home], default=0)
-        has_rival = lent >= HOT_COUNT and RIVAL_FACTOR * lent >= most
-        self._rival_share += (float(has_rival) - self._rival_share) / AVERAGED_REQUESTS
-        return home if self._rival_share <= RIVAL_SHARE_MAX else 0
+        has_rival = lent > 1 and RIVAL_FACTOR * lent >= most
+        self._averaged = min(self._averaged + 1, AVERAGED_REQUESTS)
+        self._rival_share += (float(has_rival) - self._rival_share) / self._averaged
+        # Loans and groups that want the same keys hold each other up, so the choice must not flicker.
+        self._has_rivals = self._rival_share > (RIVAL_SHARE_MAX / 2 if self._has_rivals else RIVAL_SHARE_MAX)
+        return 0 if self._has_rivals else home
 
     def _may_leave(self, session: Session) -> bool:
         """Whether a request needs neither its client's node nor locks, and has not been declined."""

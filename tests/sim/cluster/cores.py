@@ -284,6 +284,7 @@ class Cluster(World):
         """Puts a warehouse for each shard straight into the replicas. Returns requests like `requests_of`."""
         workload, first, replicas = Tpcc(self.shards, TPCC_SCALE), self.node(1), {}
         for process in self.up():
+            process.node.balancer.tick = lambda now, is_full: None  # a replica that moves would lack these rows
             for shard, local in process.node.shards.snapshot.local.items():
                 replicas.setdefault(shard, []).append(Access(local.space, Random(0)))
         for row in workload.rows():

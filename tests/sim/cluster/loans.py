@@ -33,7 +33,7 @@ class World(crowd.World):
 
     def run(self, milliseconds: int = 0) -> None:
         """Hot keys are lent too."""
-        with patch.object(homes, "RIVAL_SHARE_MAX", 1.0):
+        with patch.object(homes, "RIVAL_SHARE_MAX", 2.0):
             super().run(milliseconds)
 
     def keys_for(self, rng: Random) -> list[str]:

@@ -9,6 +9,7 @@ from makoredis.data.slots import slot_of
 from makoredis.server.crossshard.home_keys import HomeKeys
 from makoredis.server.crossshard.home_run import HomeRun
 from makoredis.server.crossshard.workspace import Scratch
+from makoredis.server.request import homes
 from makoredis.txn.shard.commit.home import Home
 from makoredis.txn.shard.commit.lending import Lending
 from tests.sim.cluster import loans
@@ -22,6 +23,12 @@ COUNT_ALL = "local last for _, key in ipairs(KEYS) do last = redis.call('INCR', 
 
 def script(*keys, text=COUNT_ALL):
     return ["EVAL", text, str(len(keys)), *keys]
+
+
+@pytest.fixture(autouse=True)
+def lenders_may_be_hot(monkeypatch):
+    """The scenarios repeat their few keys."""
+    monkeypatch.setattr(homes, "RIVAL_SHARE_MAX", 2.0)
 
 
 class HotWorld(SpreadWorld):
@@ -68,7 +75,8 @@ def test_the_hot_key_is_never_locked(node, keys):
 
 
 @pytest.mark.parametrize(("others", "goes_home"), [(1, False), (1000, True)])
-def test_scripts_share_group_commits_if_the_lenders_keys_are_hot_too(others, goes_home):
+def test_scripts_share_group_commits_if_the_lenders_keys_are_hot_too(others, goes_home, monkeypatch):
+    monkeypatch.undo()
     world = SpreadWorld()
     for first in range(0, 600, 50):
         clients = [world.send(THIRD, script("b", f"{{c}}{number % others}")) for number in range(first, first + 50)]
