@@ -46,6 +46,8 @@ class HomeLast:
         self.coordinator = leader.shards.coordinator
         self.committed_loans = 0
         self.committed_requests = 0
+        self.rivals_until = 0.0
+        """Kept by `homes`: until when this node's clients use group commits on hot keys, which are then never free."""
         self._waiting: dict[Kind, list[Guest]] = {}
         self._in_flight: dict[Kind, Loan] = {}
         """Those that wait for their lenders' votes."""
@@ -102,8 +104,9 @@ class HomeLast:
     def _is_overdue(self, guest: Guest) -> bool:
         """Whether a guest had better not wait any longer. Its keys may have moved away, too."""
         seconds = self.shards.turn_began - guest.since
-        if seconds * 1e6 <= PLACES_PATIENCE_US:
-            return False
+        has_rivals = self.shards.turn_began < self.rivals_until
+        if seconds * 1e6 <= PLACES_PATIENCE_US or has_rivals:
+            return has_rivals
         participant = guest.participant
         is_there = participant.in_place.may_queue(guest.own, is_exclusive=True)
         is_there = is_there or len(participant.in_place.locked(guest.own, is_exclusive=True)) > 0

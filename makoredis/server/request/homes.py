@@ -9,6 +9,7 @@ from typing import Final
 
 from makoredis.base.levels import HOME_LAST
 from makoredis.cluster.node import Node
+from makoredis.server.crossshard.home_last import HomeLast
 from makoredis.server.execute.bounds import needs_caller
 from makoredis.server.lookup.keys import Name
 from makoredis.server.lookup.reach import BLOCKING, CENSUS, OPEN, OTHER, SCRIPT, TIED, WATCH
@@ -24,6 +25,8 @@ RIVAL_FACTOR: Final = 8
 """A lender's key that was named before is a *rival*, unless the hottest key has so many times its count."""
 RIVAL_SHARE_MAX = 0.08
 """Of requests with a hot key. Two keys by Zipf's law have 0.2, and TPC-C has less than 0.01."""
+RIVALS_SECONDS: Final = 0.5
+"""So long after the last rival, scripts go to homes again."""
 AVERAGED_REQUESTS: Final = 256
 _NEVER: Final = BLOCKING | CENSUS | OPEN | OTHER | TIED | WATCH
 
@@ -31,7 +34,8 @@ _NEVER: Final = BLOCKING | CENSUS | OPEN | OTHER | TIED | WATCH
 class Homes:
     """How often this node's clients have lately named each key in scripts."""
 
-    def __init__(self, node: Node, scripting: Scripting) -> None:
+    def __init__(self, node: Node, scripting: Scripting, home_last: HomeLast) -> None:
+        self._home_last = home_last
         self._node = node
         self._shards = node.shards
         self._scripting = scripting
@@ -41,7 +45,6 @@ class Homes:
         self._rival_share = 0.0
         self._averaged = AVERAGED_REQUESTS // 8
         """The first requests count for more."""
-        self._has_rivals = False
 
     def note(self, names: list[Name]) -> None:
         counts = self._counts
@@ -71,11 +74,18 @@ class Homes:
             return home
         lent = max([count for at, count in enumerate(counts) if shards[at] != home], default=0)
         has_rival = lent > 1 and RIVAL_FACTOR * lent >= most
+        return 0 if self._has_rivals(is_one=has_rival) else home
+
+    def _has_rivals(self, *, is_one: bool) -> bool:
+        """Counts a request. Loans and groups on the same keys hold each other up, so the answer must not flicker."""
+        now, home_last = self._shards.turn_began, self._home_last
+        if 0 < home_last.rivals_until <= now:
+            home_last.rivals_until, self._rival_share, self._averaged = 0.0, 0.0, AVERAGED_REQUESTS // 8
         self._averaged = min(self._averaged + 1, AVERAGED_REQUESTS)
-        self._rival_share += (float(has_rival) - self._rival_share) / self._averaged
-        # Loans and groups that want the same keys hold each other up, so the choice must not flicker.
-        self._has_rivals = self._rival_share > (RIVAL_SHARE_MAX / 2 if self._has_rivals else RIVAL_SHARE_MAX)
-        return 0 if self._has_rivals else home
+        self._rival_share += (float(is_one) - self._rival_share) / self._averaged
+        if is_one and self._rival_share > (RIVAL_SHARE_MAX / 2 if home_last.rivals_until else RIVAL_SHARE_MAX):
+            home_last.rivals_until = now + RIVALS_SECONDS
+        return home_last.rivals_until > 0
 
     def _may_leave(self, session: Session) -> bool:
         """Whether a request needs neither its client's node nor locks, and has not been declined."""

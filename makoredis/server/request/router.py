@@ -95,7 +95,7 @@ class Router:
         self.slots = node.shards.slots
         self.scripting = leader.handlers.scripting
         self.paths = Paths(node, conditions, self.scripting, snapshot)
-        self.homes = Homes(node, self.scripting)
+        self.homes = Homes(node, self.scripting, scheduler.home_last)
         self.hold: Callable[[Session], bool] | None = None
         """While values may be on disk: whether a READONLY session has to wait for some, until `resume`."""
         self._redirects_all = node.settings.redirects

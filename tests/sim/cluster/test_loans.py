@@ -82,6 +82,9 @@ def test_scripts_share_group_commits_if_the_lenders_keys_are_hot_too(others, goe
         clients = [world.send(THIRD, script("b", f"{{c}}{number % others}")) for number in range(first, first + 50)]
         world.run(100)
     assert all(map(replies, clients)) and (world.info(HOME, "home_last_requests") > 500) == goes_home
+    world.run(1000)
+    before = world.info(HOME, "home_last_requests")
+    assert world.ask(THIRD, script("b", "{c}new")) == 1 and world.info(HOME, "home_last_requests") == before + 1
 
 
 def test_the_home_goes_on_while_a_lender_hangs():
