@@ -334,7 +334,8 @@ def run_random_commands(folder, source, standby, seed, only):
         check_equal(source, standby, done)
 
 
-@pytest.mark.parametrize("seed", [1, *(pytest.param(seed, marks=LONG) for seed in range(2, 5))])
+@LONG
+@pytest.mark.parametrize("seed", range(1, 5))
 def test_every_read_has_the_right_total_under_faults_on_both_sides(tmp_path, seed):
     rng, totals, keys = Random(seed), [], [f"account:{number}" for number in range(ACCOUNTS)]
     a = Cluster(tmp_path / "a", proxied=True, **SETTINGS)
