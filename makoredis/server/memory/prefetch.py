@@ -331,7 +331,8 @@ def _changed(space: Keyspace, effects: list[Effect]) -> Iterator[Place]:
     """The keys whose values these effects need."""
     for effect in effects:
         if isinstance(effect, MoveValue):
-            yield space.by_id[effect.source_db], effect.source
+            if effect.source_db != SLOT_TABLE_DB:  # a staged value is never cold
+                yield space.by_id[effect.source_db], effect.source
         elif effect.key is not None and effect.db != SLOT_TABLE_DB and type(effect) not in _NEEDS_NO_VALUE:
             yield space.by_id[effect.db], effect.key
 
