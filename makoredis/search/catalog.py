@@ -23,6 +23,11 @@ def dictionary_entry(name: bytes) -> bytes:
     return _DICTIONARY + name
 
 
+def name_of_entry(entry: bytes) -> bytes:
+    """The name of the index or dictionary that is stored under it."""
+    return entry[1:]
+
+
 def definitions(catalog: Mapping[bytes, bytes]) -> Iterator[Definition]:
     """All indexes, in the order in which they were made."""
     for name, content in catalog.items():

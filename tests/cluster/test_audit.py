@@ -32,6 +32,9 @@ def test_events_are_logged_where_the_client_is(tmp_path, shards):
             client.pipeline(transaction=False).set("a", 1).fcall("wipe", 1, "a").incr("a").execute()
             assert client.get("a") == b"1"
             client.pipeline().set("a", 1).flushall().execute()
+            client.execute_command("FT.CREATE", "index", "SCHEMA", "name", "TAG")
+            client.eval("redis.call('FT.ALIASADD', 'current', 'index')", 0)
+            client.execute_command("FT.DROPINDEX", "index", "DD")
             client.flushall()
             http = Http(node.settings["http_port"])
             assert http("POST", "/nodes", {"id": 1, "address": "127.0.0.1:1"}, basic("ann", "pass")).status == 409
@@ -43,11 +46,18 @@ def test_events_are_logged_where_the_client_is(tmp_path, shards):
                     ("FLUSHDB", "ok", "lua"),
                     ("FLUSHDB", "ok", "lua"),
                     ("FLUSHALL", "ok", "multi"),
+                    ("FT.CREATE", "ok", "toplevel"),
+                    ("FT.ALIASADD", "ok", "lua"),
+                    ("FT.DROPINDEX", "ok", "toplevel"),
                     ("FLUSHALL", "ok", "toplevel"),
                     ("AUTH", "ok", None),
                     ("MAKO ADD", "failed", "toplevel"),
                 ]
             ]
+            client.eval("redis.call('FT.CONFIG', 'SET', 'MINPREFIX', ARGV[1])", 1, "a", 10 + node.id)
+            assert {*log.take("command", "context")} == {("FT.CONFIG", "lua")}  # each run of the script sets it
+            prefixes = [each.client().config_get("search-min-prefix")["search-min-prefix"] for each in cluster.nodes]
+            assert [each == str(10 + node.id) for each in prefixes] == [each is node for each in cluster.nodes]
             assert not any(each.take() for each in logs.values())
 
         with Archiver(tmp_path).start(cluster[1]) as archiver:

@@ -9,7 +9,11 @@ import pytest
 import redis
 
 from makoredis.base.config import load_config
+from makoredis.commands.lua.run import script_commands
+from makoredis.server.acl.audit import event_of
 from makoredis.server.acl.audit_file import SOURCE_FAILURES_MAX
+from makoredis.server.lookup.reach import OTHER
+from makoredis.server.lookup.routes import Routes
 from resp.encode import encode_command
 from tests.audit import AuditLog
 from tests.cluster.archiving import ctl
@@ -77,10 +81,55 @@ def test_each_kind_of_event_has_its_outcome(server, admin, log):
         (["MAKO", "REMOVE", 2], "members", "failed", ["2"]),
         (["DEBUG", "RELOAD"], "admin", "failed", None),
         (["ACL", "LOG", "RESET"], "admin", "ok", None),
+        (["MAKO", "DEFINE", "ii", ""], "restore", "ok", ["i"]),
+        (["FT.CONFIG", "SET", "timeout", "x"], "parameters", "failed", ["search-timeout"]),
+        (["FT.DROPINDEX", "i"], "indexes", "failed", ["i"]),
         (["ACL", "DELUSER", "bob"], "users", "ok", ["bob"]),
     ]:
         attempt(admin, *words)
         assert log.take("event", "outcome", "arguments") == [tuple(expected)], words
+
+
+@pytest.mark.parametrize("context", ["toplevel", "multi", "lua"])
+def test_indexes_and_the_parameters_of_search(admin, log, context):
+    for line, *expected in [
+        ("FT.CREATE i SCHEMA hidden TEXT", ("indexes", ["i"])),
+        ("FT.ALTER i SCHEMA ADD other TAG", ("indexes", ["i"])),
+        ("FT.ALIASADD current i", ("indexes", ["current", "i"])),
+        ("FT.SYNUPDATE i group hidden word", ("indexes", ["i"])),
+        ("FT.DICTADD words hidden", ("indexes", ["words"])),
+        ("FT.DROPINDEX i DD", ("indexes", ["i", "DD"])),
+        ("FT.CONFIG set MINPREFIX 3", ("parameters", ["search-min-prefix"])),
+        ("SWAPDB 0 1", ("flush", ["0", "1"])),
+        ("SLOWLOG RESET", ("admin", None)),
+        ("FT.CONFIG GET *",),
+        ("FT.SUGADD key hidden 1",),
+        ("SLOWLOG LEN",),
+    ]:
+        if context == "multi":
+            admin.pipeline().execute_command(*line.split()).execute()
+        else:
+            admin.execute_command(*["EVAL", "return redis.call(unpack(ARGV))", 0] * (context == "lua"), *line.split())
+        lines = [each for each in log.take("event", "arguments", "outcome", "context") if each[0] != "login"]
+        assert lines == [(*each, "ok", context) for each in expected], line
+
+
+def test_no_audited_command_bypasses_the_dispatcher_or_the_check_in_scripts():
+    in_scripts = script_commands({}, has_server=True)
+    audited = [route for route in Routes().by_name.values() if event_of(route, [b"", b"SET", b"SET"])]
+    assert {route.name for route in audited if route.kind != OTHER} == set()
+    for command in (in_scripts[route.name.encode()] for route in audited):
+        assert command.is_forbidden or (command.may_be_audited and not command.is_plain), command.name
+
+
+def test_a_refused_retirement_is_one_denial_of_its_own_command(server, admin, log):
+    admin.execute_command("ACL", "SETUSER", "bob", "+mako|archive")
+    bob = server.client(username="bob", password="hidden-bob")
+    log.take()
+    attempt(bob, "MAKO", "ARCHIVE", "FORGET", "daily")
+    assert log.take("event", "command", "outcome", "arguments") == [
+        ("denied", "MAKO ARCHIVE", "denied", ["FORGET", "daily"])
+    ]
 
 
 def test_denials_and_failed_logins(server, admin, log):

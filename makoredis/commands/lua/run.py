@@ -108,8 +108,12 @@ class Surroundings(ABC):
         """A command is about to run, whose keys the caller may cache."""
 
     @abstractmethod
-    def note_flush(self, row: CommandRow, number: int) -> None:
-        """A command has emptied or swapped databases, with that one selected. Raises: RunEnded."""
+    def is_audited(self, row: CommandRow, argv: Sequence[bytes]) -> bool:
+        """Whether the audit log records a command that is about to run. Raises: RunEnded if it cannot do so here."""
+
+    @abstractmethod
+    def audit(self, row: CommandRow, number: int, argv: Sequence[bytes]) -> None:
+        """Such a command has succeeded, on the database with that number."""
 
     @abstractmethod
     def monitor(self, row: CommandRow, number: int, argv: Sequence[bytes]) -> None:
@@ -125,7 +129,7 @@ class ScriptCommand:
 
     __slots__ = (
         "arity", "changes", "counters", "denies_oom", "handler", "is_container", "is_forbidden", "is_plain", "is_write",
-        "name", "reads", "row", "skip",
+        "may_be_audited", "name", "reads", "row", "skip",
     )  # fmt: skip
 
     def __init__(self, row: CommandRow, handler: Callable[..., Reply] | None, counters: Counters | None) -> None:
@@ -142,7 +146,9 @@ class ScriptCommand:
         """Whether read-only scripts may not call it."""
         self.denies_oom = DENY_OOM in row.flags
         self.skip = 2 if "|" in row.name else 1
-        is_special = self.is_forbidden or self.is_container or row.name in _FLUSHES
+        is_on_indexes = row.name == "FT.CONFIG" or (row.name.startswith("FT.") and row.is_write and not row.key_specs)
+        self.may_be_audited = is_on_indexes or row.name in _FLUSHES or "admin" in row.flags
+        is_special = self.is_forbidden or self.is_container or self.may_be_audited
         self.is_plain = handler is not None and not is_special and self.skip == 1
         """Whether nothing but the arity has to be looked at, in a script that may do what it wants."""
         self.counters = Counters() if counters is None else counters
@@ -266,9 +272,12 @@ class ScriptRun:
         refusal = self._refusal(command, argv)
         if refusal is not None:
             return self._reject(command, refusal)
+        surroundings = self._surroundings
+        if not command.may_be_audited or surroundings is None or not surroundings.is_audited(command.row, argv):
+            return self._execute(command, argv, protocol)
         reply = self._execute(command, argv, protocol)
-        if command.is_write and command.name in _FLUSHES and self._surroundings is not None and reply is OK:
-            self._surroundings.note_flush(command.row, self._access.number)
+        if not isinstance(reply, Error):
+            surroundings.audit(command.row, self._access.number, argv)
         return reply
 
     def _find(self, argv: Sequence[bytes]) -> ScriptCommand | None:

@@ -13,9 +13,11 @@ from makoredis.base import console
 from makoredis.base.errors import ClientError
 from makoredis.cluster.node import Node
 from makoredis.commands.table import CommandRow
+from makoredis.search.catalog import name_of_entry
 from makoredis.server.acl.audit_file import AuditFile, Fields
 from makoredis.server.config.config import Config
 from makoredis.server.config.parameters import ALIASES, PARAMETERS
+from makoredis.server.config.search_names import SEARCH_PARAMETERS
 from makoredis.server.lookup.routes import Route
 from makoredis.server.sessions.session import Session, Wait
 from makoredis.server.stats.redaction import HIDDEN
@@ -25,7 +27,14 @@ from resp.decode import split_array
 WORD_BYTES_MAX = 128
 WORDS_MAX = 64
 
+_INDEX_NAME_COUNTS = {
+    **dict.fromkeys(("FT.CREATE", "FT._CREATEIFNX", "FT.ALTER", "FT._ALTERIFNX", "FT.SYNUPDATE"), 1),
+    **dict.fromkeys(("FT.DROPINDEX", "FT._DROPINDEXIFX", "FT.DROP"), 2),  # with DD or KEEPDOCS
+    **dict.fromkeys(("FT.ALIASADD", "FT._ALIASADDIFNX", "FT.ALIASUPDATE"), 2),
+    **dict.fromkeys(("FT.ALIASDEL", "FT._ALIASDELIFX", "FT.DICTADD", "FT.DICTDEL"), 1),
+}
 _EVENTS = {
+    **dict.fromkeys(_INDEX_NAME_COUNTS, "indexes"),
     **dict.fromkeys(("ACL|SETUSER", "ACL|DELUSER", "ACL|LOAD", "ACL|SAVE"), "users"),
     **dict.fromkeys(("CONFIG|SET", "CONFIG|REWRITE", "MAKO|SET", "MAKO|UNSET"), "parameters"),
     **dict.fromkeys(("FUNCTION|LOAD", "FUNCTION|DELETE", "FUNCTION|FLUSH", "FUNCTION|RESTORE"), "functions"),
@@ -40,15 +49,18 @@ _READS = frozenset((
     *("ACL|DRYRUN", "ACL|GETUSER", "ACL|LIST", "ACL|LOG", "ACL|USERS", "CLIENT|LIST", "CLIENT|NO-EVICT", "CONFIG|GET"),
     *("LATENCY|DOCTOR", "LATENCY|GRAPH", "LATENCY|HISTOGRAM", "LATENCY|HISTORY", "LATENCY|LATEST", "MODULE|LIST"),
     *("SLOWLOG|GET", "SLOWLOG|LEN", "CLUSTER|REPLICAS", "CLUSTER|SLAVES", "REPLCONF", "MAKO|PLAN", "MAKO|DEFINITIONS"),
+    *("CLUSTER|COUNT-FAILURE-REPORTS", "PFDEBUG", "PFSELFTEST"),
 ))  # fmt: skip
 _READING_STEPS = {
     "MAKO|BACKUP": (b"READ", b"END"),
     "MAKO|ARCHIVE": (b"HOLD", b"READ"),  # see `Audit.consumer`
     "MAKO|JOIN": (b"OFFER", b"ROSTER", b"FIND"),
     "MAKO|RECOVER": (b"STATE", b"AUDIT"),
+    "MAKO|STANDBY": (b"GET",),
 }
 _SHOWN_COUNTS = {
-    **dict.fromkeys(("MAKO|SET", "MAKO|UNSET", "MAKO|JOIN", "MAKO|RECOVER", "MAKO|DEFINE", "FUNCTION|DELETE"), 1),
+    **_INDEX_NAME_COUNTS,
+    **dict.fromkeys(("MAKO|SET", "MAKO|UNSET", "MAKO|JOIN", "MAKO|RECOVER", "MAKO|STANDBY", "FUNCTION|DELETE"), 1),
     **dict.fromkeys(("MAKO|ADD", "MAKO|REMOVE", "MAKO|REPLACE", "MAKO|PROMOTE", "MAKO|TRANSFER"), WORDS_MAX),
     **dict.fromkeys(("MAKO|ADDSHARD", "MAKO|REMOVESHARD", "MAKO|MOVE", "MAKO|DRAIN", "MAKO|UNDRAIN"), WORDS_MAX),
     **dict.fromkeys(("MAKO|ARCHIVE", "MAKO|BALANCER", "SWAPDB"), WORDS_MAX),
@@ -106,15 +118,16 @@ class Audit:
         """A connection begins to read the log."""
         self._write(session, session.user, kind, "MAKO ARCHIVE", "ok", {"arguments": [_text(name.encode())]})
 
-    def script_flushed(self, session: Session, row: CommandRow, database: int) -> None:
-        self._write(session, session.user, "flush", _name(row), "ok", {"context": "lua", "database": database})
+    def script_called(self, session: Session, route: Route, argv: list[bytes], database: int) -> None:
+        """A script's command has succeeded."""
+        self._command(session, session.user, database, "lua", (route, argv), b"+OK")
 
     def refused(self, session: Session, route: Route, argv: list[bytes], error: ClientError) -> None:
         """The dispatcher has refused a command. `AccessControl` has reported a NOPERM already."""
         context = "toplevel" if session.multi is None else "multi"
         if error.text.startswith("NOAUTH"):
             self.denied(session, route.row, "auth", context)
-        elif _event_of(route, argv) and not error.text.startswith("NOPERM"):
+        elif event_of(route, argv) and not error.text.startswith("NOPERM"):
             reply = b"-" + error.text.encode(errors="replace")
             self._command(session, session.user, session.database, context, (route, argv), reply)
 
@@ -123,11 +136,11 @@ class Audit:
     def begin(self, session: Session, route: Route, argv: list[bytes]) -> None:
         """A command is about to run. `settle` has to follow."""
         if route.name == "EXEC":
-            if any(_event_of(*each) for each in session.multi or ()):
+            if any(event_of(*each) for each in session.multi or ()):
                 session.on_reply = partial(self._block, session, session.user, session.database, session.multi or [])
         elif route.name == "HELLO" and not session.authenticated:
             session.on_reply = partial(self._hello, session, route.row)
-        elif _event_of(route, argv):
+        elif event_of(route, argv):
             state = (session, session.user, session.database)
             session.on_reply = partial(self._command, *state, "toplevel", (route, argv))
 
@@ -146,7 +159,7 @@ class Audit:
         if len(replies) != len(queued):  # the block has failed halfway, or its SUBSCRIBE has several replies
             replies = [b""] * len(queued)
         for (route, argv), own in zip(queued, replies):
-            if _event_of(route, argv) and not own.startswith(b"-NOPERM"):
+            if event_of(route, argv) and not own.startswith(b"-NOPERM"):
                 self._command(session, user, database, "multi", (route, argv), own)
             elif has_run and own[:1] != b"-" and (name := _login_name(route, argv)) is not None:
                 user = User(name)
@@ -159,27 +172,31 @@ class Audit:
         """An empty reply means that the connection has ended first."""
         route, argv = command
         more: Fields = {"context": context}
-        outcome = "ok"
+        event, outcome = event_of(route, argv), "ok"
         if not reply or reply.startswith(b"-UNKNOWN"):
             outcome = "unknown"
         elif reply == _STARTED:
             outcome = "started"
         elif reply.startswith(_NOT_RUN) and context == "multi":
             outcome = "aborted"
+        elif reply.startswith(b"-NOPERM"):  # of its handler, which needs a further right
+            event, outcome, more["reason"] = "denied", "denied", "command"
         elif reply.startswith(b"-"):
             outcome, more["error"] = "failed", _text(reply[1:].split(maxsplit=1)[0])
         if shown := _shown(route, argv[route.skip :], reply, has_succeeded=outcome == "ok"):
             more["arguments"] = [_text(word) for word in shown[:WORDS_MAX]] + ["..."] * (len(shown) > WORDS_MAX)
         if route.name == "FLUSHDB":
             more["database"] = database
-        self._write(session, user, _event_of(route, argv), _name(route.row), outcome, more)
+        self._write(session, user, event, _name(route.row), outcome, more)
 
 
-def _event_of(route: Route, argv: list[bytes]) -> str:
+def event_of(route: Route, argv: list[bytes]) -> str:
     """Empty if a command is not audited."""
     name = route.name
     if name in _READING_STEPS and argv[2].upper() in _READING_STEPS[name]:
         return ""
+    if name == "FT.CONFIG":
+        return "parameters" if argv[1].upper() == b"SET" else ""
     is_read = name in _READS and (name != "ACL|LOG" or argv[-1].upper() != b"RESET")
     return _EVENTS.get(name) or ("admin" if "admin" in route.row.flags and not is_read else "")
 
@@ -189,6 +206,10 @@ def _shown(route: Route, words: list[bytes], reply: bytes, *, has_succeeded: boo
     if route.name == "CONFIG|SET":
         names = [word.lower() for word in words[::2]]
         return [name for name in names if (text := name.decode("latin-1")) in PARAMETERS or text in ALIASES]
+    if route.name == "FT.CONFIG":
+        return [SEARCH_PARAMETERS[name].encode() for word in words[1:2] if (name := word.upper()) in SEARCH_PARAMETERS]
+    if route.name == "MAKO|DEFINE":
+        return [name_of_entry(words[0])]
     if route.name in ("ACL|SETUSER", "ACL|DELUSER"):
         return [HIDDEN if _has_password(word) else word for word in words[: None if has_succeeded else 1]]
     if route.name == "FUNCTION|LOAD":

@@ -6,6 +6,7 @@ from makoredis.base.errors import ClientError, printable
 from makoredis.commands.arguments import wrong_arity
 from makoredis.commands.search.words import MISSING, NOT_CONVERTIBLE, OUT_OF_BOUNDS
 from makoredis.server.config.parameters import PARAMETERS
+from makoredis.server.config.search_names import SEARCH_PARAMETERS
 from makoredis.server.lookup.routes import session_command
 from makoredis.server.sessions.session import Session
 from resp.numbers import parse_integer
@@ -14,21 +15,6 @@ from resp.replies import Map, Reply, Simple
 if TYPE_CHECKING:
     from makoredis.server.server import Server
 
-_NAMES: Final = {
-    b"MINPREFIX": "search-min-prefix",
-    b"MINSTEMLEN": "search-min-stem-len",
-    b"MAXSEARCHRESULTS": "search-max-search-results",
-    b"MAXAGGREGATERESULTS": "search-max-aggregate-results",
-    b"MAXEXPANSIONS": "search-max-prefix-expansions",
-    b"MAXPREFIXEXPANSIONS": "search-max-prefix-expansions",
-    b"TIMEOUT": "search-timeout",
-    b"WORKERS": "search-workers",
-    b"ON_TIMEOUT": "search-on-timeout",
-    b"MIN_PHONETIC_TERM_LEN": "search-min-phonetic-term-len",
-    b"CURSOR_MAX_IDLE": "search-cursor-max-idle",
-    b"INDEX_CURSOR_LIMIT": "search-index-cursor-limit",
-    b"DEFAULT_DIALECT": "search-default-dialect",
-}
 _UNLIMITED: Final = 2**31
 """So many results are said to be `unlimited`."""
 
@@ -42,7 +28,7 @@ def ft_config(server: "Server", session: Session, *words: bytes) -> Reply:
         return _set(server, name.upper(), values)
     if action.upper() not in (b"GET", b"HELP"):
         return Simple(b"No such configuration action")
-    names = list(_NAMES) if name == b"*" else [name.upper()] if name.upper() in _NAMES else []
+    names = [each for each in SEARCH_PARAMETERS if name.upper() in (b"*", each)]
     shown = _explained if action.upper() == b"HELP" else _value
     if session.protocol == 2:
         return [_flat(Simple(each), shown(server, each)) for each in names]
@@ -55,22 +41,22 @@ def _flat(name: Simple, shown: Reply) -> list[Any]:
 
 
 def _value(server: "Server", name: bytes) -> bytes:
-    value = server.config.table[_NAMES[name]]
+    value = server.config.table[SEARCH_PARAMETERS[name]]
     is_count = name in (b"MAXSEARCHRESULTS", b"MAXAGGREGATERESULTS")
     return b"unlimited" if is_count and int(value) == _UNLIMITED else value.encode()
 
 
 def _explained(server: "Server", name: bytes) -> Map:
-    text = f"Same as the CONFIG parameter {_NAMES[name]}".encode()
+    text = f"Same as the CONFIG parameter {SEARCH_PARAMETERS[name]}".encode()
     return Map([(Simple(b"Description"), Simple(text)), (Simple(b"Value"), _value(server, name))])
 
 
 def _set(server: "Server", name: bytes, values: list[bytes]) -> Simple:
-    if name not in _NAMES:
+    if name not in SEARCH_PARAMETERS:
         raise ClientError("Invalid option")
     if not values:
         raise ClientError(MISSING)
-    parameter, value = PARAMETERS[_NAMES[name]], values[0]
+    parameter, value = PARAMETERS[SEARCH_PARAMETERS[name]], values[0]
     if parameter.choices:
         if value.decode(errors="replace").lower() not in parameter.choices:
             raise ClientError(f"Invalid {printable(name)} value")

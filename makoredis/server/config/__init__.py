@@ -1,6 +1,7 @@
 """Redis's parameters.
 
 `parameters` is their table, and `config` the typed view that stages read. `places` says where to listen.
+`search_names` has FT.CONFIG's names of parameters.
 `persistence` applies CONFIG SET to the disk.
 `config_file` and `redis_conf` read and rewrite files; `directives` are accepted there without being parameters.
 """

@@ -22,6 +22,7 @@ from makoredis.commands.lua.engine import ScriptEngine
 from makoredis.commands.lua.run import RunEnded, RunKind, ScriptCommand, ScriptRun, Surroundings
 from makoredis.commands.table import TABLE, CommandRow
 from makoredis.data.access import Access
+from makoredis.server.acl.audit import event_of
 from makoredis.server.acl.control import AccessControl
 from makoredis.server.config.config import Config
 from makoredis.server.lookup.routes import NO_REPLY, Routes
@@ -127,7 +128,7 @@ class Scripting(Surroundings):
         self.disk_refusal: str | None = None
         """The error for writes of the present request, as the shards' leaders say. No batch runs while they refuse."""
         self.lacks_caller = False
-        """Whether a run without its client has done what the audit log records. It has to be rolled back."""
+        """Whether a run without its client has come to what the audit log records. It has to be rolled back."""
         self._held: list[Callable[[], None]] | None = None
         """What scripts have said, and nobody may hear yet."""
         self._counted: list[Counters] = []
@@ -293,13 +294,19 @@ class Scripting(Surroundings):
         if self.caller is not None and self.caller.tracking is not None:
             self.tracking.script_calls(self.caller, row, argv)
 
-    def note_flush(self, row: CommandRow, number: int) -> None:
-        if not self.acl.is_audited:
-            return
+    def is_audited(self, row: CommandRow, argv: Sequence[bytes]) -> bool:
+        route = self.routes.by_name.get(row.name)
+        if not self.acl.is_audited or route is None or not event_of(route, list(argv)):
+            return False
         if self.caller is None or self.caller is self.nobody:
             self.lacks_caller = True
             raise RunEnded("ERR the audit log needs this script to run on its client's node")
-        self._show(partial(self.acl.audit.script_flushed, self.caller, row, number))
+        return True
+
+    def audit(self, row: CommandRow, number: int, argv: Sequence[bytes]) -> None:
+        assert self.caller is not None
+        route = self.routes.by_name[row.name]
+        self._show(partial(self.acl.audit.script_called, self.caller, route, list(argv), number))
 
     def monitor(self, row: CommandRow, number: int, argv: Sequence[bytes]) -> None:
         if self.caller is not None:
