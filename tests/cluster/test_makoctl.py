@@ -1,11 +1,13 @@
 """makoctl against a real cluster."""
 
 import json
+import sys
 import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Any
+from unittest.mock import patch
 
 import pytest
 import redis
@@ -42,6 +44,11 @@ def test_a_node_comes_and_another_goes(tmp_path: Path, capsys: pytest.CaptureFix
         for node in (2, 3, 4):
             with cluster[node].client() as client:
                 assert client.config_get("slowlog-max-len") == {"slowlog-max-len": "77"}
+        getting = ("each", "CONFIG", "GET", "slowlog-max-len")
+        assert makoctl(*getting) == "".join(f"{node}: {{'slowlog-max-len': '77'}}\n" for node in (2, 3, 4))
+        with patch.object(sys.stdout, "isatty", return_value=True):
+            assert makoctl(*getting) == "".join(f"{node}: slowlog-max-len 77\n" for node in (2, 3, 4))
+            assert makoctl("each", "GET", "nothing") == "2: (nil)\n3: (nil)\n4: (nil)\n"
         assert "still in progress" in makoctl("--timeout", "5", "add", "9", "127.0.0.1:1", status=3)
         for command in ("drain", "undrain", "remove", "transfer"):
             assert "node 10 is not a member of cluster" in makoctl(command, "10", status=1)

@@ -371,8 +371,19 @@ def _each(client: Client, options: argparse.Namespace) -> Any:
             errors[name] = str(failure)
         finally:
             other.close()
-    text = "\n".join(f"{node}: {answer}" for node, answer in answers.items())
+    # Programs get one line for each node, as in every release.
+    lines_of = _lines_of if sys.stdout.isatty() and not options.json else lambda answer: [answer]
+    text = "\n".join(f"{node}: {line}" for node, answer in answers.items() for line in lines_of(answer))
     return {"answers": answers, "errors": errors, "text": text}
+
+
+def _lines_of(reply: Any) -> list[str]:
+    """For people: a line for each element, behind the names of the maps that it is in."""
+    if isinstance(reply, dict):
+        return [f"{name} {line}" for name, value in reply.items() for line in _lines_of(value)] or ["(empty)"]
+    if isinstance(reply, list):
+        return [line for each in reply for line in _lines_of(each)] or ["(empty)"]
+    return ["(nil)"] if reply is None else str(reply).splitlines() or ['""']
 
 
 def _arguments(options: argparse.Namespace) -> list[str]:
