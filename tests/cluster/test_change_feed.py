@@ -1,6 +1,7 @@
 """The change feed, through the library and `makoctl changes`."""
 
 import json
+import re
 import shlex
 import shutil
 import signal
@@ -11,6 +12,7 @@ from base64 import b64decode
 from collections import Counter
 from contextlib import closing
 from datetime import UTC, datetime
+from itertools import takewhile
 from math import inf
 from random import Random
 
@@ -22,7 +24,9 @@ from makoredis.admin.archive.nodes import describe
 from makoredis.admin.common.wire import Address, Wire
 from makoredis.admin.ctl.makoctl import table
 from makoredis.admin.feed import feed as feed_module
+from makoredis.admin.feed.feed import Feed, Subscription
 from makoredis.admin.feed.position import parse_position
+from makoredis.server.transfer.archives import CONSUMERS_MAX
 from tests.cluster.archiving import ctl
 from tests.cluster.following import everything, makoctl, replay, until_now
 from tests.cluster.processes import ROOT, WAIT_SECONDS, Cluster, wait_for
@@ -175,7 +179,7 @@ def test_changes_of_whole_databases_keep_their_place_in_a_transaction(db, node, 
             assert everything(second.port) == everything(node.port)
 
 
-def test_the_command_prints_json_and_resumes(tmp_path, node, client):
+def test_the_command_prints_json_and_resumes(tmp_path, node, client, second):
     def lines_until(process, key):
         for line in map(json.loads, process.stdout):
             yield line
@@ -204,10 +208,21 @@ def test_the_command_prints_json_and_resumes(tmp_path, node, client):
     assert client.execute_command("MAKO", "ARCHIVE", "FORGET", "search") == 1
     assert node.info("mako")["feed_lag_ms"] == 0
 
+    def refusal():
+        with makoctl(tmp_path / "log", *words, stdout=subprocess.PIPE) as process:
+            assert process.wait(WAIT_SECONDS) == 1
+        return (tmp_path / "log").read_text().splitlines()[-1]
+
     file.write_text(file.read_text()[:-5])
-    with makoctl(tmp_path / "log", *words) as process:
-        assert process.wait(WAIT_SECONDS) == 1
-    assert "is not a position" in (tmp_path / "log").read_text()
+    assert re.search("is not a position.*; put the last position that you have processed into it", refusal())
+    with makoredis.connect(f"redis://127.0.0.1:{second.port}") as other, other.changes() as feed:
+        file.write_text(feed.position)
+    assert f"; delete {file}, start again with --snapshot" in refusal()
+    file.unlink()
+    with makoctl(tmp_path / "log", *words, stdout=subprocess.PIPE) as process:
+        snapshot = takewhile(lambda line: line["position"] is None, map(json.loads, process.stdout))
+        assert sum(len(line["commands"]) for line in snapshot) == len(client.keys("k*")) == 3
+    client.execute_command("MAKO", "ARCHIVE", "FORGET", "search")
 
 
 def test_an_output_file_has_each_change_once_wherever_the_command_was_killed(tmp_path, node, client):
@@ -251,6 +266,21 @@ def test_refusals(db, node, client, second):
                 until_now(feed, client)
 
 
+def test_a_retired_consumer_makes_room_for_another(db, node, client):
+    names = [f"consumer{number}" for number in range(CONSUMERS_MAX)]
+    for each in ctl("-p", node.port, "status")["consumers"]:
+        client.execute_command("MAKO", "ARCHIVE", "FORGET", each["name"])
+    for name in names:
+        with closing(Feed(Address(node.host, node.port, "default", ""), Subscription(name), 60, print)) as feed:
+            feed.renew()
+    with pytest.raises(makoredis.DatabaseError, match="drop one with MAKO ARCHIVE FORGET"):
+        db.changes(consumer="new")
+    client.execute_command("MAKO", "ARCHIVE", "FORGET", names.pop())
+    with db.changes(consumer="new") as feed:
+        until_now(feed, client)
+    assert all(client.execute_command("MAKO", "ARCHIVE", "FORGET", name) for name in [*names, "new"])
+
+
 def test_a_database_of_this_process(tmp_path):
     with makoredis.open(tmp_path / "data") as db, db.changes(snapshot=True) as feed:
         db.put("key", "value")
@@ -282,6 +312,9 @@ def test_the_log_is_kept_within_the_bound_and_a_temporary_hold_ends(tmp_path, mo
             wait_for(lambda: describe(wire, "").logs[1].base_index > index, "the log is deleted")
         with pytest.raises(makoredis.PositionLost, match=r"too old.*snapshot"):
             until_now(db.changes(after=feed.position, **named), client)
+        with db.changes(snapshot=True, **named) as feed:
+            changes = until_now(feed, client)
+        assert {command[1] for change in changes for command in change.commands} == {*client.keys()}
         client.execute_command("MAKO", "ARCHIVE", "FORGET", "slow")
 
         monkeypatch.setattr(feed_module, "TEMPORARY_US", 500_000)
@@ -375,6 +408,11 @@ def test_a_node_of_0_2_0_is_refused_and_gets_no_hold(tmp_path, tmp_path_factory)
         with db, pytest.raises(makoredis.DatabaseError, match="makoctl finalize"):
             db.changes()
         assert cluster[1].info("mako")["archives"] == 0
+        cluster[1].client().set("old", 1)
+        cluster[1].stop()
+        ctl("-p", cluster.use(None).start()[1].port, "finalize")
+        with makoredis.connect(f"redis://127.0.0.1:{cluster[1].port}") as db, db.changes(snapshot=True) as feed:
+            assert next(feed).commands == [("SET", b"old", b"1")]
 
 
 @pytest.mark.parametrize("seed", [1, *(pytest.param(seed, marks=pytest.mark.long) for seed in range(2, 8))])

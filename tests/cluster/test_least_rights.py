@@ -10,6 +10,7 @@ import pytest
 import redis
 
 import makoredis
+from makoredis.admin.ctl.makoctl import main
 from makoredis.admin.from_redis import rdb_tool
 from makoredis.admin.loader import load
 from makoredis.commands.table import TABLE
@@ -24,7 +25,7 @@ RULES = {
     for tools, rules in re.findall(r"^\| (`.*?) \| `(.*)` \|$", SECTION, re.MULTILINE)
     for tool in re.findall(r"`(?:makoctl |makoredis )?([a-z-]+)", tools)
 }
-READING = {"MAKO|ARCHIVE", "MAKO|BACKUP", "MAKO|SNAPSHOT", "MAKO|DEFINITIONS"}
+READING = {"MAKO|ARCHIVE", "MAKO|BACKUP", "MAKO|SNAPSHOT", "MAKO|DEFINITIONS", "MAKO|PLAN"}
 LOADING = {"MAKO|RESTORE", "MAKO|DEFINE"}
 """These have the flag `admin`, and change neither members, users nor parameters."""
 
@@ -44,11 +45,11 @@ def cluster(tmp_path_factory):
 
 @pytest.fixture
 def node(cluster):
-    """No command of a test is denied but CONFIG GET, which shows secrets and which a load can do without."""
+    """No command of a test is denied."""
     for each in cluster.nodes:
         each.client().acl_log_reset()
     yield cluster[1]
-    assert {entry["object"] for each in cluster.nodes for entry in each.client().acl_log()} <= {"config|get"}
+    assert not [entry for each in cluster.nodes for entry in each.client().acl_log()]
 
 
 def login(node: Node, tool: str) -> list[str]:
@@ -70,9 +71,14 @@ def running(output, *words, tree=ROOT):
 @pytest.mark.parametrize("tool", RULES)
 def test_no_tool_may_administer(cluster, tool):
     admin = cluster[1].client()
-    names = {name for name, row in TABLE.items() if "admin" in row.flags} | {"FLUSHALL", "FLUSHDB", "SWAPDB", "EVAL"}
-    is_loader = tool in ("import", "restore")
-    names |= {"FUNCTION|FLUSH", "FUNCTION|DELETE", "FUNCTION|RESTORE"} | (set() if is_loader else {"SET", "DEL"})
+    names = {name for name, row in TABLE.items() if "admin" in row.flags} | {"EVAL"}
+    is_follower = tool in ("follow", "promote-standby")  # it repeats every write of its source
+    is_loader = is_follower or tool in ("import", "restore")
+    if is_follower:
+        names.remove("MAKO|STANDBY")
+    else:
+        names |= {"FLUSHALL", "FLUSHDB", "SWAPDB", "FUNCTION|FLUSH", "FUNCTION|DELETE", "FUNCTION|RESTORE"}
+    names |= set() if is_loader else {"SET", "DEL"}
     for name in sorted(names - READING - (LOADING if is_loader else set())):
         words = name.split("|")
         words += ["0"] * (abs(TABLE[name].arity) - len(words))
@@ -84,6 +90,10 @@ def test_no_tool_may_administer(cluster, tool):
 def test_status_and_health(node):
     assert len(ctl(*login(node, "status"), "status")["nodes"]) == 3
     assert ctl(*login(node, "health"), "health")["verdict"] == "healthy"
+    for tool in ("slots", "plan", "snapshot"):
+        assert main([*login(node, tool), tool]) == 0
+    node.client().execute_command("ACL", "SETUSER", "each", "+echo")
+    assert ctl(*login(node, "each"), "each", "ECHO", "word")["answers"] == dict.fromkeys("123", "word")
 
 
 def test_backup_and_restore(node, tmp_path, monkeypatch):
@@ -105,6 +115,7 @@ def test_export_and_import(node, tmp_path):
 def test_archive(node, tmp_path):
     with Archiver(tmp_path).start(node, *login(node, "archive")[2:]) as archiver:
         archiver.wait()
+        assert ctl(*login(node, "full-backup"), "full-backup")["archives"]
         assert archiver.stop() == 0 and "warning" not in archiver.output()
 
 

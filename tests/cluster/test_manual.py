@@ -96,11 +96,14 @@ def test_the_commands_work_on_every_deployment(tmp_path: Path, nodes: int, shard
         node, data = cluster[1], {b"key:%d" % number: b"%d" % number for number in range(50)}
         node.client().mset(data)
         wait_for(lambda: ctl("-p", node.port, "status")["health"]["verdict"] == "healthy", "all nodes are up")
+        node.client().execute_command("ACL", "SETUSER", "operator", "on", ">word", "+mako")
+        operator = ("--user", "operator", "--password", "word")
         for line in ON_SEVERAL_NODES.split(";"):
-            outcome = ctl("-p", node.port, *line.split(), status=int(nodes == 1))
+            outcome = ctl("-p", node.port, *operator, *line.split(), status=int(nodes == 1))
             assert nodes > 1 or "add a node with `makoredis --join" in outcome["error"]
         for line in ON_ANY_DEPLOYMENT.replace("LAST", str(shards + 1)).replace("monday", f"{tmp_path}/day").split(";"):
-            outcome = ctl("-p", node.port, *line.split())
+            login = () if line.split()[0] in ("backup", "restore", "each") else operator
+            outcome = ctl("-p", node.port, *login, *line.split())
             assert "each" not in line or len(outcome["answers"]) == nodes
         assert node.contents(is_replica=False) == data
 

@@ -21,6 +21,7 @@ from tests.cluster.processes import ROOT, WAIT_SECONDS, Cluster, wait_for
 from tests.cluster.proxy import Proxy
 from tests.cluster.test_archive_faults import ACCOUNTS, BALANCE, SETTINGS, Bank
 from tests.cluster.test_backup import LIBRARY
+from tests.cluster.test_least_rights import RULES, login
 from tests.compat.test_rdb_tool import real_server
 from tests.compat.test_replay_every_write import Maker, run_some, write_commands
 from tests.compat.versions import ON_THE_PATH
@@ -61,7 +62,12 @@ def port_of(client):
 
 
 def wait_replica(node, replica, status=0):
-    return ctl("-p", node.port, "wait-replica", f"127.0.0.1:{port_of(replica)}", status=status)
+    """With the least rights."""
+    with node.client() as client:
+        client.execute_command("ACL", "SETUSER", "wait-replica", "on", ">word", *RULES["wait-replica"])
+        outcome = ctl(*login(node, "wait-replica"), "wait-replica", f"127.0.0.1:{port_of(replica)}", status=status)
+        assert not client.acl_log()
+    return outcome
 
 
 def catch_up(replica, client):
@@ -225,7 +231,7 @@ def test_what_the_replica_cannot_take_is_never_skipped_in_silence(tmp_path, node
                     assert "such as 'document', 'fields'" in wait_replica(node, replica, status=1)["error"]
                 else:
                     assert master.wait(WAIT_SECONDS) == 1
-                    assert re.search(r"b'(document|fields)': Redis 7.0 cannot take .*--skip-uns", master.output())
+                    assert re.search(r"'(document|fields)': Redis 7.0 cannot take .*--skip-uns", master.output())
 
 
 def test_a_copy_that_may_differ_is_not_reported_as_complete(tmp_path, node):
@@ -255,6 +261,22 @@ def psync(port, id="?", offset=-1):
     replies = sock.makefile("rb")
     sock.close()  # the file keeps it open
     return replies, next(line for line in replies if line.strip()).split()
+
+
+def test_the_advice_on_an_index_works(tmp_path, node):
+    with node.client() as client:
+        client.execute_command("FT.CREATE", "i", "SCHEMA", "name", "TAG")
+        with serving(tmp_path, node) as master, socket.create_connection(("127.0.0.1", master.port)) as replica:
+            replica.sendall(b"PSYNC ? -1\r\n")
+            assert master.wait(WAIT_SECONDS) == 1
+        option = re.search(r" 'i': Redis 7.0 cannot take .*; pass (\S+) (\S+) if", master.output()).groups()
+        with serving(tmp_path, node, *option) as master, psync(master.port)[0] as replies:
+            next(line for line in replies if line.startswith(b"$"))
+            client.execute_command("FT.CREATE", "later", "SCHEMA", "added", "TAG")
+            assert master.wait(WAIT_SECONDS) == 1 and re.search(r" 'later': .*; start again", master.output())
+        with serving(tmp_path, node, *option) as master, psync(master.port)[0] as replies:
+            size = next(line for line in replies if line.startswith(b"$"))
+            assert b"added" in replies.read(int(size[1:]))
 
 
 def test_a_replica_that_cannot_load_its_copy_has_to_wait(tmp_path, node):

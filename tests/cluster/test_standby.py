@@ -10,11 +10,16 @@ import sys
 import time
 from contextlib import contextmanager, suppress
 from random import Random
+from unittest.mock import patch
 
 import pytest
 import redis
 
+from makoredis.admin.common.wire import Address, Failed
 from makoredis.admin.ctl.makoctl import table
+from makoredis.admin.feed.feed import Feed, Unreachable
+from makoredis.admin.loader.load import Load
+from makoredis.admin.standby.following import Following
 from tests.cluster.archiving import ctl, now_ts, ts_of
 from tests.cluster.following import everything, mark
 from tests.cluster.processes import ROOT, WAIT_SECONDS, Cluster, wait_for
@@ -22,6 +27,7 @@ from tests.cluster.test_archive_faults import ACCOUNTS, BALANCE, SETTINGS, Bank
 from tests.cluster.test_backup import LIBRARY
 from tests.cluster.test_change_feed import EVERY_TYPE
 from tests.cluster.test_health import _get
+from tests.cluster.test_least_rights import RULES, login
 from tests.cluster.test_operator import with_http
 from tests.cluster.test_redis_replicas import INDIRECT
 from tests.compat.test_rdb_tool import real_server
@@ -219,7 +225,8 @@ def test_mistakes_change_nothing(tmp_path, pair):
         for each in scripts:
             with pytest.raises(redis.ResponseError, match="read only"):
                 other.eval(*each)
-        assert "promote it first" in refusal(tmp_path, standby, source, "--replace")
+        other.execute_command("ACL", "SETUSER", "narrow", "on", "nopass", *RULES["changes"])
+        assert "promote it first" in refusal(tmp_path, standby, source, "--replace", "--source-user", "narrow")
         with following(tmp_path, source, standby, "--replace") as second:
             assert first.wait(WAIT_SECONDS) == 1 and "taken over" in first.output() and "resumed" in second.output()
             check_equal(source, standby)
@@ -232,6 +239,62 @@ def test_mistakes_change_nothing(tmp_path, pair):
     assert "no position; --replace" in refusal(tmp_path, source, standby)
     with following(tmp_path, source, standby, "--replace"):
         check_equal(source, standby)
+
+
+def test_the_advice_on_a_standby_that_is_too_small_and_on_a_lost_source(tmp_path):
+    a = Cluster(tmp_path / "a", 1, disk_ballast_bytes=0, parameters={"databases": 18})
+    b = Cluster(tmp_path / "b", 1, disk_ballast_bytes=0, parameters={"maxmemory": "4mb"})
+
+    def restart_with(databases):
+        b[1].kill()
+        b.settings["parameters"] |= {"databases": int(databases)}
+        b.write_config()
+        b.start()
+
+    with a.start(), b.start():
+        client, other = a[1].client(), b[1].client()
+        client.mset({f"key:{number}": bytes([number]) * 50_000 for number in range(100)})
+        other.config_set(*re.search(r"raise (maxmemory) to (\w+)", refusal(tmp_path, a[1], b[1])).groups())
+        with following(tmp_path, a[1], b[1]) as process:
+            a[1].client(db=17).set("high", 1)
+            assert process.wait(WAIT_SECONDS) == 1
+        restart_with(re.search(r"restart the standby with `databases (\d+)`", process.output())[1])
+        with following(tmp_path, a[1], b[1]) as process:
+            b[1].client().config_set("maxmemory", "1mb")
+            client.set("more", 1)
+            wait_for(lambda: "'maxmemory'" in process.output(), "the standby is full")
+            b[1].client().config_set("maxmemory", 0)
+            check_equal(a[1], b[1])
+            assert "resumed" in process.output() and b[1].client(db=17).get("high") == b"1"
+            expected = everything(a[1].port)
+            a[1].kill()
+            process.send_signal(signal.SIGINT)
+            wait_for(lambda: "Ctrl-C again stops without promoting" in process.output(), "it tries to catch up")
+            assert stop(process, signal.SIGINT) == 1 and "the standby is not promoted" in process.output()
+        b[1].client().execute_command("ACL", "SETUSER", "promote-standby", "on", ">word", *RULES["promote-standby"])
+        text = ctl(*login(b[1], "promote-standby"), "promote-standby")["text"]
+        assert everything(b[1].port) == expected and b[1].client().set("after", 1)
+        retire = re.search(r"run `makoctl (.*)` there", text)[1].split()
+        assert ctl("-p", a.start()[1].port, *retire)["answers"] == {"1": 1}
+        assert not ctl("-p", a[1].port, "status")["consumers"]
+
+
+def test_the_advice_after_an_interrupted_copy_and_a_switch_without_the_source(tmp_path, pair, monkeypatch):
+    """In this process, for a fault at an exact point."""
+
+    def run(step, fault):
+        source, target = (Address(node.host, node.port, "default", "") for node in pair)
+        with patch.object(*step, side_effect=fault), pytest.raises(Failed) as failure:
+            Following(source, target, tmp_path, 1 << 30).run(replaces=False, verifies=False)
+        return str(failure.value)
+
+    monkeypatch.setattr(signal, "signal", lambda *_: None)
+    pair[0].client().mset({f"key:{number}": number for number in range(50)})
+    assert run((Load, "write"), KeyboardInterrupt).endswith("before the copy was complete; run the command again")
+    monkeypatch.setattr(Following, "_follow", lambda *_: None)
+    assert "run `makoctl promote-standby`" in run((Feed, "present_ts"), Unreachable("no server"))
+    ctl("-p", pair[1].port, "promote-standby")
+    assert everything(pair[1].port) == everything(pair[0].port)
 
 
 def test_a_node_without_the_position_knows_the_lag(tmp_path, pair):
@@ -283,8 +346,7 @@ def test_the_page(tmp_path):
 
 
 def test_tls_narrow_users_and_cold_values(tmp_path, authority):
-    page = (ROOT / "docs/standby.md").read_text()
-    rights = [re.search(rf"(?m)^\| on the {side} \| `(.*?)`", page)[1] for side in ("source", "standby")]
+    rights = RULES["changes"], RULES["follow"]
     parameters = authority.parameters() | {"cold-values": "yes", "maxmemory": "24mb"}
     ports = free_ports(2)
     a, b = (
@@ -294,7 +356,7 @@ def test_tls_narrow_users_and_cold_values(tmp_path, authority):
     with a.start(), b.start():
         client, other, rng = a[1].client(), b[1].client(), Random(1)
         for each, rules in zip((client, other), rights):
-            each.execute_command("ACL", "SETUSER", "narrow", "on", ">secret", *rules.replace("\\", "").split())
+            each.execute_command("ACL", "SETUSER", "narrow", "on", ">secret", *rules)
         values = {f"key:{number}": rng.randbytes(100_000) for number in range(300)}
         for key, value in values.items():
             client.set(key, value)
@@ -313,6 +375,7 @@ def test_tls_narrow_users_and_cold_values(tmp_path, authority):
             assert other.info("memory")["values_on_disk"] > 30
             assert stop(process, signal.SIGINT) == 0
         assert all(other.get(key) == value for key, value in values.items())
+        assert not client.acl_log() and not other.acl_log()
 
 
 @pytest.mark.redis

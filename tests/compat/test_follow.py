@@ -17,7 +17,9 @@ from resp.encode import encode_command
 from resp.parser import RequestParser
 from tests.certificates import Authority
 from tests.cluster.processes import wait_for
+from tests.cluster.test_least_rights import RULES
 from tests.compat.test_rdb_tool import SEARCH, client, contents, fill, real_server
+from tests.conftest import ServerFactory
 from tests.server_process import ServerProcess
 from tools.ports import free_ports
 from tools.server_command import ROOT, server_command
@@ -66,18 +68,42 @@ def test_a_running_redis_is_taken_over(makoredis_server: ServerProcess, client: 
     with real_server(tmp_path) as pool:
         real = pool.client()
         fill(real)
-        with following(real, makoredis_server, log, "--verify") as process:
+        client.execute_command("ACL", "SETUSER", "follow", "on", ">word", *RULES["follow"])
+        with following(real, makoredis_server, log, "--verify", "--user", "follow", "--password", "word") as process:
             for number in range(60):
                 write(real, number)
                 if number % 20 == 10:
                     wait_for(lambda: real.execute_command("CLIENT", "KILL", "TYPE", "replica") == 1, "a reconnection")
             process.send_signal(signal.SIGINT)
             assert process.wait(60) == 0, log.read_text()
+        client.acl_deluser("follow")
         assert re.search(r"\n[\d,]+ writes of 127\.0\.0\.1:\d+ replicated; every acknowledged write", log.read_text())
         assert re.search(r"; [\d,]+ keys verified", log.read_text())
         time.sleep(0.01)
         assert contents(client.client()) == contents(real)
     assert [path.name for path in tmp_path.iterdir() if path.is_dir()] == [], "nothing is left behind"
+
+
+@pytest.mark.parametrize("fault", ["eviction", "crash"])
+def test_the_advice_after_a_failure_completes_the_copy(new_server: ServerFactory, tmp_path: Path, fault: str) -> None:
+    log, target = tmp_path / "log", new_server(port=free_ports(1)[0]).start()
+    with real_server(tmp_path) as real:
+        real.set("brief", 1, ex=9999)
+        target.client().set("own", 1)
+        with following(real, target, log) as process:
+            if fault == "crash":
+                target.kill()
+            else:
+                own = target.client()
+                own.config_set("maxmemory-policy", "volatile-random", "maxmemory", 1)
+                wait_for(lambda: own.info("stats")["evicted_keys"], "it evicts")
+                own.config_set("maxmemory", 0)
+            process.send_signal(signal.SIGINT)
+            assert process.wait(60) == 1 and "follow again with --replace" in log.read_text()
+        with following(real, target.start() if fault == "crash" else target, log, "--replace") as process:
+            process.send_signal(signal.SIGINT)
+            assert process.wait(60) == 0, log.read_text()
+        assert target.client().pexpiretime("brief") == real.pexpiretime("brief") and target.client().get("own") == b"1"
 
 
 def test_one_that_speaks_tls(makoredis_server: ServerProcess, client: redis.Redis, tmp_path: Path) -> None:

@@ -127,7 +127,10 @@ class Recovery:
             raise Failed(f"node {self._first} is the one that was asked; name a survivor with --host and --port")
         survivors = {self._first: self._state(self._first)}
         while missing := sorted(members_of(survivors.values()).difference(survivors, self._lost)):
-            survivors[missing[0]] = self._state(missing[0])
+            node: int = missing[0]
+            survivors[node] = self._state(node)
+            if len({each.cluster_id for each in survivors.values()} - {""}) > 1:
+                raise Failed(f"a node of another cluster is at the address of node {node}; name node {node} in --lost")
         self._survivors = survivors
         known = members_of(survivors.values()).union(*(each.lost for each in survivors.values()))
         for node in self._lost:
@@ -135,8 +138,6 @@ class Recovery:
                 raise Failed(f"node {node} is not a member of the cluster")
             if any(node in each.running for each in survivors.values()):
                 raise Failed(f"node {node} is running; stop it, or leave it out of --lost")
-        if len({each.cluster_id for each in survivors.values()} - {""}) > 1:
-            raise Failed("a node of another cluster is at a member's address; name that member in --lost")
         try:
             return plan(list(survivors.values()))
         except ClientError as error:
@@ -221,6 +222,8 @@ class Recovery:
         except Refused as error:
             text = str(error).removeprefix("ERR ")
             advice = "; start it, or name it in --lost" if text.startswith(("no server", "its client", "timed")) else ""
+            if text.endswith("a standalone node") and node != self._first:
+                text = f"a standalone node answers at its address; name node {node} in --lost"
             raise Failed(f"node {node}: {text}{advice}") from None
         except (ValueError, TypeError):
             raise Failed(f"node {node} runs another version of makoredis") from None

@@ -25,7 +25,7 @@ from makoredis.admin.common import arguments
 from makoredis.admin.common.tls_options import add_options, tls_of
 from makoredis.admin.common.wire import Address, Failed
 from makoredis.admin.ctl.backup_tool import Outcome
-from makoredis.admin.feed.feed import Change, Feed, Subscription, consumer_name
+from makoredis.admin.feed.feed import Change, Feed, Lost, Subscription, consumer_name
 from makoredis.admin.feed.position import parse_position
 from makoredis.admin.feed.replica_check import wait_for_replica
 from makoredis.base.files import replace_file
@@ -102,7 +102,13 @@ def run(address: Address, options: argparse.Namespace) -> Outcome:
         for number in (signal.SIGINT, signal.SIGTERM):
             # The handler may interrupt this thread while it holds the event's lock.
             signal.signal(number, lambda *_: Thread(target=feed.stop.set).start())
-        _print_changes(feed, options)
+        try:
+            _print_changes(feed, options)
+        except Lost as lost:
+            stale = "leave out --after, " if options.after else ""
+            stale = f"delete {options.position_file}, " if options.position_file else stale
+            advice = f"{stale}start again with --snapshot, and name a --consumer so that nodes keep the log"
+            raise Failed(f"{lost.reason}; {advice}") from None
     return {}
 
 
@@ -202,7 +208,8 @@ def _stored(path: Path) -> str | None:
     except FileNotFoundError:
         return None
     except argparse.ArgumentTypeError as error:
-        raise Failed(f"{path}: {error}; delete the file to start again") from None
+        advice = "put the last position that you have processed into it, or delete it and start again with --snapshot"
+        raise Failed(f"{path}: {error}; {advice}") from None
 
 
 def _word(word: bytes) -> str | dict[str, str]:

@@ -33,18 +33,17 @@ def wait_for_replica(cluster: Address, replica: Address, patience_seconds: float
     with closing(Feed(cluster, Subscription(), patience_seconds, report)) as feed:
         feed.check_cluster()
         ts = feed.present_ts()
-    with closing(Target(cluster, patience_seconds)) as target:
-        receipt = _receipt(target, replica, ts, deadline)
+    receipt = _receipt(cluster, replica, ts, deadline)
     if problems := _problems(replica, receipt):
         raise Failed(f"the copy at {replica.place} is not complete: {'; '.join(problems)}")
     text = f"{replica.place} has applied every write up to {moment_text(ts)}; {NOT_CHECKED}"
     return {"complete_up_to": moment_text(ts), "text": text}
 
 
-def _receipt(target: Target, replica: Address, ts: int, deadline: float) -> Receipt:
+def _receipt(cluster: Address, replica: Address, ts: int, deadline: float) -> Receipt:
     """The message is repeated: one may precede a full copy, or have a timestamp below that of another shard's write."""
     message = secrets.token_hex(16).encode()
-    with closing(Wire(replica)) as wire:
+    with closing(Target(cluster, deadline - time.monotonic(), loads=False)) as target, closing(Wire(replica)) as wire:
         wire.ask(b"SUBSCRIBE", RECEIPT_CHANNEL)
         while time.monotonic() < deadline:
             target.ask(b"PUBLISH", RECEIPT_CHANNEL, message)

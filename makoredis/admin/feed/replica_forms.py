@@ -11,7 +11,7 @@ from typing import IO, cast
 import msgspec
 
 from makoredis.admin.archive.archive import report
-from makoredis.admin.common.wire import Failed
+from makoredis.admin.common.wire import Failed, shown
 from makoredis.admin.feed.core_types import Command, databases_needed
 from makoredis.admin.feed.feed import Change, Snapshot
 from makoredis.admin.feed.translation import is_shown
@@ -20,6 +20,7 @@ from makoredis.data.config import DataConfig
 from makoredis.data.rdb import types
 from makoredis.data.rdb.file import FileWriter
 from makoredis.data.values import Hash, ModuleValue, Value
+from makoredis.search.catalog import name_of_entry
 from makoredis.search.rdb.encode import sections
 from resp.encode import encode_command
 
@@ -64,7 +65,8 @@ class ReplicaForms:
         """In the lowest version that holds the data, since Valkey reads no later one. Raises: Unsupported, OSError."""
         is_newer = self._version >= FIELD_DEADLINES and any(field_deadlines(each[2]) for each in _keys(snapshot))
         writer, definitions = FileWriter(file, DataConfig(), is_newer), snapshot.definitions
-        if all([self._takes(MODULES, name, "a search index or dictionary") for name in definitions.catalog]):  # noqa: C419
+        names = map(name_of_entry, definitions.catalog)
+        if all([self._takes(MODULES, name, "a search index or dictionary") for name in names]):  # noqa: C419
             for section in sections(definitions.catalog):
                 writer.section(section.name, section.version, section.write)
         for source in definitions.libraries.values():
@@ -113,12 +115,13 @@ class ReplicaForms:
             return self._takes(FIELD_DEADLINES, command[1], "the deadline of a field")
         if "." in name or name in _VECTOR_COMMANDS or (name == "RESTORE" and command[3][0] == types.MODULE):
             return self._takes(MODULES, command[1], "a value of a module's type")
-        return name != "MAKO" or self._takes(NEVER, command[2], "a change of a search index or dictionary")
+        what = "a change of a search index or dictionary"
+        return name != "MAKO" or self._takes(NEVER, name_of_entry(command[2]), what)
 
     def _takes(self, version: str, key: bytes, what: str) -> bool:
         if self._version >= version:
             return True
-        text = f"{key[:200]!r}: Redis {self._version} cannot take {what}"
+        text = f"{shown(key)}: Redis {self._version} cannot take {what}"
         if not self._skips:
             newer = "start again" if version == NEVER else f"pass --replica-version {version} if the replicas have it"
             raise Unsupported(f"{text}; {newer}, or leave such things out with --skip-unsupported")

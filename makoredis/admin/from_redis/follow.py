@@ -130,7 +130,8 @@ class Follower:
         if contents.left_out:
             raise Failed(f"{contents.left_out:,} indexes or dictionaries of {self._name} were left out (see above)")
         if (lost := self._evicted() - evicted) > 0:
-            raise Failed(f"{self._target.place} evicted {lost:,} keys during the copy; raise its maxmemory")
+            advice = "raise its maxmemory, and follow again with --replace"
+            raise Failed(f"{self._target.place} evicted {lost:,} keys during the copy; {advice}")
         writes = self._replay.writes
         return f"{writes:,} writes of {self._name} replicated; every acknowledged write was copied{verified}"
 
@@ -197,5 +198,6 @@ class Follower:
         except (Refused, KeyboardInterrupt) as error:
             raise Failed(
                 f"{str(error) or 'interrupted'}; the TTLs of the copied keys were not restored, so they would never "
-                "expire: run FLUSHALL on makoredis, then follow again"
+                "expire: follow again with --replace; keys that the source has dropped by then stay, so run FLUSHALL "
+                "on makoredis first if it has no other data"
             ) from None

@@ -40,13 +40,14 @@ class Node:
         return int(self.info.get(field, 0))
 
 
-def info_of(wire: Wire) -> dict[str, str]:
-    """A node's INFO and its `proto-max-bulk-len`, as far as the user may see them."""
+def info_of(wire: Wire, target: Target) -> dict[str, str]:
+    """A node's INFO and its `proto-max-bulk-len`, as far as the user may see them. A denial would be audited."""
     found: dict[str, str] = {}
     with suppress(Refused):
         lines = plain(wire.ask(b"INFO", b"memory", b"persistence")).splitlines()
         found.update(line.split(":", 1) for line in lines if ":" in line)
-        found.update(as_dict(plain(wire.ask(b"CONFIG", b"GET", b"proto-max-bulk-len"))))
+        if target.facts.get("may_get_parameters", 1):
+            found.update(as_dict(plain(wire.ask(b"CONFIG", b"GET", b"proto-max-bulk-len"))))
     return found
 
 
@@ -63,7 +64,7 @@ class Capacity:
         replicas = [[as_dict(replica) for replica in shard["replicas"]] for shard in shards]
         self.followers = min((len(each) - 1 for each in replicas), default=None)
         """Of the shard that has the fewest."""
-        own = info_of(target.wire())
+        own = info_of(target.wire(), target)
         self.is_known = bool(own)
         """False if the user may not run INFO, so that no shortage is found."""
         self._hint = "" if status else " (it is taken to hold all shards, because MAKO STATUS was refused)"
@@ -82,7 +83,7 @@ class Capacity:
             return {}
         host, port = read_address(place)
         with suppress(Refused), closing(Wire(replace(address, host=host, port=port), INFO_SECONDS)) as wire:
-            return info_of(wire)
+            return info_of(wire, self._target)
         return {}
 
     def has(self, parameters: dict[str, str]) -> bool:

@@ -35,19 +35,21 @@ def connect(address: Address) -> Wire:
 class Target:
     """Connects again when the server has closed the connection, as it does with an idle one after `timeout`."""
 
-    def __init__(self, address: Address, patience_seconds: float = PATIENCE_SECONDS) -> None:
-        """Raises: Refused."""
+    def __init__(self, address: Address, patience_seconds: float = PATIENCE_SECONDS, *, loads: bool = True) -> None:
+        """Unless it `loads`, it is an ordinary client, and the audit log shows no restore. Raises: Refused."""
         self.address = address
         self.facts: dict[str, int] = {}
         """The reply to MAKO RESTORE; empty for an ordinary client."""
         self.retries = 0
         self._patience_seconds = patience_seconds
+        self._loads = loads
         self._wire = self._connect()
 
     def _connect(self) -> Wire:
         wire = Wire(self.address)
-        reply = wire.ask_all([(b"MAKO", b"RESTORE", b"OVERCOMMIT")])[0]
-        self.facts = {} if isinstance(reply, Error) else as_dict(plain(reply))
+        if self._loads:
+            reply = wire.ask_all([(b"MAKO", b"RESTORE", b"OVERCOMMIT")])[0]
+            self.facts = {} if isinstance(reply, Error) else as_dict(plain(reply))
         return wire
 
     def close(self) -> None:

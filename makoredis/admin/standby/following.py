@@ -12,12 +12,13 @@ from dataclasses import replace
 from math import inf
 from pathlib import Path
 from types import FrameType
+from typing import Any, cast
 
 from makoredis.admin.archive.archive import Stopped, report
 from makoredis.admin.archive.moments import moment_text
 from makoredis.admin.archive.nodes import MEMBERS_SECONDS
 from makoredis.admin.common.progress import Progress
-from makoredis.admin.common.wire import Address, Failed, Refused, Wire
+from makoredis.admin.common.wire import Address, Failed, Refused, Wire, plain
 from makoredis.admin.feed.feed import Feed, Lost, Subscription, Unreachable
 from makoredis.admin.standby import copying
 from makoredis.admin.standby.connection import REPLY_SECONDS, Standby, decode_role
@@ -49,6 +50,14 @@ def _role_of(address: Address) -> Role | None:
     with suppress(Refused), closing(Wire(address, REPLY_SECONDS)) as wire:
         reply = wire.ask(b"MAKO", b"STANDBY", b"GET")
         return decode_role(reply) if isinstance(reply, bytes) else None
+    return None
+
+
+def _standby_status(source: Address) -> dict[str, Any] | None:
+    """A source's user may not send MAKO STANDBY, with which it could make the source read-only."""
+    with suppress(Refused), closing(Wire(source, REPLY_SECONDS)) as wire:
+        wire.ask(b"HELLO", b"3")
+        return cast(dict[str, Any] | None, plain(wire.ask(b"MAKO", b"STATUS", b"LOCAL")).get("standby"))
     return None
 
 
@@ -153,13 +162,14 @@ class Following:
 
     def _copy(self, *, replaces: bool) -> int:
         standby, feed, name = self._standby, self._feed, self._source.place
-        history, role = feed.check_cluster(), _role_of(self._source)
-        ids, of_source = tuple(standby.role.ids), None if role is None else role.mark
+        history, ids = feed.check_cluster(), tuple(standby.role.ids)
+        of_source = _standby_status(self._source)
         if history.endswith(ids):
             raise Failed(f"{name} and {standby.seed.place} are the same cluster")
-        if of_source is not None and (of_source.is_copying or of_source.history.endswith(ids)):
-            state = "without a complete copy" if of_source.is_copying else f"of {standby.seed.place}; promote it first"
-            raise Failed(f"{name} is a standby {state}")
+        if of_source is not None and of_source["is_copying"]:
+            raise Failed(f"{name} is a standby without a complete copy")
+        if of_source is not None and of_source["source_history"].endswith(ids):
+            raise Failed(f"{name} is a standby of {standby.seed.place}; promote it first")
         mark = Mark(b"", name, history, self._consumer, standby.role.databases - 1, True)
         try:
             return copying.copy(feed, standby, mark, replaces=replaces)

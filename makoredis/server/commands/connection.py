@@ -4,6 +4,7 @@ from typing import TYPE_CHECKING
 
 from makoredis.base.errors import ClientError, printable
 from makoredis.commands.arguments import SYNTAX_ERROR, database_number, each_option, int64
+from makoredis.commands.table import TABLE
 from makoredis.server.commands.modules import built_in
 from makoredis.server.info.cluster import is_slave
 from makoredis.server.lookup.routes import session_command
@@ -63,7 +64,9 @@ def mako_restore(server: "Server", session: Session, *options: bytes) -> Reply:
     size_max = server.node.metadata.core.entry_bytes_max
     session.parser.set_limits(RequestLimits(size_max, size_max))
     reserve = server.node.settings.disk_free_bytes_min
-    return Map([(b"is_restricted", int(session.is_restricted())), (b"disk_free_bytes_min", reserve)])
+    may_get = server.acl.permits(session, TABLE["CONFIG|GET"], [b"CONFIG", b"GET", b"*"])
+    facts = {b"is_restricted": session.is_restricted(), b"disk_free_bytes_min": reserve, b"may_get_parameters": may_get}
+    return Map([(name, int(value)) for name, value in facts.items()])
 
 
 @session_command("HELLO", "Handshakes with the server.")

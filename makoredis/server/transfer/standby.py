@@ -110,6 +110,7 @@ class Standby:
         return Map(
             [
                 (b"source", self.mark.source.encode()),
+                (b"source_history", self.mark.history.encode()),
                 (b"is_copying", int(self.mark.is_copying)),
                 (b"complete_ts", ts or None),
                 (b"lag_ms", max(0, self._node.shards.wall_us - ts) // 1000 if ts else None),
