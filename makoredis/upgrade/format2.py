@@ -94,4 +94,7 @@ class Replay:
 
     def take(self, index: int, payload: bytes) -> None:
         for effect in decode_payload(payload).effects():
-            apply_unless_included(self.space, effect, index, self._ahead, self._blob_index)
+            self.apply(index, effect)
+
+    def apply(self, index: int, effect: Effect) -> None:
+        apply_unless_included(self.space, effect, index, self._ahead, self._blob_index)

@@ -12,7 +12,7 @@ from zlib import crc32
 
 import msgspec
 
-from makoredis.admin.loader.replay import ShardReplay
+from makoredis.admin.loader.replay import Group0Replay, ShardReplay
 from makoredis.base.levels import LEVEL_MAX
 from makoredis.base.record import wire_decoder
 from makoredis.cluster.state.backup import FORMAT_VERSION, MAGIC, NUMBER, BackupHead
@@ -21,7 +21,6 @@ from makoredis.data.keyspace import Keyspace
 from makoredis.storage.state import decode_row
 from makoredis.txn.entries import decode_payload
 from makoredis.txn.watermark.tracker import Knowledge
-from makoredis.upgrade import format2
 
 FRAME_BYTES_MAX = 3 << 30
 """A longer frame is damage: no row and no entry can be that large."""
@@ -52,22 +51,17 @@ class BackupFile:
         self.head = self._check()
 
     def definitions(self) -> Keyspace:
-        """The function libraries and the catalog. In formats 1 and 2 it has the keys of group 0 too."""
-        head = self.head
-        space = Keyspace(head.databases)
-        space.libraries.update(head.libraries)
-        space.catalog.update(head.catalog)
-        replay = format2.Replay(space, head.checkpoint_index, format2.decode_blob(head.blob))
-        for body in self._read(None, FrameKind.ROW):
-            replay.put(decode_row(body))
-        for body in self._read(None, FrameKind.ENTRY):
-            replay.take(NUMBER.unpack_from(body)[0], body[NUMBER.size :])
+        """The function libraries and the catalog. Formats 1 and 2 have them in group 0."""
+        space = Group0Replay(self.head).definitions(self._read(None, FrameKind.ENTRY))
+        space.libraries.update(self.head.libraries)
+        space.catalog.update(self.head.catalog)
         return space
 
     def pieces(self) -> Iterator[Keyspace]:
         """All keys as of the moment of the backup, a few at a time. Raises: NotABackup, OSError."""
         head = self.head
-        yield self.definitions()
+        rows = map(decode_row, self._read(None, FrameKind.ROW))
+        yield from Group0Replay(head).pieces(rows, partial(self._read, None, FrameKind.ENTRY))
         knowledge = Knowledge([part.shard for part in head.shards])
         knowledge.learn(head.facts)
         replays = {

@@ -13,9 +13,8 @@ import os
 import re
 import sys
 import time
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterator, Mapping
 from contextlib import closing, contextmanager, nullcontext
-from itertools import islice
 from pathlib import Path
 from threading import Event, Thread
 
@@ -44,8 +43,6 @@ from makoredis.base.record import record
 from makoredis.data.config import DataConfig
 from makoredis.data.rdb.errors import BadFormat
 from makoredis.data.rdb.file import Entry, FileFacts, FileWriter, Library, Section, read_file
-from makoredis.data.rdb.payload import restore
-from makoredis.data.values import Value
 from makoredis.search.catalog import definitions, dictionaries
 from makoredis.search.rdb.decode import read_section
 from makoredis.search.rdb.encode import sections
@@ -321,8 +318,8 @@ def _export(wire: Wire, path: Path, *, has_field_deadlines: bool) -> str:
             writer.library(source)
         try:
             for db in sizes:
-                for key, value, deadline_ms in _entries(wire, db):
-                    writer.put(db, key, value, deadline_ms)
+                for key, payload, deadline_ms in _entries(wire, db):
+                    writer.put_payload(db, key, payload, deadline_ms)
                     count += 1
                     progress.show(count, f"{count:,} keys exported")
         except ValueError:
@@ -346,33 +343,24 @@ def libraries_of(wire: Wire) -> Iterator[bytes]:
         yield source
 
 
-def _entries(wire: Wire, db: int) -> Iterator[tuple[bytes, Value, int]]:
-    """The keys of a database with value and deadline (0 = none); those that are deleted meanwhile are left out."""
+def _entries(wire: Wire, db: int) -> Iterator[tuple[bytes, bytes, int]]:
+    """The keys of a database with payload and deadline (0 = none); those that are deleted meanwhile are left out."""
     wire.ask(b"SELECT", b"%d" % db)
     for keys in _scan(wire):
         for key, payload, deadline in dumps(wire.ask_all, keys):
             if isinstance(payload, Error):
                 raise Refused(f"{shown(key)} in database {db}: {error_text(payload)}")
             if isinstance(payload, bytes) and isinstance(deadline, int):
-                yield key, restore(payload), max(0, deadline)
+                yield key, payload, max(0, deadline)
 
 
 def _scan(wire: Wire) -> Iterator[list[bytes]]:
-    """All keys of the selected database, each once."""
+    """All keys of the selected database. This server's SCAN returns none twice (`commands.scan`)."""
     cursor = b"0"
-    seen: set[bytes] = set()
     while True:
         reply = wire.ask(b"SCAN", cursor, b"COUNT", b"%d" % BATCH_KEYS)
         assert isinstance(reply, list)
         cursor, found = reply
-        fresh = [key for key in found if key not in seen]
-        seen.update(fresh)
-        yield from _slices(fresh)
+        yield found
         if cursor == b"0":
             return
-
-
-def _slices(keys: Iterable[bytes]) -> Iterator[list[bytes]]:
-    remaining = iter(keys)
-    while batch := list(islice(remaining, BATCH_KEYS)):
-        yield batch

@@ -14,6 +14,7 @@ from zlib import crc32
 
 from makoredis.admin.common.spool import Spool
 from makoredis.base.record import changed, wire_decoder, wire_encode
+from makoredis.cluster.state.backup import NUMBER, BackupHead
 from makoredis.cluster.state.loading import ShardLoader
 from makoredis.data.effects import Effect, MoveValue
 from makoredis.data.keyspace import Keyspace
@@ -22,6 +23,7 @@ from makoredis.txn.entries import TransactionRecord, decode_payload
 from makoredis.txn.state.checkpoint import decode_checkpoint, tell_known
 from makoredis.txn.state.rows import apply_unless_included
 from makoredis.txn.watermark.tracker import Knowledge
+from makoredis.upgrade import format2
 
 PIECE_BYTES = 2 << 20
 """Of the rows and effects behind one keyspace, unless a key or a partition has more."""
@@ -136,6 +138,31 @@ class ShardReplay:
             else:
                 apply_unless_included(replica.space, effect, ts, replica.rows, replica.rows_ts)
         return replica.space
+
+
+class Group0Replay(ShardReplay):
+    """The same for group 0 of a backup in format 1 or 2. A payload begins with its index, which serves as timestamp."""
+
+    def __init__(self, head: BackupHead) -> None:
+        super().__init__(0, b"", head.databases, Knowledge([]), 0)
+        self._checkpoint_index, self._state = head.checkpoint_index, format2.decode_blob(head.blob)
+
+    def definitions(self, payloads: Iterable[bytes]) -> Keyspace:
+        """The function libraries and the catalog, without keys."""
+        return self._replayed((), (step for step in self._steps(payloads) if step[2].key is None))
+
+    def _steps(self, payloads: Iterable[bytes]) -> Iterator[Step]:
+        entries = ((NUMBER.unpack_from(each)[0], format2.decode_payload(each[NUMBER.size :])) for each in payloads)
+        effects = ((index, effect) for index, payload in entries for effect in payload.effects())
+        return ((number, index, effect) for number, (index, effect) in enumerate(effects))
+
+    def _replayed(self, rows: Iterable[Row], steps: Iterable[Step]) -> Keyspace:
+        replay = format2.Replay(Keyspace(self._databases), self._checkpoint_index, self._state)
+        for row in rows:
+            replay.put(row)
+        for _, index, effect in steps:
+            replay.apply(index, effect)
+        return replay.space
 
 
 def _runs(rows: Iterator[Row]) -> Iterator[Iterator[Row]]:

@@ -38,6 +38,7 @@ PIECE_BYTES = 1 << 20
 UNSENT_BYTES_MAX = 4 << 20
 """What may wait for the client to take it."""
 SCAN_COUNT = 256
+DUMPS_BYTES = 1 << 20
 REPLICA_SECONDS = 3.0
 """How long this node's replica is waited for, before the leader is asked for a large value."""
 _LOOK_SECONDS = 0.01
@@ -136,9 +137,8 @@ class FullCopy(ClientThread):
         writer.finish()
 
     def _keys(self, here: Connection, db: int) -> Iterator[list[bytes]]:
-        """All keys of a database, each once, some at a time."""
+        """All keys of a database, some at a time. This server's SCAN returns none twice (`commands.scan`)."""
         checked(here.ask([(b"CLIENT", b"NO-TOUCH", b"ON"), (b"SELECT", b"%d" % db)]))
-        seen: set[bytes] = set()
         cursor: Reply = b"0"
         while True:
             self._check_client()
@@ -147,9 +147,7 @@ class FullCopy(ClientThread):
             assert isinstance(reply, list)
             cursor, found = reply
             assert isinstance(found, list)
-            keys = [key for key in found if isinstance(key, bytes) and key not in seen]
-            seen.update(keys)
-            yield keys
+            yield [key for key in found if isinstance(key, bytes)]
             if cursor == b"0":
                 return
 
@@ -260,7 +258,20 @@ def _next_piece(value: LargeValue) -> bytes:
 
 
 def dumps(ask: Ask, keys: list[bytes]) -> Iterator[tuple[bytes, Reply, Reply]]:
-    """What DUMP and PEXPIRETIME answer for each key, as of one moment: no value may get another one's deadline."""
+    """What DUMP and PEXPIRETIME answer for each key, as of one moment: no value may get another one's deadline.
+
+    Sizes are not known in advance, so batches double while the values of the last one would fit into `DUMPS_BYTES`.
+    """
+    done, count = 0, 1
+    while done < len(keys):
+        batch, largest = keys[done : done + count], 1
+        for found in _dumps(ask, batch):
+            largest = max(largest, len(found[1]) if isinstance(found[1], bytes) else 0)
+            yield found
+        done, count = done + count, max(1, min(2 * count, DUMPS_BYTES // largest))
+
+
+def _dumps(ask: Ask, keys: list[bytes]) -> Iterator[tuple[bytes, Reply, Reply]]:
     words = (b"PEXPIRETIME", b"DUMP", b"PEXPIRETIME")
     replies = ask([(word, key) for key in keys for word in words])
     for key, before, payload, deadline in zip(keys, replies[::3], replies[1::3], replies[2::3]):
