@@ -15,6 +15,7 @@ from makoredis.base.files import replace_file
 from makoredis.base.yaml_text import as_utf8
 from makoredis.cluster.node import Node
 from makoredis.commands.table import CommandRow
+from makoredis.server.acl import repair_login
 from makoredis.server.acl import unnamed as acl_unnamed
 from makoredis.server.acl.audit import Audit
 from makoredis.server.acl.log import AclLog
@@ -217,7 +218,10 @@ class AccessControl:
     def check(self, session: Session, row: CommandRow, argv: list[bytes], context: str) -> Denied | None:
         """The same as a reason. `context`: toplevel, multi or lua."""
         user = session.user
-        if user is None or (found := user.check(row, argv)) is None:
+        found = None if user is None else user.check(row, argv)
+        if found is None and user is repair_login.USER and not repair_login.is_repair(self.node, argv):
+            found = Denied.COMMAND, 0
+        if user is None or found is None:
             return None
         reason, at = found
         shown = row.name.lower().encode() if reason is Denied.COMMAND else argv[at]
@@ -228,7 +232,9 @@ class AccessControl:
     def log_in(self, session: Session, name: bytes, password: bytes) -> None:
         """Makes a session that user's. Raises: ClientError WRONGPASS, which is noted in the log."""
         user = self.users.get(name)
-        if user is None or not user.accepts(password):
+        if (repairing := repair_login.user_of(self.node, name, password)) is not None:
+            user = repairing
+        elif user is None or not user.accepts(password):
             if session.sock is not None:  # else it is foreseen, not tried
                 context = "toplevel" if session.multi is None else "multi"
                 word = session.last_command[0] if session.last_command else b"AUTH"
