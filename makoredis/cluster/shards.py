@@ -352,6 +352,8 @@ class Shards:
         self.snapshot.tick(self.turn_began)
         self.freshness.tick(self.turn_began)
         self.mover.tick()
+        if self.mover.wanted_ts > self.knowledge.global_ts:
+            self.freshness.want(self.mover.wanted_ts)
         self.replicated.tick()
         self.sessions.tick(self.turn_began)
         self.knowledge.forget()

@@ -6,10 +6,10 @@ from makoredis.commands.registry import command
 from makoredis.commands.time_series.ties import cut_ties, take_ties_along
 from makoredis.data import events, sizes
 from makoredis.data.access import Access
-from makoredis.data.effects import Delete, MoveValue, PutValue
+from makoredis.data.effects import Delete, MoveValue, PutValue, SetDeadline
 from makoredis.data.encoding import encode_moved, weight
 from makoredis.data.keyspace import kind_of
-from makoredis.data.paging import check_copy
+from makoredis.data.paging import check_copy, is_shared_by_copies
 from makoredis.data.values import TYPE_NAMES, List, Stream, TimeSeries, Value
 from resp.replies import OK, Reply, Simple
 
@@ -83,14 +83,9 @@ def _rename(access: Access, source: bytes, destination: bytes, overwrites: bool)
 
 
 def _move(access: Access, source: bytes, value: Value, target: Access, destination: bytes, *, is_taken: bool) -> None:
-    """Moves a value and its deadline to a key of the target's database. A large one is not copied within a shard.
-
-    The workspace of a transaction over several shards has no slot table: its effects may go to different shards.
-    """
-    space, db = access.space, access.database.id
-    is_local = space.slot_table is not None and space.slot_table.shard_of_all([source, destination]) != 0
-    is_local = is_local and not space.config.is_followed_in_part
-    if is_local and (weight(value) >= sizes.LARGE_LENGTH or sizes.is_large(value)):
+    """Moves a value and its deadline to a key of the target's database. A large one is not copied within a shard."""
+    db = access.database.id
+    if _is_local(access, source, destination) and (weight(value) >= sizes.LARGE_LENGTH or sizes.is_large(value)):
         target.apply(MoveValue(target.database.id, destination, db, source))
         target.notify(events.NEW, b"new", destination)
     else:
@@ -100,8 +95,22 @@ def _move(access: Access, source: bytes, value: Value, target: Access, destinati
     access.apply(Delete(db, source))
 
 
+def _is_local(access: Access, source: bytes, destination: bytes) -> bool:
+    """Whether an effect on one key may read the other.
+
+    The workspace of a transaction over several shards has no slot table: its effects may go to different shards.
+    """
+    table = access.space.slot_table
+    is_local = table is not None and table.shard_of_all([source, destination]) != 0
+    return is_local and not access.space.config.is_followed_in_part
+
+
+def _is_paged(value: Value) -> bool:
+    return isinstance(value, (List, Stream)) and value.is_paged
+
+
 def _copied(value: Value) -> bytes:
-    if isinstance(value, (List, Stream)) and value.is_paged:
+    if _is_paged(value):
         check_copy(value)
     return encode_moved(value)
 
@@ -119,7 +128,12 @@ def copy(access: Access, source: bytes, destination: bytes, *options: bytes) -> 
     is_taken = target.find(destination, is_use=True) is not None
     if is_taken and not replaces:
         return 0
-    target.apply(PutValue(target.database.id, destination, _copied(value), access.deadline(source)))
+    if _is_paged(value) and is_shared_by_copies(value) and _is_local(access, source, destination):
+        target.apply(MoveValue(target.database.id, destination, access.database.id, source, True))
+        access.apply(SetDeadline(access.database.id, source, access.deadline(source)))
+        is_taken = True  # `apply` has not noticed a new key
+    else:
+        target.apply(PutValue(target.database.id, destination, _copied(value), access.deadline(source)))
     if type(value) is TimeSeries:
         cut_ties(target, destination)
     if is_taken:

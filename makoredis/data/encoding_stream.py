@@ -5,6 +5,7 @@ name, so that equal streams have equal bytes.
 """
 
 from collections.abc import Iterable
+from typing import Any
 
 from makoredis.base.record import Wire, wire_decoder, wire_encode
 from makoredis.data.values.stream import Stream, StreamId
@@ -72,6 +73,8 @@ class _PendingImage(Wire):
 _decode_image = wire_decoder(_StreamImage)
 _decode_packed = wire_decoder(_PackedNode)
 _decode_pending = wire_decoder(_PendingImage)
+_decode_nodes = wire_decoder(list[bytes])
+_decode_elements = wire_decoder(tuple[list[bytes]])
 
 
 def _pack(id: StreamId) -> bytes:
@@ -130,6 +133,12 @@ def decode_node(encoded: bytes) -> Node:
     node.fill(image.index, image.data)
     node.deleted, node.last_id, node.body_bytes = image.deleted, _unpack(image.last_id), image.body_bytes
     return node
+
+
+def decode_items(part: bytes, *, is_stream: bool) -> list[Any]:
+    """The nodes or elements in a part of a stream or list (`makoredis.data.parts`)."""
+    body: Any = memoryview(part)[1:]
+    return [decode_node(node) for node in _decode_nodes(body)] if is_stream else _decode_elements(body)[0]
 
 
 def encode_pending(group: bytes, ids: list[StreamId], entries: list[Pending]) -> bytes:

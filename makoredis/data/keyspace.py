@@ -33,7 +33,7 @@ from makoredis.data.key_deadlines import KeyDeadlines
 from makoredis.data.key_order import KeyOrder
 from makoredis.data.listing import Listing
 from makoredis.data.moves import Moves
-from makoredis.data.slot_table import SlotTable
+from makoredis.data.slot_table import SLOT_TABLE_DB, SlotTable
 from makoredis.data.slots import slot_of
 from makoredis.data.tables import shrink
 from makoredis.data.uses import UseCounts
@@ -612,9 +612,11 @@ class Keyspace:
         "has_frozen",
         "libraries",
         "moves",
+        "outgoing",
         "scripting",
         "search",
         "slot_table",
+        "staged",
     )
 
     def __init__(
@@ -652,6 +654,18 @@ class Keyspace:
         """Called before a command goes over so many elements; no part of the state either."""
         self.slot_table: SlotTable | None = None
         """Which keys belong here and where others went, where there are several shards."""
+        self.staged: Database | None = None
+        """The values that are on their way here (`makoredis.data.staging`); None until the first one."""
+        self.outgoing: object | None = None
+        """The same for those on their way from here (an `Outgoing`); no part of the state."""
+
+    def database(self, id: int) -> Database:
+        """The one with this id, which may be that of the staged values."""
+        if id != SLOT_TABLE_DB:
+            return self.by_id[id]
+        if self.staged is None:
+            self.staged = Database(id)
+        return self.staged
 
     def freeze(self, buffer: Buffer) -> FrozenBuffer:
         """A view of a value's buffer, which ends with its last reference."""
@@ -686,7 +700,7 @@ class Keyspace:
         keyspace itself for ever (`makoredis.admin.start.collector`)."""
         for database in self.by_id:
             database.exchange(Database(database.id))
-        self.search = self.changes = None
+        self.search = self.changes = self.staged = self.outgoing = None
 
     def note_uses_like(self, other: "Keyspace") -> None:
         """Notes the same of uses as another keyspace does."""

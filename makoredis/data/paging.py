@@ -4,6 +4,7 @@ A page's bytes are a part of elements (`parts`), so snapshots and backups carry 
 """
 
 from collections.abc import Callable, Iterable
+from itertools import accumulate
 from typing import Any
 
 import msgspec
@@ -11,7 +12,7 @@ import msgspec
 from makoredis.base.errors import Unreadable
 from makoredis.base.record import record
 from makoredis.data import parts
-from makoredis.data.encoding_stream import encode_node
+from makoredis.data.encoding_stream import decode_items, encode_node
 from makoredis.data.values import List, Stream, Value
 from makoredis.data.values.page import Page, PageContent
 from makoredis.data.values.stream import pack_id, unpack_id
@@ -22,6 +23,9 @@ ELEMENT_BYTES = 48
 PAGE_BYTES = 450
 """What stays in memory of a page."""
 STEP_PAGES = 8
+SHARED_BYTES_MIN = 512 << 10
+"""COPY of a smaller value writes it to the log."""
+COPY_REFUSAL = "this command would copy a list or stream that is larger than maxmemory allows"
 
 Paged = List | Stream
 Write = Callable[[bytes], PageContent]
@@ -74,7 +78,16 @@ def memory_bytes(value: Paged) -> int:
 
 def stored_bytes(value: Paged) -> int:
     """About the size of all elements, without reading a page."""
-    return resident_bytes(value) + sum([run.size for run in _runs(value) if type(run) is Page])
+    return sum(map(run_bytes, _runs(value)))
+
+
+def run_bytes(run: Page | list[bytes] | Node) -> int:
+    return run.size if isinstance(run, Page) else _memory_bytes(run)
+
+
+def has_more_than(value: Paged, size: float) -> bool:
+    """Whether its elements take more bytes, without reading a page."""
+    return any(total > size for total in accumulate(map(run_bytes, _runs(value))))
 
 
 def exceeds_memory(value: object) -> bool:
@@ -82,16 +95,21 @@ def exceeds_memory(value: object) -> bool:
     if not isinstance(value, List | Stream) or not value.is_paged:
         return False
     page = next((run for run in _runs(value) if type(run) is Page), None)
-    return page is not None and stored_bytes(value) > page.content.copy_bytes_max()
+    return page is not None and has_more_than(value, page.content.copy_bytes_max())
 
 
 def check_copy(value: Value) -> None:
     """Raises: Unreadable if it `exceeds_memory`."""
     if exceeds_memory(value):
         raise Unreadable(
-            "this command would copy a list or stream that is larger than maxmemory allows; if its keys are in "
-            "different shards, give them one hash tag"
+            f"{COPY_REFUSAL}; if its keys are in different shards, give them one hash tag, or bring their slots "
+            "together with `makoctl reshard`"
         )
+
+
+def is_shared_by_copies(value: Value) -> bool:
+    """Whether COPY within a shard shares its pages."""
+    return isinstance(value, List | Stream) and value.is_paged and has_more_than(value, SHARED_BYTES_MIN)
 
 
 def page_out(value: Paged, write: Write, sizes: Sizes) -> int:
@@ -150,14 +168,14 @@ def _stream_page(content: PageContent, nodes: list[Node], size: int) -> Page:
 
 def page_of_part(part: bytes, write: Write, *, is_stream: bool) -> Page:
     """For a part of elements that arrives with a snapshot."""
-    items = parts.items_of(part, is_stream=is_stream)
+    items = decode_items(part, is_stream=is_stream)
     if is_stream:
         return _stream_page(write(part), items, len(part))
     return Page(write(part), len(items), len(part), 0, 0, 0)
 
 
 def pages_of(value: Paged) -> list[Page]:
-    """Of a value that `page_out` is done with."""
+    """With the blocks or nodes that are in memory, unless `page_out` is done with the value."""
     return _runs(value).copy() if len(value) else []
 
 

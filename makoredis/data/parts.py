@@ -155,12 +155,6 @@ def of_nodes(encoded: list[bytes]) -> bytes:
     return ELEMENTS + _pack(encoded)
 
 
-def items_of(part: bytes, *, is_stream: bool) -> list[Any]:
-    """The nodes or elements in such a part."""
-    body = memoryview(part)[1:]
-    return [decode_node(node) for node in _unpack_nodes(body)] if is_stream else _unpack_texts(body)[0]
-
-
 _WRITERS: dict[type, Callable[[Any], Iterator[bytes]]] = {
     List: _write_list,
     Set: _write_set,
@@ -210,7 +204,7 @@ def load_next(space: Keyspace, db: int, key: bytes, part: bytes) -> int:
         for effect in effects:
             effect.apply(space)
         return len(effects)
-    database = space.by_id[db]
+    database = space.database(db)
     value = database.get(key)
     if letter == _DEADLINES:
         assert isinstance(value, Hash)

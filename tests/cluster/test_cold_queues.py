@@ -3,6 +3,9 @@
 import os
 import subprocess
 import sys
+import time
+from contextlib import suppress
+from threading import Event, Thread
 
 import pytest
 import redis
@@ -12,6 +15,7 @@ from makoredis.data.rdb.file import Entry, read_file
 from makoredis.data.slots import slot_of
 from tests.cluster.processes import ROOT, Cluster, wait_for
 from tests.cluster.test_cold_values import COLD, LIMIT, anonymous_bytes, value_of
+from tests.cluster.test_standby import catch_up, following
 from tests.compat.test_redis_files import configured  # noqa: F401
 
 COUNT = 4000
@@ -26,11 +30,29 @@ def fill(client, count=COUNT):
         pipeline.execute()
 
 
-def check(client, first=0):
-    assert client.llen("list") == client.xlen("stream") == COUNT - first
-    for number in range(first, COUNT, 199):
+def check(client, first=0, count=COUNT):
+    assert client.llen("list") == client.xlen("stream") == count - first
+    for number in range(first, count, 199):
         assert client.lindex("list", number - first) == value_of(number)
         assert client.xrange("stream", number + 1, count=1)[0][1] == {b"f": value_of(number)}
+
+
+class Peak:
+    """Samples a server's anonymous memory, beyond what it has now."""
+
+    def __init__(self, server):
+        self._pid, self._is_over = server.process.pid, Event()
+        self._empty = self._most = anonymous_bytes(self._pid)
+        Thread(target=self._sample, daemon=True).start()
+
+    def _sample(self):
+        with suppress(OSError, StopIteration):
+            while not self._is_over.wait(0.01):
+                self._most = max(self._most, anonymous_bytes(self._pid))
+
+    def check(self):
+        self._is_over.set()
+        assert self._most - self._empty < 2 * LIMIT
 
 
 def test_they_are_filled_restarted_and_drained_within_the_limit(new_server):
@@ -128,23 +150,80 @@ def test_the_differential_tests_pass_with_pages_of_a_few_elements():
     assert done.returncode == 0, done.stdout
 
 
-@pytest.mark.long
-def test_a_list_changes_its_shard_only_when_it_fits_into_memory(tmp_path):
+def reshard(node, key, shard, *options):
+    slot = str(slot_of(key))
+    assert main(["--port", str(node.port), *options, "reshard", slot, slot, str(shard)]) == 0
+
+
+def other_shard(key):
+    """Of two."""
+    return 2 if slot_of(key) < 8192 else 1
+
+
+def test_they_are_copied_and_change_their_shard_within_the_limit(tmp_path, capsys):
     with Cluster(tmp_path, 1, shards=2, durability="interval", parameters=COLD).start() as cluster:
         node = cluster[1]
-        client, slot = node.client(), slot_of(b"list")
-        other = next(name for name in (b"a", b"b") if (slot_of(name) < 8192) != (slot < 8192))
-        for start in range(0, 2000, 20):
-            client.rpush("list", *map(value_of, range(start, start + 20)))
-        client.save()
-        assert client.lmove("list", other, "RIGHT", "LEFT") == value_of(1999)
-        for words in (("RENAME", "list", other), ("COPY", "list", "{list}copy")):
-            with pytest.raises(redis.ResponseError, match="larger than maxmemory"):
-                client.execute_command(*words)
-        words = ["--port", str(node.port), "reshard", str(slot), str(slot), "2" if slot < 8192 else "1"]
-        assert main(["--no-wait", *words]) == 0
-        wait_for(lambda: "too large to be moved" in node.output(), "the list stays")
-        assert node.info("memory")["used_memory_peak"] < 2 * LIMIT
-        client.ltrim("list", 0, 199)
-        assert main(words) == 0
-        assert client.lrange("list", 0, -1) == [*map(value_of, range(200))]
+        client, peak = node.client(), Peak(node)
+        fill(client, 2000)
+        client.xgroup_create("stream", "group", 0)
+        client.xreadgroup("group", "consumer", {"stream": ">"}, count=3)
+        assert client.expire("list", 9000) and client.copy("list", "{list}copy") and client.lpop("{list}copy", 2)
+        other = next(name for name in (b"a", b"b") if other_shard(name) != other_shard(b"list"))
+        with pytest.raises(redis.ResponseError, match=r"larger than maxmemory.*makoctl reshard"):
+            client.rename("list", other)
+        client.rename("{list}copy", "{list}renamed")
+        assert client.lindex("{list}renamed", 1000) == value_of(1002) and client.delete("{list}renamed")
+        reshard(node, b"list", other_shard(b"list"), "--no-wait")
+        shown = ""
+        while client.execute_command("MAKO", "SLOTS")[b"moves"]:
+            assert client.lmove("list", "list", "LEFT", "RIGHT") == client.lmove("list", "list", "RIGHT", "LEFT")
+            main(["--port", str(node.port), "slots"])
+            shown += capsys.readouterr().out
+            time.sleep(0.1)
+        assert "key 'list' in database 0: it is being copied in parts (" in shown
+        assert client.rename("list", other) and client.rename(other, "list")
+        reshard(node, b"stream", other_shard(b"stream"))
+        peak.check()
+        node.kill()
+        client = cluster.start(node)[1].client()
+        check(client, count=2000)
+        assert client.xpending("stream", "group")["pending"] == 3 and client.ttl("list") > 8000
+
+
+@pytest.mark.long
+def test_a_shard_is_removed_with_them_while_a_node_restarts(tmp_path):
+    with Cluster(tmp_path / "cluster", 3, shards=2, durability="interval", parameters=COLD) as cluster:
+        client, peaks = cluster.start().wait_spread()[1].client(), [Peak(node) for node in cluster.nodes[:2]]
+        fill(client)
+        words = ["--port", str(cluster[1].port), "--timeout", "120"]
+        assert main([*words, "--no-wait", "remove-shard", str(3 - other_shard(b"list"))]) == 0
+        wait_for(lambda: client.execute_command("MAKO", "SLOTS")[b"waits_for"], "a copy has begun")
+        assert main([*words, "backup", str(tmp_path / "during")]) == 0
+        cluster[3].kill()
+        cluster.start(cluster[3])
+        assert main([*words, "remove-shard", str(3 - other_shard(b"list"))]) == 0
+        assert main([*words, "backup", str(tmp_path / "after")]) == 0
+        for peak in peaks:
+            peak.check()
+        for name in ("during", "after"):
+            assert main([*words, "restore", "--replace", str(tmp_path / name)]) == 0
+            check(client)
+        cluster[1].kill()
+        check(cluster[3].client())
+
+
+@pytest.mark.long
+def test_a_standby_follows_a_rename_and_a_copy_between_its_shards(tmp_path):
+    with (
+        Cluster(tmp_path / "source", 1, durability="interval", parameters=COLD).start() as source,
+        Cluster(tmp_path / "standby", 1, shards=2, durability="interval", parameters=COLD).start() as standby,
+        following(tmp_path, source[1], standby[1]) as process,
+    ):
+        client = source[1].client()
+        fill(client)
+        for command, key in (("RENAME", b"list"), ("COPY", b"stream")):
+            other = next(name + key for name in (b"{a}", b"{b}") if other_shard(name) != other_shard(key))
+            assert client.execute_command(command, key, other) and client.rename(other, key)
+        catch_up(source[1], standby[1])
+        check(standby[1].client())
+        assert process.poll() is None and "have to be in one shard" in process.output()

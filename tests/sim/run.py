@@ -37,6 +37,7 @@ from tests.sim.cluster import (
     disasters,
     fast_path,
     foretold,
+    large_keys,
     listening,
     loans,
     mixed,
@@ -76,6 +77,7 @@ SERVERS = {
     "upgrades": upgrades.Crowd,
     "cold": partial(Cold, placed.Crowd),
     "cold-foretold": partial(Cold, foretold.World),
+    "large-keys": large_keys.World,
     "fast-path": lambda seed, shards: fast_path.Chaos(seed, 3 + seed // 4 % 3),
 }
 KINDS = ("model", "cluster", *SERVERS)

@@ -117,16 +117,17 @@ def _remove_shard(client: Caller, options: argparse.Namespace) -> Facts:
     if options.no_wait:
         return {"shard": shard, "text": f"shard {shard} is being removed"}
 
-    def slots_left() -> int:
-        return sum(each["slots"] for each in client.call("MAKO", "SLOTS")["shards"] if each["id"] == shard)
+    def slots_left(facts: Facts) -> int:
+        return sum(each["slots"] for each in facts["shards"] if each["id"] == shard)
 
-    def is_empty(left: int) -> bool:
+    def is_empty(facts: Facts) -> bool:
+        left = slots_left(facts)
         if total and not options.json:
             print("\r" + bar(max(0, total - left), total), end="" if left else "\n", file=sys.stderr, flush=True)
         return not left
 
-    total = slots_left()
-    client.wait_for(slots_left, is_empty, "slots are still migrating")
+    total = slots_left(client.call("MAKO", "SLOTS"))
+    _wait_for_slots(client, is_empty)
     _wait_for_set(client, lambda known: shard not in (*known["shards"], known["removing"]), "the shard is closing")
     facts: Facts = client.call("MAKO", "SLOTS")
     return {**facts, "shard": shard, "text": f"shard {shard} is removed\n{text(facts)}"}
@@ -161,8 +162,31 @@ def _wait(client: Caller, total: int, *, is_shown: bool) -> Facts:
             print("\r" + bar(total - left, total), end="\n" if not facts["moves"] else "", file=sys.stderr, flush=True)
         return not facts["moves"]
 
-    found: Facts = client.wait_for(lambda: client.call("MAKO", "SLOTS"), is_done, "slots are still migrating")
-    return found
+    return _wait_for_slots(client, is_done)
+
+
+def _wait_for_slots(client: Caller, is_done: Callable[[Facts], bool]) -> Facts:
+    """Names the keys that the migration waits for, as they come up."""
+    named: list[str] = []
+
+    def has_news(facts: Facts) -> bool:
+        return is_done(facts) or _waits(facts, has_progress=False) != named
+
+    while True:
+        what = "; ".join(["slots are still migrating", *named])
+        facts: Facts = client.wait_for(lambda: client.call("MAKO", "SLOTS"), has_news, what)
+        if _waits(facts, has_progress=False) == named or is_done(facts):
+            return facts
+        named = _waits(facts, has_progress=False)
+
+
+def _waits(facts: Facts, *, has_progress: bool) -> list[str]:
+    """An earlier release reports none."""
+    lines = []
+    for each in facts.get("waits_for", ()):
+        left = f" ({each['bytes_left'] / 1e6:,.0f} MB to go)" if has_progress and each["bytes_left"] else ""
+        lines.append(f"shard {each['shard']}, key {each['key']!r} in database {each['db']}: {each['reason']}{left}")
+    return lines
 
 
 def bar(done: int, total: int) -> str:
@@ -252,4 +276,4 @@ def text(facts: Facts) -> str:
     for move in facts["moves"]:
         left = f"{move['slots_left']} slots with {move['keys_left']} keys to go"
         lines.append(f"slots {move['first']}-{move['last']} from shard {move['from']} to shard {move['to']}: {left}")
-    return "\n".join(lines)
+    return "\n".join([*lines, *_waits(facts, has_progress=True)])

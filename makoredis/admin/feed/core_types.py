@@ -74,6 +74,11 @@ def _set_deadline(it: e.SetDeadline) -> list[Command]:
 
 
 def _move(it: e.MoveValue) -> list[Command]:
+    if it.is_copy and it.db == it.source_db:
+        return [("COPY", it.source, it.key, b"REPLACE")]
+    if it.is_copy:
+        copy = ("COPY", it.source, it.key, b"DB", number(it.db), b"REPLACE")
+        return [("SELECT", number(it.source_db)), copy, ("SELECT", number(it.db))]
     if it.db == it.source_db:
         return [("DEL", it.key), ("RENAME", it.source, it.key)]
     return [("SELECT", number(it.source_db)), ("MOVE", it.key, number(it.db)), ("SELECT", number(it.db))]

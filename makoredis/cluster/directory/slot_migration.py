@@ -6,9 +6,9 @@ one before it has stopped, and a batch whose outcome is unknown is looked up the
 
 A batch is bounded by `BATCH_KEYS` and `BATCH_BYTES` (one key is always taken), so it locks little and not for long.
 Slots without keys go in one batch with those around them. A large value is with the other nodes before its batch begins
-(`makoredis.cluster.net.long_values`), so that others wait for neither locks nor logs while it is on its way. A key that
-is more than an entry of the log may have stays where it is, as does a list or stream that is larger than memory; all
-others go.
+(`makoredis.cluster.net.long_values`), so that others wait for neither locks nor logs while it is on its way. With cold
+values, a large list or stream is copied in steps before its batch (`large_keys`). A key that is more than an entry of
+the log may have, or cannot be read, stays where it is; all others go.
 
 A draining shard (`shard_set`) sets goals for whatever it still has, and every shard drops its goals towards one.
 """
@@ -17,27 +17,30 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from functools import partial
 
-from makoredis.base import console
 from makoredis.base.ids import ShardId
+from makoredis.cluster.directory.large_keys import Receiver, Sender, Unmovable, large_values, warn, whole_bytes
 from makoredis.cluster.directory.slots import SlotMap
 from makoredis.cluster.group.replica import ShardReplica
 from makoredis.cluster.net.chunked_stream import AHEAD_BYTES
 from makoredis.cluster.net.long_values import Ahead, LongValues
+from makoredis.data import staging
 from makoredis.data.effects import Effect
 from makoredis.data.keyspace import Keyspace
-from makoredis.data.paging import exceeds_memory
 from makoredis.data.slot_goals import Goal
 from makoredis.data.slot_table import HASH_BITS, SlotTable
-from makoredis.txn.coordinator.attempt import Finished
+from makoredis.data.staging import Copy
+from makoredis.txn.coordinator.attempt import Finished, Verdict
 from makoredis.txn.coordinator.coordinator import Coordinator
 from makoredis.txn.messages import Part
-from makoredis.txn.shard.slot_migration import aim, batch, batch_effects, content, keys_in, runs_left
+from makoredis.txn.shard.slot_migration import BUSY, aim, batch, batch_effects, content, keys_in, runs_left, stage
 
 BATCH_KEYS = 128
 BATCH_BYTES = 128 * 1024
 """Of encoded values."""
 LOOK_AGAIN_TICKS = 12_000
-"""After so many, ten minutes, it is seen whether keys that were too large still are: that takes seconds."""
+"""After so many, ten minutes, it is seen whether keys that could not go can now: that takes seconds."""
+READ_AGAIN_TICKS = 600
+"""The same for keys that could not be read, as while a store is reopened."""
 
 
 @dataclass(slots=True, eq=False)
@@ -53,6 +56,10 @@ class MoveTicket:
     size: int = 0
     """Of that value."""
     is_begun: bool = False
+    sender: Sender | None = None
+    """If it has values that go in parts."""
+    copy: Copy | None = None
+    """One of those, if this is only a step of it."""
 
 
 class Mover:
@@ -72,23 +79,46 @@ class Mover:
         """By shard, the one that is under way or waits for its value."""
         self._is_due = True
         self.long_values = long_values
-        self._in_pages: set[int] = set()
-        """Positions with a value that was too large for memory. Looking at it again costs little."""
-        self._too_large: set[int] = set()
-        """Positions of keys that cannot go."""
+        self._senders: dict[int, Sender] = {}
+        self._receivers: dict[int, Receiver] = {}
+        self._copy_count = 0
+        self.wanted_ts = 0
+        """Of the last step of a copy. Replicas have it in memory until all shards' watermarks are there."""
         self._ticks = 0
 
     def tick(self) -> None:
         """Time has passed: goals may have come, or leaderships; and what failed is tried again."""
         self._is_due = True
         self._ticks += 1
-        if self._ticks % LOOK_AGAIN_TICKS == 0:
-            self._too_large.clear()
-            self._in_pages.clear()
+        self._tick_large_keys()
         for ticket in [each for each in self._batches.values() if not each.is_begun]:
             replica = self.replicas.get(ticket.shard)
             if replica is None or replica.participant is None or not self.slots.set.accepts_slots(ticket.target):
                 self._end(ticket)  # the next leader begins anew
+
+    def _tick_large_keys(self) -> None:
+        receivers: dict[int, Receiver] = {}
+        for shard, replica in self.replicas.items():
+            space = replica.snapshot.local[shard].space
+            if space.outgoing is not None:
+                table = space.slot_table
+                if replica.participant is None or table is None or not table.goals:
+                    space.outgoing = None
+                elif self._ticks % LOOK_AGAIN_TICKS == 0:
+                    staging.outgoing(space).stuck.clear()
+                elif self._ticks % READ_AGAIN_TICKS == 0:
+                    outgoing = staging.outgoing(space)
+                    while outgoing.unreadable:
+                        outgoing.stuck.pop(outgoing.unreadable.pop(), None)
+            if space.staged is not None and space.staged.size:
+                receiver = receivers[shard] = self._receivers.get(shard) or Receiver()
+                part = receiver.tick(replica, space)
+                if part is not None:
+                    self.submit_own(shard, part)
+        self._receivers = receivers
+        for number, sender in list(self._senders.items()):
+            if not sender.is_current(self.replicas.get(ShardId(number))):
+                self._end_copies(ShardId(number))
 
     def proceed(self, coordinator: Coordinator) -> bool:
         """Begins the next batch of each shard that has something to move. Returns whether there was anything."""
@@ -96,13 +126,14 @@ class Mover:
             return False
         self._is_due = False
         has_begun = False
-        for shard, replica in self.replicas.items():
+        for replica in self.replicas.values():
             participant = replica.participant
             if participant is not None and replica.is_serving():
-                has_begun |= self._begin(coordinator, shard, participant.space, replica.core.entry_bytes_max)
+                has_begun |= self._begin(coordinator, replica, participant.space)
         return has_begun
 
-    def _begin(self, coordinator: Coordinator, shard: ShardId, space: Keyspace, entry_bytes_max: int) -> bool:
+    def _begin(self, coordinator: Coordinator, replica: ShardReplica, space: Keyspace) -> bool:
+        shard = replica.shard
         if shard in self._batches:
             return self._go_on(coordinator, self._batches[shard])
         table, known = space.slot_table, self.slots.set
@@ -116,12 +147,16 @@ class Mover:
                 continue  # this node has not heard of that shard yet
             if not known.accepts_slots(goal.shard):
                 return self._aim(shard, [Goal(goal.first, goal.last, 0)])
-            found = self._next_batch(space, shard, goal, entry_bytes_max // 10 * 9)  # an entry says more than that
-            if found is not None:
-                ticket = self._batches[shard] = MoveTicket(shard, goal.shard, found[0], found[1])
-                self._send_ahead(space, ticket)
-                self._go_on(coordinator, ticket)
-                return True
+            ticket = self._next_batch(replica, space, goal, coordinator.incarnation)
+            if ticket is None:
+                continue
+            sender, copy = ticket.sender, ticket.copy
+            if sender is not None and copy is not None and not sender.may_send(copy, coordinator.knowledge.global_ts):
+                return False
+            self._batches[shard] = ticket
+            self._go_on(coordinator, ticket)
+            return True
+        self._end_copies(shard)
         is_reached = not all(any(runs_left(space, shard, goal)) for goal in goals)
         return is_reached and self._aim(shard, [None])
 
@@ -146,26 +181,62 @@ class Mover:
         if ticket.ahead is not None and not self.long_values.is_there(ticket.ahead):
             return False
         ticket.is_begun = True
+        if ticket.copy is not None:
+            part = stage(ticket.copy)
+            coordinator.begin(ticket, {ticket.target: part}, is_read_only=False, result_bytes=len(part.operation))
+            return True
         self._begin_long(ticket.size)
-        parts, combine = batch(ticket.shard, ticket.target, ticket.first, ticket.last), partial(self._combine, ticket)
+        copies = [] if ticket.sender is None else ticket.sender.outgoing.copies
+        parts = batch(ticket.shard, ticket.target, ticket.first, ticket.last, copies)
+        combine = partial(self._combine, ticket)
         coordinator.begin(ticket, parts, is_read_only=False, combine=combine, result_bytes=ticket.size)
         return True
 
-    def _next_batch(self, space: Keyspace, shard: ShardId, goal: Goal, bytes_max: int) -> tuple[int, int] | None:
-        """The first positions that are to go and can, from … to."""
-        for first, last, _ in runs_left(space, shard, goal):
-            while first in self._too_large or (first in self._in_pages and _exceeds_memory(space, first)):
-                first += 1
-            if first > last:
-                continue
-            end = batch_end(space, first, last, bytes_max)
-            if end >= first:
-                return first, end
-            (self._in_pages if _exceeds_memory(space, first) else self._too_large).add(first)
-            text = f"slot {first >> HASH_BITS} has a key that is too large to be moved; it stays here"
-            console.log("warning", f"shard {shard}: {text}")
-            return self._next_batch(space, shard, goal, bytes_max)
+    def _next_batch(self, replica: ShardReplica, space: Keyspace, goal: Goal, process: int) -> MoveTicket | None:
+        """For the first positions that are to go and can."""
+        stuck = staging.outgoing(space).stuck
+        for first, last, _ in runs_left(space, replica.shard, goal):
+            for position in range(first, last + 1):
+                known = stuck.get(position)
+                if known is not None and space.by_id[known[0]].stored(known[1]) is not None:
+                    continue
+                stuck.pop(position, None)
+                try:
+                    return self._ticket(replica, space, MoveTicket(replica.shard, goal.shard, position, last), process)
+                except Unmovable as error:
+                    stuck[position] = (error.name[0], error.name[1], error.reason)
+                    if error.__cause__ is not None:
+                        staging.outgoing(space).unreadable.append(position)
+                    warn(replica.shard, error.name, error.reason)
         return None
+
+    def _ticket(self, replica: ShardReplica, space: Keyspace, ticket: MoveTicket, process: int) -> MoveTicket:
+        """Cuts a run down to a batch, or to a step for its first position. Raises: Unmovable."""
+        end = batch_end(replica, space, ticket.first, ticket.last)
+        if end >= ticket.first:
+            ticket.last = end
+            self._end_copies(ticket.shard)
+            self._send_ahead(space, ticket)
+            return ticket
+        ticket.last = ticket.first
+        values = large_values(replica, space, ticket.first)
+        outgoing, sender = staging.outgoing(space), self._senders.get(ticket.shard)
+        if sender is None or not sender.is_for(outgoing, ticket.target, values):
+            self._end_copies(ticket.shard)
+            self._copy_count += 1
+            copies = [
+                Copy(name[0], name[1], type(value), b"%d:%d" % (ticket.shard, at), process, self._copy_count)
+                for at, (name, value) in enumerate(values.items())
+            ]
+            sender = self._senders[ticket.shard] = Sender(replica, outgoing, ticket.target, copies)
+        ticket.sender, ticket.copy = sender, sender.next_step(values)
+        return ticket
+
+    def _end_copies(self, shard: ShardId) -> None:
+        """Their pages may be deleted."""
+        sender = self._senders.pop(shard, None)
+        if sender is not None:
+            sender.outgoing.copies = []
 
     def _combine(self, ticket: MoveTicket, results: Mapping[int, bytes]) -> dict[int, list[Effect]]:
         self._begin_long(ticket.size)
@@ -181,7 +252,11 @@ class Mover:
         ticket = result.ticket
         assert isinstance(ticket, MoveTicket)
         self._end(ticket)
-        if result.ts:
+        answer = result.results.get(ticket.target, b"")
+        if ticket.sender is not None and result.verdict is Verdict.DONE:
+            ticket.sender.note_answer(ticket.copy, answer, result.ts)
+            self.wanted_ts = max(self.wanted_ts, result.ts)
+        if result.ts and answer != BUSY:
             self._is_due = True
 
     def _end(self, ticket: MoveTicket) -> None:
@@ -202,23 +277,21 @@ def drain_goals(table: SlotTable, shard: int, targets: Sequence[int]) -> list[Go
     return goals
 
 
-def _exceeds_memory(space: Keyspace, position: int) -> bool:
-    """A batch copies its values, so one that is in pages has to fit whole."""
-    return any(exceeds_memory(space.by_id[db].stored(key)) for _, db, key in keys_in(space, position, position))
-
-
-def batch_end(space: Keyspace, first: int, last: int, bytes_max: int) -> int:
+def batch_end(replica: ShardReplica, space: Keyspace, first: int, last: int) -> int:
     """Where a batch ends that begins at `first` and must not go beyond `last`.
 
-    Before `first`, if the key there has more than `bytes_max`.
+    Before `first`, if a value there goes in parts. Raises: Unmovable, of a key there.
     """
     size = 0
     end = first - 1
     for count, (position, db, key) in enumerate(keys_in(space, first, last)):
-        if exceeds_memory(space.by_id[db].stored(key)):
+        try:
+            length = whole_bytes(replica, space, (db, key))
+        except Unmovable:
+            if position == first:
+                raise
             return position - 1
-        length = len(key) + len(content(space, db, key)[0])
-        if length > bytes_max:
+        if length is None:
             return position - 1
         size += length
         if end >= first and position > end and (count >= BATCH_KEYS or size > BATCH_BYTES):

@@ -162,6 +162,7 @@ class GroupLoader:
             shards.rng,
             0,
             fast,
+            pages,
         )
         configure(replica, settings, self.durability)
         replica.note_configuration(metadata.configuration)

@@ -20,6 +20,7 @@ from makoredis.cluster.group.succession import Succession
 from makoredis.cluster.membership.members import set_version_of
 from makoredis.cluster.net.messages import PeerMessage
 from makoredis.cluster.state.loading import ShardLoader
+from makoredis.cluster.state.page_store import PageStore
 from makoredis.consensus.core import Outgoing, RoleChange
 from makoredis.consensus.messages import Message
 from makoredis.consensus.raft import Raft
@@ -89,6 +90,7 @@ class ShardReplica(LogOwner):
         rng: Random,
         clock_offset_us: int,
         make_fast: Callable[[LogOwner], FastReplica] | None = None,
+        pages: PageStore | None = None,
     ) -> None:
         """
         Args:
@@ -128,6 +130,7 @@ class ShardReplica(LogOwner):
         """Whether it ignores its group: it is stopped, or must not take part yet (`hosting`)."""
         self.is_active = False
         """Whether the end of this turn includes it (`Shards.end_turn`)."""
+        self.pages = pages
         self._held_since_us = 0
         """When the next entry began to wait for places that are not fixed; 0: it does not."""
         self._rounds: dict[int, tuple[Participant, int]] = {}

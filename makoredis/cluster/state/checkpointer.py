@@ -42,7 +42,7 @@ from makoredis.data.disposal import Disposal
 from makoredis.data.effects import Effect, MoveValue
 from makoredis.data.keyspace import Database, Keyspace
 from makoredis.data.moves import Name
-from makoredis.data.slot_table import SLOT_TABLE_DB
+from makoredis.data.slot_table import SLOT_TABLE_DB, SLOT_TABLE_KEY
 from makoredis.storage.engine import Ops, ops_size
 from makoredis.storage.layout import log_key
 from makoredis.storage.state import CHECKPOINT_BATCH_BYTES, CheckpointWriter, StateTable
@@ -62,6 +62,7 @@ ROW_OVERHEAD_BYTES = 160
 """What the objects of a captured row take beyond what it counts for in a batch."""
 COMMITTED_BYTES = 380
 """What a replica takes to remember that one transaction over several shards was committed."""
+_SLOT_TABLE = (SLOT_TABLE_DB, SLOT_TABLE_KEY)
 
 
 class _Capture:
@@ -360,7 +361,7 @@ class ShardCheckpointer:
             writer = self.table.replacement_writer()
             return _Capture(local, metadata, writer, _all_keys(local), None, {}, self.used_pages())
         self._saving = taken
-        names = chain(list(local.space.moves.partners), (name for name in changed if name[0] != SLOT_TABLE_DB))
+        names = chain(list(local.space.moves.partners), (name for name in changed if name != _SLOT_TABLE))
         return _Capture(local, metadata, self.table.writer(purges=False), names, before, taken, self.used_pages())
 
     def _begin_full(self, space: Keyspace) -> None:
@@ -538,8 +539,9 @@ def _all_keys(local: Replica | Participant) -> Iterator[tuple[int, bytes]]:
     replay would apply to nothing what was meant for the value of before."""
     listed = [zip(repeat(database.id), database.keys_as_of_now()) for database in local.space.by_id]
     ahead = {(effect.db, effect.key): None for effect in _executed_ahead(local) if effect.key is not None}
-    gone = [(db, key) for db, key in ahead if db != SLOT_TABLE_DB and local.space.by_id[db].stored(key) is None]
-    return chain(gone, *listed)
+    gone = [(db, key) for db, key in ahead if (db, key) != _SLOT_TABLE and local.space.database(db).stored(key) is None]
+    staged = [] if local.space.staged is None else list(zip(repeat(SLOT_TABLE_DB), local.space.staged.keys()))
+    return chain(gone, staged, *listed)
 
 
 def _forget_past_moves(local: Replica | Participant) -> None:

@@ -56,6 +56,7 @@ class Keepers:
         self._may_begin = not (disk is DiskState.FULL or (is_refusing and not self.has_room))
         self.finished_at()
         for snapshots in self.of.values():
+            snapshots.checkpointer.pages.is_disk_full = disk is DiskState.FULL or is_refusing
             snapshots.tick()
         self._work(self._active())
 

@@ -10,7 +10,7 @@ from makoredis.data import parts, sizes
 from makoredis.data.cold import VALUE_BYTES_MIN, marker_for, marker_of_row, marker_of_summary
 from makoredis.data.encoding import decode_apart
 from makoredis.data.keyspace import Database, Keyspace
-from makoredis.data.slot_table import SLOT_TABLE_DB, SlotTable
+from makoredis.data.slot_table import SLOT_TABLE_DB, SLOT_TABLE_KEY, SlotTable
 from makoredis.storage.engine import Engine, Ops, Reader
 from makoredis.storage.pages import REFERENCE
 from makoredis.storage.state import FIRST_PART, NEXT_PART, SUMMARY, TOMBSTONE, Row, StateTable
@@ -58,7 +58,7 @@ class ShardLoader:
             self._drop_decoded()
         if ts > self.saved.ts:
             self._newer[db, key] = ts
-        if db == SLOT_TABLE_DB:
+        if db == SLOT_TABLE_DB and key == SLOT_TABLE_KEY:
             self.space.slot_table = SlotTable.decode(value)
         elif tag == SUMMARY:
             database = self.space.by_id[db]
@@ -68,7 +68,7 @@ class ShardLoader:
         elif tag in (FIRST_PART, NEXT_PART):
             self._put_part(row)
         elif tag != TOMBSTONE:
-            database = self.space.by_id[db]
+            database = self.space.database(db)
             is_cold = self.space.config.cold_values and database.cold is not None and len(value) >= VALUE_BYTES_MIN
             marker = marker_of_row(tag, value) if is_cold else None
             if marker is not None:
@@ -89,10 +89,11 @@ class ShardLoader:
 
     def _put_part(self, row: Row) -> None:
         db, _, key, ts, deadline, tag, part = row
-        database, effect_count = self.space.by_id[db], 0
+        database, effect_count = self.space.database(db), 0
         if tag == FIRST_PART:
             database.put(key, parts.load_first(part))
-            self._journals.start(db, key, ts)
+            if db != SLOT_TABLE_DB:
+                self._journals.start(db, key, ts)
             self._decoded = (database, key) if self.space.config.cold_values and database.cold is not None else None
         elif part.startswith(REFERENCE):
             assert self.pages is not None

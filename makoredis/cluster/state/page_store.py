@@ -20,6 +20,7 @@ from makoredis.cluster.group.log_owner import Disk, Written, nothing
 from makoredis.cluster.state.cold_rows import ColdReads, LoopReader, unreadable
 from makoredis.data import paging, parts
 from makoredis.data.config import DataConfig
+from makoredis.data.encoding_stream import decode_items
 from makoredis.data.values import List, Stream, Value
 from makoredis.data.values.page import Page
 from makoredis.storage import pages
@@ -57,7 +58,10 @@ class _Content:
         return self.store.cached(self)
 
     def take(self) -> list[Any]:
-        return parts.items_of(self.store.part(self), is_stream=self.is_stream)
+        return decode_items(self.store.part(self), is_stream=self.is_stream)
+
+    def encoded(self) -> bytes:
+        return self.store.part(self)
 
     def copy_bytes_max(self) -> float:
         return self.store.reads.value_bytes_max
@@ -87,6 +91,7 @@ class PageStore:
         self._cache_bytes = self._unwritten_bytes = 0
         self.cache_bytes_max = CACHE_BYTES_MAX
         self.value_count = self.stored_bytes = 0
+        self.is_disk_full = False
 
     def is_used(self, config: DataConfig) -> bool:
         """Whether the forms of feature level `COLD_PARTS` are written."""
@@ -109,6 +114,9 @@ class PageStore:
             return False
         least = self._limits().value_bytes
         return value.is_paged or paging.resident_bytes(value, least) >= least
+
+    def has_room(self) -> bool:
+        return self._store.is_open and not self.is_disk_full
 
     def is_held(self) -> bool:
         return self._unwritten_bytes >= UNWRITTEN_BYTES_MAX
@@ -193,7 +201,7 @@ class PageStore:
             cache.move_to_end(content.number)
             return found[0]
         part = self.part(content)
-        items = parts.items_of(part, is_stream=content.is_stream)
+        items = decode_items(part, is_stream=content.is_stream)
         size = len(part) * (1 + content.is_stream) + paging.ELEMENT_BYTES * len(items)
         cache[content.number] = (items, size)
         self._cache_bytes += size

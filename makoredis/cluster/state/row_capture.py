@@ -81,7 +81,7 @@ class RowCapture:
 
     def _page_out(self, pages: PageStore, db: int, key: bytes) -> Iterator[None]:
         """In steps, so that little is left for the moment of the row. It does not keep up with writers."""
-        value = self._space.by_id[db].stored(key)
+        value = self._space.database(db).stored(key)
         if isinstance(value, List | Stream) and pages.suits(value):
             left = paging.resident_bytes(value)
             while left > 0 and (size := pages.page_out(value)):
@@ -90,8 +90,11 @@ class RowCapture:
 
     def _rows(self, db: int, key: bytes, index: Index) -> Iterable[Row] | LongRow:
         """A key as it is now: a list of its one row, an iterator over parts, or a row in pieces."""
-        database, slot, pages = self._space.by_id[db], Slot(slot_of(key)), self._pages
+        database, slot, pages = self._space.database(db), Slot(slot_of(key)), self._pages
         value, deadline = database.stored(key), database.expires.get(key) or None
+        if db == SLOT_TABLE_DB and isinstance(value, List | Stream):  # a staged value gets no journal and no summary
+            whole = parts.freeze(value) if pages is None else pages.parts_of(value)
+            return _sequence((db, slot, key, index, deadline), whole)
         if pages is None:
             return self._unpaged_rows(value, (db, slot, key, index, deadline))
         self._writer.summaries.pop((db, slot, key), None)  # if an earlier capture of the key had nothing to write

@@ -14,7 +14,7 @@ Rules:
 * The tag and the field order are a file format: a new effect takes a new tag, a new field goes last with a default.
 
 Tags: 1–9 any key, 10–19 strings, 20–29 lists, 30–39 hashes, 40–49 sets, 50–59 sorted sets, 60–69 streams,
-70–79 whole databases, libraries and the catalog, 80–89 the table of slots, 90–94 JSON documents, 95–109 probabilistic
+70–79 whole databases, libraries and the catalog, 80–89 slot migration, 90–94 JSON documents, 95–109 probabilistic
 structures, 110–114 time series, 115–119 vector sets, 120–124 suggestions.
 """
 
@@ -50,6 +50,7 @@ from makoredis.data.effects.sets import SetAdd, SetRemove
 from makoredis.data.effects.sketches import CountMinAdd, CountMinCreate, TDigestAdd, TopKCreate, TopKPut
 from makoredis.data.effects.slots import AssignSlots, PutSlotTable
 from makoredis.data.effects.sorted_sets import SortedSetPut, SortedSetRemove, SortedSetRemoveRange
+from makoredis.data.effects.staging import StageElements, StageGroups, StageValue
 from makoredis.data.effects.streams import (
     StreamAdd,
     StreamDelete,
@@ -113,6 +114,9 @@ Effect = Union[  # noqa: UP007 - msgspec reads the union at run time
     DeleteDefinition,
     PutSlotTable,
     AssignSlots,
+    StageValue,
+    StageElements,
+    StageGroups,
     VectorSetPut,
     VectorSetRemove,
     VectorSetDescribe,
@@ -211,6 +215,9 @@ __all__ = [
     "SortedSetRemove",
     "SortedSetRemoveRange",
     "SpliceString",
+    "StageElements",
+    "StageGroups",
+    "StageValue",
     "StreamAdd",
     "StreamDelete",
     "StreamDeleteConsumer",

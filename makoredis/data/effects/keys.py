@@ -32,9 +32,13 @@ class MoveValue(CoreEffect, tag=4):
     """Gives a key the value and the deadline of another key of the same shard, without a copy (RENAME, MOVE).
 
     The next effect is the source's `Delete`. See `makoredis.data.moves` for what checkpoints have to do.
+
+    With `is_copy` both keys share the pages of a list or stream, and the next effect is the source's `SetDeadline`:
+    the source has to count as written, so that no later write of it is applied first.
     """
 
     db: int
     key: bytes
     source_db: int
     source: bytes
+    is_copy: bool = False

@@ -20,7 +20,7 @@ Invariants:
 from bisect import bisect_right
 from collections.abc import Iterable, Iterator, Sequence
 from itertools import accumulate, chain
-from typing import Final
+from typing import Any, Final
 
 from makoredis.data.config import DataConfig
 from makoredis.data.listpack import HEADER_BYTES, entries_bytes, exceeds_limit
@@ -113,6 +113,13 @@ class List:
                 yield from found if from_left else reversed(found)
             if from_left:
                 base += len(block)
+
+    def copy(self) -> "List":
+        """A list that shares the pages of this one."""
+        other = List()
+        other.blocks = [copy_of(block) for block in self.blocks]
+        other.length, other.packed_bytes, other.is_paged = self.length, self.packed_bytes, self.is_paged
+        return other
 
     def encoding(self, config: DataConfig) -> bytes:
         """What OBJECT ENCODING answers."""
@@ -322,7 +329,34 @@ class List:
         self.blocks[start:stop] = blocks
         self._ends, self.is_paged = None, True
 
+    def splice(self, start: int, count: int, blocks: list[Any]) -> list[Block]:
+        """Replaces `count` elements of a staged list by some blocks. Returns their blocks."""
+        first = self._split_at(start)
+        stop = self._split_at(start + count)
+        removed = self.blocks[first:stop]
+        if not self.length:
+            self.blocks.clear()
+        self.blocks[first:stop] = blocks
+        self.length += sum([_length(block) for block in blocks]) - count
+        if not self.length:
+            self.blocks.append([])
+        self.packed_bytes, self._ends = _UNKNOWN, None
+        return removed
+
     # -- inside
+
+    def _split_at(self, index: int) -> int:
+        """Has a block begin at an index, and returns its number. Raises: Unreadable."""
+        if index == self.length:
+            return len(self.blocks) if index else 0
+        number, offset = self._locate(index)
+        if not offset:
+            return number
+        block = self._open(number)
+        halves: list[Block] = [block[:offset], block[offset:]]
+        self.blocks[number : number + 1] = halves
+        self._ends = None
+        return number + 1
 
     def _open(self, number: int) -> list[bytes]:
         """A block, which is in memory from now on. Raises: Unreadable."""

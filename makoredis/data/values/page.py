@@ -14,6 +14,9 @@ class PageContent(Protocol):
     def take(self) -> list[Any]:
         """A copy that may be changed."""
 
+    def encoded(self) -> bytes:
+        """As a part of elements."""
+
     def copy_bytes_max(self) -> float:
         """Of a value that this node may bring into memory whole."""
 

@@ -311,3 +311,43 @@ class Stream:
         runs: list[Run] = [*pages]
         self.nodes[start:stop] = runs
         self.is_paged = True
+
+    def splice(self, start: int, count: int, runs: list[Any]) -> list[Run]:
+        """Replaces the nodes with `count` entries of a staged stream by some runs. Returns them."""
+        first = self._split_at(start)
+        stop = self._split_at(start + count)
+        removed = self.nodes[first:stop]
+        self.nodes[first:stop] = runs
+        self.length += sum([run.count for run in runs]) - count
+        return removed
+
+    def _split_at(self, index: int) -> int:
+        """Has a run begin with the node that begins at an index, and returns its position. Raises: Unreadable."""
+        if index == self.length:
+            return len(self.nodes)
+        position = 0
+        while index:
+            run = self.nodes[position]
+            if run.count <= index:
+                index -= run.count
+                position += 1
+            else:
+                assert isinstance(run, Page)
+                self.nodes[position : position + 1] = run.content.take()
+        return position
+
+    def without_entries(self) -> "Stream":
+        """A stream that shares the groups of this one."""
+        other = Stream()
+        other.take_groups(self)
+        return other
+
+    def take_groups(self, other: "Stream") -> None:
+        """Also its ids and counters."""
+        self.last_id, self.max_deleted_id = other.last_id, other.max_deleted_id
+        self.entries_added, self.groups = other.entries_added, other.groups
+
+    def take_entries(self, other: "Stream") -> None:
+        """Copies of its nodes; pages are shared."""
+        self.nodes = [copy_of(run) for run in other.nodes]
+        self.length, self.is_paged = other.length, other.is_paged

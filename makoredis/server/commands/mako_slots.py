@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING
 
 from makoredis.base.errors import ClientError, printable
 from makoredis.base.ids import SLOT_COUNT
+from makoredis.base.levels import COLD_PARTS
 from makoredis.commands.arguments import unsigned
 from makoredis.data.slot_goals import Goal
 from makoredis.data.slot_table import SlotTable
@@ -54,21 +55,21 @@ def _move(router: "Router", session: Session, goal: Goal) -> None:
 
 @session_command("MAKO|SLOTS", "Returns the slots of each shard and the slot migrations in progress.")
 def mako_slots(server: "Server", session: Session) -> Reply:
-    _look(_router(server), session)
+    _look(_router(server), session, server.node.levels.active >= COLD_PARTS)
     return NO_REPLY
 
 
-def _look(router: "Router", session: Session) -> None:
+def _look(router: "Router", session: Session, has_notes: bool) -> None:
     def finished(result: Finished) -> None:
         router.clients.reply(session, encode(_answer(router, result), session.protocol))
 
-    again = partial(_look, router, session)
-    router.coordinate(session, describe(router.slots.shards), finished, again, is_read_only=True)
+    again = partial(_look, router, session, has_notes)
+    router.coordinate(session, describe(router.slots.shards, has_notes=has_notes), finished, again, is_read_only=True)
 
 
 def _answer(router: "Router", result: Finished) -> Map:
     """All shards at one moment, as their leaders know it."""
-    table, key_counts, moves = router.slots.first_table, {}, []
+    table, key_counts, moves, waits = router.slots.first_table, {}, [], []
     for shard, encoded in sorted(result.results.items()):
         described = decode_described(encoded)
         own = SlotTable.decode(described.table) if described.table else router.slots.first_table
@@ -78,12 +79,15 @@ def _answer(router: "Router", result: Finished) -> Map:
         for goal, (slots, keys) in zip(own.goals, described.left):
             facts = [(b"from", shard), (b"to", goal.shard), (b"first", goal.first), (b"last", goal.last)]
             moves.append(Map([*facts, (b"slots_left", slots), (b"keys_left", keys)]))
+        for db, key, reason, size in described.notes:
+            place: list[tuple[Reply, Reply]] = [(b"shard", shard), (b"db", db), (b"key", key)]
+            waits.append(Map([*place, (b"reason", reason.encode()), (b"bytes_left", size)]))
     runs, owned = [list(run) for run in table.slot_runs()], Counter[int]()
     for first, last, owner in runs:
         owned[owner] += last - first + 1
     shards = [Map([(b"id", shard), (b"slots", owned[shard]), (b"keys", keys)]) for shard, keys in key_counts.items()]
     leaving = router.slots.set.leaving or None
-    return Map([(b"runs", runs), (b"shards", shards), (b"moves", moves), (b"removing", leaving)])
+    return Map([(b"runs", runs), (b"shards", shards), (b"moves", moves), (b"removing", leaving), (b"waits_for", waits)])
 
 
 def _router(server: "Server") -> "Router":

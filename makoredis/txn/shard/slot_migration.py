@@ -5,6 +5,9 @@ whose the run is from now on (`makoredis.data.slot_table`), the source deletes t
 batch happens as a whole or not at all, at both or at neither, survives whoever coordinates it, and is taken back with
 what it depended on. For its duration it locks the run, and the two tables of slots.
 
+A large list or stream is *staged* at the target before its batch (`makoredis.data.staging`). Each step of that is a
+transaction of the target alone, which takes effect only on the stamp of the step before. So does the batch.
+
 A *goal* says which slots are to go where. It is part of the tables of slots too; whoever leads a shard that has one
 sees to it (`makoredis.cluster.directory.slot_migration`). Goals are set for all shards in one transaction.
 
@@ -15,9 +18,11 @@ from collections.abc import Callable, Iterable, Iterator, Mapping
 from heapq import merge
 from zlib import crc32
 
-from makoredis.base.record import Wire, wire_decoder, wire_encode
+from makoredis.base.errors import Unreadable
+from makoredis.base.record import Wire, field, wire_decoder, wire_encode
+from makoredis.data import paging, staging
 from makoredis.data.access import Access
-from makoredis.data.effects import AssignSlots, Delete, Effect, PutSlotTable, PutValue
+from makoredis.data.effects import AssignSlots, Delete, Effect, MoveValue, PutSlotTable, PutValue, StageValue
 from makoredis.data.encoding import encode_value
 from makoredis.data.keyspace import Keyspace, Slot
 from makoredis.data.slot_goals import Goal
@@ -29,6 +34,7 @@ from makoredis.data.slot_table import (
     Run,
     SlotTable,
 )
+from makoredis.data.staging import Copy, Stamp, stamp_key
 from makoredis.data.values.scan_dict import ScanDict
 from makoredis.txn.messages import KeyLock, Part
 
@@ -40,6 +46,12 @@ SCAN_KEYS = 64
 
 HANDOVER = b"\xc1"
 """Begins these operations: no MessagePack and no JSON begins like this."""
+LOST, BUSY = b"lost", b"busy"
+"""Results: the staged value is not the expected one; too much of it is not on the disk yet."""
+UNWRITTEN_STEPS = 4
+
+Stamps = list[tuple[bytes, Stamp]]
+"""By the name of a staged value."""
 
 
 class Leave(Wire, tag=1):
@@ -49,10 +61,27 @@ class Leave(Wire, tag=1):
     first: int
     last: int
     target: int
+    staged: Stamps = field(default_factory=list)
 
 
 class Arrive(Wire, tag=2):
-    """Locks the place of what will arrive. Results: nothing."""
+    """Locks the place of what will arrive. Results: nothing, or `LOST`."""
+
+    staged: Stamps = field(default_factory=list)
+
+
+class Stage(Wire, tag=6):
+    """One step of a copy. Results: nothing if the target has it, now or from before; `LOST`; or `BUSY`."""
+
+    name: bytes
+    stamp: Stamp
+    effects: list[Effect]
+
+
+class Drop(Wire, tag=7):
+    """Deletes staged values."""
+
+    names: list[bytes]
 
 
 class Aim(Wire, tag=3):
@@ -67,6 +96,7 @@ class Describe(Wire, tag=5):
     """Says whose slots are whose, and what is to be moved. Results: `Described`."""
 
     shard: int
+    has_notes: bool = False
 
 
 class Described(Wire):
@@ -75,11 +105,13 @@ class Described(Wire):
     table: bytes
     keys: int
     left: list[tuple[int, int]]
+    notes: list[tuple[int, bytes, str, int]] = field(default_factory=list)
+    """See `Outgoing.notes`."""
 
 
-Left = list[PutValue] | None
-"""What goes, as the target puts it. None: the run is not the shard's any more, or is not to go there."""
-Operation = Leave | Arrive | Aim | Describe
+Left = list[Effect] | None
+"""What goes, as the target puts it. None: the run is not the shard's any more, or cannot go there now."""
+Operation = Leave | Arrive | Stage | Drop | Aim | Describe
 _decode: Callable[[bytes], Operation] = wire_decoder(Operation)
 decode_described: Callable[[bytes], Described] = wire_decoder(Described)
 _decode_left: Callable[[bytes], Left] = wire_decoder(Left)
@@ -93,13 +125,27 @@ def table_lock() -> KeyLock:
     return KeyLock(SLOT_TABLE_DB, SLOT_TABLE_KEY, True)
 
 
-def batch(source: int, target: int, first: int, last: int) -> dict[int, Part]:
+def batch(source: int, target: int, first: int, last: int, copies: Iterable[Copy] = ()) -> dict[int, Part]:
     """What two shards have to do for a run to go from one to the other."""
     locks = [table_lock(), KeyLock(0, None, True, first, last)]
+    staged = [(copy.name, copy.stamp) for copy in copies]
     return {
-        source: Part(HANDOVER + wire_encode(Leave(source, first, last, target)), locks),
-        target: Part(HANDOVER + wire_encode(Arrive()), locks),
+        source: Part(HANDOVER + wire_encode(Leave(source, first, last, target, staged)), locks),
+        target: Part(HANDOVER + wire_encode(Arrive(staged)), locks + _staged_locks(name for name, _ in staged)),
     }
+
+
+def stage(copy: Copy) -> Part:
+    """What the target has to do for the step that is due."""
+    return Part(HANDOVER + wire_encode(Stage(copy.name, copy.stamp, copy.unconfirmed)), _staged_locks([copy.name]))
+
+
+def drop_staged(names: list[bytes]) -> Part:
+    return Part(HANDOVER + wire_encode(Drop(names)), _staged_locks(names))
+
+
+def _staged_locks(names: Iterable[bytes]) -> list[KeyLock]:
+    return [KeyLock(SLOT_TABLE_DB, key, True) for name in names for key in (name, stamp_key(name))]
 
 
 def batch_effects(
@@ -107,11 +153,11 @@ def batch_effects(
 ) -> dict[int, list[Effect]]:
     """What happens at both; nothing if the run is not to go any more."""
     left = _decode_left(results[source])
-    if left is None:
+    if left is None or results[target] == LOST:
         return {}
     assignment = AssignSlots(first, last, target)
     return {
-        source: [assignment, *(Delete(item.db, item.key) for item in left)],
+        source: [assignment, *(Delete(item.db, item.key) for item in left if isinstance(item, PutValue | MoveValue))],
         target: [assignment, *left],
     }
 
@@ -121,21 +167,55 @@ def aim(shards: Iterable[int], goal: Goal | None) -> dict[int, Part]:
     return {shard: Part(HANDOVER + wire_encode(Aim(shard, goal)), [table_lock()]) for shard in shards}
 
 
-def describe(shards: Iterable[int]) -> dict[int, Part]:
+def describe(shards: Iterable[int], *, has_notes: bool) -> dict[int, Part]:
     """What all shards have to do to say at one moment whose slots are whose."""
     lock = KeyLock(SLOT_TABLE_DB, SLOT_TABLE_KEY, False)
-    return {shard: Part(HANDOVER + wire_encode(Describe(shard)), [lock]) for shard in shards}
+    return {shard: Part(HANDOVER + wire_encode(Describe(shard, has_notes)), [lock]) for shard in shards}
 
 
 def perform(access: Access, encoded: bytes) -> bytes:
     """Runs an operation that begins with `HANDOVER`."""
     operation = _decode(encoded[1:])
     if type(operation) is Leave:
-        return wire_encode(_leave(access.space, operation))
+        try:
+            return wire_encode(_leave(access.space, operation))
+        except Unreadable:  # the mover meets it too, and reports it
+            return wire_encode(None)
+    if type(operation) is Arrive:
+        return b"" if all(_has_stamp(access.space, *each) for each in operation.staged) else LOST
+    if type(operation) is Stage:
+        return _stage(access, operation)
     if type(operation) is Describe:
-        return wire_encode(_describe(access.space, operation.shard))
+        return wire_encode(_describe(access.space, operation))
     if type(operation) is Aim:
         _set_goals(access, operation.shard, operation.goal)
+    for name in operation.names if type(operation) is Drop else ():
+        for effect in staging.dropped(name):
+            access.apply(effect)
+    return b""
+
+
+def _has_stamp(space: Keyspace, name: bytes, stamp: Stamp) -> bool:
+    return space.database(SLOT_TABLE_DB).get(stamp_key(name)) == wire_encode(stamp)
+
+
+def _stage(access: Access, step: Stage) -> bytes:
+    space, (process, number, count) = access.space, step.stamp
+    if _has_stamp(space, step.name, step.stamp):
+        return b""
+    if count > 1:
+        if not _has_stamp(space, step.name, (process, number, count - 1)):
+            return LOST
+        value, bytes_max = space.database(SLOT_TABLE_DB).get(step.name), UNWRITTEN_STEPS * staging.STEP_BYTES
+        assert isinstance(value, paging.Paged)
+        if space.config.cold_values and paging.resident_bytes(value, bytes_max) >= bytes_max:
+            return BUSY
+    try:
+        for effect in [*step.effects, StageValue(stamp_key(step.name), encode_value(wire_encode(step.stamp)))]:
+            access.apply(effect)
+    except Unreadable:
+        access.rollback()
+        return LOST
     return b""
 
 
@@ -148,7 +228,20 @@ def _leave(space: Keyspace, operation: Leave) -> Left:
         goal.first <= slots[0] and slots[1] <= goal.last and goal.shard == operation.target for goal in table.goals
     ):
         return None
-    return [PutValue(db, key, *content(space, db, key)) for _, db, key in keys_in(space, first, last)]
+    copies = staging.outgoing(space).copies if operation.staged else []
+    if [(copy.name, copy.stamp) for copy in copies] != operation.staged:
+        return None
+    by_name = {(copy.db, copy.key): copy for copy in copies}
+    left: list[Effect] = []
+    for _, db, key in keys_in(space, first, last):
+        database, copy = space.by_id[db], by_name.get((db, key))
+        if copy is None and not paging.exceeds_memory(database.stored(key)):
+            left.append(PutValue(db, key, *content(space, db, key)))
+        elif copy is not None and (rest := copy.last_step(database.stored(key), database.expires.get(key, 0))):
+            left += rest
+        else:
+            return None
+    return left + [effect for copy in copies for effect in staging.dropped(copy.name)]
 
 
 def content(space: Keyspace, db: int, key: bytes) -> tuple[bytes, int]:
@@ -206,12 +299,13 @@ def _set_goals(access: Access, shard: int, goal: Goal | None) -> None:
         access.apply(PutSlotTable(table.with_goals(goals).encode()))
 
 
-def _describe(space: Keyspace, shard: int) -> Described:
-    table = space.slot_table
+def _describe(space: Keyspace, operation: Describe) -> Described:
+    table, shard = space.slot_table, operation.shard
     keys = sum(database.size for database in space.by_id)
     if table is None:
         return Described(b"", keys, [])
-    return Described(table.encode(), keys, [_left(space, table, shard, goal) for goal in table.goals])
+    notes = staging.outgoing(space).notes() if operation.has_notes and table.goals else []
+    return Described(table.encode(), keys, [_left(space, table, shard, goal) for goal in table.goals], notes)
 
 
 def _left(space: Keyspace, table: SlotTable, shard: int, goal: Goal) -> tuple[int, int]:

@@ -11,6 +11,7 @@ from contextlib import suppress
 from importlib import import_module
 from pathlib import Path
 from pkgutil import walk_packages
+from unittest.mock import Mock
 
 import pytest
 
@@ -22,9 +23,14 @@ from makoredis.base.record import Wire
 from makoredis.cluster.membership import joining
 from makoredis.cluster.net.messages import PROTOCOL_VERSION
 from makoredis.cluster.state import backup, snapshot_stream
+from makoredis.cluster.state.cold_rows import ColdReads
+from makoredis.cluster.state.page_store import PageStore
+from makoredis.cluster.state.row_capture import RowCapture
 from makoredis.commands.registry import load
 from makoredis.consensus.types import Configuration, Entry, EntryKind, HardState, SnapshotMetadata
 from makoredis.data.encoding import encode_moved, encode_value
+from makoredis.data.keyspace import Keyspace
+from makoredis.data.slot_table import SLOT_TABLE_DB
 from makoredis.data.values import Document, Hash, List, Set, SortedSet, Stream, TimeSeries, Value
 from makoredis.data.values.stream_group import Consumer, Group, Pending
 from makoredis.data.values.time_series import Rule, Settings
@@ -32,6 +38,7 @@ from makoredis.data.values.vector_set import Vector, VectorSet
 from makoredis.storage import layout, log, state
 from makoredis.storage.directory import Identity
 from makoredis.txn.messages import Fate, Refusal, Way
+from makoredis.txn.state.journal import Journals
 from tests.golden.formats.shapes import broken_forms, by_name, shapes
 from tests.unit.storage.conftest import open_test_store
 
@@ -108,6 +115,29 @@ def stored_rows(folder: Path) -> Iterator[str]:
         yield f"row_{at:02}_{key.hex()}, {'deleted' if row is None else row[:100].hex()}"
 
 
+def cold_rows(folder: Path) -> Iterator[str]:
+    """The same with cold values: pages, the rows that list them, summaries, and values apart from their rows."""
+    store, rows = open_test_store(folder), list[tuple[bytes, bytes | None]]()
+    table, disk = state.StateTable(store.engine, ShardId(1)), Mock(submit=lambda ops, written: rows.extend(ops))
+    pages, space, writer = PageStore(store, disk, table, ColdReads()), Keyspace(1), table.writer()
+    store.close()
+    contents = {
+        b"apart": bytes(state.APART_BYTES_MIN),
+        b"list": List([b"a", b"b"]),
+        b"long": bytes(state.PIECE_BYTES_MAX + 1),
+        b"stream": values()["stream"],
+    }
+    for key, value in contents.items():
+        space.by_id[0].put(key, value)
+        if isinstance(value, List | Stream):
+            pages.page_out(value)
+    space.database(SLOT_TABLE_DB).put(b"2:0", List([b"c"]))
+    names = [*((0, key) for key in contents), (SLOT_TABLE_DB, b"2:0")]
+    list(RowCapture(space, Journals(), writer, pages).steps(names, lambda db, key: Index(1)))
+    for at, (key, row) in enumerate(rows + writer.open_batch()):
+        yield f"cold_row_{at:02}_{key.hex()}, {'deleted' if row is None else row[:200].hex()}"
+
+
 def present_forms(folder: Path) -> dict[str, str]:
     for module in walk_packages(makoredis.__path__, "makoredis."):
         with suppress(ModuleNotFoundError):  # an optional dependency; such a module declares no record
@@ -118,7 +148,7 @@ def present_forms(folder: Path) -> dict[str, str]:
     )
     records = shapes([*wire_records(), *OTHER_FORMS])
     commands = [f"command.{name}" for name in sorted(load())]
-    return by_name([numbers, *records, *encoded_values(), *stored_rows(folder), *commands])
+    return by_name([numbers, *records, *encoded_values(), *stored_rows(folder), *cold_rows(folder), *commands])
 
 
 def file_of(level: int) -> Path:

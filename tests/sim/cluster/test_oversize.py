@@ -99,6 +99,7 @@ def test_a_key_that_is_too_large_stays_when_its_slot_moves(monkeypatch: pytest.M
     won = elections_won(world)
     world.run(5000)
     assert elections_won(world) == won
+    assert "'{a}large', 'reason', 'it has 12,009 bytes" in repr(world.ask(1, "MAKO SLOTS"))
     client.replies = b""
     client.say([b"DEL", b"{a}large"])
     world.run(15_000)

@@ -6,10 +6,12 @@ from typing import Any
 from makoredis.base.ids import ShardId
 from makoredis.cluster.directory.slot_migration import Mover, MoveTicket
 from makoredis.cluster.directory.slots import SlotMap
+from makoredis.data.keyspace import Keyspace
 
 
 def test_a_value_that_was_sent_ahead_is_forgotten_with_the_leadership() -> None:
-    replica, ended = SimpleNamespace(participant=object()), []
+    snapshot = SimpleNamespace(local={1: SimpleNamespace(space=Keyspace())})
+    replica, ended = SimpleNamespace(participant=object(), snapshot=snapshot), []
     replicas: Any = {ShardId(1): replica}
     long_values: Any = SimpleNamespace(end=ended.append)
     mover = Mover(replicas, lambda shard, part: None, SlotMap(2), long_values)

@@ -3,8 +3,9 @@
 from makoredis.data.effects.base import Forget, PutBack, Undo, remove_key
 from makoredis.data.effects.declaring import applies
 from makoredis.data.effects.keys import Delete, MoveValue, PutValue, SetDeadline
-from makoredis.data.encoding import decode_value
+from makoredis.data.encoding import decode_value, encode_value
 from makoredis.data.keyspace import Database, Keyspace
+from makoredis.data.values import List, Stream, Value
 from makoredis.data.values.module import BYTES_PER_ELEMENT
 
 
@@ -48,15 +49,27 @@ def put_value(effect: PutValue, space: Keyspace) -> Undo:
 
 @applies(MoveValue)
 def move_value(effect: MoveValue, space: Keyspace) -> Undo:
-    origin, database = space.by_id[effect.source_db], space.by_id[effect.db]
+    origin, database = space.database(effect.source_db), space.by_id[effect.db]
     value = origin.get(effect.source)
     assert value is not None
+    if effect.is_copy:
+        value = _shared_copy(value)
     move_value_note(effect, space)
     old = database.put(effect.key, value)
     deadline = database.set_deadline(effect.key, origin.expires.get(effect.source, 0))
     if old is None:
         return _MoveBack(effect, Forget(effect.db, effect.key))
     return _MoveBack(effect, PutBack(effect.db, effect.key, old, deadline))
+
+
+def _shared_copy(value: Value) -> Value:
+    if isinstance(value, List):
+        return value.copy()
+    assert isinstance(value, Stream)
+    stream = decode_value(encode_value(value.without_entries()))
+    assert isinstance(stream, Stream)
+    stream.take_entries(value)
+    return stream
 
 
 def move_value_note(effect: MoveValue, space: Keyspace) -> None:

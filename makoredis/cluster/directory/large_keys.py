@@ -1,0 +1,199 @@
+"""Drives the copies of large lists and streams for a slot migration (`makoredis.data.staging`).
+
+Nothing of a copy outlives its source's leadership: the next leader begins again. The target deletes what has not
+advanced for a while, so no failure has to be reported to it.
+
+A target pages out what arrives, and declines steps while it is behind with that or its disk is full. Replicas
+have a step in memory until the global watermark passes it, so only a few steps are sent ahead of that.
+"""
+
+from collections import deque
+from math import inf
+from typing import cast
+
+from makoredis.base import console
+from makoredis.base.errors import Unreadable
+from makoredis.cluster.group.replica import ShardReplica
+from makoredis.cluster.state.page_store import PageStore
+from makoredis.data import paging, staging
+from makoredis.data.keyspace import Keyspace
+from makoredis.data.moves import Name
+from makoredis.data.paging import Paged
+from makoredis.data.staging import Copy, Outgoing
+from makoredis.txn.messages import Part
+from makoredis.txn.shard.slot_migration import BUSY, LOST, content, drop_staged, keys_in
+
+ABANDONED_TICKS = 600
+"""Staged values that stay the same for so long, 30 seconds, are deleted."""
+STEPS_AHEAD_MAX = 8
+AHEAD_SHARE = 24
+"""Those steps get one part in so many of what a value may take in memory. A replica has each several times."""
+DECLINED_STEPS_MAX = 60
+VAIN_PASSES_MAX = 5
+"""After so many declined steps in a row, or passes that gain nothing, the delay is reported."""
+
+_TARGET_IS_BUSY = "the target cannot store it; check the disk of that shard's leader"
+_SHARD_IS_DOWN = "its copy pauses until every shard has a leader"
+_WRITTEN_TOO_FAST = "it is written faster than it can be copied; it moves when its writers slow down"
+_CANNOT_PAGE_OUT = "its newest part cannot be written to the source's disk; free some space there"
+
+
+class Unmovable(Exception):
+    """A key has to stay where it is. It has a cause if a read has failed."""
+
+    def __init__(self, name: Name, reason: str) -> None:
+        self.name = name
+        self.reason = reason
+
+
+def whole_bytes(replica: ShardReplica, space: Keyspace, name: Name) -> int | None:
+    """What a key takes in a batch; None if it goes in parts. Raises: Unmovable."""
+    db, key = name
+    try:
+        if _goes_in_parts(replica, space.by_id[db].get(key)):
+            return None
+        size = len(key) + len(content(space, db, key)[0])
+    except Unreadable as error:
+        raise Unmovable(name, str(error)) from error
+    bytes_max = replica.core.entry_bytes_max // 10 * 9  # an entry has more than the value
+    if size > bytes_max:
+        raise Unmovable(name, f"it has {size:,} bytes, and a transaction may write {bytes_max:,}; shrink or delete it")
+    return size
+
+
+def large_values(replica: ShardReplica, space: Keyspace, position: int) -> dict[Name, Paged]:
+    """Those at a position that go in parts. Raises: Unmovable."""
+    names = [(db, key) for _, db, key in keys_in(space, position, position)]
+    large = [name for name in names if whole_bytes(replica, space, name) is None]
+    return {(db, key): cast(Paged, space.by_id[db].get(key)) for db, key in large}
+
+
+def _goes_in_parts(replica: ShardReplica, value: object) -> bool:
+    if not isinstance(value, Paged) or not paging.has_more_than(value, staging.STEP_BYTES):
+        return False
+    return _writable_pages(replica) is not None or paging.exceeds_memory(value)
+
+
+def _writable_pages(replica: ShardReplica) -> PageStore | None:
+    pages, config = replica.pages, replica.snapshot.local[replica.shard].space.config
+    is_used = pages is not None and pages.is_used(config) and pages.has_room() and not replica.is_volatile
+    return pages if is_used else None
+
+
+def warn(shard: int, name: Name, reason: str) -> None:
+    key = name[1].decode(errors="backslashreplace")[:200]
+    console.log("warning", f"shard {shard}: the key {key!r} in database {name[0]} cannot be moved: {reason}")
+
+
+class Sender:
+    """The copies of one position's values, to one shard."""
+
+    def __init__(self, replica: ShardReplica, outgoing: Outgoing, target: int, copies: list[Copy]) -> None:
+        self._replica = replica
+        self.outgoing = outgoing
+        outgoing.target, outgoing.copies, outgoing.delay = target, copies, ""
+        self._least_bytes: float = inf
+        """That have been missing when a pass began."""
+        self._vain_passes = self._declined_steps = 0
+        self._sent: deque[int] = deque(maxlen=STEPS_AHEAD_MAX)
+        """The timestamps of the last steps."""
+
+    def is_current(self, replica: ShardReplica | None) -> bool:
+        """Whether its shard is still led here, and has slots to move."""
+        participant = None if replica is None else replica.participant
+        return participant is not None and participant.space.outgoing is self.outgoing
+
+    def is_for(self, outgoing: Outgoing, target: int, values: dict[Name, Paged]) -> bool:
+        kinds = {(copy.db, copy.key): copy.kind for copy in outgoing.copies}
+        is_same = outgoing is self.outgoing and outgoing.target == target
+        return is_same and kinds == {name: type(value) for name, value in values.items()}
+
+    def next_step(self, values: dict[Name, Paged]) -> Copy | None:
+        """Makes a step of the first copy that needs one, and returns it; None: the batch is due. Raises: Unmovable."""
+        for copy in self.outgoing.copies:
+            value = values[copy.db, copy.key]
+            if copy.is_between_passes():
+                self._begin_pass(copy, value)
+            try:
+                if not copy.is_nearly_done():
+                    copy.make_step()
+                    return copy
+                copy.last_step(value, 0)  # the batch could not report what it fails to read
+            except Unreadable as error:
+                raise Unmovable((copy.db, copy.key), str(error)) from error
+        return None
+
+    def _begin_pass(self, copy: Copy, value: Paged) -> None:
+        can_page_out = page_out(self._replica, value, staging.STEP_BYTES // 2)
+        copy.begin_pass(value)
+        if not copy.is_nearly_done():
+            missing_bytes = sum([each.missing_bytes for each in self.outgoing.copies])
+            if missing_bytes < self._least_bytes:
+                self._least_bytes, self._vain_passes, self.outgoing.delay = missing_bytes, 0, ""
+                return
+            self._vain_passes += 1
+            if self._vain_passes >= VAIN_PASSES_MAX:
+                self._report(copy, _WRITTEN_TOO_FAST if can_page_out else _CANNOT_PAGE_OUT)
+
+    def may_send(self, copy: Copy, global_ts: int) -> bool:
+        """Whether there is a step, and room for it."""
+        pages = _writable_pages(self._replica)
+        room = 1.0 if pages is None else pages.reads.value_bytes_max / (AHEAD_SHARE * staging.STEP_BYTES)
+        if sum([ts > global_ts for ts in self._sent]) >= min(room, STEPS_AHEAD_MAX):
+            self._note_declined(copy, _SHARD_IS_DOWN)
+            return False
+        return len(copy.unconfirmed) > 0
+
+    def note_answer(self, copy: Copy | None, answer: bytes, ts: int) -> None:
+        """The target's, to a step of a copy or to the last one."""
+        if answer == LOST:
+            self.outgoing.copies = []
+        elif copy is not None and answer == BUSY:
+            self._note_declined(copy, _TARGET_IS_BUSY)
+        elif copy is not None:
+            copy.unconfirmed, self._declined_steps = [], 0
+            self._sent.append(ts)
+            if self.outgoing.delay in (_TARGET_IS_BUSY, _SHARD_IS_DOWN):
+                self.outgoing.delay = ""
+
+    def _note_declined(self, copy: Copy, reason: str) -> None:
+        self._declined_steps += 1
+        if self._declined_steps >= DECLINED_STEPS_MAX:
+            self._report(copy, reason)
+
+    def _report(self, copy: Copy, reason: str) -> None:
+        if self.outgoing.delay != reason:
+            self.outgoing.delay = reason
+            warn(self._replica.shard, (copy.db, copy.key), reason)
+
+
+def page_out(replica: ShardReplica, value: Paged, kept_bytes: int) -> bool:
+    """As far as the disk keeps up, unless no more than `kept_bytes` are in memory. False if it takes no pages."""
+    pages = _writable_pages(replica)
+    if pages is not None and paging.resident_bytes(value, kept_bytes + 1) > kept_bytes:
+        while not pages.is_held() and pages.page_out(value):
+            continue
+    return pages is not None
+
+
+class Receiver:
+    """The staged values of one replica."""
+
+    def __init__(self) -> None:
+        self._stamps: list[object] = []
+        self._idle_ticks = 0
+
+    def tick(self, replica: ShardReplica, space: Keyspace) -> Part | None:
+        """Returns a transaction for its leader, if they are abandoned."""
+        assert space.staged is not None
+        contents = {key: space.staged.get(key) for key in list(space.staged.keys())}
+        for value in contents.values():
+            if isinstance(value, Paged):
+                page_out(replica, value, 0)
+        stamps: list[object] = [value for value in contents.values() if isinstance(value, bytes)]
+        self._idle_ticks = self._idle_ticks + 1 if stamps == self._stamps else 0
+        self._stamps = stamps
+        if self._idle_ticks < ABANDONED_TICKS or replica.participant is None:
+            return None
+        self._idle_ticks = 0
+        return drop_staged([key for key, value in contents.items() if isinstance(value, Paged)])

@@ -1,0 +1,97 @@
+"""Effects on the lists and streams that a slot migration is bringing to a shard (`makoredis.data.staging`).
+
+Their keys are in the slot table's database, which no client can name. A `MoveValue` makes such a value a key's.
+"""
+
+from typing import Any
+
+from makoredis.base.record import Wire, record
+from makoredis.data.effects.base import Undo
+from makoredis.data.encoding import decode_value
+from makoredis.data.encoding_stream import decode_items
+from makoredis.data.keyspace import Keyspace
+from makoredis.data.slot_table import SLOT_TABLE_DB
+from makoredis.data.values import List, Stream, Value
+
+
+class StageValue(Wire, tag=82):
+    """Replaces a staged value. An empty `encoded` removes it. A staged list may be empty."""
+
+    key: bytes
+    encoded: bytes
+    db: int = SLOT_TABLE_DB
+
+    def apply(self, space: Keyspace) -> Undo:
+        return _PutStaged(self.key, decode_value(self.encoded) if self.encoded else None).apply(space)
+
+
+@record
+class _PutStaged:
+    key: bytes
+    value: Value | None
+
+    def apply(self, space: Keyspace) -> Undo:
+        staged = space.database(SLOT_TABLE_DB)
+        undo = _PutStaged(self.key, staged.get(self.key))
+        if self.value is None:
+            staged.remove(self.key)
+        else:
+            staged.put(self.key, self.value)
+        return undo
+
+
+class StageElements(Wire, tag=83):
+    """Replaces `count` elements from an index on. Of a stream, both ends are between nodes."""
+
+    key: bytes
+    at: int
+    count: int
+    part: bytes
+    """The new elements, as a page has them; empty for none."""
+    db: int = SLOT_TABLE_DB
+
+    def apply(self, space: Keyspace) -> Undo:
+        is_stream = isinstance(space.database(SLOT_TABLE_DB).get(self.key), Stream)
+        items = decode_items(self.part, is_stream=is_stream) if self.part else []
+        return _Splice(self.key, self.at, self.count, items if is_stream or not items else [items]).apply(space)
+
+
+@record
+class _Splice:
+    key: bytes
+    at: int
+    count: int
+    runs: list[Any]
+
+    def apply(self, space: Keyspace) -> Undo:
+        value = space.database(SLOT_TABLE_DB).get(self.key)
+        assert isinstance(value, List | Stream)
+        kept = len(value) - self.count
+        removed = value.splice(self.at, self.count, self.runs)
+        return _Splice(self.key, self.at, len(value) - kept, removed)
+
+
+class StageGroups(Wire, tag=84):
+    """Gives a staged stream the ids, counters and groups of an encoded one that has no entries."""
+
+    key: bytes
+    encoded: bytes
+    db: int = SLOT_TABLE_DB
+
+    def apply(self, space: Keyspace) -> Undo:
+        other = decode_value(self.encoded)
+        assert isinstance(other, Stream)
+        return _TakeGroups(self.key, other).apply(space)
+
+
+@record
+class _TakeGroups:
+    key: bytes
+    other: Stream
+
+    def apply(self, space: Keyspace) -> Undo:
+        stream = space.database(SLOT_TABLE_DB).get(self.key)
+        assert isinstance(stream, Stream)
+        undo = _TakeGroups(self.key, stream.without_entries())
+        stream.take_groups(self.other)
+        return undo

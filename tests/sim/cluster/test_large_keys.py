@@ -1,0 +1,137 @@
+"""Slot migration of lists and streams that are in pages."""
+
+from contextlib import nullcontext
+
+import pytest
+
+from makoredis.base.errors import Unreadable
+from makoredis.cluster.directory import large_keys, slot_migration
+from makoredis.cluster.state.page_store import PageStore
+from makoredis.data import staging
+from makoredis.data.effects import StageElements, StageValue
+from makoredis.data.encoding import encode_value
+from makoredis.data.slots import slot_of
+from makoredis.data.values import List
+from makoredis.txn.shard import slot_migration as operations
+from tests.sim.cluster.large_keys import World, small_steps
+from tests.sim.cluster.resizing import Violation
+from tests.sim.cluster.spread import SpreadWorld
+
+ELEMENTS = [f"{number:030}" for number in range(150)]
+MOVE = f"MAKO MOVE SLOTS {slot_of(b'b')} {slot_of(b'b')} TO 2"
+
+
+@pytest.mark.parametrize("seed", [0, *(pytest.param(seed, marks=pytest.mark.long) for seed in range(1, 30))])
+def test_twins_stay_equal(seed):
+    run = World(seed, seconds=6 if seed else 1)
+    run.run()
+    assert seed or run.world.counts["last steps"] > 4
+
+
+@pytest.mark.long
+def test_a_last_step_that_ignores_recent_writes_is_noticed(monkeypatch):
+    last_step = staging.Copy.last_step
+
+    def without_elements(copy, *arguments):
+        effects = last_step(copy, *arguments)
+        return effects and [each for each in effects if not isinstance(each, StageElements)]
+
+    monkeypatch.setattr(staging.Copy, "last_step", without_elements)
+    with pytest.raises(Violation, match="the twins differ"):
+        World(0).run()
+
+
+@pytest.fixture
+def world():
+    """The list `b` is on its way from shard 1 to shard 2."""
+    with small_steps():
+        world = SpreadWorld()
+        world.ask(1, ["RPUSH", "b", *ELEMENTS])
+        world.send(3, MOVE)
+        world.until(lambda: len(staged(world, 2)) > 30)
+        assert len(staged(world, 2)) < 100
+        yield world
+
+
+def staged(world, node):
+    database = world.node(node).node.shards.snapshot.local[2].space.staged
+    return (database and database.get(b"1:0")) or []
+
+
+def has_moved(world):
+    return world.node(3).node.shards.slots.shard_of(b"b") == 2
+
+
+def reasons(world):
+    facts = world.ask(3, "MAKO SLOTS")
+    return [(each[5], each[7]) for each in facts[facts.index("waits_for") + 1]]
+
+
+def finish(world):
+    world.until(lambda: has_moved(world))
+    world.run(1500)
+    for node in (1, 2, 3):
+        assert world.ask(node, "READONLY", "LRANGE b 0 -1") == ELEMENTS
+    assert not any(staged(world, node) for node in (1, 2, 3))
+
+
+def test_a_restarted_target_has_the_copy_in_its_checkpoint(world, monkeypatch):
+    with monkeypatch.context() as full:
+        full.setattr(large_keys, "ABANDONED_TICKS", 1000)
+        full.setattr(operations, "UNWRITTEN_STEPS", 0)
+        world.run(2000)
+        before = list(staged(world, 2))
+        world.node(2).crash()
+        world.node(2).start()
+        assert list(staged(world, 2)) == before != []
+    finish(world)
+
+
+@pytest.mark.parametrize("request_", ["MAKO MOVE STOP", "DEL b", "FLUSHALL"])
+def test_an_abandoned_copy_is_invisible_and_deleted(world, request_):
+    world.ask(1, request_)
+    assert staged(world, 2) and world.ask(2, "KEYS *") == (["b"] if "STOP" in request_ else [])
+    world.ask(1, "DEL b")
+    world.run(4000)
+    world.ask(1, "SET c 1")  # a follower's last checkpoint may have the deletion beside its rows
+    world.run(1500)
+    assert not any(key[:1] in b"qr" for each in world.up() for key in each.rows.by_key)
+    assert not any(staged(world, node) for node in (1, 2, 3))
+
+
+@pytest.mark.parametrize("checks_stamps", [True, pytest.param(False, marks=pytest.mark.long)])
+def test_a_copy_begins_again_if_the_target_has_another(world, monkeypatch, checks_stamps):
+    """As after a late first step of an earlier leader's copy."""
+    [copy] = world.participant(1).space.outgoing.copies
+    late = staging.Copy(0, b"b", List, copy.name, 7, 1)
+    late.stamp, late.unconfirmed = (7, 1, 1), [StageValue(copy.name, encode_value(List([b"other"] * 150)))]
+    world.node(2).deliver(lambda: world.node(2).node.shards.submit_own(2, operations.stage(late)))
+    if not checks_stamps:
+        world.until(lambda: b"other" in staged(world, 2))
+        monkeypatch.setattr(operations, "_has_stamp", lambda _, name, at: at < copy.stamp or copy.is_nearly_done())
+    with nullcontext() if checks_stamps else pytest.raises(AssertionError, match="other"):
+        finish(world)
+
+
+def test_a_full_target_is_named_and_waited_for(world, monkeypatch):
+    monkeypatch.setattr(large_keys, "DECLINED_STEPS_MAX", 6)
+    assert reasons(world) == [("b", "it is being copied in parts")]
+    with monkeypatch.context() as full:
+        full.setattr(operations, "UNWRITTEN_STEPS", 0)
+        world.run(700)
+        assert reasons(world) == [("b", "the target cannot store it; check the disk of that shard's leader")]
+        assert sum("'b' in database 0 cannot be moved: the target" in line for line in world.node(1).lines) == 1
+    finish(world)
+
+
+def test_an_unreadable_value_is_named_and_tried_again(world, monkeypatch):
+    def damaged(store, content):
+        raise Unreadable("a page is damaged")
+
+    monkeypatch.setattr(slot_migration, "READ_AGAIN_TICKS", 20)
+    with monkeypatch.context() as damage:
+        damage.setattr(PageStore, "part", damaged)
+        world.run(200)
+        assert reasons(world) == [("b", "a page is damaged")] and not has_moved(world)
+        assert any("'b' in database 0 cannot be moved: a page is damaged" in line for line in world.node(1).lines)
+    finish(world)
