@@ -4,16 +4,22 @@ A batch of whole changes is one MULTI, which also sets the position, and watches
 unknown can be repeated: at most one takes effect, and the position tells whether one has.
 
 Functions and indexes cannot share a transaction with keys. Their changes may be repeated, so the position follows them.
+
+A list or stream that is larger than memory can be renamed or copied only by a transaction of one shard. Such a change
+is a batch of its own. If the standby refuses it, it is told to migrate that batch's slots into one shard.
 """
 
 import time
 from collections.abc import Callable, Sequence
+from typing import cast
 
 from makoredis.admin.archive.archive import REPORT_SECONDS, report
-from makoredis.admin.common.wire import Failed, Refused, Wire, Words, error_text, shown
+from makoredis.admin.common.wire import Failed, Refused, Wire, Words, error_text, plain, shown
 from makoredis.admin.feed.core_types import Command, databases_needed
 from makoredis.admin.feed.feed import Change
 from makoredis.admin.standby.connection import REPLY_SECONDS, RETRY_SECONDS, Fenced, Standby
+from makoredis.data.paging import COPY_REFUSAL
+from makoredis.data.slots import slot_of
 from makoredis.server.transfer.standby import POSITION_KEY
 from resp.replies import Error, Reply
 
@@ -27,6 +33,8 @@ _TRANSIENT = (
 )  # fmt: skip
 _ABORTED = "EXECABORT Transaction discarded because of: "
 _ON_DEFINITIONS = ("FUNCTION", "MAKO")
+_BETWEEN_KEYS = ("RENAME", "COPY", "MOVE")
+"""The feed has them only for large values."""
 
 
 class Writer:
@@ -66,7 +74,8 @@ class Writer:
         position = self.position
         for change in changes:
             is_definition = bool(change.commands) and change.commands[-1][0] in _ON_DEFINITIONS
-            if batch and (is_definition or len(batch) + len(change.commands) > BATCH_COMMANDS):
+            is_alone = is_definition or any(each[0] in _BETWEEN_KEYS for each in change.commands)
+            if batch and (is_alone or len(batch) + len(change.commands) > BATCH_COMMANDS):
                 self.commit(batch, position)
                 batch = []
             assert change.position is not None
@@ -75,6 +84,9 @@ class Writer:
             if is_definition:
                 self._define([each for each in batch if each[0] in _ON_DEFINITIONS])
                 self.commit([each for each in batch if each[0] not in _ON_DEFINITIONS], position)
+                batch = []
+            elif is_alone:
+                self.commit(batch, position)
                 batch = []
         self.commit(batch, position)
 
@@ -155,7 +167,10 @@ class Writer:
         _check(wire.ask_all([(b"MULTI",)]))  # if that is refused, the commands must not run one by one
         sent, executed = [*block, (b"EXEC",)], None
         for at in range(0, len(sent), SEND_COMMANDS):
-            executed = _check(wire.ask_all(sent[at : at + SEND_COMMANDS]))[-1]
+            replies = wire.ask_all(sent[at : at + SEND_COMMANDS])
+            if isinstance(replies[-1], Error) and COPY_REFUSAL in error_text(replies[-1]):
+                raise Refused(f"{COPY_REFUSAL}; {self._join_slots(commands)}")
+            executed = _check(replies)[-1]
         if not isinstance(executed, list):
             return False
         for words, reply in zip(block, executed):
@@ -163,6 +178,25 @@ class Writer:
                 self._give_up(f"{words[0].decode()} {shown(b''.join(words[1:2]))}: {error_text(reply)}")
         self._stored = value
         return True
+
+    def _join_slots(self, commands: list[Command]) -> str:
+        """Starts the migration of a batch's keys to the shard of the first renamed one. Returns what to report."""
+        wire = self._connection()
+        asked = [(b"COMMAND", b"GETKEYS", name.encode(), *words) for name, *words in commands]
+        keys = [cast(bytes, each[1]) for each in commands if each[0] in _BETWEEN_KEYS] + [POSITION_KEY]
+        keys += [key for words in asked for reply in wire.ask_all([words]) if isinstance(reply, list) for key in reply]
+        slots, replies = list(dict.fromkeys(map(slot_of, keys))), wire.ask_all([(b"MAKO", b"SLOTS")])
+        if not isinstance(replies[0], Error):
+            facts = plain(replies[0])
+            runs = facts[facts.index("runs") + 1]
+            shards = [shard for slot in slots for first, last, shard in runs if first <= slot <= last]
+            others = [b"%d" % slot for slot, shard in zip(slots, shards) if shard != shards[0]]
+            if not others:
+                return "the standby needs a higher maxmemory, or no feed consumer with a key pattern"
+            replies = wire.ask_all([(b"MAKO", b"MOVE", b"SLOTS", at, at, b"TO", b"%d" % shards[0]) for at in others])
+        errors = [error_text(reply) for reply in replies if isinstance(reply, Error)]
+        remedy = f"{errors[0]}; run `makoctl rebalance --only SHARD` there" if errors else "they are being migrated"
+        return f"the keys of this transaction have to be in one shard: {remedy}"
 
     def _give_up(self, reason: str) -> None:
         """The rest of the transaction has taken effect. Without its position, the copy counts as incomplete."""
