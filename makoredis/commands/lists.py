@@ -15,6 +15,7 @@ from makoredis.commands.arguments import (
     ranged,
     wrong_arity,
 )
+from makoredis.commands.long_ranges import check_list
 from makoredis.commands.publishing import publish
 from makoredis.commands.registry import command
 from makoredis.data import events
@@ -117,6 +118,8 @@ def pop(access: Access, key: bytes, value: List, left: bool) -> bytes:
 
 def pop_many(access: Access, key: bytes, value: List, left: bool, count: int) -> list[bytes]:
     """Takes `count` elements, at least one and not more than there are, from one end of the list at `key`."""
+    if value.is_paged:
+        check_list(access, value, 0 if left else value.length - count, count if left else value.length)
     elements = value.ends(left, count)
     is_last = count == value.length
     access.apply(ListPop(access.database.id, key, left, count))
@@ -210,7 +213,11 @@ def lrange(access: Access, key: bytes, start: bytes, stop: bytes) -> Reply:
     if value is None:
         return []
     first, end = _clip(first, last, value.length)
-    return value.slice(first, end) if first < end else []
+    if first >= end:
+        return []
+    if value.is_paged:
+        check_list(access, value, first, end, is_reply=True)
+    return value.slice(first, end)
 
 
 def _clip(first: int, last: int, length: int) -> tuple[int, int]:

@@ -8,6 +8,7 @@ from typing import Any
 
 from makoredis.base.errors import ClientError
 from makoredis.commands.arguments import SYNTAX_ERROR, int64
+from makoredis.commands.long_ranges import check_list
 from makoredis.commands.registry import command
 from makoredis.data import events
 from makoredis.data.access import WRONG_TYPE, Access
@@ -101,6 +102,9 @@ def _sort(access: Access, key: bytes, options: _Options) -> list[Any]:
     length = 0 if value is None else len(value)
     start = min(max(options.start, 0), length)
     stop = length if options.count < 0 else min(start + options.count, length)
+    if isinstance(value, List) and value.is_paged and (start < stop or not options.keeps_order):
+        first, last = (length - stop, length - start) if options.is_descending else (start, stop)
+        check_list(access, value, first if options.keeps_order else 0, last if options.keeps_order else length)
     # A set has no order of its own: what is stored or goes to a script must not depend on chance.
     needs_order = isinstance(value, Set) and (options.store is not None or access.in_script)
     if not options.keeps_order:

@@ -5,6 +5,7 @@ from collections.abc import Sequence
 from makoredis.base.errors import ClientError
 from makoredis.commands.arguments import SYNTAX_ERROR, int64, wrong_arity
 from makoredis.commands.keys import NO_SUCH_KEY
+from makoredis.commands.long_ranges import check_stream
 from makoredis.commands.registry import command
 from makoredis.commands.stream_arguments import (
     INVALID_ID,
@@ -273,6 +274,8 @@ def _range(
         return []
     if count == 0:
         return NULL_ARRAY
+    if stream.is_paged:
+        check_stream(access, stream, (first, last), max(0, count), reverse, is_reply=True)
     select = stream.reverse_range if reverse else stream.range
     return entries_reply(access, select(first, last, max(0, count)))
 

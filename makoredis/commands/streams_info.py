@@ -4,6 +4,7 @@ from makoredis.base.errors import SubcommandError
 from makoredis.commands.arguments import int64
 from makoredis.commands.help import help_reply
 from makoredis.commands.keys import NO_SUCH_KEY
+from makoredis.commands.long_ranges import check_stream
 from makoredis.commands.registry import command
 from makoredis.commands.stream_arguments import entry_reply, sorted_consumers
 from makoredis.commands.streams_groups import no_such_group
@@ -44,7 +45,7 @@ def xinfo_stream(access: Access, key: bytes, *options: bytes) -> Reply:
         count = _full_count(options)
         if not count:
             access.space.begins_long(len(stream) + sum([len(group.pending) for group in stream.groups.values()]))
-        return _full(stream, count)
+        return _full(access, stream, count)
     first = stream.range(0, ID_MAX, 1)
     last = stream.reverse_range(0, ID_MAX, 1)
     return Map(
@@ -81,7 +82,9 @@ def _common(stream: Stream) -> list[tuple[Reply, Reply]]:
     ]
 
 
-def _full(stream: Stream, count: int) -> Reply:
+def _full(access: Access, stream: Stream, count: int) -> Reply:
+    if stream.is_paged:
+        check_stream(access, stream, (0, ID_MAX), count, False, is_reply=False)
     entries: list[Reply] = [entry_reply(entry) for entry in stream.range(0, ID_MAX, count)]
     groups: list[Reply] = [_full_group(stream, name, group, count) for name, group in sorted(stream.groups.items())]
     return Map([*_common(stream), (b"entries", entries), (b"groups", groups)])

@@ -9,6 +9,7 @@ from itertools import islice
 
 from makoredis.base.errors import ClientError
 from makoredis.commands.arguments import SYNTAX_ERROR, int64, timeout_in_ms
+from makoredis.commands.long_ranges import check_stream, delivered_bytes_max, delivered_count
 from makoredis.commands.registry import WouldBlock, command
 from makoredis.commands.stream_arguments import entries_reply, entry_reply, no_group, strict_id
 from makoredis.data import events
@@ -59,7 +60,12 @@ def xread(access: Access, *words: bytes) -> Reply | WouldBlock:
     for key, start in zip(request.keys, starts):
         stream = access.stream(key)
         if stream is not None and stream.last_entry_id > start:
-            entries = stream.range(start + 1, ID_MAX, request.count)
+            count = request.count
+            if stream.is_paged and request.timeout_ms is not None:
+                count = delivered_count(stream, start + 1, count)
+            elif stream.is_paged:
+                check_stream(access, stream, (start + 1, ID_MAX), count, False, is_reply=False)
+            entries = stream.range(start + 1, ID_MAX, count)
             found.append((key, entries_reply(access, entries)))
     if found:
         return _per_stream(access, found)
@@ -183,6 +189,8 @@ def _touch_consumer(access: Access, key: bytes, group: Group, request: _Request,
 
 def _deliver(access: Access, key: bytes, stream: Stream, group: Group, request: _Request, count: int) -> list[Reply]:
     """Hands out entries that nobody in the group has seen, at most `count` unless that is 0; there is one."""
+    if stream.is_paged:
+        count = delivered_count(stream, group.last_id + 1, count)
     entries = stream.range(group.last_id + 1, ID_MAX, count)
     access.space.begins_long(len(entries))
     read = entries_read_after(stream, group, [id for id, _ in entries])
@@ -216,8 +224,13 @@ def _deliver_again(
     reply: list[Reply] = []
     ids: list[bytes] = []
     counts: list[int] = []
+    room = delivered_bytes_max(stream) if stream.is_paged else 1
     for id in pending.ids_from(start + 1):
+        if room <= 0:
+            break
         fields = stream.get(id)
+        if stream.is_paged and fields is not None:
+            room -= sum(map(len, fields))
         if fields is None:
             reply.append([id_text(id), NULL_ARRAY])
         else:

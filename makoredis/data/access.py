@@ -43,6 +43,7 @@ class Access:
         notes_new: whether a key that comes into being is worth a notification (the class is wanted).
         notes_misses: whether a read of a missing key is worth a notification (a reading command; the class is wanted).
         may_block: whether a blocking command may wait (not inside MULTI or a script).
+        may_stream: whether a long range may be read after its command has returned (`commands.long_ranges`).
         unnamed: where keys have to be locked: those that were used though no command names them. None: never mind.
         is_replica: reads on a follower: expired keys are hidden, but never deleted from here.
     """
@@ -57,6 +58,7 @@ class Access:
         "lacks_key_order",
         "leaves_no_trace",
         "may_block",
+        "may_stream",
         "notes_absent",
         "notes_misses",
         "notes_new",
@@ -86,6 +88,7 @@ class Access:
         self.leaves_no_trace = False
         self.lacks_key_order = False
         self.may_block = False
+        self.may_stream = False
         self.in_script = False
         self.is_replica = False
         self.notes_absent = True

@@ -25,6 +25,7 @@ PAGE_BYTES = 450
 STEP_PAGES = 8
 SHARED_BYTES_MIN = 512 << 10
 """COPY of a smaller value writes it to the log."""
+_UNLIMITED = 1 << 60
 COPY_REFUSAL = "this command would copy a list or stream that is larger than maxmemory allows"
 
 Paged = List | Stream
@@ -94,8 +95,24 @@ def exceeds_memory(value: object) -> bool:
     """Whether it is in pages, and too large to be copied."""
     if not isinstance(value, List | Stream) or not value.is_paged:
         return False
-    page = next((run for run in _runs(value) if type(run) is Page), None)
-    return page is not None and has_more_than(value, page.content.copy_bytes_max())
+    return has_more_than(value, bytes_max) if (bytes_max := copy_bytes_max(value)) < _UNLIMITED else False
+
+
+def _first_page(value: Paged) -> Page | None:
+    return next((run for run in _runs(value) if type(run) is Page), None)
+
+
+def copy_bytes_max(value: Paged) -> int:
+    """How much of it this node may bring into memory at once."""
+    page = _first_page(value)
+    return _UNLIMITED if page is None else int(min(page.content.copy_bytes_max(), _UNLIMITED))
+
+
+def release(value: Paged) -> None:
+    """Before a lasting copy of a paged value is made, which would keep in memory what is there now."""
+    page = _first_page(value)
+    if page is not None and resident_bytes(value, SHARED_BYTES_MIN) >= SHARED_BYTES_MIN:
+        page.content.release(value)
 
 
 def check_copy(value: Value) -> None:

@@ -21,6 +21,8 @@ from makoredis.cluster.net.batch_messages import (
     BatchAnswered,
     BatchRecorded,
     ForgetWaiter,
+    RangePiece,
+    RangeRequest,
     Submit,
     WakeWaiter,
 )
@@ -59,6 +61,7 @@ from makoredis.server.execute.handlers import Handlers
 from makoredis.server.execute.indexing import Indexing
 from makoredis.server.execute.leader import Leader
 from makoredis.server.execute.performing import Performer
+from makoredis.server.execute.range_views import RangeViews
 from makoredis.server.execute.replayable import Replay
 from makoredis.server.execute.snapshot_reads import SnapshotReads
 from makoredis.server.info.client_info import ClientInfo
@@ -83,6 +86,7 @@ from makoredis.server.request.cutter import Cutter
 from makoredis.server.request.dispatch import Dispatcher
 from makoredis.server.request.fast_path import FastPath
 from makoredis.server.request.in_flight import Requests
+from makoredis.server.request.long_replies import LongReplies
 from makoredis.server.request.long_requests import LongRequests
 from makoredis.server.request.metadata import Metadata
 from makoredis.server.request.pause import Pause
@@ -109,7 +113,7 @@ from makoredis.server.transfer.client_thread import ClientThread
 from makoredis.server.transfer.full_copy import FullCopies
 from makoredis.server.transfer.saves import Saves
 from makoredis.server.transfer.standby import Standby
-from makoredis.server.turn.agenda import ALL_STAGES, FEED, LONG_VALUES, SETTINGS, WAITS, Agenda
+from makoredis.server.turn.agenda import ALL_STAGES, FEED, LONG_REPLIES, LONG_VALUES, SETTINGS, WAITS, Agenda
 from makoredis.server.turn.clock import TurnClock
 from makoredis.server.turn.polls import Polls
 from makoredis.server.turn.timer import IDLE_TICK_SECONDS, Timer
@@ -195,7 +199,8 @@ class Server(Stages):
         self.scripting = scripting = Scripting(
             node, config, clock, stats, routes, acl, conditions, tracking, self.stop_event, self._serve_others
         )
-        self.handlers = handlers = Handlers(routes, stats, conditions, scripting)
+        self.handlers = handlers = Handlers(routes, stats, conditions, scripting, RangeViews(node))
+        self.long_replies = long_replies = LongReplies(node, agenda, clients, handlers.views)
         self.performer = Performer(node, clock, clients, conditions, handlers, pubsub)
         self.leader = leader = Leader(node, clock, conditions, handlers, self.performer, pubsub)
         snapshot = SnapshotReads(node, clock, handlers)
@@ -205,7 +210,7 @@ class Server(Stages):
         self.metadata = metadata = Metadata(scripting, requests, settings.propagation)
         self.accounts = accounts = Accounts(config, clock, stats, scripting, self.latency, self.slowlog)
         self.router = router = Router(
-            node, clients, conditions, tracking, accounts, leader, snapshot, scheduler, requests, metadata
+            node, clients, conditions, tracking, accounts, leader, snapshot, scheduler, requests, metadata, long_replies
         )
         self.transactions = Transactions(acl, handlers, settings, router)
         self.waiting = Waiting(clock, timer, conditions, router)
@@ -249,6 +254,8 @@ class Server(Stages):
             ToShard: partial(self._take_for_shard, node.inbox.receivers[ToShard]),
             BatchAnswered: self.router.batch_answered,
             BatchRecorded: self.router.batch_recorded,
+            RangeRequest: self.handlers.views.serve,
+            RangePiece: self.long_replies.take,
             AwaitKeys: self.leader.register,
             ForgetWaiter: self.leader.forget,
             WakeWaiter: self.waiting.wake,
@@ -430,6 +437,9 @@ class Server(Stages):
         if agenda.take(LONG_VALUES) and self.long_requests.sessions:
             self.long_requests.end_turn()
             agenda.keep(LONG_VALUES, len(self.long_requests.sessions) > 0)
+        if agenda.take(LONG_REPLIES) and self.long_replies.replies:
+            self.long_replies.end_turn()
+            agenda.keep(LONG_REPLIES, len(self.long_replies.replies) > 0)
         if self.router.has_work():  # a stage has ended a request, or begun one
             self.clients.defer(nothing)
 
@@ -473,6 +483,7 @@ class Server(Stages):
         if self.conditions.oversize.look():
             self.conditions.refresh()
         self.router.tick()
+        self.handlers.views.tick()
         self.expiry.run()
         self.eviction.tick()
         self.prefetch.tick()

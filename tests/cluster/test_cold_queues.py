@@ -13,7 +13,7 @@ import redis
 from makoredis.admin.makoctl import main
 from makoredis.data.rdb.file import Entry, read_file
 from makoredis.data.slots import slot_of
-from tests.cluster.processes import ROOT, Cluster, wait_for
+from tests.cluster.processes import ROOT, WAIT_SECONDS, Cluster, wait_for
 from tests.cluster.test_cold_values import COLD, LIMIT, anonymous_bytes, value_of
 from tests.cluster.test_standby import catch_up, following
 from tests.compat.test_redis_files import configured  # noqa: F401
@@ -38,11 +38,11 @@ def check(client, first=0, count=COUNT):
 
 
 class Peak:
-    """Samples a server's anonymous memory, beyond what it has now."""
+    """Samples a server's anonymous memory, beyond that of the empty node."""
 
-    def __init__(self, server):
-        self._pid, self._is_over = server.process.pid, Event()
-        self._empty = self._most = anonymous_bytes(self._pid)
+    def __init__(self, pid, empty_bytes=0):
+        self._pid, self._is_over = pid, Event()
+        self.empty_bytes = self._most = empty_bytes or anonymous_bytes(pid)
         Thread(target=self._sample, daemon=True).start()
 
     def _sample(self):
@@ -52,12 +52,12 @@ class Peak:
 
     def check(self):
         self._is_over.set()
-        assert self._most - self._empty < 2 * LIMIT
+        assert self._most - self.empty_bytes < 2 * LIMIT
 
 
 def test_they_are_filled_restarted_and_drained_within_the_limit(new_server):
     server = new_server(durability="interval", parameters=COLD).start()
-    client, empty = server.client(), anonymous_bytes(server.pid)
+    client, peak = server.client(), Peak(server.pid)
     fill(client)
     assert client.rename("list", "renamed") and client.rename("renamed", "list") and client.expire("list", 9000)
     client.xgroup_create("stream", "group", 0)
@@ -65,10 +65,11 @@ def test_they_are_filled_restarted_and_drained_within_the_limit(new_server):
     client.save()
     info = client.info("memory")
     assert info["values_on_disk"] == 2 and info["values_on_disk_bytes"] == pytest.approx(20_000 * COUNT, rel=0.05)
-    assert anonymous_bytes(server.pid) - empty < 2 * LIMIT
+    peak.check()
 
     server.kill()
     client = server.start().client()
+    peak = Peak(server.pid, peak.empty_bytes)
     assert client.info("memory")["cold_reads"] == 0
     assert client.ltrim("list", 2000, -1) and client.xtrim("stream", minid=2001, approximate=False) == 2000
     assert client.info("memory")["cold_reads"] <= 4
@@ -79,9 +80,32 @@ def test_they_are_filled_restarted_and_drained_within_the_limit(new_server):
         [(_, entries)] = client.xreadgroup("group", "consumer", {"stream": ">"}, count=50)
         assert [fields[b"f"] for _, fields in entries] == expected
         client.xack("stream", "group", *(id for id, _ in entries))
-    assert anonymous_bytes(server.pid) - empty < 2 * LIMIT
+    peak.check()
     client.delete("stream")
     client.save()
+    wait_for(lambda: client.info("memory")["values_on_disk_bytes"] == 0, "the pages are released")
+
+
+def test_slow_readers_get_them_whole_within_the_limit(new_server):
+    server = new_server(durability="interval", parameters=COLD).start()
+    client, peak = server.client(), Peak(server.pid)
+    fill(client, 2000)
+    readers = [client.connection_pool.get_connection() for _ in range(3)]
+    for reader, words in zip(readers, ("LRANGE list 0 -1", "XRANGE stream - +", "XREVRANGE stream + -")):
+        reader.send_command(*words.split())
+        assert reader.can_read(WAIT_SECONDS)
+    for words in ("LPOP list 2000", "SORT list ALPHA", "XREAD STREAMS stream 0", "XINFO STREAM stream FULL COUNT 0"):
+        with pytest.raises(redis.ResponseError, match=r"more of a list or stream than maxmemory allows.* 1,\d\d\d el"):
+            client.execute_command(*words.split())
+    client.xgroup_create("stream", "group", 0)
+    for start in (">", ">", 0):
+        [(_, entries)] = client.xreadgroup("group", "consumer", {"stream": start})
+        assert 100 < len(entries) < 400
+    assert client.delete("list", "stream") == 2 and client.save()
+    assert readers[0].read_response() == [*map(value_of, range(2000))]
+    entries = [[b"%d-0" % (number + 1), [b"f", value_of(number)]] for number in range(2000)]
+    assert readers[1].read_response() == entries == readers[2].read_response()[::-1]
+    peak.check()
     wait_for(lambda: client.info("memory")["values_on_disk_bytes"] == 0, "the pages are released")
 
 
@@ -124,22 +148,27 @@ def test_followers_snapshots_shards_and_backups(tmp_path, new_server):
     with Cluster(tmp_path / "cluster", 3, shards=2, durability="interval", parameters=COLD) as cluster:
         cluster.start().wait_spread()
         late, client = cluster[3], cluster[1].client()
+        peaks = [Peak(node.process.pid) for node in cluster.nodes]
         late.stop()
         fill(client)
         cluster.start(late)
+        peaks[2] = Peak(late.process.pid, peaks[2].empty_bytes)
         wait_for(lambda: late.info("memory")["values_on_disk_bytes"] > 19_000 * COUNT, "it is filled")
         assert late.info("mako")["snapshots_installed"] > 0
         for name in "abcd":  # some are in the other shard
             assert client.lmove("list", name, "RIGHT", "LEFT") == value_of(COUNT - 1)
             assert client.lmove(name, "list", "LEFT", "RIGHT") == value_of(COUNT - 1)
-        assert all(node.info("memory")["used_memory_peak"] < 3 * LIMIT for node in cluster.nodes)
+        assert all(node.client().lrange("list", 0, -1) == [*map(value_of, range(COUNT))] for node in cluster.nodes)
         assert main(["--port", str(late.port), "backup", str(tmp_path / "backup")]) == 0
+        for peak in peaks:
+            peak.check()
         cluster[1].kill()
         check(late.client())
     target = new_server(durability="interval", parameters=COLD).start()
+    peak = Peak(target.pid)
     assert main(["--port", str(target.port), "restore", str(tmp_path / "backup")]) == 0
     check(target.client())
-    assert target.client().info("memory")["used_memory_peak"] < 2 * LIMIT
+    peak.check()
 
 
 def test_the_differential_tests_pass_with_pages_of_a_few_elements():
@@ -163,7 +192,7 @@ def other_shard(key):
 def test_they_are_copied_and_change_their_shard_within_the_limit(tmp_path, capsys):
     with Cluster(tmp_path, 1, shards=2, durability="interval", parameters=COLD).start() as cluster:
         node = cluster[1]
-        client, peak = node.client(), Peak(node)
+        client, peak = node.client(), Peak(node.process.pid)
         fill(client, 2000)
         client.xgroup_create("stream", "group", 0)
         client.xreadgroup("group", "consumer", {"stream": ">"}, count=3)
@@ -193,7 +222,8 @@ def test_they_are_copied_and_change_their_shard_within_the_limit(tmp_path, capsy
 @pytest.mark.long
 def test_a_shard_is_removed_with_them_while_a_node_restarts(tmp_path):
     with Cluster(tmp_path / "cluster", 3, shards=2, durability="interval", parameters=COLD) as cluster:
-        client, peaks = cluster.start().wait_spread()[1].client(), [Peak(node) for node in cluster.nodes[:2]]
+        client = cluster.start().wait_spread()[1].client()
+        peaks = [Peak(node.process.pid) for node in cluster.nodes[:2]]
         fill(client)
         words = ["--port", str(cluster[1].port), "--timeout", "120"]
         assert main([*words, "--no-wait", "remove-shard", str(3 - other_shard(b"list"))]) == 0

@@ -101,6 +101,25 @@ class Notes(Wire):
     """Messages that no shard has logged, because the commands changed nothing."""
     awaited: list[tuple[int, bytes]] = field(default_factory=list)
     """Keys that it has changed outside a batch, and that blocked clients wait for."""
+    long_ranges: list[tuple[int, bytes]] = field(default_factory=list)
+    """The node that has each, and its placeholder in the replies."""
+
+
+class RangeRequest(Wire, tag=150):
+    """Asks for a piece of a long range (`server.execute.range_views`); without a cursor, releases the range."""
+
+    placeholder: bytes
+    cursor: tuple[int, bytes] | None
+
+
+class RangePiece(Wire, tag=151):
+    """Encoded elements from the index `start` on, of `count` in all. Without the next cursor: the range is lost."""
+
+    placeholder: bytes
+    start: int
+    data: bytes = b""
+    cursor: tuple[int, bytes] | None = None
+    count: int = 0
 
 
 class Result(Wire):
@@ -196,4 +215,5 @@ class PoolFrozen(Wire, tag=113):
 
 
 FastPathMessage = RecordBatch | BatchRecorded | FreezePool | PoolFrozen
-BatchMessage = Submit | BatchAnswered | AwaitKeys | WakeWaiter | ForgetWaiter | FastPathMessage
+RangeMessage = RangeRequest | RangePiece
+BatchMessage = Submit | BatchAnswered | AwaitKeys | WakeWaiter | ForgetWaiter | FastPathMessage | RangeMessage

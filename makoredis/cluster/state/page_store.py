@@ -63,6 +63,10 @@ class _Content:
     def encoded(self) -> bytes:
         return self.store.part(self)
 
+    def release(self, value: paging.Paged) -> None:
+        while self.store.has_room() and self.store.page_out(value):
+            continue
+
     def copy_bytes_max(self) -> float:
         return self.store.reads.value_bytes_max
 

@@ -91,6 +91,20 @@ class List:
             missing -= len(block)
         return result
 
+    def fitting_count(self, start: int, stop: int, bytes_max: int) -> int:
+        """How many elements of a range are in its first pages with so many bytes, at least one page; 0 for all."""
+        number, offset = self._locate(start)
+        count, size = -offset, 0
+        while count < stop - start:
+            block = self.blocks[number]
+            if isinstance(block, Page):
+                size += block.size
+                if size > bytes_max and count > 0:
+                    return count
+            count += _length(block)
+            number += 1
+        return 0
+
     def ends(self, left: bool, count: int) -> list[bytes]:
         """The first `count` elements from one end, in the order in which they would be popped."""
         if left:

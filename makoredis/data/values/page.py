@@ -17,6 +17,9 @@ class PageContent(Protocol):
     def encoded(self) -> bytes:
         """As a part of elements."""
 
+    def release(self, value: Any) -> None:
+        """Pages out a list or stream of the same shard, if the disk has room."""
+
     def copy_bytes_max(self) -> float:
         """Of a value that this node may bring into memory whole."""
 

@@ -195,6 +195,23 @@ class Stream:
                     return entries
         return entries
 
+    def fitting_count(self, first: StreamId, last: StreamId, count: int, is_reverse: bool, bytes_max: int) -> int:
+        """About how many entries of a range are in its first pages with so many bytes; 0 for all."""
+        position = _position(self.nodes, last) if is_reverse else max(0, _position(self.nodes, first))
+        found = size = 0
+        while 0 <= position < len(self.nodes) and not 0 < count <= found:
+            run = self.nodes[position]
+            if (run.last_id < first) if is_reverse else (run.key > last):
+                break
+            if isinstance(run, Page):
+                size += run.size
+                if size > bytes_max and found:
+                    return found
+            if first <= run.key and run.last_id <= last:
+                found += run.count
+            position += -1 if is_reverse else 1
+        return 0
+
     def has_tombstone_from(self, first: StreamId) -> bool:
         """Whether XDEL may have left a gap among the entries from an id on (as far as Redis keeps account of it)."""
         deleted = self.max_deleted_id

@@ -8,6 +8,7 @@ from makoredis.base.errors import ClientError, Fatal, SubcommandError
 from makoredis.commands.arguments import wrong_arity
 from makoredis.data.access import Access
 from makoredis.server.execute.limits import ARGUMENTS_MANY
+from makoredis.server.execute.range_views import RangeViews
 from makoredis.server.lookup.routes import Route, Routes
 from makoredis.server.scripts.scripting import Scripting
 from makoredis.server.sessions.session import Session
@@ -22,7 +23,10 @@ INTERNAL_ERROR: Final = Error(b"ERR internal error, see the server's log")
 class Handlers:
     """All that a call needs beside the keyspace."""
 
-    def __init__(self, routes: Routes, stats: Stats, conditions: Conditions, scripting: Scripting) -> None:
+    def __init__(
+        self, routes: Routes, stats: Stats, conditions: Conditions, scripting: Scripting, views: RangeViews
+    ) -> None:
+        self.views = views
         self.routes = routes
         self.stats = stats
         self.conditions = conditions

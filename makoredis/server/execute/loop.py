@@ -17,6 +17,7 @@ from makoredis.base.levels import HOME_LAST
 from makoredis.cluster.full_disk import refusal_for
 from makoredis.cluster.net.batch_messages import Blocked, Stop
 from makoredis.commands.guards import GUARDS, ONCE, Guards
+from makoredis.commands.long_ranges import LongRange
 from makoredis.commands.registry import WouldBlock
 from makoredis.data.access import Access
 from makoredis.data.events import POSITION_SHIFT
@@ -27,7 +28,7 @@ from makoredis.server.execute.limits import ARGUMENTS_MANY, LOGGED_BYTES_MAX
 from makoredis.server.execute.waiters import Waiter, Waiters
 from makoredis.server.execute.watching import Watching
 from makoredis.server.lookup.keys import Name
-from makoredis.server.lookup.reach import BETWEEN, BLOCKING, GUARD, MULTI, SCRIPT, SELECT, TIED, UNWATCH, WATCH
+from makoredis.server.lookup.reach import BETWEEN, BLOCKING, GUARD, MULTI, PLAIN, SCRIPT, SELECT, TIED, UNWATCH, WATCH
 from makoredis.server.lookup.routes import Route
 from makoredis.server.scripts.scripting import ServerStops
 from makoredis.server.sessions.request import NO_STOP, Request
@@ -230,7 +231,7 @@ class Execution:
         notes = request.notes
         error_count = 0 if notes is None else len(notes.errors)
         try:
-            access.may_block = kind == BLOCKING
+            access.may_block, access.may_stream = kind == BLOCKING, kind == PLAIN
             if kind == MULTI:
                 reply = self._multi(request, at, nanos)
             elif kind & (TIED | SCRIPT) and self.is_bounded:
@@ -238,9 +239,11 @@ class Execution:
                 reply = None if found is None else found[0]
             else:
                 reply = self._call(request, at, nanos)
-            access.may_block = False
+            access.may_block = access.may_stream = False
             if reply is not None or (may_wait and self._block is not None):
                 return reply
+        except LongRange as long:
+            return self._stream(request, long, nanos)
         except Unreadable as damage:
             error = ClientError(f"ERR {damage}")
         except (Fatal, ServerStops, Undeclared):
@@ -250,10 +253,19 @@ class Execution:
         except Exception:  # noqa: BLE001 - a step ends here: what it ran into must not end the node
             console.log("error", f"{request.routes[at].name} failed:\n{traceback.format_exc()}")
             error = ClientError(INTERNAL_ERROR.text.decode())
-        access.may_block = False
+        access.may_block = access.may_stream = False
         access.rollback_to(effect_count, undo_count)
         del access.notices[notice_count:], nanos[at:]
         return self._fail_step(request, at, nanos, error, error_count)
+
+    def _stream(self, request: Request, long: LongRange, nanos: list[int]) -> bytes:
+        """Returns a placeholder. The request stops behind it, so a client has few ranges at a time."""
+        entry = self.handlers.views.add(long)
+        request.own_notes().long_ranges.append(entry)
+        self.access.may_stream = False
+        started, self._clock, self._deadline = self._clock, _nanoseconds(), 0
+        nanos.append(self._clock - started)
+        return entry[1]
 
     def _fail_step(
         self, request: Request, at: int, nanos: list[int], error: ClientError | None, error_count: int

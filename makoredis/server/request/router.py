@@ -41,6 +41,7 @@ from makoredis.server.notify.tracking import TrackingTable
 from makoredis.server.request.accounts import Accounts
 from makoredis.server.request.homes import Homes
 from makoredis.server.request.in_flight import Requests
+from makoredis.server.request.long_replies import LongReplies
 from makoredis.server.request.metadata import Metadata
 from makoredis.server.request.paths import ANYWHERE, Path, Paths
 from makoredis.server.sessions.clients import ClientTable
@@ -80,6 +81,7 @@ class Router:
         scheduler: Scheduler,
         requests: Requests,
         metadata: Metadata,
+        long_replies: LongReplies,
     ) -> None:
         self.node = node
         self.clients = clients
@@ -91,6 +93,7 @@ class Router:
         self.scheduler = scheduler
         self.requests = requests
         self.metadata = metadata
+        self.long_replies = long_replies
         self.shards = node.shards
         self.slots = node.shards.slots
         self.scripting = leader.handlers.scripting
@@ -283,7 +286,11 @@ class Router:
             session.judge_answers(len(replies), count)
         if session.asides is not None:
             replies = self._run_asides(session, session.asides)
-        self.clients.reply(session, replies, self._now)
+        notes = session.notes
+        if notes is not None and len(notes.long_ranges) > 0:
+            self.long_replies.begin(session, replies, notes.long_ranges)
+        else:
+            self.clients.reply(session, replies, self._now)
 
     def _run_asides(self, session: Session, asides: Asides) -> bytes:
         """Runs an answered request's CLIENT REPLY and CLIENT CACHING. Returns the replies that its client wants."""

@@ -11,7 +11,8 @@ LONG_VALUES: Final = 1 << 0
 FEED: Final = 1 << 1
 SETTINGS: Final = 1 << 2
 WAITS: Final = 1 << 3
-ALL_STAGES: Final = (1 << 4) - 1
+LONG_REPLIES: Final = 1 << 4
+ALL_STAGES: Final = (1 << 5) - 1
 
 
 class Agenda:
