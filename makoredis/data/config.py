@@ -55,6 +55,8 @@ class DataConfig:
     """Whether OBJECT REFCOUNT shows small integers as shared: not while keys are evicted by their last use."""
     cold_values: bool = False
     """Whether values that a checkpoint holds may be dropped from memory, and are not loaded at a start."""
+    query_bytes_max: int = 0
+    """How much of such values a search query may hold; 0: all. It implies the feature level `CLIENT_MEMORY`."""
     series_retention_ms: int = 0
     series_chunk_bytes: int = 4096
     series_is_compressed: bool = True

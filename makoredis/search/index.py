@@ -96,6 +96,8 @@ class SearchIndex:
         self._is_alive = np.zeros(_WORN_MIN, np.bool_)
         self._scores = np.zeros(_WORN_MIN, np.float64)
         self._present = np.zeros((len(self.columns), _WORN_MIN), np.bool_)
+        self.is_bounded = False
+        """Whether values may be on disk, so that a query must not hold long texts of all documents."""
         self.sort_texts: dict[int, list[str | None]] = {}
         """By number of an attribute, and place, what documents are sorted by, as far as it is known (`sorting`)."""
 

@@ -1,6 +1,7 @@
 """In which order documents come (needs numpy)."""
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
+from functools import partial
 from heapq import nlargest, nsmallest
 from typing import Any, Final
 
@@ -38,7 +39,7 @@ def by_number(places: Places, numbers: Floats, count: int, *, is_descending: boo
     return np.concatenate((first, places[has_none][: count - len(first)]))
 
 
-def by_text(places: Places, texts: Sequence[str | None], count: int, *, is_descending: bool) -> Places:
+def by_text(places: Places, texts: "Texts", count: int, *, is_descending: bool) -> Places:
     """The same for texts."""
     if is_descending:
         places = places[::-1]
@@ -50,18 +51,38 @@ def by_text(places: Places, texts: Sequence[str | None], count: int, *, is_desce
     return np.array(first, np.intp)
 
 
-def texts_of(index: SearchIndex, number: int) -> list[str | None]:
+class Unkept:
+    """Texts by place that are read each time."""
+
+    def __init__(self, read: Callable[[int], str | None]) -> None:
+        self._read = read
+
+    def __getitem__(self, place: int) -> str | None:
+        return self._read(place)
+
+
+Texts = list[str | None] | Unkept
+
+
+def texts_of(index: SearchIndex, number: int) -> Texts:
     """The first value of another attribute by place, as it is compared.
 
-    They are read when somebody sorts by them, and kept for the next time.
+    They are read when somebody sorts by them, and kept for the next time. A bounded index keeps only tags, and what is
+    declared sortable.
     """
     attribute = index.definition.attributes[number]
+    if index.is_bounded and not attribute.is_sortable and attribute.kind != Kind.TAG:
+        index.sort_texts.pop(number, None)
+        return Unkept(partial(_text_at, index, number))
     texts = index.sort_texts.setdefault(number, [])
-    for place in range(len(texts), index.size):
-        key = index.keys[place]
-        is_there = index.places.get(key) == place and index.present(number)[place]
-        texts.append(sort_text(attribute, index.texts_of(key, number)) if is_there else None)
+    texts += (_text_at(index, number, place) for place in range(len(texts), index.size))
     return texts
+
+
+def _text_at(index: SearchIndex, number: int, place: int) -> str | None:
+    key = index.keys[place]
+    is_there = index.places.get(key) == place and index.present(number)[place]
+    return sort_text(index.definition.attributes[number], index.texts_of(key, number)) if is_there else None
 
 
 def sort_text(attribute: Attribute, texts: Sequence[str]) -> str | None:

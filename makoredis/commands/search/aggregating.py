@@ -4,6 +4,7 @@ Each shard reads of its documents what the steps need (`find`); one node has the
 """
 
 from collections.abc import Iterable, Iterator, Sequence
+from itertools import takewhile
 from random import Random
 from typing import TYPE_CHECKING, Final
 
@@ -19,6 +20,7 @@ from makoredis.commands.search.rows import SCORE, Reader, with_arrays
 from makoredis.data.access import Access
 from makoredis.search.aggregation.packed import PackedColumn
 from makoredis.search.aggregation.steps import (
+    Apply,
     Arranged,
     Count,
     Filter,
@@ -62,6 +64,8 @@ class Found(Wire):
         distances: the names of properties that say how far vectors are away.
         columns: for each property what the documents have of it.
         is_cut: whether a part of a word stands for more words than were looked for.
+        passed: which of the documents have passed the leading steps, if the shard has run those (`windows`). The
+            columns are then of these documents, and of the places that are still needed.
     """
 
     total: int
@@ -70,6 +74,7 @@ class Found(Wire):
     columns: list[PackedColumn]
     nearest: Sought | None = None
     is_cut: bool = False
+    passed: bytes | None = None
 
 
 class Plan:
@@ -78,6 +83,7 @@ class Plan:
     Attributes:
         documents: which properties the rows have before the first step.
         results: those behind the last one.
+        leading: how many steps at the beginning look at one row at a time.
     """
 
     def __init__(
@@ -92,10 +98,31 @@ class Plan:
         if aggregation.has_scores:
             table.put(SCORE, Source(Origin.QUERY, SCORE))
         self._steps: list[tuple[Step, Run]] = []
+        self._read: list[set[int]] = []
+        """By step, the places of the documents that it reads."""
         for step in aggregation.steps:
+            self.documents.read = set()
             table, run = step.bind(table, chance)
             self._steps.append((step, run))
+            self._read.append(self.documents.read)
         self.results = table
+        self.has_arrays = definition.is_json and aggregation.query.has_arrays
+        self.leading = len([*takewhile(lambda step: isinstance(step, Load | Apply | Filter), aggregation.steps)])
+
+    def following(self) -> Run | None:
+        """The step behind the leading ones."""
+        return self._steps[self.leading][1] if self.leading < len(self._steps) else None
+
+    def is_grouping(self) -> bool:
+        """Whether the reply shows nothing of the documents themselves."""
+        return any(isinstance(step, Group | Count) for step, _ in self._steps)
+
+    def read_by_leading(self) -> set[int]:
+        return set[int]().union(*self._read[: self.leading])
+
+    def needed(self, first: int) -> set[int]:
+        """The places of the documents that the steps from this one on read, or that the reply shows."""
+        return set(() if self.is_grouping() else self.documents.places.values()).union(*self._read[first:])
 
     def choice(self) -> tuple[Arranged, int] | None:
         """The first step that wants so many documents, and how many steps are before it.
@@ -114,10 +141,10 @@ class Plan:
                 before.add(type(step))
         return None
 
-    def run(self, documents: Rows, progress: Progress, count: int | None = None) -> Iterator[Row]:
-        """Has documents go through all steps, or the first ones."""
+    def run(self, documents: Rows, progress: Progress, count: int | None = None, first: int = 0) -> Iterator[Row]:
+        """Has documents go through all steps, or some of them."""
         rows = documents
-        for _, run in self._steps[:count]:
+        for _, run in self._steps[first:count]:
             rows = run(rows, progress)
         return one_by_one(rows, progress)
 
@@ -141,6 +168,13 @@ def find(access: Access, definition: Definition, words: Sequence[bytes]) -> Foun
         places = places[np.argsort(matching.distances[nearest.distance][places], kind="stable")]
     plan = Plan(definition, aggregation, matching.distances, Random(0))
     choice = plan.choice()
+    if matching.index.is_bounded and nearest is None and (choice is None or choice[0].end != 0):
+        from makoredis.commands.search.windows import Windows
+
+        windows = Windows(access, reader, plan, matching.index.keys, places)
+        if (passed := windows.read(is_cursor=aggregation.cursor is not None)) is not None:
+            return Found(total, passed[0], [*matching.distances], passed[2], None, matching.is_cut, passed[1])
+        places = windows.places
     if choice is not None and (nearest is None or access.space.slot_table is None):
         places = _chosen(reader, plan, *choice, places)
     columns = [reader.column(source, places).pack() for source in plan.documents.sources if source is not None]
@@ -192,7 +226,12 @@ def show(definition: Definition, words: Sequence[bytes], found: list[Found], ask
     if query.is_expanded and (asker.protocol == 2 or not definition.is_json):
         raise ClientError(f"EXPAND format is only supported with {'RESP3' if asker.protocol == 2 else 'JSON'}")
     plan = Plan(definition, aggregation, found[0].distances, Random(asker.now_ms))
-    rows = plan.run(_documents(plan, found, has_arrays=definition.is_json and query.has_arrays), progress)
+    if any(each.passed is not None for each in found):
+        from makoredis.commands.search.windows import documents
+
+        rows = plan.run(documents(plan, found), progress, first=plan.leading)
+    else:
+        rows = plan.run(_documents(plan, found, has_arrays=plan.has_arrays), progress)
     hidden = {definition.language_field, definition.score_field, definition.payload_field}
     is_cut = any(each.is_cut for each in found)
     shown = Shown(hidden, is_expanded=query.is_expanded, has_content=query.has_content, is_cut=is_cut)

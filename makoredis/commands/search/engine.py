@@ -193,4 +193,6 @@ def engine_of(space: Keyspace) -> SearchEngine:
 
 def index_of(access: Access, definition: Definition) -> "SearchIndex":
     """The index of a definition, with all that the transaction may see. Raises: ClientError."""
-    return engine_of(access.space).index(access, definition)
+    index = engine_of(access.space).index(access, definition)
+    index.is_bounded = access.space.config.query_bytes_max > 0 and access.space.databases[0].cold_count > 0
+    return index

@@ -18,6 +18,7 @@ if TYPE_CHECKING:
     from makoredis.search.index import Floats, Places
     from makoredis.search.matching import Matching
     from makoredis.search.scoring import Yardstick
+    from makoredis.search.sorting import Texts
 
 SortKey = float | bytes | None
 """None: a document has nothing of what it is sorted by."""
@@ -117,6 +118,6 @@ def _number(numbers: "Floats", place: int) -> SortKey:
     return None if math.isnan(value) else value
 
 
-def _text(texts: list[str | None], place: int) -> SortKey:
+def _text(texts: "Texts", place: int) -> SortKey:
     text = texts[place]
     return None if text is None else text.encode(errors="surrogateescape")

@@ -59,6 +59,13 @@ class Reader:
             contents = [content or index.keys[place] for content, place in zip(contents, places.tolist())]
         return texts(contents)
 
+    def reads_values(self, source: Source) -> bool:
+        """Whether a column of many documents holds parts of their values that the index does not."""
+        attribute = source.attribute
+        if source.origin is Origin.QUERY or self._index.definition.is_json or attribute is None:
+            return source.origin is not Origin.QUERY
+        return source.origin is not Origin.SORTED and attribute.kind not in (Kind.NUMERIC, Kind.TAG)
+
     def readable(self, source: Source, places: "Places") -> "Column":
         """The same as the steps want it."""
         column = self.column(source, places)
@@ -105,10 +112,10 @@ def with_arrays(column: "Column", source: Source) -> "Column":
     from makoredis.search.aggregation.documents import Values
 
     is_path = source.origin is not Origin.QUERY and source.path.startswith(b"$")
-    return Values([*map(_all_found, column.values())]) if is_path else column
+    return Values([*map(all_found, column.values())]) if is_path else column
 
 
-def _all_found(text: Value) -> Value:
+def all_found(text: Value) -> Value:
     if text is MISSING:
         return MISSING
     first = decode(text)[0]

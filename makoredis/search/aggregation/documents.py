@@ -260,7 +260,7 @@ class Columns(Documents):
             results = self._results(expression)
             if results is None:
                 return None
-            columns[place] = _spread(*results)
+            columns[place] = spread(*results)
         return Columns(columns, self.count, self.total, self._numbers)
 
     def filtered(self, expression: Bound) -> "Columns | None":
@@ -297,7 +297,7 @@ class Columns(Documents):
         return results, codes
 
 
-def _spread(results: list[Value], codes: Places) -> Column:
+def spread(results: list[Value], codes: Places) -> Column:
     """A column of results, of which each document has one."""
     types = {*map(type, results)}
     if types == {bytes}:

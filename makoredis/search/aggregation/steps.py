@@ -119,6 +119,7 @@ class Table:
     Attributes:
         places: by name of a property that can still be read, where rows have it.
         sources: by place where the value comes from; None: a step computes it. Behind a GROUPBY all are None.
+        read: the places that steps have looked up, until somebody clears it.
         definition: the index whose documents the rows are; None behind a GROUPBY.
     """
 
@@ -126,6 +127,7 @@ class Table:
         self.definition = definition
         self.places: dict[bytes, int] = {}
         self.sources: list[Source | None] = []
+        self.read: set[int] = set()
 
     def put(self, name: bytes, source: Source | None = None) -> int:
         """A new place for a property. Another one of that name is not seen any more."""
@@ -175,6 +177,7 @@ class Table:
             place = self.load(name, name)
         if place is None:
             raise ClientError(fault.format(printable(name)))
+        self.read.add(place)
         return place
 
 
@@ -248,6 +251,7 @@ def _bind_expression(text: bytes, table: Table) -> Bound:
         if place is None:
             raise ClientError(f"Property `{printable(name)}` not loaded nor in pipeline")
         places[name] = place
+        table.read.add(place)
     return Bound(node, places, node.bind(places))
 
 
