@@ -136,10 +136,12 @@ def _run_node(words: list[str], options: argparse.Namespace, file: FileConfig) -
         settings = replace(settings, members=(), witnesses=())
     # With more members the file has all addresses, and no node can found a cluster alone.
     seeds = read_seeds(options.join or ()) if len(settings.members) < 2 else None
-    if has_workers:
-        before_clients = partial(_before_clients, prepare, seeds, None)
-        return Workers(config, settings, count).run(before_clients, stops_with_stdin=options.stop_with_stdin)
-    with SelfRepair(words, is_in_file=len(file.nodes) > 1) as self_repair:
+    has_others = len(file.nodes) > 1 and not node.witness
+    of_file = Repair(file, node, config.tls.of_tools()).logins() if has_others else []
+    with SelfRepair(words, config, settings, of_file, seeds or []) as self_repair:
+        if has_workers:
+            workers = Workers(config, settings, count, self_repair)
+            return workers.run(partial(_before_clients, prepare, seeds, None), stops_with_stdin=options.stop_with_stdin)
         before_clients = partial(_before_clients, prepare, seeds, self_repair)
         return serve(config, settings, before_clients, stops_with_stdin=options.stop_with_stdin)
 

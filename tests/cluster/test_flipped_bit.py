@@ -11,9 +11,12 @@ import redis
 
 from makoredis.admin.ctl import makoctl
 from makoredis.admin.damage import salvage
+from makoredis.admin.start.member import read_member
+from makoredis.server.acl import repair_login
 from makoredis.storage.engine import LevelDbEngine
 from tests.cluster.commands import Commands
 from tests.cluster.processes import Cluster, wait_for
+from tests.cluster.test_repair import damage
 
 VALUES = {b"key%d" % number: b"<%d>" % number * 1500 for number in range(100)}
 COLD = {"cold-values": "yes"}
@@ -37,11 +40,17 @@ def flip(data: Path, value: bytes) -> None:
     assert count
 
 
-def saved(client) -> None:
+def has_all(client) -> bool:
+    info = client.info("memory")
+    return info["values_in_memory"] + info["values_on_disk"] >= len(VALUES)
+
+
+def saved(client, *replicas) -> None:
     """Until the log before the checkpoint is deleted, a start reads it."""
     for _ in range(2):
         client.set("saved", 1)
-        client.save()
+        for each in replicas or [client]:
+            each.save()
     client.set("saved", 1)
 
 
@@ -108,7 +117,7 @@ def test_no_older_value_comes_back_wherever_the_bit_is(new_server, tmp_path):
 
 def _damaged(node, start):
     """The node runs again, with a damaged value that is only on its disk."""
-    wait_for(lambda: node.client().info("memory")["values_in_memory"] >= len(VALUES), "it has the keys")
+    wait_for(lambda: has_all(node.client()), "it has the keys")
     saved(node.client())
     node.stop()
     compact(node.data)
@@ -141,6 +150,105 @@ def test_a_replica_repairs_itself_once_the_others_can_do_without_it(tmp_path, ca
         cluster[3].stop()
         assert salvage.main([str(next(tmp_path.glob("n3.damaged-*")))]) == 1
         assert "has other replicas" in capsys.readouterr().err
+
+
+@pytest.mark.long
+def test_a_founder_among_acl_users_repairs_itself_at_its_start(tmp_path):
+    """It was given no other node's address, and knows no password."""
+    with Commands(tmp_path) as commands:
+        first, second, third = commands.new().start().ready(), commands.new(), commands.new()
+        second.start("--join", first.address)
+        third.start("--join", first.address)
+        wait_for(lambda: first.voters() == [1, 2, 3], "three voters")
+        first.client().mset(VALUES)
+        first.client().execute_command("ACL", "SETUSER", "admin", "on", ">secret", "+@all", "~*")
+        admin = second.client(username="admin", password="secret")
+        wait_for(lambda: admin.execute_command("ACL", "SETUSER", "default", "off"), "only ACL users are left")
+        wait_for(lambda: len(read_member(first.data).seeds) == 2, "it has noted the members")
+
+        login = {"username": repair_login.NAME, "password": repair_login.password_of(b"guessed")}
+        with pytest.raises(redis.AuthenticationError):
+            second.client(**login).ping()
+        login["password"] = repair_login.password_of(read_member(first.data).secret.encode())
+        elsewhere = f'{{"node": 9, "address": ["127.0.0.1", {first.port}]}}'
+        for words in ("GET key0", "MAKO REMOVE 3 NOWAIT", f"MAKO ADD 9 {first.address}", f"MAKO ADD 3 {first.address}"):
+            with pytest.raises(redis.exceptions.NoPermissionError):
+                second.client(**login).execute_command(*words.split())
+        with pytest.raises(redis.exceptions.NoPermissionError):
+            second.client(**login).execute_command("MAKO", "JOIN", "ADD", elsewhere, "")
+
+        first.kill()
+        shutil.rmtree(first.data / "db")
+        first.start()
+        wait_for(lambda: "now a voter" in first.output(), "it is repaired")
+        assert first.node_id() == 4 and len(list(tmp_path.glob("node1.damaged-*"))) == 1
+        assert first.client(username="admin", password="secret").get("key2") == VALUES[b"key2"]
+
+
+def test_a_node_of_a_file_repairs_itself_at_its_start(tmp_path):
+    with Cluster(tmp_path, parameters={"masterauth": "secret"}).start() as cluster:
+        client = cluster[1].client(single_connection_client=True)
+        client.mset(VALUES)
+        cluster.wait_equal()
+        client.execute_command("ACL", "SETUSER", "default", ">known to clients only")
+        cluster[3].kill()
+        damage(cluster[3])
+        cluster[3].start()
+        wait_for(lambda: "now a voter" in cluster[3].output().partition("restarts with --repair")[2], "it is repaired")
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("is_at_start", [True, False])
+def test_workers_repair_themselves(tmp_path, is_at_start):
+    with Commands(tmp_path) as commands:
+        first, second, third = commands.new(), commands.new(), commands.new()
+        first.start("--cold-values", "yes").ready()
+        second.start("--join", first.address).ready()
+        third.start("--join", first.address, "--workers", "2").ready()
+        first.client().mset(VALUES)
+        wait_for(lambda: len(first.members()) == 4 and not first.status()["placement"]["moves"], "all have joined")
+        before = first.members()
+        if is_at_start:
+            third.stop()
+            shutil.rmtree(third.data / "worker-2" / "db")
+            third.start()
+        else:
+            own = redis.Redis(port=third.port + 100, single_connection_client=True)
+            wait_for(lambda: has_all(own), "the first worker has the keys")
+            saved(first.client(), own)
+            third.stop()
+            compact(third.data)
+            third.start().ready()
+            wait_for(lambda: own.execute_command("READONLY") and own.get("key0"), "it reads its own replica")
+            flip(third.data, VALUES[b"key2"])
+            with pytest.raises(redis.ResponseError, match="cannot be read"):
+                own.get("key2")
+        wait_for(lambda: "restarts with --repair" in third.output(), "the damage is found")
+        wait_for(lambda: first.members() == [*before[:2], 5, 6], "both workers are replaced")
+        assert third.client().get("key2") == VALUES[b"key2"]
+
+
+@pytest.mark.long
+def test_the_worker_of_a_single_machine_is_salvaged(tmp_path, capsys):
+    with Commands(tmp_path) as commands:
+        node = commands.new().start("--workers", "2", "--cold-values", "yes").ready()
+        node.client().mset(VALUES)
+        wait_for(lambda: not node.status()["placement"]["moves"], "each worker has its shard")
+        saved(node.client(), *(redis.Redis(port=node.port + step) for step in (100, 200)))
+        node.stop()
+        worker = node.data / "worker-2"
+        compact(worker)
+        stored = b"".join(table.read_bytes() for table in (worker / "db").glob("*.ldb"))
+        key = next(key for key, value in VALUES.items() if value in stored)
+        node.start().ready()
+        flip(worker, VALUES[key])
+        with pytest.raises(redis.ResponseError, match="makoredis salvage DIR"):
+            node.client().get(key)
+        node.stop()
+        assert salvage.main([str(node.data)]) == 0
+        lost = {line.split()[1].strip('"').encode() for line in capsys.readouterr().out.splitlines()}
+        assert key in lost and len(lost) < 4
+        assert node.start().ready().client().mget(VALUES) == [None if k in lost else v for k, v in VALUES.items()]
 
 
 @pytest.mark.long

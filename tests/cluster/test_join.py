@@ -2,6 +2,7 @@
 
 import json
 import shutil
+import signal
 import socket
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
@@ -156,7 +157,9 @@ def test_a_joined_node_is_repaired_and_a_removed_one_returns_as_a_new_node(tmp_p
         assert first.client().set("k", "v")
         second.kill()
         shutil.rmtree(second.data / "db")
-        assert "--repair --join HOST:PORT" in second.start().refusal()
+        first.process.send_signal(signal.SIGSTOP)
+        assert "--repair --join HOST:PORT" in second.start().refusal(), "the others cannot do without it"
+        first.process.send_signal(signal.SIGCONT)
         second.start("--repair", "--join", first.address).ready()
         wait_for(lambda: first.voters() == first.members() == [1, 3, 4], "node 4 replaces node 2")
         third.kill()

@@ -51,9 +51,10 @@ def assert_refused(node: Node) -> None:
 
 
 def run(node: Node, *options: str) -> "subprocess.CompletedProcess[str]":
-    """Starts a node that is to be refused."""
+    """Starts a node that is to be refused. As an unknown user it cannot repair itself."""
     words = [*server_command(), "--config", str(node.config), "--node", node.name, *options]
-    return subprocess.run(words, capture_output=True, text=True, timeout=100, cwd=ROOT)
+    environment = {**os.environ, "MAKOREDIS_USER": "unknown"}
+    return subprocess.run(words, capture_output=True, text=True, timeout=100, cwd=ROOT, env=environment)
 
 
 def test_a_damaged_replica_gets_its_data_anew(tmp_path: Path) -> None:

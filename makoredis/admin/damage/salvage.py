@@ -26,7 +26,7 @@ from makoredis.data.effects import REPLACES_VALUE, Delete, Effect, ExchangeDatab
 from makoredis.data.moves import Name
 from makoredis.data.slot_table import SLOT_TABLE_DB
 from makoredis.data.slots import slot_of
-from makoredis.storage.directory import DAMAGED_PREFIX, IDENTITY_FILE, DataDirectory
+from makoredis.storage.directory import DAMAGED_PREFIX, IDENTITY_FILE, DataDirectory, worker_directories
 from makoredis.storage.engine import LevelDbEngine, Ops
 from makoredis.storage.errors import Damaged
 from makoredis.storage.layout import FORMAT_VERSION, checkpoint_key, seal
@@ -50,11 +50,12 @@ def main(arguments: list[str]) -> int:
         "Prints the database and name of each lost key. It needs free space for a copy of the data.",
     )
     parser.add_argument("directory", metavar="DIR", type=Path, help="the data directory")
-    path = parser.parse_args(arguments).directory
+    path = each = parser.parse_args(arguments).directory
     try:
-        _salvage(path)
+        for each in (path, *worker_directories(path).values()):
+            _salvage(each)
     except Damaged as error:
-        print(f"makoredis: {path}: {error.what}; {_NO_REMEDY}", file=sys.stderr)
+        print(f"makoredis: {each}: {error.what}; {_NO_REMEDY}", file=sys.stderr)
         return 1
     except (Fatal, OSError) as error:
         print(f"makoredis: {error}", file=sys.stderr)
@@ -84,7 +85,7 @@ def _salvage(path: Path) -> None:
             raise
         if not is_damaged:
             shutil.rmtree(aside)
-            print("no damage was found; nothing was changed", file=sys.stderr)
+            print(f"{path}: no damage was found; nothing was changed", file=sys.stderr)
             return
         store.engine.close()
         (aside / "new").chmod(0o700)

@@ -63,7 +63,7 @@ class Member(msgspec.Struct):
     peers: dict[int, Address] = {}
     """The members when it joined."""
     seeds: list[Address] = []
-    """The addresses of `--join` then."""
+    """The addresses of `--join` then; later the members' client addresses (`self_repair`)."""
 
 
 def has_data(directory: Path) -> bool:

@@ -111,6 +111,10 @@ class Repair:
 
     # -- asking the others
 
+    def logins(self) -> list[Address]:
+        """At each of them."""
+        return [self._address(each) for each in self.others]
+
     def _status(self, deadline: float) -> Facts:
         """The status as a leader sees it."""
         while True:

@@ -5,7 +5,8 @@ directory under `worker-K`, and have its machine label. All of them listen on th
 `PORT_STEP` apart. `worker_setup` changes the cluster until it has these workers.
 
 A worker that stops in order (SHUTDOWN, a signal) stops all. One that dies is started again; if it then fails before it
-is ready, all stop. The workers also stop when the supervisor is killed, because their standard input ends.
+is ready, all stop. One that has found damage has all repaired, if other machines have
+the data (`self_repair`). The workers also stop when the supervisor is killed, because their standard input ends.
 """
 
 import argparse
@@ -25,6 +26,7 @@ from pathlib import Path
 from typing import NoReturn
 
 from makoredis.admin.common.wire import Refused, Wire
+from makoredis.admin.damage.self_repair import SelfRepair
 from makoredis.admin.ping import ADDRESS_FILE
 from makoredis.admin.start.launcher import STOP_SECONDS_MAX
 from makoredis.admin.start.member import (
@@ -68,6 +70,8 @@ SLOW_POLL_SECONDS = 0.5
 """While shards move behind the `ready` line: each look is a request to all of them."""
 RESTART_SECONDS = 0.5
 ASK_SECONDS = 30.0
+DAMAGED_STATUS = 3
+"""With which a worker exits that has found damage."""
 DIVIDE_SECONDS = 15.0
 """The `ready` line waits no longer for shards to move. Clients are served meanwhile."""
 
@@ -138,7 +142,7 @@ def recording(member: Member, directory: Path) -> Callable[[Node], None]:
 class Workers:
     """The supervisor. It has no thread and no event loop, so it can fork."""
 
-    def __init__(self, config: Config, settings: NodeSettings, count: int) -> None:
+    def __init__(self, config: Config, settings: NodeSettings, count: int, self_repair: SelfRepair) -> None:
         """
         Args:
             settings: of the first worker, as a member of a cluster.
@@ -146,6 +150,7 @@ class Workers:
         assert settings.listen is not None
         self.count = count
         self._config = config
+        self._self_repair = self_repair
         self._listen = settings.listen
         self._directory = Path(config.directory)
         labels = settings.labels.get(settings.id, Labels())
@@ -230,12 +235,19 @@ class Workers:
             Console.label = f"worker {number}: "
             supervision = Supervision(channel, self.count if number <= self.count else 0, self._is_daemon)
             settings = self._configure(number)
-            status = serve(self._config, settings, self._before_first, stops_with_stdin=True, supervision=supervision)
+            status = serve(self._config, settings, self._before_clients, stops_with_stdin=True, supervision=supervision)
+            status = DAMAGED_STATUS if self._self_repair.is_decided else status
         except (ConfigError, Fatal, OSError) as error:
+            status = DAMAGED_STATUS if self._self_repair.damage(error) else 1
             print(f"makoredis: worker {number}: {error}", file=sys.stderr, flush=True)
         except BaseException:  # noqa: BLE001 - it must not unwind into the supervisor's frames
             traceback.print_exc()
         os._exit(status)
+
+    def _before_clients(self, server: Server) -> None:
+        self._self_repair.watch(server)
+        if self._before_first is not None:
+            self._before_first(server)
 
     def _configure(self, number: int) -> NodeSettings:
         """Makes this process's copy of the configuration that of one worker."""
@@ -431,7 +443,7 @@ class Workers:
             if status not in (0, -signal.SIGTERM):
                 console.log("warning", f"worker {number} {how}")
                 self._status = 1
-        elif not status:
+        elif not status or (status == DAMAGED_STATUS and self._is_repairable(was_ready=was_ready)):
             self._stop_all(0)
         elif was_ready:
             console.log("warning", f"worker {number} {how}; starting it again")
@@ -439,6 +451,9 @@ class Workers:
         else:
             console.log("error", f"worker {number} {how} before it was ready: stopping")
             self._stop_all(1)
+
+    def _is_repairable(self, *, was_ready: bool) -> bool:
+        return (was_ready or self._self_repair.may_repair()) and self._self_repair.decide()
 
     def _on_signal(self, number: int, frame: object) -> None:
         """The first signal stops the workers in order, a second one at once."""

@@ -10,6 +10,7 @@ from hmac import compare_digest, digest
 import msgspec
 
 from makoredis.base.addresses import address_text
+from makoredis.base.ids import NodeId
 from makoredis.base.levels import CLIENT_MEMORY
 from makoredis.cluster.membership.joining import Request
 from makoredis.cluster.node import Node
@@ -44,6 +45,6 @@ def is_repair(node: Node, argv: list[bytes]) -> bool:
         known = node.membership.addresses(node.metadata.core.status().configuration)
         with suppress(ValueError, IndexError):
             request = msgspec.json.decode(argv[3], type=Request)
-            return request.address in known.values() and not node.is_connected(request.node)
+            return request.address in known.values() and not node.is_connected(NodeId(request.node))
         return False
     return True
