@@ -126,14 +126,14 @@ def test_a_load_that_is_killed_begins_again(configured: Configured, tmp_path: Pa
     writes = commands("PEXPIREAT text 1000", "PERSIST text", "bump count") + commands("INCR count") * 5000
     (tmp_path / "appendonly.aof").write_bytes(VALKEY.read_bytes() + writes)
     server = configured(arguments=("--dir", str(tmp_path), "--rename-command", "INCR", "bump")).start(wait=False)
-    address = tmp_path / "makoredis-data" / "loading" / "address"
-    wait_for(lambda: address.read_text(), "the load is under way")
+    identity = tmp_path / "makoredis-data" / "loading" / "identity.json"
+    wait_for(identity.exists, "the load is under way")
     server.kill()
     assert not (tmp_path / "makoredis-data" / "identity.json").exists()
     client = server.start().client()
     assert "loaded 7 keys and 5,003 later commands" in server.output
     assert client.execute_command("bump", "count") == 5002 and client.pexpiretime("text") == -1
-    assert not address.parent.exists()
+    assert not identity.parent.exists()
 
 
 @pytest.mark.parametrize(
