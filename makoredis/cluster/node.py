@@ -590,7 +590,7 @@ def open_node(
         now_ms=time.time_ns() // 1_000_000,
         disk_free_bytes_min=settings.disk_free_bytes_min,
         ballast_bytes=settings.disk_ballast_bytes,
-        open_engine=partial(open_leveldb, serves_reads=config.cold_values),
+        open_engine=partial(open_leveldb, serves_reads=config.cold_values, buffer_bytes=settings.write_buffer_bytes),
     )
     migrate(store, config, progress, has_peers=settings.is_replicated)
     node = Node(store, Durability(durability), databases, config, settings, clients)

@@ -9,6 +9,7 @@ from makoredis.base.record import record
 from makoredis.base.tls import Tls
 from makoredis.consensus.core import ElectionRule
 from makoredis.placement.model import Labels
+from makoredis.storage.engine import WRITE_BUFFER_BYTES
 from makoredis.storage.space import BALLAST_BYTES, DISK_FREE_BYTES_MIN
 
 LOG_BYTES_PER_CHECKPOINT = 64 * 1024 * 1024
@@ -114,6 +115,8 @@ class NodeSettings:
     """With less free space writes are refused."""
     disk_ballast_bytes: int = BALLAST_BYTES
     """Reserved for the moment when there is none."""
+    write_buffer_bytes: int = WRITE_BUFFER_BYTES
+    """Of the storage engine."""
     has_joined: bool = False
     """Whether the node has its id and settings from another one, and not from a file."""
     invitation: Invitation = field(default_factory=Invitation)

@@ -11,7 +11,7 @@ from pathlib import Path
 from makoredis.base.errors import StorageError
 from makoredis.base.ids import NodeId
 from makoredis.storage.directory import MARK_FILE, DataDirectory, Identity, check_identity
-from makoredis.storage.engine import Batch, Engine, LevelDbEngine, Ops
+from makoredis.storage.engine import WRITE_BUFFER_BYTES, Batch, Engine, LevelDbEngine, Ops
 from makoredis.storage.errors import Damaged, DiskFull
 from makoredis.storage.layout import BATCH_NUMBER_KEY, FORMAT_VERSION, seal, unseal
 from makoredis.storage.space import BALLAST_BYTES, DISK_FREE_BYTES_MIN, DiskSpace
@@ -24,8 +24,10 @@ _new_engine: Callable[..., Engine] = LevelDbEngine
 """A variable, so that a simulation can replace it in the compiled build too."""
 
 
-def open_leveldb(path: Path, create: bool, *, serves_reads: bool = False) -> Engine:
-    return _new_engine(path, create=create, serves_reads=serves_reads)
+def open_leveldb(
+    path: Path, create: bool, *, serves_reads: bool = False, buffer_bytes: int = WRITE_BUFFER_BYTES
+) -> Engine:
+    return _new_engine(path, create=create, serves_reads=serves_reads, write_buffer_bytes=buffer_bytes)
 
 
 class Store:

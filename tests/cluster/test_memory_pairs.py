@@ -2,7 +2,10 @@
 and memory stays in bounds.
 
 A seed draws the policy, whether values go cold, and two features. The data always fits, so nothing is a cause until the
-last step overfills a cache. `MEMORY_SEEDS="7 8"` chooses the seeds.
+last step overfills a cache. `MEMORY_SEEDS="7 8"` chooses the seeds, and `MEMORY_LIMIT_MB` the limit.
+
+The bound is on every node's peak: 1.25 times the limit beyond an empty node's memory, beside the replies that a feature
+leaves unread. Some buffers do not shrink with the limit, so below 80 MB the quarter is replaced by `FIXED_BYTES`.
 """
 
 import os
@@ -24,7 +27,9 @@ from tests.cluster.test_cold_values import anonymous_bytes
 from tests.network.test_eviction import counted
 from tests.network.test_memory_accounts import MB, send, write_for_a_while
 
-LIMIT = 16 * MB
+LIMIT = int(os.environ.get("MEMORY_LIMIT_MB", "16")) * MB
+FIXED_BYTES = 20 * MB
+BOUND = LIMIT + max(LIMIT // 4, FIXED_BYTES)
 VALUE_BYTES = 10_000
 SEEDS = [int(each) for each in os.environ.get("MEMORY_SEEDS", "7 13 18").split()]
 
@@ -34,19 +39,27 @@ def value_of(number: int) -> bytes:
 
 
 class Run:
-    """One seed's nodes. Each public method but `fill` and `check` is a feature."""
+    """One seed's nodes. Each public method but `sample`, `fill` and `check` is a feature."""
 
     def __init__(self, folder: Path, stack: ExitStack, policy: str, *, is_cold: bool) -> None:
         self.folder, self.stack = folder, stack
         self.commands = stack.enter_context(Commands(folder))
-        self.count = 3000 if is_cold else 900
+        self.count = (3000 if is_cold else 900) * LIMIT // (16 * MB) // 50 * 50
         self.options = ["--durability", "interval", "--maxmemory", str(LIMIT), "--maxmemory-policy", policy]
         self.options += ["--cold-values", "yes" if is_cold else "no"]
         self.first = self.commands.new().start(*self.options).ready()
         self.client = self.first.client()
         self.empty_bytes = anonymous_bytes(self.first.process.pid)
-        self.held_bytes = 0
-        """What clients may hold on top of the limit."""
+        self.unread_bytes = self.passing_bytes = 0
+        """What clients hold on top of the bound: from now on, and until the next check."""
+        self.peaks: dict[int, int] = {}
+        """By port, since the last check."""
+
+    def sample(self, is_done: Event) -> None:
+        while not is_done.wait(0.005):
+            for node in self.commands.all:
+                with suppress(OSError, StopIteration, AttributeError):  # it is not running
+                    self.peaks[node.port] = max(anonymous_bytes(node.process.pid), self.peaks.get(node.port, 0))
 
     def fill(self) -> None:
         for start in range(0, self.count, 50):
@@ -89,13 +102,13 @@ class Run:
             assert self.client.set("large", bytes(3 * MB), nx=True) is None
         assert len(self.client.mget(["large", "0"] * 8)) == 16
         self.client.delete("large")
-        self.held_bytes += 3 * 16 * MB
+        self.passing_bytes = 2 * 16 * MB  # the reply, in pieces and joined
 
     def slow_readers(self) -> None:
         sock = self.stack.enter_context(self.first.client().connection_pool.get_connection()._sock.dup())
         for number in range(2500):
             send(sock, "HGET", f"key:{number % self.count}", "value")
-        self.held_bytes += 2500 * VALUE_BYTES
+        self.unread_bytes += 2500 * VALUE_BYTES
 
     def restart(self) -> None:
         self.first.kill()
@@ -108,7 +121,10 @@ class Run:
         for node in self.commands.all:
             info = node.client().info()
             assert info["evicted_keys"] == 0 and "errorstat_OOM" not in info
-            assert anonymous_bytes(node.process.pid) - self.empty_bytes < 3 * LIMIT + self.held_bytes
+            peak = self.peaks.pop(node.port) - self.empty_bytes - self.unread_bytes - self.passing_bytes
+            print(f"peak of {node.data.name}: {peak / MB:.1f} MB")
+            assert peak < BOUND
+        self.passing_bytes = 0
 
 
 FEATURES = ["shards", "resharding", "index", "joining", "restore", "feed", "large_values", "slow_readers", "restart"]
@@ -129,11 +145,13 @@ def test_a_pair_of_features(tmp_path: Path, seed: int) -> None:
     print(f"MEMORY_SEEDS={seed}: {policy}, cold values {is_cold}, {features}")
     with ExitStack() as stack:
         run, is_done = Run(tmp_path, stack, policy, is_cold=is_cold), Event()
+        threads = stack.enter_context(ThreadPoolExecutor())
+        stack.callback(is_done.set)
+        threads.submit(run.sample, is_done)
         if "shards" in features:  # from the start
             run.shards()
         run.fill()
-        stack.enter_context(ThreadPoolExecutor()).submit(_write, run, is_done)
-        stack.callback(is_done.set)
+        threads.submit(_write, run, is_done)
         for feature in features:
             if feature != "shards":
                 getattr(run, feature)()
@@ -141,7 +159,8 @@ def test_a_pair_of_features(tmp_path: Path, seed: int) -> None:
         for number in range(0, run.count, 37):
             assert run.client.hget(f"key:{number}", "value") == value_of(number)
         if policy != "noeviction" and not is_cold:
-            for number in range(1000):
+            fitting = LIMIT // VALUE_BYTES
+            for number in range(fitting * 6 // 10):
                 run.client.set(f"more:{number}", value_of(number), ex=10_000)
             wait_for(lambda: counted(run.client) < 1.05 * LIMIT, "the data is within the limit")
-            assert 1000 < run.client.dbsize() < 1700
+            assert 0.6 * fitting < run.client.dbsize() < 1.02 * fitting

@@ -199,6 +199,20 @@ def test_check_config_warns_of_cold_values_without_effect(capsys, monkeypatch, o
     assert f"# warning: cold-values drops no value {warning}" in output if warning else "warning" not in output
 
 
+def test_values_that_may_go_cold_have_their_own_account(new_server):
+    client = new_server(durability="interval", parameters={"cold-values": "yes"}).start().client()
+
+    def accounts():
+        return [client.info("memory")[f"mem_account_{name}"] for name in ("values", "keys")]
+
+    fill(client, 400, 10_000)
+    assert accounts()[0] == pytest.approx(4e6, rel=0.05) and accounts()[1] < 2.5 * MB
+    client.execute_command("HSETEX", "stays", "EX", 1000, "FIELDS", 1, "field", bytes(3 * MB))
+    assert accounts()[0] == pytest.approx(4e6, rel=0.05) and accounts()[1] > 3 * MB
+    client.config_set("cold-values", "no")
+    assert accounts()[0] == 0 and accounts()[1] > 4e6 + 3 * MB
+
+
 def test_the_code_that_the_first_index_loads_is_no_data(new_server):
     server = new_server(durability="interval", parameters=CACHE).start()
     for is_restart in (False, True):
@@ -207,7 +221,7 @@ def test_the_code_that_the_first_index_loads_is_no_data(new_server):
             client.execute_command("FT.CREATE", "tags", "SCHEMA", "tag", "TAG", "text", "TEXT")
         client.hset("key", mapping={"tag": "a", "text": "some words"})
         client.execute_command("FT.SEARCH", "tags", "@tag:{a} words")
-        assert client.info("memory")["mem_account_data"] < 3 * MB
+        assert client.info("memory")["mem_account_keys"] < 3 * MB
         server.kill()
         server.start()
 
@@ -216,4 +230,4 @@ def test_the_code_that_the_first_index_loads_is_no_data(new_server):
 def test_eviction_keeps_up_with_requests_that_add_many_keys(new_server):
     client = new_server(durability="memory", parameters={**CACHE, "maxmemory": "8mb"}).start().client()
     fill(client, 40_000, 400)
-    assert client.info("memory")["mem_account_data"] < 14 * MB
+    assert client.info("memory")["mem_account_keys"] < 14 * MB

@@ -33,6 +33,7 @@ from makoredis.base.record import record
 from makoredis.cluster.net.names import wait_for_own_name
 from makoredis.cluster.node import Clients, Node, open_node
 from makoredis.cluster.settings import NodeSettings
+from makoredis.cluster.state.budget import budget_for
 from makoredis.server.config.config import Config
 from makoredis.server.config.places import Places
 from makoredis.server.info.cluster import warnings
@@ -41,8 +42,9 @@ from makoredis.server.memory.meter import release_free_pages, use_one_arena
 from makoredis.server.net.admission import room_for_clients
 from makoredis.server.net.listeners import Listeners
 from makoredis.server.server import Server
-from makoredis.server.settings.local import has_cold_values
+from makoredis.server.settings.local import has_cold_values, stored_maxmemory
 from makoredis.storage.directory import DataDirectory
+from makoredis.storage.engine import WRITE_BUFFER_BYTES
 from makoredis.version import VERSION
 
 if TYPE_CHECKING:
@@ -122,7 +124,8 @@ def start(
     listeners = listen_for_clients(config, loading)
 
     def load(clients: Clients) -> Node:
-        node = open_node(directory, config.durability, config.databases, config.data, loading.report, settings, clients)
+        sized = replace(settings, write_buffer_bytes=_write_buffer_bytes(config))
+        node = open_node(directory, config.durability, config.databases, config.data, loading.report, sized, clients)
         undo.callback(node.close, saves=False)
         return node
 
@@ -134,7 +137,7 @@ def start(
             undo.callback(web.close)
         with loading:
             if settings.members:  # a node that joins gets its data from the cluster
-                first_start.load_redis_files(config, settings, loading.report)
+                first_start.load_redis_files(config, settings, loading.report, start)
             server = Server(config, load, Recorder)
             _listen_for_peers(server, loading.report)
             if before_clients is not None:
@@ -144,6 +147,13 @@ def start(
     loading.hand_over(server.reactor.doors)
     assert isinstance(server.reporter, Recorder)
     return server, server.reporter, web
+
+
+def _write_buffer_bytes(config: Config) -> int:
+    """LevelDB holds a size that it is opened with exactly; `Reclaimer` can only flush once in a tick."""
+    limit = stored_maxmemory(Path(config.directory)) or config.maxmemory_bytes
+    budget = budget_for(limit, 0, 1, has_cold=True)
+    return min(budget.buffer_bytes, WRITE_BUFFER_BYTES) if config.data.cold_values else WRITE_BUFFER_BYTES
 
 
 def _start(

@@ -24,6 +24,7 @@ MORE_SECONDS = 1.0
 KEPT_SECONDS = 30.0
 """What no entry has by then is in none: the request has failed, for example."""
 CROWDED_SECONDS = 1.0
+SUPERSEDED_SECONDS = 0.05
 
 
 class Ahead:
@@ -141,9 +142,12 @@ class LongValues:
             self._forget(self._ended.popleft())
 
     def keep_at_most(self, size: int) -> None:
-        """The same after `CROWDED_SECONDS` while more is in flight. A kept value may be in a message on its way."""
-        latest = self._now() - CROWDED_SECONDS
-        if self._ended and self._ended[0].ended_at < latest and self.transport_bytes() > size:
+        """The same after `CROWDED_SECONDS` while more is in flight, or once another request has run
+        `SUPERSEDED_SECONDS` later. A kept value may be in a message on its way."""
+        if len(self._ended) == 0:
+            return
+        latest = max(self._now() - CROWDED_SECONDS, self._ended[-1].ended_at - SUPERSEDED_SECONDS)
+        if self._ended[0].ended_at < latest and self.transport_bytes() > size:
             for ahead in [each for each in self._ended if each.ended_at < latest and not each.is_kept]:
                 self._ended.remove(ahead)
                 self._forget(ahead)

@@ -1,15 +1,17 @@
-"""Divides a node's memory into accounts. Each has its own relief, and only that of the data costs a key.
+"""Divides a node's memory into accounts. Each has its own relief, and only that of the keys costs a key.
 
 | account | holds | when it is too large |
 |---|---|---|
-| data | keys, values, indexes | values go cold; then keys are evicted, or writes refused (`eviction`) |
+| values | values in memory that may go cold | the least recently used are dropped (`cold_values`) |
+| keys | keys, indexes and all other values | keys are evicted, or writes refused (`eviction`) |
 | log | the logs, and records of past writes | a checkpoint; writers wait (`cluster.state.budget`) |
 | storage | the disk queue, LevelDB's buffers | a flush; requests stay in their sockets |
 | clients | requests, replies, tracked keys | the client is not read, or is closed (`clients`) |
 | in_flight | messages between nodes, values sent ahead | the sender waits, or the value is forgotten |
 | scripts | the Lua state | garbage collection; the script fails |
 
-The allocator gives the total, the holders give all accounts but the first, and the data is the rest.
+The allocator gives the total, the holders give all accounts but the first two, and the rest is the *data*. A sample
+divides that into those two.
 """
 
 from makoredis.base.record import record

@@ -14,6 +14,7 @@ from collections.abc import Iterator
 from itertools import groupby, islice
 from math import inf
 from operator import itemgetter
+from random import Random
 from time import perf_counter
 
 from makoredis.base.errors import ClientError
@@ -40,6 +41,7 @@ SWEEP_SECONDS = 0.001
 STUCK_SECONDS = 3.0
 """Writers do not wait for checkpoints that have stood still so long: they get the errors that say why."""
 SAMPLES = 8
+ACCOUNT_SAMPLES = 512
 VALUE_SHARE = 0.75
 """Of `maxmemory`, for the keys and one value. History, buffers and the reply need the rest."""
 KEY_BYTES = 150
@@ -108,6 +110,17 @@ class ColdValues:
         total, size = sum(each.size for each in databases), sum(each.cold_bytes for each in databases)
         cold = min(total, sum(each.cold_count for each in databases) + sum(each.value_count for each in stores))
         return total - cold, cold, size + sum(each.stored_bytes for each in stores)
+
+    def droppable_bytes(self) -> int:
+        """About the memory of the values that may go cold, by a sample. It may miss a few large ones."""
+        databases = [each for keeper in self._checkpointers() for each in keeper.state().space.by_id if each.size]
+        total, rng, size = sum(each.size for each in databases), Random(0), 0
+        for database in databases if self.is_on else ():
+            keys = database.sample(rng, max(SAMPLES, ACCOUNT_SAMPLES * database.size // total))
+            values = [each for each in map(database.stored, keys) if each is not None and not isinstance(each, Cold)]
+            sampled = sum(memory_bytes(each) for each in values if is_paged(each) or marker_for(each, VALUE_BYTES_MIN))
+            size += sampled * max(0, database.size - database.cold_count) // max(1, len(values))
+        return size
 
     def drop_all(self) -> None:
         """Before each turn while `is_eager`."""

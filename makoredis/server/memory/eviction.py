@@ -27,6 +27,7 @@ from functools import partial
 from math import ceil
 
 from makoredis.base.ids import NodeId, ShardId
+from makoredis.base.levels import CLIENT_MEMORY
 from makoredis.cluster.net.messages import EvictRequest
 from makoredis.cluster.node import Node
 from makoredis.cluster.state.budget import BUFFER_SHARE, UNLIMITED
@@ -58,6 +59,9 @@ CHANGE_BYTES_MAX = 1024
 """A write is expected to add so many times its bytes on the disk at most, and this much."""
 LARGE_READ_SHARE = 64
 """After a turn has read one part in so many of the limit from the disk, there is something to drop again."""
+WRITTEN_SHARE, WRITTEN_BYTES_MIN = 16, 1 << 20
+"""With cold values a reading is also due after so much of the limit was written: changes may have become larger."""
+QUERY_SHARE = 4
 SAMPLE_ERROR_FACTOR = 2
 SLACK_SHARE = 1024
 """Once memory is above the limit, so much of the limit is freed besides, so that not every turn has to evict."""
@@ -124,6 +128,8 @@ class Eviction:
         """Of the values that were read from the disk, since the start."""
         self._written = (0, 0)
         """The data's version, and the bytes on the disk when it last changed: a follower logs before it applies."""
+        self._submitted_bytes = 0
+        """To the disk, as of the last reading."""
         self._helps: bool | None = None
         """Whether evicting can end the present excess; judged once in a tick."""
         self._beside_bytes = 0
@@ -165,6 +171,7 @@ class Eviction:
             for database in space.by_id:
                 database.ranks_uses = ranks
         self.client_limit.configure(table["maxmemory-clients"], self.limit)
+        self._limit_queries()
         self._time.reset()
         self._helps = None
         self._goes_on = self.limit > 0
@@ -176,6 +183,10 @@ class Eviction:
         if self.limit != limit_before:
             self._start_over()
         self.timer.wake_at(self.clock.now_ms)
+
+    def _limit_queries(self) -> None:
+        is_bounded = self.cold.is_on and self.node.levels.active >= CLIENT_MEMORY
+        self.config.data.query_bytes_max = self.limit // QUERY_SHARE if is_bounded else 0
 
     def _start_over(self) -> None:
         self._usage, self.node.keepers.cold_reads.loaded_bytes = Usage(self._read()), 0
@@ -200,7 +211,8 @@ class Eviction:
         if was_installing and not self._is_installing:
             self._start_over()
         self._note_loaded()
-        if self._time.is_due():
+        written = self.node.disk.submitted_bytes - self._submitted_bytes if self.cold.is_on else 0
+        if self._time.is_due() or written > max(self.limit // WRITTEN_SHARE, WRITTEN_BYTES_MIN):
             self._measure()
         version = self.version()
         changes, self._version_run = version - self._version_run, version
@@ -264,8 +276,11 @@ class Eviction:
         """The process's memory, by account. The interpreter's is the program itself, which `used_memory` leaves out."""
         buffers, memory = self.accounts.buffers(), self.memory
         replaced = sum(map(replaced_bytes, self.node.shards.snapshot.local.values()))
+        data = max(0, memory.used() - buffers.total() - replaced)
+        values = min(data, self.cold.droppable_bytes())
         return {
-            "data": max(0, memory.used() - buffers.total() - replaced),
+            "values": values,
+            "keys": data - values,
             **asdict(buffers),
             "log": buffers.log + replaced,
             "interpreter": memory.interpreter_bytes + memory.static_bytes - STARTUP_BYTES,
@@ -309,7 +324,7 @@ class Eviction:
         used = self.memory.used() - self._freeing_bytes() - (buffers.total() - buffers.storage)
         least, most = sorted((buffers.storage, self.accounts.storage_bytes()))
         copies += max(table_buffer, self.accounts.table_buffer_bytes())
-        self._beside_bytes = node.memory_beside_data()
+        self._beside_bytes, self._submitted_bytes = node.memory_beside_data(), node.disk.submitted_bytes
         low, high = used - most - copies, used - least
         if not self.memory.sees_frees:
             sampled = STARTUP_BYTES + self._sampled_bytes()
@@ -413,6 +428,7 @@ class Eviction:
             if shard not in replicas or replicas[shard].participant is not victims.participant:
                 del self._of_shards[shard]
         self._helps = None
+        self._limit_queries()
         if self.disk.capacity:
             self.disk.look()  # the tick may have found space short, and parked writers go on in this turn
         self.pressure.tick()

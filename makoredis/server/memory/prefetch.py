@@ -6,7 +6,7 @@ shards, as if the network had delayed it, and the snapshot before a transaction 
 Any command can read a value by itself (`Database.get`), so nothing depends on this for being right. Where rows come
 from the page cache that is several times cheaper, and it is done until a read is slow.
 
-Writes of other nodes' clients wait here too while this node `holds_writes`.
+Writes of other nodes' clients, and the batches of a slot migration, wait here too while this node `holds_writes`.
 """
 
 import os
@@ -42,6 +42,7 @@ from makoredis.server.sessions.session import Session, State
 from makoredis.server.state.conditions import Conditions
 from makoredis.txn.messages import Prepare
 from makoredis.txn.shard.participant import Participant
+from makoredis.txn.shard.slot_migration import HANDOVER
 from makoredis.txn.state.replica import Replica
 
 THREADS = 8
@@ -160,6 +161,8 @@ class Prefetch:
         self._unapplied: list[int] = []
         """The timestamps of a follower's transactions whose values are being read."""
         self.writers: list[_Held] = []
+        self._batches: dict[int, Prepare] = {}
+        """By shard, the latest of a slot migration. Its coordinator repeats one that is replaced."""
         self._is_releasing = False
 
     def configure(self, *, is_used: bool, is_eager: bool) -> None:
@@ -208,7 +211,12 @@ class Prefetch:
     def _hold_prepare(self, participant: Participant, message: Prepare) -> bool:
         """Returns whether it has to wait."""
         part, space = message.part, participant.space
-        if self._is_releasing or message.id in participant.prepared or not self._needs_threads(space):
+        if self._is_releasing or message.id in participant.prepared:
+            return False
+        if self._conditions.holds_writes and part.operation.startswith(HANDOVER) and len(part.locks) > 1:
+            self._batches[participant.shard] = message
+            return True
+        if not self._needs_threads(space):
             return False
         names = part.names or [(each.db, each.key) for each in part.locks if each.key is not None]
         if not _has_cold(space, [name for name in names if name[0] != SLOT_TABLE_DB]):
@@ -291,13 +299,16 @@ class Prefetch:
 
     def release(self) -> None:
         """Goes on with what waits no longer."""
-        if not self._over and not self.writers:
+        if not self._over and not self.writers and not self._batches:
             return
         over, self._over, self._is_releasing = self._over, [], True
         try:
             for wait in over:
                 wait.then()
             self._run_ready()
+            while self._batches and not self._conditions.holds_writes:
+                shard, message = self._batches.popitem()
+                self._node.shards.deliver(ShardId(shard), message)
         finally:
             self._is_releasing = False
 

@@ -24,7 +24,13 @@ from makoredis.cluster.group.log_owner import Written
 from makoredis.cluster.node import Node
 from makoredis.cluster.state.budget import budget_for
 from makoredis.server.memory.eviction import Eviction
-from makoredis.server.memory.meter import mapped_bytes, release_free_pages, release_mapped_pages, resident_bytes
+from makoredis.server.memory.meter import (
+    anonymous_bytes,
+    mapped_bytes,
+    release_free_pages,
+    release_mapped_pages,
+    resident_bytes,
+)
 from makoredis.server.stats.rates import Rates
 from makoredis.server.turn.clock import TurnClock
 from makoredis.storage.disk import Durability
@@ -42,6 +48,8 @@ SETTLING_LOOKS = 5
 MEASURING_SHARE = 500
 """While the data changes, one part in so many of the time is spent on measuring it at most."""
 MAPPED_BYTES_MAX = 32 << 20
+FREE_PAGES_SHARE = 16
+"""Above `maxmemory`, free pages are released whenever the process has grown by one part in so many of it."""
 FLUSHES_MAX = 8
 """Threads that flush the write buffer. Each may have to wait for a compaction of LevelDB's."""
 
@@ -70,6 +78,9 @@ class Reclaimer:
         self._is_requested = False
         self._flushes: list[Thread] = []
         self._release: Thread | None = None
+        self._trim: Thread | None = None
+        self._trimmed_bytes = 0
+        """The least resident size since free pages were released for the limit."""
         self._mapped_least = 0
         """The start has read all tables, so their pages are released at the first tick."""
         self._memory = _Excess()
@@ -130,6 +141,7 @@ class Reclaimer:
                 self.eviction.disk.note_reclaim()
         if self.eviction.limit and not self._is_short():
             self._limit_buffer(budget.buffer_bytes)
+            self._limit_free_pages()
         if not self._has_cold:  # else requests read those pages
             self._limit_mapped(min(budget.buffer_bytes, MAPPED_BYTES_MAX))
 
@@ -153,6 +165,15 @@ class Reclaimer:
         self._flushes = [flush for flush in self._flushes if flush.is_alive()]
         if engine.buffered_bytes() > bytes_max and len(self._flushes) < FLUSHES_MAX:
             self._flushes.append(_start(engine.flush, release_free_pages))
+
+    def _limit_free_pages(self) -> None:
+        """Above the limit, returns the pages that buffers have left free. Below it they are reused for nothing."""
+        memory, limit = self.eviction.memory, self.eviction.limit
+        resident = anonymous_bytes() - memory.interpreter_bytes - memory.static_bytes
+        self._trimmed_bytes = min(self._trimmed_bytes, resident)
+        is_due = resident > max(limit, self._trimmed_bytes + limit // FREE_PAGES_SHARE)
+        if is_due and (self._trim is None or not self._trim.is_alive()):
+            self._trimmed_bytes, self._trim = resident, _start(release_free_pages)
 
     def _limit_mapped(self, bytes_max: int) -> None:
         """The same for the mapped pages of its tables, which would otherwise grow to the size of the data on disk."""

@@ -260,14 +260,20 @@ def _read(path: Path) -> Stored | None:
 
 def has_cold_values(directory: Path) -> bool:
     """Whether the settings in a data directory turn them on. The start has to know that before it loads the keys."""
+    return _stored_entries(directory).get(COLD_VALUES, [b"no"]) != [b"no"]
+
+
+def stored_maxmemory(directory: Path) -> int:
+    """The same for the limit; 0: they have none."""
+    return int((_stored_entries(directory).get(b"maxmemory") or [b"0"])[0])
+
+
+def _stored_entries(directory: Path) -> Entries:
     try:
         stored = _read(directory / FILE)
     except (Damaged, OSError):
-        return False  # the start reports it
-    if stored is None:
-        return False
-    entries = stored.settings.entries | {edit.key: edit.value for edit in stored.pending}
-    return entries.get(COLD_VALUES, [b"no"]) != [b"no"]
+        return {}  # the start reports it
+    return {} if stored is None else stored.settings.entries | {edit.key: edit.value for edit in stored.pending}
 
 
 def _rules_of(user: User | None) -> list[bytes] | None:
