@@ -5,4 +5,5 @@
 * `append_only`: reads append-only files
 * `replay`, `logged_forms`, `held_deadlines`: apply a Redis's history to a server
 * `key_tools`: what these commands share
+* `private_server`: where a first start replays them
 """

@@ -4,7 +4,7 @@
 * `check_config`, `examples`: print a configuration
 * `serving`: runs one node, with `loading` before it serves and `stopping` at its end
 * `process`, `collector`: the process's log, pid file and garbage collector
-* `first_start`, `private_server`: load the files of a Redis that the node replaces
+* `first_start`: loads the files of a Redis that the node replaces
 * `joining`, `lookout`: a new node gets its id from a member; members look for missing ones
 * `repair`, `survivor`: a node that has lost its data, or all other nodes
 * `launcher`, `demo`: all nodes of a file, or a temporary cluster, on this machine

@@ -16,9 +16,9 @@ from pathlib import Path
 
 from makoredis.admin.common.wire import Address, Failed, Refused
 from makoredis.admin.from_redis.append_only import begins_as_rdb, parts_of, replay_commands
+from makoredis.admin.from_redis.private_server import Start, free_stopped_servers, private_server
 from makoredis.admin.from_redis.rdb_tool import Contents, import_contents
 from makoredis.admin.from_redis.replay import Replay
-from makoredis.admin.start.private_server import Start, free_stopped_servers, private_server
 from makoredis.base import console
 from makoredis.base.config import DEFAULT_DIRECTORY
 from makoredis.base.errors import Fatal
