@@ -9,11 +9,12 @@ import struct
 from collections.abc import Iterable
 from zlib import crc32
 
-from makoredis.base.ids import ShardId
+from makoredis.base.ids import Index, ShardId
+from makoredis.base.record import changed
 from makoredis.storage.engine import LevelDbEngine, Ops, Reader
 from makoredis.storage.errors import Damaged
-from makoredis.storage.layout import describe_key, key_shard, log_key_index, prefix_end
-from makoredis.storage.log import load_log
+from makoredis.storage.layout import describe_key, key_shard, log_key, log_key_index, prefix_end, shard_range
+from makoredis.storage.log import ShardLog, hard_state_op, load_hard_states, load_log
 from makoredis.storage.pages import expanded
 from makoredis.storage.state import CHECKPOINT_BATCH_BYTES, FIRST_PART, TOMBSTONE, KeyId, load_checkpoint, read_row
 
@@ -21,7 +22,7 @@ _ROW_KEY = struct.Struct(">cIIHH")
 _TAG_AT = 20
 """In a state row."""
 _OF_VALUES = (b"s", b"p", b"w")
-_DISPENSABLE = (*_OF_VALUES, b"g", b"q", b"r")
+_DISPENSABLE = (*_OF_VALUES, b"g", b"q", b"r", b"l")
 _SYSTEM_DB = 0xFFFF
 
 
@@ -68,10 +69,33 @@ def copy_sound_rows(old: LevelDbEngine, new: LevelDbEngine) -> list[bytes]:
                 dropped.append(key)
     new.write_ops(ops, sync=True)
     for key in dropped:
-        is_truncated = key[:1] == b"l" and log_key_index(key) <= load_log(new, key_shard(key)).log.base_index
-        if key[:1] not in _DISPENSABLE and not is_truncated:
+        if key[:1] not in _DISPENSABLE:
             raise Damaged(old.place, f"{describe_key(key)} is damaged")
     return dropped
+
+
+def mend_log(old: LevelDbEngine, new: LevelDbEngine, shard: ShardId) -> bool:
+    """Leaves the entries that follow the checkpoint without a gap. Returns whether later ones are lost."""
+    checkpoint = load_checkpoint(new, shard)
+    last, ops = checkpoint.index, Ops()
+    for key, _ in new.scan(*shard_range(b"l", shard)):
+        if log_key_index(key) == last + 1:
+            last = Index(last + 1)
+        elif log_key_index(key) > last:
+            ops.append((key, None))
+    try:
+        is_cut = bool(ops) or old.get(log_key(shard, Index(last + 1))) is not None
+    except Damaged:
+        is_cut = True
+    state = load_hard_states(new)[shard]
+    new.write_ops([*ops, hard_state_op(shard, changed(state, commit=min(state.commit, last)))], sync=False)
+    try:
+        is_whole = load_log(new, shard, last).log.last_index >= checkpoint.index
+    except Damaged:
+        is_whole = False
+    if not is_whole and (kept := checkpoint.metadata) is not None:  # the gap is among entries that nothing needs
+        new.write_ops(ShardLog(shard, kept.index, kept.term).reset_ops(kept.index, kept.term), sync=False)
+    return is_cut
 
 
 def unreadable_keys(reader: Reader, shard: ShardId, dropped: Iterable[bytes]) -> set[tuple[int, bytes]]:

@@ -72,6 +72,20 @@ def find_torn_tail(directory: Path, *, checks_records: bool) -> TornTail | None:
     return TornTail(sizes, last_write) if sizes else None
 
 
+def cut_at_damage(directory: Path) -> None:
+    """Leaves what a crash just before the first bad record or gap of the write-ahead logs would. Raises: OSError."""
+    paths, last = WriteAheadLog(directory).files(), b""
+    for at, path in enumerate(paths):
+        log, size = _Log(path, checks_records=True, checks_all=True), 0
+        for write in log.records():
+            if _has_gap(last, write):
+                break
+            last, size = write, log.whole_bytes
+        if size < log.whole_bytes or log.is_torn or log.is_damaged or log.is_cut_short:
+            TornTail(dict.fromkeys(paths[at + 1 :], 0) | {path: size}, last).cut()
+            return
+
+
 def _torn_logs(paths: list[Path], checks_records: bool) -> tuple[dict[Path, int], bytes]:
     """Later files are emptied first, so that an interrupted cut leaves the gap to be found again."""
     last = b""
@@ -97,7 +111,8 @@ def _has_gap(write: bytes, following: bytes) -> bool:
 class _Log:
     """One file in the log format. Its flags say why `records` has ended before the file does."""
 
-    def __init__(self, path: Path, *, checks_records: bool) -> None:
+    def __init__(self, path: Path, *, checks_records: bool, checks_all: bool = False) -> None:
+        self._checks_all = checks_all
         self.path = path
         self._content = path.read_bytes()
         self._checks_records = checks_records
@@ -115,7 +130,8 @@ class _Log:
                 break
             if is_bad or self._checks_records:
                 has_zeros = self._has_zero_sector(at, at + _HEADER.size if is_bad else end)
-                if is_bad or (has_zeros and _checksum(content[at + _HEADER.size - 1 : end]) != checksum):
+                is_suspect = has_zeros or self._checks_all
+                if is_bad or (is_suspect and _checksum(content[at + _HEADER.size - 1 : end]) != checksum):
                     self.is_torn, self.is_damaged = has_zeros, not has_zeros
                     return
             parts.append(content[at + _HEADER.size : end])

@@ -7,6 +7,9 @@ from pathlib import Path
 
 import pytest
 
+from makoredis.admin.ctl import makoctl
+from makoredis.admin.damage import salvage
+from tests.cluster.test_flipped_bit import compact, flip
 from tests.conftest import ServerFactory
 from tests.server_process import ServerProcess
 
@@ -34,6 +37,18 @@ def refusal(server: ServerProcess) -> str:
     assert len(lines) == 1, lines
     assert lines[0].startswith("makoredis: ")
     return lines[0]
+
+
+def salvaged(server: ServerProcess, line: str) -> int:
+    """Follows a refusal's advice. Returns how many keys are left: the first ones that were written."""
+    assert "makoredis salvage DIR" in line and salvage.main([str(server.data)]) == 0
+    client = server.start().client()
+    count = client.dbsize()
+    assert client.mget(f"key{number}" for number in range(count)) == [b"x" * 300] * count
+    assert client.set("after", 1) and client.save()
+    server.kill()
+    assert server.start().client().dbsize() == count + 1
+    return count
 
 
 def test_a_record_cut_off_in_the_middle_of_its_write_is_dropped(killed: ServerProcess) -> None:
@@ -66,6 +81,7 @@ def test_what_was_acknowledged_and_is_cut_off_is_missed(killed: ServerProcess) -
     line = refusal(killed)
     assert "the end of the store is missing" in line
     assert str(killed.data) in line
+    assert KEYS - 10 < salvaged(killed, line) < KEYS
 
 
 @pytest.mark.parametrize("part", [0.3, 0.6])
@@ -77,6 +93,14 @@ def test_a_flipped_byte_is_refused_with_one_line(killed: ServerProcess, part: fl
     line = refusal(killed)
     assert str(killed.data) in line
     assert "restore a backup" in line
+    assert salvaged(killed, line) == pytest.approx(part * KEYS, abs=15)
+
+
+@pytest.mark.parametrize("damaged", [pytest.param(100, marks=pytest.mark.long), KEYS - 1])
+def test_a_flipped_byte_in_an_entry_of_a_table(killed: ServerProcess, damaged: int) -> None:
+    compact(killed.data)
+    flip(killed.data, b"key%d\xc5" % damaged)
+    assert salvaged(killed, refusal(killed)) == damaged
 
 
 def test_a_flipped_byte_in_a_checkpoint_is_refused_with_one_line(killed: ServerProcess) -> None:
@@ -88,7 +112,24 @@ def test_a_flipped_byte_in_a_checkpoint_is_refused_with_one_line(killed: ServerP
     data = bytearray(tables[-1].read_bytes())
     data[len(data) // 2] ^= 0x01
     tables[-1].write_bytes(data)
-    assert str(killed.data) in refusal(killed)
+    line = refusal(killed)
+    assert str(killed.data) in line and "makoredis salvage DIR" in line
+    assert salvage.main([str(killed.data)]) == 0
+    assert killed.start().client().dbsize() > KEYS - 15
+
+
+def test_the_advice_to_restore_a_backup(killed: ServerProcess, tmp_path: Path) -> None:
+    """Salvage cannot do without the manifest."""
+    backup = str(tmp_path / "backup")
+    assert makoctl.main(["--port", str(killed.start().port), "backup", backup]) == 0
+    killed.stop()
+    manifest = next((killed.data / "db").glob("MANIFEST-*"))
+    manifest.write_bytes(manifest.read_bytes().replace(b"leveldb", b"lev3ldb"))
+    assert "restore a backup into an empty directory" in refusal(killed)
+    assert salvage.main([str(killed.data)]) == 1 and not list(killed.data.glob("damaged-*"))
+    killed.data.rename(tmp_path / "damaged")
+    assert makoctl.main(["--port", str(killed.start().port), "restore", backup]) == 0
+    assert killed.client().dbsize() == KEYS
 
 
 def test_a_second_process_on_the_same_directory_is_refused(new_server: ServerFactory) -> None:

@@ -4,18 +4,23 @@ LevelDB cannot drop a damaged block, so all sound rows are copied to a new store
 is not among them. An older version of it is never used. The log's changes of a lost key are removed too, up to the
 first that replaces its whole value. The old store is kept until the operator deletes it.
 
-Left out: damage to the log or to the shards' own records. What it has cost cannot be told, so that needs a backup.
+A damaged log, or journal of the store, ends before the damage. Which keys the lost writes had cannot be told, and later
+ones may build on them, so those go too.
+
+Left out: damage to the store's manifest, to the metadata group or to the shards' own records. That needs a backup.
 """
 
+import os
 import shutil
 import sys
 import time
 from collections.abc import Iterator
-from contextlib import closing
+from contextlib import ExitStack, closing
 from pathlib import Path
 
 from makoredis.admin.common.parser import Parser
 from makoredis.admin.start.survivor import stored_group
+from makoredis.base.console import time_text
 from makoredis.base.errors import Fatal
 from makoredis.base.files import sync_directory
 from makoredis.base.ids import ShardId
@@ -26,14 +31,22 @@ from makoredis.data.effects import REPLACES_VALUE, Delete, Effect, ExchangeDatab
 from makoredis.data.moves import Name
 from makoredis.data.slot_table import SLOT_TABLE_DB
 from makoredis.data.slots import slot_of
-from makoredis.storage.directory import DAMAGED_PREFIX, IDENTITY_FILE, DataDirectory, worker_directories
+from makoredis.storage.directory import (
+    DAMAGED_PREFIX,
+    IDENTITY_FILE,
+    MARK_FILE,
+    DataDirectory,
+    Identity,
+    worker_directories,
+)
 from makoredis.storage.engine import LevelDbEngine, Ops
 from makoredis.storage.errors import Damaged
 from makoredis.storage.layout import FORMAT_VERSION, checkpoint_key, seal
 from makoredis.storage.log import encode_record, load_hard_states, load_log
-from makoredis.storage.salvage import copy_sound_rows, removal_ops, unreadable_keys
+from makoredis.storage.salvage import copy_sound_rows, mend_log, removal_ops, unreadable_keys
 from makoredis.storage.state import load_checkpoint
 from makoredis.storage.store import open_store
+from makoredis.storage.torn import cut_at_damage
 from makoredis.txn.encoding import encode_payload
 from makoredis.txn.entries import TransactionRecord, decode_payload
 from makoredis.txn.state.checkpoint import decode_checkpoint
@@ -72,30 +85,33 @@ def _salvage(path: Path) -> None:
     if identity is None or identity.format_version != FORMAT_VERSION:
         raise Fatal(f"{path} has the format of an earlier release; {_NO_REMEDY}")
     aside = path / f"{DAMAGED_PREFIX}{time.strftime('%Y%m%d-%H%M%S')}"
-    store = open_store(path, cluster=identity.cluster, node_id=identity.node_id, now_ms=0, ballast_bytes=0)
-    with closing(store):
-        assert isinstance(store.engine, LevelDbEngine)
+    with ExitStack() as stack, ExitStack() as undo:
+        old = _open(stack, path, identity)
         aside.mkdir(mode=0o700)
-        try:
-            with closing(LevelDbEngine(aside / "new", create=True)) as new:
-                lost = _rebuild(store.engine, new)
-            is_damaged = bool(lost or store.engine.damage())
-        except BaseException:
-            shutil.rmtree(aside)
-            raise
-        if not is_damaged:
-            shutil.rmtree(aside)
+        undo.callback(shutil.rmtree, aside)
+        is_cut = old is None
+        old = old or stack.enter_context(closing(_open_cut(directory.database_path, aside / "cut")))
+        with closing(LevelDbEngine(aside / "new", create=True)) as new:
+            lost, ends = _rebuild(old, new, is_cut=is_cut)
+        if not (lost or ends or old.damage()):
             print(f"{path}: no damage was found; nothing was changed", file=sys.stderr)
             return
-        store.engine.close()
+        undo.pop_all()
+        old.close()
         (aside / "new").chmod(0o700)
         sync_directory(aside / "new")
-        store.directory.database_path.rename(aside / "db")
-        (aside / "new").rename(store.directory.database_path)
+        directory.database_path.rename(aside / "db")
+        (aside / "new").rename(directory.database_path)
+        if (path / MARK_FILE).exists():  # it would miss the lost writes, or repeat the last ones
+            (path / MARK_FILE).rename(aside / MARK_FILE)
         sync_directory(aside)
         sync_directory(path)
+    shutil.rmtree(aside / "cut", ignore_errors=True)
     for db, key in lost:
         print(db, quote_word(key).decode())
+    for shard, ts in ends.items():
+        since = f"after {time_text(ts / 1e6)}" if ts else "since the first start"
+        print(f"the log is damaged: the writes to shard {shard} {since} are lost, or kept in part", file=sys.stderr)
     print(
         f"lost keys: {len(lost)}, and any whose name was damaged too. Start the node, take a backup, and check its "
         f"disk. The damaged store is in {aside}; delete it when you no longer need it",
@@ -103,19 +119,56 @@ def _salvage(path: Path) -> None:
     )
 
 
-def _rebuild(old: LevelDbEngine, new: LevelDbEngine) -> list[Name]:
-    """Returns the lost keys. Raises: Fatal."""
-    dropped, found = copy_sound_rows(old, new), list[Name]()
+def _open(stack: ExitStack, path: Path, identity: Identity) -> LevelDbEngine | None:
+    """Locks the directory. None if a start would refuse the store's journal."""
+    try:
+        store = open_store(path, cluster=identity.cluster, node_id=identity.node_id, now_ms=0, ballast_bytes=0)
+    except Damaged:
+        stack.enter_context(closing(DataDirectory(path)))
+        return None
+    stack.enter_context(closing(store))
+    assert isinstance(store.engine, LevelDbEngine)
+    return store.engine
+
+
+def _open_cut(database: Path, copy: Path) -> LevelDbEngine:
+    """A copy whose journal ends before its damage. Tables never change, so they are linked."""
+    if not (database / "CURRENT").exists():
+        raise Damaged(str(database), "the database is missing (no CURRENT file)")
+    copy.mkdir()
+    for file in database.iterdir():
+        (os.link if file.suffix == ".ldb" else shutil.copyfile)(file, copy / file.name)
+    cut_at_damage(copy)
+    return LevelDbEngine(copy, create=False)
+
+
+def _rebuild(old: LevelDbEngine, new: LevelDbEngine, *, is_cut: bool) -> tuple[list[Name], dict[ShardId, int]]:
+    """Returns the lost keys, and the last timestamp of each shard that has lost its log's end. Raises: Fatal."""
+    dropped, found, ends = copy_sound_rows(old, new), list[Name](), dict[ShardId, int]()
     for shard in load_hard_states(new):
-        if old.damage() and len(stored_group(new, shard)[1].voters) > 1 and shard != METADATA:
+        has_gap = mend_log(old, new, shard)
+        if (old.damage() or is_cut or has_gap) and len(stored_group(new, shard)[1].voters) > 1 and shard != METADATA:
             raise Fatal(f"shard {shard} has other replicas, which would differ from this one; start with --repair")
         names = unreadable_keys(new, shard, dropped)
-        if names and (shard == METADATA or any(db == SLOT_TABLE_DB for db, _ in names)):
+        if (shard == METADATA and (names or has_gap)) or any(db == SLOT_TABLE_DB for db, _ in names):
             raise Damaged(old.place, f"the settings or the slots of shard {shard} are lost")
+        if shard == METADATA and is_cut and len(stored_group(new, shard)[1].voters) > 1:
+            raise Fatal("this node would forget votes that other nodes count on; start with --repair")
         if names:
             found += _remove(new, shard, names)
+        if shard != METADATA and (is_cut or has_gap):
+            ends[shard] = _last_ts(new, shard)
+    if is_cut and not ends:
+        raise Damaged(old.place, "nothing of the store is left before the damage")
     new.sync()
-    return sorted(found)
+    return sorted(found), ends
+
+
+def _last_ts(engine: LevelDbEngine, shard: ShardId) -> int:
+    checkpoint = load_checkpoint(engine, shard)
+    entries = (each for each in load_log(engine, shard, checkpoint.index).entries if each.kind is EntryKind.NORMAL)
+    saved_ts = decode_checkpoint(checkpoint.blob).ts if checkpoint.blob else 0
+    return max([saved_ts, *(record.ts for each in entries for record in decode_payload(each.payload).transactions)])
 
 
 def _remove(engine: LevelDbEngine, shard: ShardId, names: set[Name]) -> set[Name]:

@@ -197,9 +197,10 @@ def _facts(reply: Reply) -> Facts:
 
 def advice(file: FileConfig, node: str | None, is_member: bool = False) -> str:
     """What to do about damaged data."""
+    alone = "restore a backup into an empty directory, or keep the readable keys with `makoredis salvage DIR`"
     if is_member and len(file.nodes) < 2:
-        return "if other machines have the data, start with --repair --join HOST:PORT; otherwise restore a backup"
+        return f"if other machines have the data, start with --repair --join HOST:PORT; otherwise {alone}"
     if len(file.nodes) > 1 and node is not None:
         command = f"makoredis --config {file.path} --node {node} --repair"
         return f"the other replicas have the data: {command} fetches it from them"
-    return "restore a backup into an empty directory, or keep the readable keys with `makoredis salvage DIR`"
+    return alone
