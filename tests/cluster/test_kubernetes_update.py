@@ -26,6 +26,7 @@ class Namespace:
     def __init__(self, plane, folder):
         self.plane, self.folder, self.name = plane, folder, next(NAMES)
         self._pods = f"/api/v1/namespaces/{self.name}/pods"
+        self._budget = f"/apis/policy/v1/namespaces/{self.name}/poddisruptionbudgets/makoredis"
         self._scripts = []
         assert plane.request("POST", "/api/v1/namespaces", {"metadata": {"name": self.name}})
 
@@ -42,7 +43,8 @@ class Namespace:
         return {
             pod["metadata"]["name"]: (
                 pod["spec"]["containers"][0]["image"],
-                any(each["status"] == "True" for each in pod["status"].get("conditions", ())),
+                any(each["status"] == "True" for each in pod["status"].get("conditions", ()))
+                and "deletionTimestamp" not in pod["metadata"],
             )
             for pod in self.plane.request("GET", self._pods)["items"]
         }
@@ -58,9 +60,24 @@ class Namespace:
         self.wait_for_budget(number, healthy=number * is_ready)
 
     def wait_for_budget(self, number, healthy):
-        budget = f"/apis/policy/v1/namespaces/{self.name}/poddisruptionbudgets/makoredis"
         expected = {"expectedPods": number, "currentHealthy": healthy}.items()
-        wait_for(lambda: expected <= self.plane.request("GET", budget)["status"].items(), "the budget has seen them")
+        wait_for(lambda: expected <= self._budget_status().items(), "the budget has seen them")
+
+    def _budget_status(self):
+        return self.plane.request("GET", self._budget)["status"]
+
+    def terminate_slowly(self):
+        """As under a kubelet, the present pods stay after their eviction, until `end_terminated`.
+
+        If a pod is replaced before the budget has seen it go, its successor counts as evicted for two minutes.
+        """
+        for name in self.pods():
+            assert self.plane.request("PATCH", f"{self._pods}/{name}", {"metadata": {"finalizers": ["test/kubelet"]}})
+
+    def end_terminated(self):
+        for pod in (each["metadata"] for each in self.plane.request("GET", self._pods)["items"]):
+            if "deletionTimestamp" in pod and pod["name"] not in self._budget_status().get("disruptedPods", ()):
+                assert self.plane.request("PATCH", f"{self._pods}/{pod['name']}", {"metadata": {"finalizers": None}})
 
     def update(self, *words, **variables):
         """Starts the script, whose pauses are shortened."""
@@ -119,10 +136,12 @@ def test_an_update_takes_one_pod_at_a_time_and_none_while_another_is_down(space)
         pods = space.pods()
         down = [name for name, (_, is_ready) in pods.items() if not is_ready]
         assert len(down) + 3 - len(pods) <= 1, space.output()
+        space.end_terminated()
         return down[0] if down and pods[down[0]][0] == "new" and f"ready: {down[0]}" in space.output() else None
 
     space.kubectl("apply", "-f", MANIFEST)
     space.run_all(3)
+    space.terminate_slowly()
     space.run("makoredis-1", is_ready=False)
     space.wait_for_budget(3, healthy=2)
     script, order = space.update("-f", space.manifest("new")), []
