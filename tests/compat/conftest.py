@@ -15,6 +15,7 @@ import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass
+from inspect import signature
 from pathlib import Path
 
 import pytest
@@ -39,11 +40,25 @@ settings.register_profile(
 settings.load_profile("differential")
 
 _START_TIMEOUT_S = 20
+_ON_THE_DEPLOYMENT = frozenset(("makoredis_server", "makoredis_process", "differential"))
 _CLUSTER = """
 cluster: differential
 nodes: {{n1: {{id: 1, host: 127.0.0.1, port: {port}, peer_port: {peer_port}, dir: {folder}}}}}
 shards: {shards}
 """
+
+
+def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
+    """A test that starts only servers of its own does the same with any deployment, so the default run suffices."""
+    if NODES > 1 or SHARDS > 1:
+        repeated = {item for item in items if item.path.parent == Path(__file__).parent and not _uses_deployment(item)}
+        config.hook.pytest_deselected(items=list(repeated))
+        items[:] = [item for item in items if item not in repeated]
+
+
+def _uses_deployment(item: pytest.Function) -> bool:
+    """A test that takes `request` may choose any fixture."""
+    return not _ON_THE_DEPLOYMENT.isdisjoint(item.fixturenames) or "request" in signature(item.function).parameters
 
 
 def pytest_runtest_setup(item: pytest.Item) -> None:
