@@ -5,6 +5,8 @@ import os
 import shutil
 import sys
 from collections.abc import Callable, Iterator
+from functools import cache
+from unittest.mock import patch
 
 import pytest
 from hypothesis import settings
@@ -77,6 +79,15 @@ def makoredis_auth_server(tmp_path_factory: pytest.TempPathFactory) -> Iterator[
     """The same with the password `secret`."""
     with ServerProcess(tmp_path_factory.mktemp("makoredis"), parameters={"requirepass": "secret"}) as server:
         yield server
+
+
+@pytest.fixture(scope="session")
+def shared_s3_models() -> Iterator[None]:
+    """Each boto3 session of this process would parse the description of S3 again, which takes a tenth of a second."""
+    import botocore.session
+
+    with patch.object(botocore.session, "create_loader", cache(botocore.session.create_loader)):
+        yield
 
 
 @pytest.fixture

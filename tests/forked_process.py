@@ -1,4 +1,4 @@
-"""Starts makoredis for tests in a tenth of the time: forked from a process that has imported everything already.
+"""Starts makoredis or makoctl in a tenth of the time: forked from a process that has imported everything already.
 
 Nearly all that a start takes is imports, 1 s of a processor, and the default run starts many hundred nodes. From its
 command line on, such a process is what `makoredis` is; the tests of starting and stopping run the command itself.
@@ -17,9 +17,13 @@ from multiprocessing import forkserver
 from multiprocessing.context import ForkServerContext
 from multiprocessing.process import BaseProcess
 from pathlib import Path
+from tempfile import NamedTemporaryFile
 
 from tools.server_command import ROOT, is_current
 
+MAKOREDIS = "import sys; from makoredis.command_line import main; sys.exit(main())"
+MAKOCTL = "import sys; from makoredis.admin.makoctl import main; sys.exit(main())"
+RUN_SECONDS = 120.0
 _CLONE_NEWNET = 0x40000000
 _libc = ctypes.CDLL(None, use_errno=True)
 
@@ -59,16 +63,30 @@ class ForkedProcess:
         self.send_signal(signal.SIGKILL)
 
 
-def start_forked(words: Sequence[str], log_path: Path, network: str = "") -> ForkedProcess:
+def start_forked(
+    words: Sequence[object], log_path: Path, network: str = "", *, program: str = MAKOREDIS
+) -> ForkedProcess:
     """Starts makoredis with these words behind the command, its output appended to a file.
 
     Args:
         network: the name of the network namespace that it is in, if not that of the test.
+        program: as for `python -c`.
     """
     log_path.touch()
-    process = _fork_server().Process(target=_run, args=(list(words), log_path, {**os.environ}, network), daemon=True)
+    argv = list(map(str, words))
+    process = _fork_server().Process(target=_run, args=(program, argv, log_path, {**os.environ}, network), daemon=True)
     process.start()
-    return ForkedProcess(process, words)
+    return ForkedProcess(process, argv)
+
+
+def run_forked(*words: object) -> tuple[int, str]:
+    """Runs makoredis to its end. Returns the exit status, and all that it has printed."""
+    with NamedTemporaryFile("r") as log:
+        process = start_forked(words, Path(log.name))
+        try:
+            return process.wait(RUN_SECONDS), log.read()
+        finally:
+            process.kill()
 
 
 @cache
@@ -95,7 +113,7 @@ def enter_network(namespace: int) -> None:
         raise OSError(ctypes.get_errno(), "setns")
 
 
-def _run(words: list[str], log_path: Path, environment: dict[str, str], network: str) -> None:
+def _run(program: str, words: list[str], log_path: Path, environment: dict[str, str], network: str) -> None:
     """What the new process does, from the state that a command has when it begins."""
     output = os.open(log_path, os.O_WRONLY | os.O_APPEND)
     for standard in (1, 2):
@@ -112,6 +130,5 @@ def _run(words: list[str], log_path: Path, environment: dict[str, str], network:
     os.environ.update(environment)
     os.chdir(ROOT)
     assert "preloaded" in sys.modules, "the fork server hides an ImportError: try `python -m tests.preloaded`"
-    from makoredis import command_line
-
-    sys.exit(command_line.main(words))
+    sys.argv[1:] = words
+    exec(program, {})

@@ -2,6 +2,7 @@
 
 import gc
 
+import makoredis.admin.makoctl
 import makoredis.command_line  # noqa: F401
 from makoredis.commands.lua.interpreter import Interpreter
 from makoredis.server.lookup.routes import Routes

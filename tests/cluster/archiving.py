@@ -1,22 +1,28 @@
 """What the tests of archives share: an archiver process, and makoctl's other commands in the test's own process."""
 
+import argparse
 import io
 import json
+import os
 import signal
 import subprocess
 import sys
 import time
 from contextlib import redirect_stderr, redirect_stdout
+from functools import cache
 from pathlib import Path
 from typing import Any
+from unittest.mock import patch
 
 from makoredis.admin.archive.moments import moment_text, parse_moment
 from makoredis.admin.ctl.makoctl import main
+from makoredis.admin.ctl.options import _parser as _new_parser
 from tests.cluster.processes import ROOT, WAIT_SECONDS, Node, wait_for
+from tests.forked_process import MAKOCTL, ForkedProcess, start_forked
 
 QUICK = (
-    "import sys; from makoredis.admin import makoctl; from makoredis.admin.archive import archiver, follower; "
-    "archiver.ROUND_SECONDS = 0.1; archiver.LEASE_SECONDS = 3; follower.GAP_SECONDS_MIN = 0.5; sys.exit(makoctl.main())"
+    "from makoredis.admin.archive import archiver, follower; "
+    f"archiver.ROUND_SECONDS = 0.1; archiver.LEASE_SECONDS = 3; follower.GAP_SECONDS_MIN = 0.5; {MAKOCTL}"
 )
 
 
@@ -30,10 +36,17 @@ def ts_of(text: str) -> int:
     return ts
 
 
+@cache
+def _parser_with(password: str | None) -> argparse.ArgumentParser:
+    """Building one takes longer than most commands, and tests poll with them. It reads that variable."""
+    return _new_parser()
+
+
 def ctl(*words: object, status: int = 0) -> dict[str, Any]:
     """What `makoctl --json` prints."""
     out, err = io.StringIO(), io.StringIO()
-    with redirect_stdout(out), redirect_stderr(err):
+    parser = _parser_with(os.environ.get("MAKOREDIS_PASSWORD"))
+    with redirect_stdout(out), redirect_stderr(err), patch("makoredis.admin.ctl.options._parser", lambda: parser):
         assert main(["--json", *map(str, words)]) == status, out.getvalue() + err.getvalue()
     found: dict[str, Any] = json.loads(out.getvalue())
     return found
@@ -45,14 +58,18 @@ class Archiver:
     def __init__(self, folder: Path, place: object = None, *, key: Path | None = None, is_quick: bool = True) -> None:
         self.place = [str(place or folder / "archive"), *(["--key-file", str(key)] if key else [])]
         self.log_path = folder / "archiver.log"
-        self.process: subprocess.Popen[bytes] | None = None
-        self.program = ["-c", QUICK] if is_quick else ["-m", "makoredis.admin.makoctl"]
+        self.process: subprocess.Popen[bytes] | ForkedProcess | None = None
+        self.program = QUICK if is_quick else MAKOCTL
 
     def start(self, node: Node, *options: str, tree: Path = ROOT) -> "Archiver":
         assert self.process is None
-        words = [sys.executable, *self.program, "--port", str(node.port), "archive", *self.place, *options]
+        words = ["--port", str(node.port), "archive", *self.place, *options]
+        if tree == ROOT:
+            self.process = start_forked(words, self.log_path, program=self.program)
+            return self
         with self.log_path.open("ab") as log:
-            self.process = subprocess.Popen(words, cwd=tree, stdout=log, stderr=log)
+            command = [sys.executable, "-c", self.program, *words]
+            self.process = subprocess.Popen(command, cwd=tree, stdout=log, stderr=log)
         return self
 
     def stop(self, number: int = signal.SIGTERM) -> int:

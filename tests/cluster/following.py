@@ -11,15 +11,19 @@ from makoredis.admin.from_redis.held_deadlines import field_deadlines
 from makoredis.admin.from_redis.verify import _content
 from makoredis.data.rdb.payload import restore
 from tests.cluster.processes import ROOT
+from tests.forked_process import MAKOCTL, start_forked
 
 _MARKS = count()
 
 
 @contextmanager
-def makoctl(log_path, *words, stdout=None):
-    with log_path.open("ab") as log:
-        command = [sys.executable, "-m", "makoredis.admin.makoctl", *map(str, words)]
-        process = subprocess.Popen(command, cwd=ROOT, stdout=stdout or log, stderr=log)
+def makoctl(log_path, *words, stdout=None, tree=ROOT):
+    if stdout is None and tree == ROOT:
+        process = start_forked(words, log_path, program=MAKOCTL)
+    else:
+        with log_path.open("ab") as log:
+            command = [sys.executable, "-m", "makoredis.admin.makoctl", *map(str, words)]
+            process = subprocess.Popen(command, cwd=tree, stdout=stdout or log, stderr=log)
     try:
         yield process
     except BaseException as error:
@@ -27,7 +31,9 @@ def makoctl(log_path, *words, stdout=None):
         raise
     finally:
         process.kill()
-        process.communicate()
+        process.wait()
+        if stdout == subprocess.PIPE:
+            process.stdout.close()
 
 
 def mark(client):
@@ -57,10 +63,13 @@ def replay(changes, port):
 def everything(port):
     """All keys by content, whatever their encoding, with their deadlines; and the number of function libraries."""
     found = {}
-    with redis.Redis(port=port, single_connection_client=True) as client:
+    with redis.Redis(port=port, max_connections=1) as client:
         for db in (0, 1, 2):
             client.select(db)
-            for key in client.keys("*"):
-                value = restore(client.dump(key))
-                found[db, key] = (_content(value), field_deadlines(value), client.pexpiretime(key))
+            keys, pipeline = client.keys("*"), client.pipeline(transaction=False)
+            for key in keys:
+                pipeline.dump(key).pexpiretime(key)
+            replies = pipeline.execute()
+            for key, value, deadline in zip(keys, map(restore, replies[::2]), replies[1::2]):
+                found[db, key] = (_content(value), field_deadlines(value), deadline)
         return found, len(client.function_list())

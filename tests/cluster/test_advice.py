@@ -10,9 +10,9 @@ from makoredis.admin.from_redis import rdb_tool
 from makoredis.admin.loader import load, requests
 from makoredis.base.levels import CHANGE_FEED
 from tests.cluster.archiving import Archiver, ctl
+from tests.cluster.following import makoctl
 from tests.cluster.processes import wait_for
 from tests.cluster.release import FOURTH_RELEASE, THIRD_RELEASE, UpgradableCluster
-from tests.cluster.test_least_rights import running
 from tests.cluster.test_release import sources_of
 from tests.cluster.test_restore import (
     KEYS,
@@ -177,7 +177,7 @@ def test_finalize_names_an_old_archiver_and_its_successor_leaves_no_gap(tmp_path
             assert archiver.stop() == 0
             archiver.start(first).wait()
             if level >= CHANGE_FEED:
-                with running(tmp_path / "changes", "-p", first.port, "changes", "--consumer", "search", tree=old):
+                with makoctl(tmp_path / "changes", "-p", first.port, "changes", "--consumer", "search", tree=old):
                     wait_for(lambda: "position" in (tmp_path / "changes").read_text(), "the consumer follows")
                     error = ctl("-p", first.port, "finalize", status=1)["error"]
                     assert f": the consumer search supports up to level {level}. Restart" in error

@@ -5,12 +5,16 @@ import shlex
 import shutil
 import stat
 from collections.abc import Iterator
+from contextlib import closing
 from pathlib import Path
 
 import pytest
 import redis
 
 from makoredis.admin.archive.moments import moment_text
+from makoredis.admin.archive.nodes import describe
+from makoredis.admin.common.wire import Address, Wire
+from makoredis.cluster.state.log_retention import KeptLog
 from tests.cluster.archiving import Archiver, ctl, now_ts, ts_of
 from tests.cluster.processes import ROOT, Cluster, Node, wait_for
 from tests.cluster.test_backup import LIBRARY, contents, fill, writing
@@ -28,6 +32,11 @@ def write(node: Node, prefix: str, count: int) -> None:
     with node.client() as client:
         for number in range(count):
             client.set(f"{prefix}:{number}", b"x" * 5000)
+
+
+def kept_log(node: Node) -> KeptLog:
+    with closing(Wire(Address(node.host, node.port, "default", ""))) as wire:
+        return describe(wire, "").logs[1]
 
 
 def metric(node: Node, name: str) -> float:
@@ -141,10 +150,12 @@ def test_a_node_keeps_the_log_within_its_bound_and_a_gap_is_shown(tmp_path: Path
         assert not archiver.status()["gaps"]
 
         archiver.kill()
+        fetched_index = kept_log(node).last_index
         write(node, "lost", 300)
         lost_ts = now_ts()
         wait_for(lambda: "no longer kept for the archive" in node.output(), "the hold lapses")
         assert metric(node, "archive_kept_log_bytes") == 0
+        wait_for(lambda: kept_log(node).base_index > fetched_index, "the log is deleted")
         archiver.start(node, *options).wait()
         shown = archiver.status("--verify")
         (gap,) = shown["gaps"]

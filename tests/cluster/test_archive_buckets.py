@@ -24,7 +24,7 @@ def renew(path, token):
 
 
 @pytest.fixture
-def bucket(tmp_path, monkeypatch):
+def bucket(tmp_path, monkeypatch, shared_s3_models):
     """boto3 gets this endpoint and this credentials file, and looks for no others."""
     for name in [name for name in os.environ if name.startswith("AWS_")]:
         monkeypatch.delenv(name)

@@ -103,7 +103,7 @@ def test_a_shorter_keep_makes_room_on_a_full_disk(tmp_path, written, target, mon
         second_ts = ts_of(archiver.status()["full_backups"][1]["at"])
         wait_for(lambda: archiver.wait() > second_ts + 1_000_000, "the first full backup is not needed for a second")
         archiver.stop()
-        archiver.program = ["-c", FULL_DISK + QUICK]
+        archiver.program = FULL_DISK + QUICK
         archiver.start(node)
         wait_for(lambda: "No space left on device" in archiver.output(), "the full disk is reported")
         assert archiver.stop() == 0 and len(list(place.glob("full/*"))) == 2

@@ -58,7 +58,7 @@ class Way(socketserver.ThreadingTCPServer):
 
 
 @pytest.fixture
-def way(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Way]:
+def way(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, shared_s3_models: None) -> Iterator[Way]:
     """The way to a server that has the bucket `backups`."""
     (tmp_path / "s3").mkdir()
     with seaweed(tmp_path / "s3") as port:

@@ -2,9 +2,6 @@
 
 import re
 import socket
-import subprocess
-import sys
-from contextlib import contextmanager
 
 import pytest
 import redis
@@ -16,6 +13,7 @@ from makoredis.admin.loader import load
 from makoredis.commands.table import TABLE
 from resp.encode import encode_command
 from tests.cluster.archiving import Archiver, ctl
+from tests.cluster.following import makoctl
 from tests.cluster.processes import ROOT, Cluster, Node, wait_for
 from tools.ports import free_ports
 
@@ -54,18 +52,6 @@ def node(cluster):
 
 def login(node: Node, tool: str) -> list[str]:
     return ["-p", str(node.port), "--user", tool, "--password", "word"]
-
-
-@contextmanager
-def running(output, *words, tree=ROOT):
-    with output.open("wb") as file:
-        command = [sys.executable, "-m", "makoredis.admin.makoctl", *map(str, words)]
-        process = subprocess.Popen(command, cwd=tree, stdout=file, stderr=file)
-    try:
-        yield
-    finally:
-        process.kill()
-        process.wait()
 
 
 @pytest.mark.parametrize("tool", RULES)
@@ -123,8 +109,8 @@ def test_changes_and_serve_replicas(node, tmp_path):
     changes, (port,) = tmp_path / "changes", free_ports(1)
     serving = ["serve-replicas", "--port", port, "--replica-version", "8.0"]
     with (
-        running(changes, *login(node, "changes"), "changes", "--snapshot", "--consumer", "search"),
-        running(tmp_path / "replicas", *login(node, "serve-replicas"), *serving),
+        makoctl(changes, *login(node, "changes"), "changes", "--snapshot", "--consumer", "search"),
+        makoctl(tmp_path / "replicas", *login(node, "serve-replicas"), *serving),
     ):
         wait_for(lambda: '"hash"' in changes.read_text(), "the snapshot arrives")
         with wait_for(lambda: socket.create_connection(("127.0.0.1", port), 60), "the tool listens") as replica:

@@ -5,8 +5,6 @@ import os
 import re
 import shlex
 import signal
-import subprocess
-import sys
 import time
 from contextlib import contextmanager, suppress
 from random import Random
@@ -32,6 +30,7 @@ from tests.cluster.test_operator import with_http
 from tests.cluster.test_redis_replicas import INDIRECT
 from tests.compat.test_rdb_tool import real_server
 from tests.compat.test_replay_every_write import Maker, run_some, write_commands
+from tests.forked_process import start_forked
 from tools.ports import free_ports
 
 LONG = pytest.mark.long
@@ -56,15 +55,16 @@ def pair(clusters):
         with cluster[1].client() as client:
             client.flushall()
             client.function_flush()
+            for each in ctl("-p", cluster[1].port, "status")["consumers"]:
+                client.execute_command("MAKO", "ARCHIVE", "FORGET", each["name"])
     return clusters[0][1], clusters[1][1]
 
 
 @contextmanager
 def running(folder, words, **environment):
-    (log := folder / f"follow-{time.monotonic_ns()}.log").touch()
-    with log.open("ab") as output:
-        command = [sys.executable, "-m", "makoredis", *map(str, words)]
-        process = subprocess.Popen(command, cwd=ROOT, stdout=output, stderr=output, env=os.environ | environment)
+    log = folder / f"follow-{time.monotonic_ns()}.log"
+    with patch.dict(os.environ, environment):
+        process = start_forked(words, log)
     process.output = log.read_text
     try:
         yield process
@@ -165,18 +165,15 @@ def test_a_standby_takes_no_writes_and_expires_nothing(tmp_path, clusters, pair)
     source, standby = pair
     client, other = source.client(), standby.client()
     with following(tmp_path, source, standby) as process:
+        pipeline = client.pipeline(transaction=False)
         for key in ("renewed", "brief"):
-            client.set(key, 1, px=1500)
-            client.execute_command("HSETEX", f"{key}:hash", "PX", 1500, "FIELDS", 1, "field", 1)
-        client.persist("renewed")
-        client.execute_command("HPERSIST", "renewed:hash", "FIELDS", 1, "field")
+            pipeline.set(key, 1, px=1500).execute_command("HSETEX", f"{key}:hash", "PX", 1500, "FIELDS", 1, "field", 1)
+        pipeline.persist("renewed").execute_command("HPERSIST", "renewed:hash", "FIELDS", 1, "field").execute()
         client.set("late", 1, px=1500)
-        catch_up(source, standby)
-        assert stop(process, signal.SIGTERM) == 0
-    client.persist("late")
-    client.set("unseen", 1, px=300)
-    client.append("unseen", "0")
-    client.persist("unseen")
+        wait_for(lambda: other.exists("late"), "the standby has the deadline")
+        process.send_signal(signal.SIGTERM)
+        assert client.persist("late") and process.wait(WAIT_SECONDS) == 0
+    client.pipeline().set("unseen", 1, px=300).append("unseen", "0").persist("unseen").execute()
     standby.kill()
     wait_for(lambda: not client.exists("brief", "brief:hash"), "the keys expire at the source")
     clusters[1].start()

@@ -3,7 +3,6 @@
 import re
 import signal
 import socketserver
-import subprocess
 import time
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
@@ -20,9 +19,9 @@ from tests.cluster.processes import wait_for
 from tests.cluster.test_least_rights import RULES
 from tests.compat.test_rdb_tool import SEARCH, client, contents, fill, real_server
 from tests.conftest import ServerFactory
+from tests.forked_process import ForkedProcess, start_forked
 from tests.server_process import ServerProcess
 from tools.ports import free_ports
-from tools.server_command import ROOT, server_command
 
 __all__ = ["client"]
 
@@ -30,16 +29,16 @@ __all__ = ["client"]
 @contextmanager
 def following(
     source: redis.Redis, server: ServerProcess, log: Path, *options: str, port: int = 0
-) -> Iterator["subprocess.Popen[bytes]"]:
+) -> Iterator[ForkedProcess]:
     """The tool, from when all keys are imported on.
 
     Args:
         port: of the source, if it is not the one that its client speaks to.
     """
     place = f"127.0.0.1:{port or source.connection_pool.connection_kwargs['port']}"
-    words = [*server_command(), "follow", place, "--port", str(server.port), "--folder", str(log.parent), *options]
-    with log.open("wb") as output:
-        process = subprocess.Popen(words, cwd=ROOT, stdout=output, stderr=output)
+    words = ["follow", place, "--port", str(server.port), "--folder", str(log.parent), *options]
+    log.unlink(missing_ok=True)
+    process = start_forked(words, log)
     try:
         wait_for(lambda: "replicating" in log.read_text() or process.poll() is not None, "the keys are there")
         yield process

@@ -2,7 +2,6 @@
 
 import os
 import signal
-import subprocess
 import time
 from pathlib import Path
 
@@ -15,6 +14,7 @@ from makoredis.admin.from_redis.replay import Replay
 from tests.cluster.processes import wait_for
 from tests.compat.test_follow import following, told
 from tests.compat.test_rdb_tool import LIBRARY, client, real_server
+from tests.forked_process import ForkedProcess
 from tests.server_process import ServerProcess
 
 __all__ = ["client"]
@@ -26,7 +26,7 @@ VALKEY_HASH = bytes.fromhex("16020166017600d8c32cbb03000001670177fffffffffffffff
 LATE = 4102444800000
 
 
-def stop(process: "subprocess.Popen[bytes]", log: Path) -> tuple[int, str]:
+def stop(process: ForkedProcess, log: Path) -> tuple[int, str]:
     process.send_signal(signal.SIGINT)
     return process.wait(60), log.read_text()
 

@@ -3,18 +3,19 @@
 import shutil
 import subprocess
 import time
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from pathlib import Path
+from typing import Any
 
 import pytest
 import redis
 
 from makoredis.admin.from_redis import rdb_tool
 from tests.cluster.processes import wait_for
+from tests.forked_process import run_forked as run
 from tests.server_process import ServerProcess
 from tools.ports import free_ports
-from tools.server_command import ROOT, server_command
 
 LIBRARY = "#!lua name=lib\nredis.register_function('hello', function() return 'hello' end)"
 
@@ -57,13 +58,6 @@ def client(makoredis_server: ServerProcess) -> redis.Redis:
     return connection
 
 
-def run(*words: object) -> tuple[int, str]:
-    """`makoredis …`: the exit status, and what it printed."""
-    command = [*server_command(), *map(str, words)]
-    done = subprocess.run(command, cwd=ROOT, capture_output=True, text=True, timeout=120, check=False)
-    return done.returncode, done.stdout + done.stderr
-
-
 def fill(client: redis.Redis) -> None:
     """Some keys of every type, in two databases, with and without deadlines."""
     pipe = client.pipeline(transaction=False)
@@ -85,22 +79,30 @@ def fill(client: redis.Redis) -> None:
 def contents(client: redis.Redis) -> dict[tuple[int, bytes], object]:
     """What both servers must agree on. Encodings may differ, so collections are compared by what is in them."""
     found: dict[tuple[int, bytes], object] = {}
+    pipe = client.pipeline(transaction=False)
+    reads = {
+        b"string": (pipe.get, bytes),
+        b"list": (lambda key: pipe.lrange(key, 0, -1), list),
+        b"set": (pipe.smembers, sorted),
+        b"hash": (pipe.hgetall, dict),
+        b"zset": (lambda key: pipe.zrange(key, 0, -1, withscores=True), list),
+        b"stream": (pipe.xrange, list),
+    }
+
+    def replies(db: int, keys: list[bytes], ask: Callable[[bytes], object]) -> dict[bytes, Any]:
+        pipe.select(db)
+        for key in keys:
+            ask(key)
+        return dict(zip(keys, pipe.select(0).execute()[1:]))
+
     for db in (0, 3):
         client.select(db)
-        for key in client.scan_iter(count=1000):
-            kind = client.type(key)
-            read = {
-                b"string": lambda key: client.get(key),
-                b"list": lambda key: client.lrange(key, 0, -1),
-                b"set": lambda key: sorted(client.smembers(key)),
-                b"hash": lambda key: sorted(client.hgetall(key).items()),
-                b"zset": lambda key: client.zrange(key, 0, -1, withscores=True),
-                b"stream": lambda key: (
-                    client.xrange(key),
-                    [(row["name"], row["pending"], row["last-delivered-id"]) for row in client.xinfo_groups(key)],
-                ),
-            }[kind]
-            found[db, key] = (kind, read(key), client.execute_command("PEXPIRETIME", key))
+        keys = list(client.scan_iter(count=1000))
+        kinds, deadlines = replies(db, keys, pipe.type), replies(db, keys, pipe.pexpiretime)
+        for key, value in replies(db, keys, lambda key, kinds=kinds: reads[kinds[key]][0](key)).items():
+            rows = client.xinfo_groups(key) if kinds[key] == b"stream" else []
+            groups = [(row["name"], row["pending"], row["last-delivered-id"]) for row in rows]
+            found[db, key] = (kinds[key], reads[kinds[key]][1](value), groups, deadlines[key])
     client.select(0)
     return found
 

@@ -9,6 +9,7 @@ from pathlib import Path
 import pytest
 import redis
 
+from tests.forked_process import run_forked
 from tests.server_process import ServerProcess
 from tools.server_command import ROOT, server_command
 
@@ -62,7 +63,7 @@ def test_limits_and_faults_are_tested_on_the_compiled_build(makoredis_server: Se
 
 @pytest.mark.parametrize("name", EXAMPLES)
 def test_examples_are_printed(name: str) -> None:
-    assert output_of(*server_command(), "example", name) == (ROOT / "conf" / f"{name}.yml").read_text()
+    assert run_forked("example", name) == (0, (ROOT / "conf" / f"{name}.yml").read_text())
 
 
 def test_an_unknown_example_is_answered_with_those_that_exist() -> None:
