@@ -1,22 +1,17 @@
 """What the tests of archives share: an archiver process, and makoctl's other commands in the test's own process."""
 
-import argparse
 import io
 import json
-import os
 import signal
 import subprocess
 import sys
 import time
 from contextlib import redirect_stderr, redirect_stdout
-from functools import cache
 from pathlib import Path
 from typing import Any
-from unittest.mock import patch
 
 from makoredis.admin.archive.moments import moment_text, parse_moment
 from makoredis.admin.ctl.makoctl import main
-from makoredis.admin.ctl.options import _parser as _new_parser
 from tests.cluster.processes import ROOT, WAIT_SECONDS, Node, wait_for
 from tests.forked_process import MAKOCTL, ForkedProcess, start_forked
 
@@ -36,17 +31,10 @@ def ts_of(text: str) -> int:
     return ts
 
 
-@cache
-def _parser_with(password: str | None) -> argparse.ArgumentParser:
-    """Building one takes longer than most commands, and tests poll with them. It reads that variable."""
-    return _new_parser()
-
-
 def ctl(*words: object, status: int = 0) -> dict[str, Any]:
     """What `makoctl --json` prints."""
     out, err = io.StringIO(), io.StringIO()
-    parser = _parser_with(os.environ.get("MAKOREDIS_PASSWORD"))
-    with redirect_stdout(out), redirect_stderr(err), patch("makoredis.admin.ctl.options._parser", lambda: parser):
+    with redirect_stdout(out), redirect_stderr(err):
         assert main(["--json", *map(str, words)]) == status, out.getvalue() + err.getvalue()
     found: dict[str, Any] = json.loads(out.getvalue())
     return found
