@@ -1,11 +1,13 @@
 """A tool's advice is followed as it is printed. It has to cure the error, and lose nothing."""
 
 import re
+import secrets
 import signal
 from functools import partial
 
 import pytest
 
+from makoredis.admin.archive.moments import LATEST
 from makoredis.admin.from_redis import rdb_tool
 from makoredis.admin.loader import load, requests
 from makoredis.base.levels import CHANGE_FEED
@@ -157,6 +159,42 @@ def test_an_archive_names_moments_and_places_that_work(node, tmp_path):
     error = refusal(node, *archiver.place, "--at", "2001-01-01T00:00:00Z", "--replace")
     restore(node, *archiver.place, "--at", re.search(r"restorable moment is (\S+);", error)[1], "--replace")
     assert strings(client) == KEYS
+
+
+def test_each_refusal_of_an_archive_has_a_cure(node, tmp_path, monkeypatch):
+    monkeypatch.setattr(signal, "signal", lambda *_: None)  # a refused archiver runs in this process
+    key, taken = tmp_path / "key", tmp_path / "taken/full/000001-000000000001"
+    node.client().mset(KEYS)
+    key.write_text("short")
+    error = ctl("-p", node.port, "archive", tmp_path / "sealed", "--key-file", key, status=1)["error"]
+    assert "make one with `openssl rand -hex 32`" in error
+    key.write_text(secrets.token_hex(32) + "\n")
+    taken.parent.mkdir(parents=True)
+    taken.write_text("precious")
+    assert "use an empty place" in ctl("-p", node.port, "archive", taken.parents[1], status=1)["error"]
+    assert taken.read_text() == "precious"
+
+    for name, own, other, advice in [("sealed", key, None, "pass"), ("plain", None, key, "leave out")]:
+        with Archiver(tmp_path, tmp_path / name, key=own) as archiver:
+            archiver.log_path.unlink(missing_ok=True)
+            archiver.start(node).wait()
+        node.client().flushall()
+        assert f"or --at {LATEST}" in ctl("-p", node.port, "restore", *archiver.place, status=1)["error"]
+        mistaken = Archiver(tmp_path, tmp_path / name, key=other)
+        assert f"; {advice} --key-file" in mistaken.restore(node, LATEST, status=1)["error"]
+        archiver.restore(node, LATEST)
+        assert strings(node.client()) == KEYS
+
+
+def test_a_target_gets_the_databases_that_a_backup_needs(node, file, new_server):
+    node.client(db=9).mset(KEYS)
+    back_up(node, file)
+    target = new_server(parameters={"databases": 2}).start()
+    needed = re.search(r"database (\d+), so `databases` must be above that", refusal(target, file))[1]
+    target.stop()
+    target.parameters["databases"] = int(needed) + 1
+    restore(target.start(), file)
+    assert strings(target.client(db=9)) == KEYS
 
 
 @pytest.mark.parametrize(

@@ -2,16 +2,18 @@
 
 import json
 import re
+from functools import partial
 from pathlib import Path
 from unittest.mock import patch
 
+import msgspec
 import pytest
 import yaml
 
 from makoredis.admin.ctl import recovery
 from makoredis.admin.ctl.makoctl import main
 from makoredis.base.record import changed
-from makoredis.cluster.identity.plan import Order, plan
+from makoredis.cluster.identity.plan import Order, Survivor, plan
 from tests.cluster.archiving import ctl
 from tests.cluster.commands import Commands
 from tests.cluster.processes import WAIT_SECONDS, Cluster, Node, wait_for
@@ -22,6 +24,10 @@ VALUES = [*KEYS.values()]
 
 def refusal(asked: Node, lost: str) -> str:
     return ctl("-p", asked.port, "recover", "--lost", lost, "--yes", status=1)["error"]
+
+
+def cluster_id(node: Node) -> str:
+    return msgspec.json.decode(node.client().execute_command("MAKO", "RECOVER", "STATE"), type=Survivor).cluster_id
 
 
 def outdated(order: Order) -> Order:
@@ -45,7 +51,9 @@ def test_five_nodes_continue_without_two(tmp_path: Path, capsys: pytest.CaptureF
             with Cluster(tmp_path / f"stranger{count}{id}", count, disk_ballast_bytes=0) as other:
                 other[id].port = cluster[2].port
                 other.write_config()
-                other.start()
+                stranger = other.start()[id]
+                if count > 1:
+                    wait_for(partial(cluster_id, stranger), "the other cluster has its id")
                 assert refusal(cluster[4], "1").endswith("; name node 2 in --lost")
         assert main([*words, "1,2"]) == 0
         text = capsys.readouterr().out

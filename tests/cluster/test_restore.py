@@ -251,7 +251,10 @@ def test_a_full_cache_takes_back_its_backup_and_reports_evictions(node, file):
     client.flushall()
     client.set("live", 1)
     assert "set maxmemory-policy to noeviction meanwhile" in refusal(node, file, "--match", "*")
-    client.config_set("maxmemory", "2mb")
+    client.config_set("maxmemory-policy", "noeviction")
+    assert restore(node, file, "--match", "*")["keys"] == outcome["keys"] == client.dbsize() - 1
+    client.flushall() and client.set("live", 1)
+    client.config_set("maxmemory-policy", "allkeys-lru", "maxmemory", "2mb")
     assert "raise maxmemory to" in refusal(node, file, "--replace")
     client.config_set("maxmemory", "4mb", "maxmemory-policy", "noeviction")
     outcome = restore(node, file, "--replace")
