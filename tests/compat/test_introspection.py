@@ -107,7 +107,7 @@ def test_the_port_moves_or_is_refused(new_server: ServerFactory) -> None:
     assert redis.Redis(port=port).ping(), "it listens there now"
     assert first.ping(), "connections stay"
     with pytest.raises(redis.ConnectionError):
-        redis.Redis(port=server.port).ping()
+        redis.Redis(port=server.port, retry=None).ping()
     with pytest.raises(redis.ResponseError, match=r"argument 'bind'.*Failed to bind"):
         first.config_set("bind", "192.0.2.1")
     assert redis.Redis(port=port).ping()

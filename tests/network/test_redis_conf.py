@@ -49,14 +49,14 @@ user alice on >pw ~* +@all
         assert client.get("key") == "value"
         assert client.config_get("maxmemory") == {"maxmemory": "104857600"}
         with pytest.raises(redis.AuthenticationError):
-            redis.Redis(port=port).ping()
+            redis.Redis(port=port, retry=None).ping()
     finally:
         os.kill(pid, signal.SIGKILL)
 
 
 def _listens(port: int) -> bool:
     try:
-        redis.Redis(port=port, password="a b").ping()
+        redis.Redis(port=port, password="a b", retry=None).ping()
     except redis.ConnectionError:
         return False
     return True
