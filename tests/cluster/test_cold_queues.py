@@ -19,6 +19,11 @@ from tests.cluster.test_standby import catch_up, following
 from tests.compat.test_redis_files import configured  # noqa: F401
 
 COUNT = 4000
+FEWER = 2600
+"""Still more than a value may take in memory."""
+PEAK_LIMIT = 32 << 20
+"""Where the peak is checked. Some buffers do not shrink with the limit."""
+BOUNDED = COLD | {"maxmemory": str(PEAK_LIMIT)}
 
 
 def fill(client, count=COUNT):
@@ -52,11 +57,11 @@ class Peak:
 
     def check(self):
         self._is_over.set()
-        assert self._most - self.empty_bytes < 2 * LIMIT
+        assert self._most - self.empty_bytes < 1.25 * PEAK_LIMIT
 
 
 def test_they_are_filled_restarted_and_drained_within_the_limit(new_server):
-    server = new_server(durability="interval", parameters=COLD).start()
+    server = new_server(durability="interval", parameters=BOUNDED).start()
     client, peak = server.client(), Peak(server.pid)
     fill(client)
     assert client.rename("list", "renamed") and client.rename("renamed", "list") and client.expire("list", 9000)
@@ -87,23 +92,23 @@ def test_they_are_filled_restarted_and_drained_within_the_limit(new_server):
 
 
 def test_slow_readers_get_them_whole_within_the_limit(new_server):
-    server = new_server(durability="interval", parameters=COLD).start()
+    server = new_server(durability="interval", parameters=BOUNDED).start()
     client, peak = server.client(), Peak(server.pid)
-    fill(client, 2000)
+    fill(client, FEWER)
     readers = [client.connection_pool.get_connection() for _ in range(3)]
     for reader, words in zip(readers, ("LRANGE list 0 -1", "XRANGE stream - +", "XREVRANGE stream + -")):
         reader.send_command(*words.split())
         assert reader.can_read(WAIT_SECONDS)
-    for words in ("LPOP list 2000", "SORT list ALPHA", "XREAD STREAMS stream 0", "XINFO STREAM stream FULL COUNT 0"):
-        with pytest.raises(redis.ResponseError, match=r"more of a list or stream than maxmemory allows.* 1,\d\d\d el"):
+    for words in ("LPOP list 9999", "SORT list ALPHA", "XREAD STREAMS stream 0", "XINFO STREAM stream FULL COUNT 0"):
+        with pytest.raises(redis.ResponseError, match=r"more of a list or stream than maxmemory allows.* 2,\d\d\d el"):
             client.execute_command(*words.split())
     client.xgroup_create("stream", "group", 0)
     for start in (">", ">", 0):
         [(_, entries)] = client.xreadgroup("group", "consumer", {"stream": start})
-        assert 100 < len(entries) < 400
+        assert 300 < len(entries) < 800
     assert client.delete("list", "stream") == 2 and client.save()
-    assert readers[0].read_response() == [*map(value_of, range(2000))]
-    entries = [[b"%d-0" % (number + 1), [b"f", value_of(number)]] for number in range(2000)]
+    assert readers[0].read_response() == [*map(value_of, range(FEWER))]
+    entries = [[b"%d-0" % (number + 1), [b"f", value_of(number)]] for number in range(FEWER)]
     assert readers[1].read_response() == entries == readers[2].read_response()[::-1]
     peak.check()
     wait_for(lambda: client.info("memory")["values_on_disk_bytes"] == 0, "the pages are released")
@@ -145,7 +150,7 @@ def test_another_type_that_does_not_fit_is_refused_and_not_read_again(new_server
 
 @pytest.mark.long
 def test_followers_snapshots_shards_and_backups(tmp_path, new_server):
-    with Cluster(tmp_path / "cluster", 3, shards=2, durability="interval", parameters=COLD) as cluster:
+    with Cluster(tmp_path / "cluster", 3, shards=2, durability="interval", parameters=BOUNDED) as cluster:
         cluster.start().wait_spread()
         late, client = cluster[3], cluster[1].client()
         peaks = [Peak(node.process.pid) for node in cluster.nodes]
@@ -164,7 +169,7 @@ def test_followers_snapshots_shards_and_backups(tmp_path, new_server):
             peak.check()
         cluster[1].kill()
         check(late.client())
-    target = new_server(durability="interval", parameters=COLD).start()
+    target = new_server(durability="interval", parameters=BOUNDED).start()
     peak = Peak(target.pid)
     assert main(["--port", str(target.port), "restore", str(tmp_path / "backup")]) == 0
     check(target.client())
@@ -190,10 +195,10 @@ def other_shard(key):
 
 
 def test_they_are_copied_and_change_their_shard_within_the_limit(tmp_path, capsys):
-    with Cluster(tmp_path, 1, shards=2, durability="interval", parameters=COLD).start() as cluster:
+    with Cluster(tmp_path, 1, shards=2, durability="interval", parameters=BOUNDED).start() as cluster:
         node = cluster[1]
         client, peak = node.client(), Peak(node.process.pid)
-        fill(client, 2000)
+        fill(client, FEWER)
         client.xgroup_create("stream", "group", 0)
         client.xreadgroup("group", "consumer", {"stream": ">"}, count=3)
         assert client.expire("list", 9000) and client.copy("list", "{list}copy") and client.lpop("{list}copy", 2)
@@ -215,13 +220,13 @@ def test_they_are_copied_and_change_their_shard_within_the_limit(tmp_path, capsy
         peak.check()
         node.kill()
         client = cluster.start(node)[1].client()
-        check(client, count=2000)
+        check(client, count=FEWER)
         assert client.xpending("stream", "group")["pending"] == 3 and client.ttl("list") > 8000
 
 
 @pytest.mark.long
 def test_a_shard_is_removed_with_them_while_a_node_restarts(tmp_path):
-    with Cluster(tmp_path / "cluster", 3, shards=2, durability="interval", parameters=COLD) as cluster:
+    with Cluster(tmp_path / "cluster", 3, shards=2, durability="interval", parameters=BOUNDED) as cluster:
         client = cluster.start().wait_spread()[1].client()
         peaks = [Peak(node.process.pid) for node in cluster.nodes[:2]]
         fill(client)

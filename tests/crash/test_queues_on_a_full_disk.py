@@ -18,25 +18,41 @@ def check(client, first: int, count: int) -> None:
     assert [fields[b"f"] for _, fields in client.xrange("stream")] == [*map(value_of, range(first, count))]
 
 
-@pytest.mark.parametrize("free_bytes_min", [16 * MIB, pytest.param(1, marks=pytest.mark.long)])
-def test_trimming_is_the_way_out(small_disk, new_server, free_bytes_min) -> None:  # noqa: F811
-    """Without a reserve, a write of pages or of the log meets the disk's end."""
+def overfill(disk, new_server, free_bytes_min: int):
+    """Returns the server, and how many elements it has acknowledged."""
     settings = {"disk_ballast_bytes": 72 * MIB, "disk_free_bytes_min": free_bytes_min}
     parameters = {"maxmemory": "16mb", "cold-values": "yes"}
-    server = new_server(data=small_disk / "data", parameters=parameters, settings=settings).start()
+    server = new_server(data=disk / "data", parameters=parameters, settings=settings).start()
     client, count = server.client(), 0
-    with suppress(redis.ResponseError):
+    with suppress(redis.ResponseError, redis.TimeoutError):
         while True:
             client.pipeline().rpush("list", value_of(count)).xadd("stream", {"f": value_of(count)}).execute()
             count += 1
             if count == 200:
                 client.save()
-                fill(small_disk, 30 * MIB)
+                fill(disk, free_bytes_min + 10 * MIB)
     assert count > 200
-    wait_for(lambda: check(client, 0, count) is None, "they are readable")
-    first = count - 50
-    wait_for(lambda: client.pipeline().ltrim("list", -50, -1).xtrim("stream", 50, False).execute(), "trimming works")
+    return server, count
+
+
+def test_trimming_is_the_way_out(small_disk, new_server) -> None:  # noqa: F811
+    server, count = overfill(small_disk, new_server, 16 * MIB)
+    client = server.client()
+    check(client, 0, count)
+    assert client.pipeline().ltrim("list", -50, -1).xtrim("stream", 50, approximate=False).execute()
     wait_for(lambda: accepts(client, "z"), "the space is given back")
-    check(client, first, count)
     server.kill()
-    check(server.start().client(), first, count)
+    check(server.start().client(), count - 50, count)
+
+
+@pytest.mark.long
+def test_a_write_that_meets_the_end_of_the_disk_loses_nothing(small_disk, new_server) -> None:  # noqa: F811
+    server, count = overfill(small_disk, new_server, 0)
+    client = server.client()
+    (small_disk / "filler").unlink()
+    wait_for(lambda: accepts(client, "z"), "writes are accepted")
+    assert (length := client.llen("list")) in (count, count + 1)  # the last one may have waited for space
+    check(client, 0, length)
+    client.save()
+    server.kill()
+    check(server.start().client(), 0, length)
