@@ -119,6 +119,9 @@ class Prepare(Wire, tag=1):
     """Of an independent transaction that writes: under which number the deduplication table keeps its results."""
     confirms_results: bool = False
     """Whether the coordinator answers `Committed.is_unlogged`; from feature level 4 on."""
+    wants_exposed: bool = False
+    """Whether the response lists the *exposed* keys: those with pending work of a shard that does not take part. From
+    feature level 4 on."""
 
 
 class Proposed(Wire, tag=10):
@@ -140,6 +143,8 @@ class Proposed(Wire, tag=10):
     """Whether this shard may still have to vote no on an independent transaction."""
     blocked: list[tuple[int, bytes]] = field(default_factory=list)
     """Without a place: the keys that it waits for."""
+    exposed: list[tuple[int, bytes]] = field(default_factory=list)
+    """See `Prepare`."""
 
 
 class Lock(Wire, tag=11):
@@ -163,6 +168,8 @@ class Prepared(Wire, tag=2):
     results: bytes
     lacking: list[KeyLock] = field(default_factory=list)
     """Always empty."""
+    exposed: list[tuple[int, bytes]] = field(default_factory=list)
+    """See `Prepare`."""
 
 
 class Refused(Wire, tag=3):

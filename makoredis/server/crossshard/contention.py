@@ -7,7 +7,7 @@
 Conflicts are not settled here: all shards take transactions in one order, so a hot key costs what a cold one does.
 
 * Requests share their `Rounds` if they and their clients need the same nodes, so none waits for a shard that it
-  does not need.
+  does not need. A key that has lately shown pending work of further shards is *exposed*, and has rounds of its own.
 * Clients that use all shards anyway share *mixed* rounds, while nodes are near and prompt, and shards can fail over.
 * Where leaders are far away, a round takes too long to wait for. Only groups that queue for locks have rounds there,
   and these end with the votes.
@@ -39,8 +39,10 @@ time, so with a single one the key would be idle during replication."""
 FAILOVER_VOTERS_MIN: Final = 3
 ROAMING_SHARDS: Final = 5
 """A client that has lately used so many shards counts as using all."""
+EXPOSED_SECONDS: Final = 2.0
+EXPOSED_KEYS_MAX: Final = 1000
 _ANY_NODE: Final = -(1 << 40)
-_ALL_NODES: Final[frozenset[int]] = frozenset()
+_ALL_NODES: Final[frozenset[object]] = frozenset()
 
 
 class _Waiting:
@@ -59,8 +61,11 @@ class Contention:
         self._shards = node.shards
         self._coordinator = node.shards.coordinator
         self._ready: list[Member] = []
-        self._rounds: dict[frozenset[int], Rounds] = {_ALL_NODES: Rounds()}
-        """By the nodes that their requests need and, negated, the others that their clients use."""
+        self._rounds: dict[frozenset[object], Rounds] = {_ALL_NODES: Rounds()}
+        """By the nodes that their requests need, an exposed key and, negated, the other nodes that their clients
+        use."""
+        self._exposed: dict[Name, float] = {}
+        """Until when, in ascending order; monotonic seconds."""
         self._round_size = ROUND_SIZE_FIRST
         self._has_changed = False
         """Whether a round may have become due."""
@@ -76,6 +81,15 @@ class Contention:
             self._ready.append(member)
         else:
             self._add_alone(member)
+
+    def expose(self, names: list[Name]) -> None:
+        """These keys have made a group depend on a shard that none of its requests uses."""
+        exposed = self._exposed
+        for name in names[:EXPOSED_KEYS_MAX]:
+            exposed.pop(name, None)
+            exposed[name] = self._shards.turn_began + EXPOSED_SECONDS
+        while len(exposed) > EXPOSED_KEYS_MAX or (exposed and next(iter(exposed.values())) < self._shards.turn_began):
+            del exposed[next(iter(exposed))]
 
     def has_work(self) -> bool:
         """Whether `take` has something to do."""
@@ -122,19 +136,23 @@ class Contention:
         shards, mixed = self._shards, self._rounds[_ALL_NODES]
         shard_count = min(len(shards.slots.shards), ROAMING_SHARDS)
         for member in members:
-            if member.session.used_shards.note(member.divided) >= shard_count and may_mix:
+            member.is_roaming = member.session.used_shards.note(member.divided) >= shard_count
+            if member.is_roaming and may_mix:
                 mixed.waiting.append(member)
                 continue
             if not self._coordinator.liveness.hears(member.divided):
                 self._add_alone(member)
                 continue
-            nodes = frozenset([shards.node, *[shards.leaders.of(ShardId(shard))[0] for shard in member.divided]])
+            nodes: set[object] = {shards.node, *[shards.leaders.of(ShardId(shard))[0] for shard in member.divided]}
             # Its keys may show pending work of the other shards that its client uses, and a group would inherit that.
             used = member.session.used_shards.among(shards.slots.shards)
             if len(used) > len(member.divided):
-                others = {shards.leaders.of(ShardId(shard))[0] for shard in used} - nodes
-                nodes = nodes.union([_ANY_NODE] if len(used) >= shard_count and others else [-node for node in others])
-            rounds = self._rounds.get(nodes) or self._rounds.setdefault(nodes, Rounds())
+                others = {shards.leaders.of(ShardId(shard))[0] for shard in used}.difference(nodes)
+                nodes.update([_ANY_NODE] if len(used) >= shard_count and others else [-node for node in others])
+            if len(self._exposed) > 0 and not member.is_roaming:
+                nodes.update([name for name in member.names if name in self._exposed][:1])
+            needs = frozenset(nodes)
+            rounds = self._rounds.get(needs) or self._rounds.setdefault(needs, Rounds())
             rounds.waiting.append(member)
 
     def _begin_round(self, rounds: Rounds, now: float, *, is_mixed: bool, may_mix: bool) -> None:

@@ -69,6 +69,8 @@ class Member:
         """None: it executes at the shards."""
         self.may_join = False
         """Whether it may share a group commit."""
+        self.is_roaming = False
+        """Whether its client has lately used all shards, or many."""
         self.blocked: list[Name] = []
         """The keys for whose locks its group has waited too long."""
         self.setbacks = 0

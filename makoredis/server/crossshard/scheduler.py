@@ -136,6 +136,7 @@ class Scheduler:
             author=first.session.id if is_alone else 0,
             blocked=first.blocked_shards() if is_alone else (),
             uses_time=not group.is_fetched and (group.is_read_only or not is_independent) and uses_time(group),
+            wants_exposed=group.is_shared and not first.is_roaming,
         )
 
     def _is_notifying(self) -> bool:
@@ -207,6 +208,7 @@ class Scheduler:
     def finished(self, group: Group, result: Finished) -> None:
         """A group's transaction is over."""
         self.contention.ended(group, is_answered=result.verdict is Verdict.DONE)
+        self.contention.expose(result.exposed)
         members, verdict, division = group.members, result.verdict, self._divisions.pop(group, None)
         if verdict is Verdict.DECLINED:
             self._declined(group, result)

@@ -47,6 +47,8 @@ class Finished:
         """The keys whose locks were the cause of that, if any."""
         self.is_contended = False
         """Whether it is a loan that was declined because others keep using its keys."""
+        self.exposed: list[tuple[int, bytes]] = []
+        """The keys that have made it depend on further shards, if it has asked for them."""
 
 
 class Phase(IntEnum):
@@ -79,6 +81,7 @@ class Plan:
         self.is_tentative = False
         self.is_mixed = False
         self.uses_time = False
+        self.wants_exposed = False
         self.author = 0
         self.set_version = 0
         self.session = 0
@@ -131,6 +134,8 @@ class Attempt:
         self.notices: list[tuple[int, bytes, bytes, int]] = []
         self.shown_us = 0
         """For these, see `Commit`."""
+        self.exposed: list[tuple[int, bytes]] = []
+        """See `Finished`."""
         self.may_be_partial = False
         """Whether a recovery from a lost majority may keep its effects on some shards only."""
 

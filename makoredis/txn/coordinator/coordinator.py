@@ -130,6 +130,7 @@ class Coordinator:
         is_mixed: bool = False,
         blocked: Iterable[int] = (),
         uses_time: bool = False,
+        wants_exposed: bool = False,
     ) -> None:
         """Starts a transaction. `Finished` with this ticket follows, in bounded time.
 
@@ -145,10 +146,12 @@ class Coordinator:
             is_mixed: whether a tentative one is declined as soon as a response is late: some clients can do without.
             blocked: the shards at which it will probably wait for a lock. The others are asked after them.
             uses_time: whether its parts show the time, or set deadlines. Then they need its timestamp to run.
+            wants_exposed: see `Prepare`.
         """
         plan = Plan(ticket, parts, is_read_only, combine)
         plan.is_independent, plan.is_tentative, plan.is_mixed = is_independent, is_tentative, is_mixed
         plan.uses_time, plan.author, plan.set_version = uses_time, author, self.knowledge.set_version
+        plan.wants_exposed = wants_exposed and self.confirms_results
         self.timeouts.set_limits(plan, since_us or self.now_us, result_bytes, combine_us)
         if is_independent and not is_read_only:
             plan.session = self._take_session()
@@ -322,6 +325,7 @@ class Coordinator:
             self._free_sessions.append(plan.session)
         ts = attempt.ts if verdict is Verdict.DONE or verdict is Verdict.UNKNOWN else 0
         finished = Finished(plan.ticket, verdict, attempt.results, ts)
+        finished.exposed = attempt.exposed
         self._finished.append(finished)
         return finished
 
@@ -361,6 +365,7 @@ class Coordinator:
             attempt.is_wide,
             plan.session,
             self.confirms_results,
+            plan.wants_exposed,
         )
 
     def _send_locks(self, attempt: Attempt) -> None:
@@ -611,6 +616,9 @@ class Coordinator:
         if plan.is_read_only and phase is not Phase.RUNNING:
             # It has no effect; that no participant can say any more whether its locks were good, is no reason to wait.
             ends_us = min(ends_us, self.now_us + self.timeouts.phase_us(plan, is_queued=False))
+        if plan.wants_exposed and any(origin[0] not in plan.parts for origin in self.knowledge.open_part(vector)):
+            attempt.exposed = [name for each in attempt.proposals.values() for name in each.exposed]
+            attempt.exposed += [name for each in attempt.votes.values() for name in each.exposed]
         attempt.enter(phase, ends_us)
         attempt.vector, attempt.dependencies, attempt.facts_seen = vector, to_wire(vector), -1
         attempt.awaited, attempt.effects = list(attempt.dependencies), []

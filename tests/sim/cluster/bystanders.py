@@ -3,6 +3,7 @@
 The seed draws the deployment, the fault, the clients' requests and how hot their keys are. Other clients of the same
 nodes may use the lost shard meanwhile, with keys of their own. Two limits of a watermark apply to these *users*
 (docs/protocol.md, "Limits"): their round trips to a slow node delay it, and a lost home holds it back for a while.
+A *neighbour* of the bystanders uses only their shards, but shares its keys with a user on another node.
 """
 
 from random import Random
@@ -70,6 +71,7 @@ class World:
             "keys": rng.choice((1, 3, 100)),
             "users": rng.choice((0, 4)),
             "kinds": ["block", *rng.sample(sorted(REQUESTS), rng.randint(0, 3))],
+            "has_neighbour": seed % 3 == 0,
         } | focus
         self.kinds, size = self.drawn["kinds"], self.drawn["size"]
         self.cluster = Cluster(seed, size, shards=size, replication_factor=self.drawn["factor"], spreads_leaders=True)
@@ -89,14 +91,19 @@ class World:
         without_homes = [kind for kind in self.kinds if kind not in ("script", "watch")]
         for _ in range(self.drawn["users"]):
             Client(self, self.rng.choice(nodes), self._keys("user", shards), without_homes)
+        if self.drawn["has_neighbour"]:
+            shared = [keys[:1] for keys in self._keys("shared", [*used, lost])]
+            Client(self, nodes[0], shared[:-1], self.kinds)
+            Client(self, cluster.leader(used[1]), [shared[0], shared[-1]], ["block"])
+        has_users = self.drawn["users"] or self.drawn["has_neighbour"]
         cluster.run(100)
         usual = self._rate(clients, 300)
         self._fail(victim)
         rate = self._rate(clients, FAULT_MS)
         waited_ms = max(client.waited_us() for client in clients) // MS
-        wait_ms_max = WAIT_MS_MAX_BESIDE_USERS if self.drawn["users"] else WAIT_MS_MAX
+        wait_ms_max = WAIT_MS_MAX_BESIDE_USERS if has_users else WAIT_MS_MAX
         assert waited_ms <= wait_ms_max, f"a bystander has waited for {waited_ms} ms"
-        if not (self.drawn["users"] and self.drawn["fault"] == "slow"):
+        if not (has_users and self.drawn["fault"] == "slow"):
             assert rate >= RATE_SHARE_MIN * usual, f"the bystanders have {rate / usual:.2f} of their rate"
 
     def _keys(self, prefix, shards):

@@ -2,6 +2,7 @@
 
 import pytest
 
+from makoredis.server.crossshard.contention import Contention
 from tests.sim.cluster import bystanders
 
 
@@ -13,6 +14,22 @@ def test_transfers_do_not_notice_a_shard_that_they_do_not_use(factor, fault, key
 
 def test_they_share_no_group_with_a_client_that_has_used_it():
     bystanders.World(380711801, kinds=["block"]).run()
+
+
+def beside_a_neighbour(seed):
+    bystanders.World(seed, has_neighbour=True, users=0, fault="hang").run()
+
+
+@pytest.mark.parametrize("seed", [10, 14])
+def test_they_share_no_group_with_a_request_that_sees_its_pending_work(seed):
+    beside_a_neighbour(seed)
+
+
+def test_a_shared_exposed_key_is_noticed(monkeypatch):
+    monkeypatch.setattr(Contention, "expose", lambda contention, names: None)
+    with pytest.raises(AssertionError, match="a bystander has waited"):
+        for seed in (14, 10, 20, 21):
+            beside_a_neighbour(seed)
 
 
 @pytest.mark.parametrize("seed", range(4))

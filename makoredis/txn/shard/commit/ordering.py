@@ -116,7 +116,7 @@ class Ordering:
         blocked = key_names(state.locks.blocked(transaction.locks, is_brief=True)) if place is None else []
         proposal = Proposed(
             prepare.id, state.shard, state.epoch, ts, prepare.is_read_only, is_contended, vector, sorted(origins),
-            transaction.must_lock, blocked,
+            transaction.must_lock, blocked, self.voting.exposed(transaction, others),
         )  # fmt: skip
         state.send(prepare.coordinator, proposal)
 

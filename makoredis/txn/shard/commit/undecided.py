@@ -53,6 +53,8 @@ class Undecided:
         """None: it is waiting, or has voted without a place."""
         self.future_place: Place | None = None
         """Of a slot migration that is postponed."""
+        self.exposed: list[Name] = []
+        """For its vote (`Prepare.wants_exposed`)."""
         self.is_waiting = False
         """Whether its place is due, and it waits for earlier transactions to be decided."""
         self.is_tried = False

@@ -161,6 +161,7 @@ class Voting:
             transaction.effects, transaction.notices = list(access.effects), access.notices
         access.rollback()
         transaction.vector = vector_of(seen, state.knowledge)
+        transaction.exposed = self.exposed(transaction, [])
         join_into(transaction.vector, {(state.shard, state.epoch): latest_ts(seen)})
         state.clock.observe(prepare.part.after_ts)
         transaction.stage, transaction.proposal_ts = Stage.VOTED, ts or state.clock.tick(state.wall_us)
@@ -175,8 +176,22 @@ class Voting:
         if transaction.may_vote:
             state, prepare, vector = self.state, transaction.prepare, to_wire(transaction.vector)
             transaction.repeat_us = state.now_us + sending_us(len(transaction.results))
-            vote = Prepared(prepare.id, state.shard, state.epoch, transaction.proposal_ts, vector, transaction.results)
+            ts, results, exposed = transaction.proposal_ts, transaction.results, transaction.exposed
+            vote = Prepared(prepare.id, state.shard, state.epoch, ts, vector, results, [], exposed)
             state.send(prepare.coordinator, vote)
+
+    def exposed(self, transaction: Undecided, others: list[Place]) -> list[Name]:
+        """The keys through which a transaction depends on further shards, or will because of other places."""
+        prepare, pending = transaction.prepare, self.state.pending
+        if not prepare.wants_exposed:
+            return []
+        own, names = {shard for shard, _ in prepare.epochs}, transaction.names()
+        awaited = pending.awaited_shards(names, is_write=not prepare.is_read_only) if pending.has_bound else {}
+        exposed = [name for name, shards in awaited.items() if not own.issuperset(shards)]
+        for other in others:
+            if any(origin[0] not in own for origin in other.origins):
+                exposed += [name for name in names if other.covers([name])]
+        return exposed
 
     def vote_durably(self, id: TransactionId) -> None:
         """Synchronous execution: the entry that names a vote is committed."""
