@@ -34,6 +34,8 @@ class RequestOptions(Wire):
     no_touch: bool
     is_recorded: bool
     part: Part | None
+    permissions: tuple[bytes, ...] = ()
+    """Of a restricted user's scripts (`User.permissions`); from feature level 4 on."""
 
 
 class Submit(Wire, tag=28):

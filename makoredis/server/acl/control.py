@@ -128,9 +128,9 @@ class AccessControl:
     def _close_connections(self, present: Session | None, user: User) -> None:
         for session in list(self.clients.by_id.values()):
             if session.user is user:
-                session.user = self.default
                 session.authenticated = session.parser.authenticated = False
-                if session is present:
+                if session is present:  # the others keep their user, for a request that is still on its way
+                    session.user = self.default
                     session.close_after_reply = True
                     session.refresh_special()
                 else:
@@ -194,9 +194,8 @@ class AccessControl:
             f"command is no longer allowed for the following reason: {EXEC_REASONS[denied]}"
         )
 
-    def permits(self, session: Session, row: CommandRow, argv: list[bytes]) -> bool:
-        """Whether a client may run this request; nothing is noted."""
-        user = session.user
+    def permits(self, user: User | None, row: CommandRow, argv: list[bytes]) -> bool:
+        """Whether a user may run this request; nothing is noted."""
         if user is None:
             return True
         catalog = self.node.definitions().catalog

@@ -118,7 +118,7 @@ class HomeRun:
 
     def _run_one(self, guest: Guest, scratch: Scratch, keys: HomeKeys) -> None:
         request, missing, is_void = guest.request, scratch.missing, True
-        keys.is_crossed = False
+        keys.is_crossed, keys.user = False, request.restricted_user()
         self.scripting.hold()
         try:
             scratch.run(request, None)

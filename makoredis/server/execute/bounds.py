@@ -3,7 +3,7 @@
 If all keys that a script names are in one shard, its leader runs it on the shard's state, as it runs any command: no
 value has to travel. The script may use more keys than it names, as long as they are there too and nobody has locked
 them. As soon as it wants others, its run is void, and the other shards lend it their keys (`crossshard.home_last`). It
-runs on its client's node if its caller matters: for users who may not do everything, and clients that are told of
+runs on its client's node if its caller matters: when it calls what its user may not, and for clients that are told of
 changes to what they have read.
 
 It is first tried in a batch (`leader`), within narrower bounds. Outside a batch it waits at the leader for a lock that
@@ -13,15 +13,16 @@ it meets, a few times (`Participant.submit`).
 from collections.abc import Sequence
 from typing import Final
 
+from makoredis.base.levels import HOME_LAST
 from makoredis.commands.lua.run import RunEnded
 from makoredis.commands.table import CommandRow
 from makoredis.data.access import Access
 from makoredis.server.execute import limits
 from makoredis.server.lookup.keys import Name, names_of
-from makoredis.server.lookup.reach import BLOCKING, MESSAGE, PLAIN, SCRIPT
+from makoredis.server.lookup.reach import BLOCKING, CENSUS, MESSAGE, OPEN, OTHER, PLAIN, SCRIPT
 from makoredis.server.lookup.routes import Route
 from makoredis.server.scripts.scripting import Limits, Scripting
-from makoredis.server.sessions.request import Request
+from makoredis.server.sessions.request import HOME, SHARED, Request
 from makoredis.server.sessions.session import Session
 from makoredis.txn.shard.participant import Participant
 from makoredis.txn.shard.pending import NO_SHARDS
@@ -90,6 +91,7 @@ class Bounds(Limits):
             space.scripting, space.libraries = scripting.engine, scripting.node.definitions().libraries
             scripting.bounds, scripting.session = self, scripting.nobody
             scripting.hold()
+            self.user = request.restricted_user()
             self._latest = scripting.node.now() + limits.PIPELINE_SECONDS_MAX
 
     def end(self, *, is_void: bool = False) -> bool:
@@ -108,6 +110,8 @@ class Bounds(Limits):
         self._calls += 1
         if self._calls % CALLS_PER_LOOK == 1:
             self.check_time()
+        if self.user is not None and not self.scripting.acl.permits(self.user, row, list(argv)):
+            self._cross()
         route = self.scripting.routes.by_name[row.name]
         if route.kind in (PLAIN, BLOCKING):
             access = self.access
@@ -164,4 +168,9 @@ def runs_anywhere(route: Route) -> bool:
 
 def needs_caller(scripting: Scripting, session: Session) -> bool:
     """Whether a session's scripts have to run on its own node: for its permissions, its cache, or MONITOR."""
-    return session.is_restricted() or session.tracking is not None or bool(scripting.conditions.monitors.sessions)
+    if session.tracking is not None or len(scripting.conditions.monitors.sessions) > 0:
+        return True
+    if not session.is_restricted():
+        return False
+    is_bounded = session.mode in (SHARED, HOME) and not session.kinds & (OPEN | CENSUS | OTHER)
+    return not is_bounded or scripting.node.levels.active < HOME_LAST

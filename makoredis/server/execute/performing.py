@@ -196,7 +196,8 @@ class Performer:
             request.set_result(b"", 0, NO_NANOS, Stop.DECLINED)
             return
         execution.is_bounded, access.space.scripting = False, scripting.engine
-        has_caller = session is not None and (scripting.acl.is_audited or needs_caller(scripting, session))
+        is_named = scripting.acl.is_audited or request.restricted_user() is not None
+        has_caller = session is not None and (is_named or session.is_restricted() or needs_caller(scripting, session))
         scripting.session, scripting.lacks_caller = session if has_caller else scripting.nobody, False
         with lent(self.node.definitions(), access) as changes:
             execution.run(request)

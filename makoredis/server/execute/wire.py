@@ -4,6 +4,7 @@ from functools import lru_cache
 from hashlib import sha1
 
 from makoredis.base.errors import ClientError
+from makoredis.base.levels import HOME_LAST
 from makoredis.cluster.net.batch_messages import BatchedRequest, RequestOptions, Submit
 from makoredis.commands.guards import UNKNOWN_SCRIPT
 from makoredis.server.execute.bounds import BY_SHA1
@@ -11,6 +12,7 @@ from makoredis.server.lookup.reach import BETWEEN, SCRIPT
 from makoredis.server.lookup.routes import Route
 from makoredis.server.scripts.scripting import Scripting
 from makoredis.server.sessions.request import NO_COMMANDS, SHARED, Request
+from makoredis.server.users.user import User, user_from
 
 
 def message_of(
@@ -20,13 +22,17 @@ def message_of(
     node, scripts, has_functions = scripting.node, dict[bytes, bytes](), False
     sent: list[BatchedRequest] = []
     for each in requests:
-        commands, options = each.commands if each.part is None else NO_COMMANDS, None
+        commands, options, user = each.commands if each.part is None else NO_COMMANDS, None, None
         if each.kinds & (SCRIPT | BETWEEN) and each.part is None:
             commands = [_with_script(scripting, scripts, route, argv) for route, argv in zip(each.routes, commands)]
             has_functions = has_functions or _calls_functions(each)
+            user = each.restricted_user() if node.levels.active >= HOME_LAST else None
         has_options = each.mode != SHARED or len(each.watches) > 0 or each.no_touch or each.is_recorded
-        if has_options or each.switches is not None or each.part is not None:
-            options = RequestOptions(each.watches, each.switches, each.mode, each.no_touch, each.is_recorded, each.part)
+        if has_options or each.switches is not None or each.part is not None or user is not None:
+            rules = () if user is None else user.permissions()
+            options = RequestOptions(
+                each.watches, each.switches, each.mode, each.no_touch, each.is_recorded, each.part, rules
+            )
         sent.append(
             BatchedRequest(each.id, each.sequence, each.attempt, each.database, each.protocol, commands, options)
         )
@@ -56,6 +62,7 @@ def requests_in(scripting: Scripting, message: Submit) -> list[Request]:
             request.watches, request.switches, request.mode = options.watches, options.switches, options.mode
             request.no_touch, request.is_recorded, request.part = options.no_touch, options.is_recorded, options.part
             request.is_write = request.is_write or request.is_recorded
+            request.user = _user_with(options.permissions) if options.permissions else None
         requests.append(request)
     return requests
 
@@ -89,6 +96,11 @@ def _calls_functions(request: Request) -> bool:
 def _library_digests(scripting: Scripting) -> list[bytes]:
     """Equal on nodes that have the same libraries of functions."""
     return sorted([_digest(source) for source in scripting.node.definitions().libraries.values()])
+
+
+@lru_cache(maxsize=256)
+def _user_with(permissions: tuple[bytes, ...]) -> User:
+    return user_from(b"", list(permissions))
 
 
 @lru_cache(maxsize=256)

@@ -160,7 +160,7 @@ class Cutter:
         """If the dispatcher has taken CLIENT CACHING, it takes the command that this is about too."""
         if session.tracking is not None and (session.tracking.is_caching or route.kind == BLOCKING):
             return False
-        return not session.is_restricted() or self.acl.permits(session, route.row, argv)
+        return not session.is_restricted() or self.acl.permits(session.user, route.row, argv)
 
 
 def watches_of(session: Session) -> list[WatchedKey]:

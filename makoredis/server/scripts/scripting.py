@@ -33,6 +33,7 @@ from makoredis.server.state.conditions import NO_REPLICAS, OUT_OF_MEMORY, Condit
 from makoredis.server.state.standby import READ_ONLY
 from makoredis.server.stats.counters import Stats, reply_of
 from makoredis.server.turn.clock import TurnClock
+from makoredis.server.users.user import User
 from resp.replies import OK, Error, Reply
 
 _VOID_SECONDS_MAX: Final = 0.05
@@ -65,6 +66,9 @@ class Limits:
 
     def __init__(self, *, is_shared: bool) -> None:
         self.is_shared = is_shared
+        self.user: User | None = None
+        """That of the present request, if it is restricted. The leader ends a run at a command that it denies, and the
+        client's node gives the error and logs it."""
 
     def check(self, row: CommandRow, argv: Sequence[bytes]) -> None:
         """A script calls a command."""
@@ -262,6 +266,7 @@ class Scripting(Surroundings):
 
     def is_permitted(self, row: CommandRow, argv: Sequence[bytes]) -> bool:
         user = None if self.caller is None else self.caller.user
+        user = user if self.bounds is None else self.bounds.user
         return user is None or user.check(row, list(argv)) is None
 
     def write_refusal(

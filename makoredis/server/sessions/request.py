@@ -16,6 +16,7 @@ from makoredis.data.slot_table import SlotTable
 from makoredis.server.lookup.keys import MESSAGE_KEY, Name, names_of
 from makoredis.server.lookup.reach import EXEC, MESSAGE, MULTI, SELECT
 from makoredis.server.lookup.routes import Route
+from makoredis.server.users.user import User
 from makoredis.txn.messages import Part, WatchedKey
 from resp.replies import OK, QUEUED
 
@@ -69,6 +70,8 @@ class Request:
         """By position, the database and protocol from there on."""
         self.scripts: dict[bytes, bytes] | None = None
         """See `Submit.scripts`."""
+        self.user: User | None = None
+        """None: the server itself, which may do everything. Another node's leader knows only the permissions."""
         self.is_recorded = False
         """Whether it may be in the fast path's pools. Then every result is logged, so that no recovery repeats it."""
         self.part: Part | None = None
@@ -111,8 +114,13 @@ class Request:
         other.commands, other.routes, other.kinds, other._names = self.commands, self.routes, self.kinds, self._names
         other.is_write, other.mode, other.watches = self.is_write, self.mode, self.watches
         other.scripts, other.is_recorded, other.part = self.scripts, self.is_recorded, self.part
-        other.before, other.switches = self.before, self.switches
+        other.before, other.switches, other.user = self.before, self.switches, self.user
         return other
+
+    def restricted_user(self) -> User | None:
+        """Its user, if there is anything that this one may not do."""
+        user = self.user
+        return None if user is None or user.is_unrestricted else user
 
     def names(self) -> list[Name]:
         """All keys that the commands name, and the watched ones. The list must not be changed."""

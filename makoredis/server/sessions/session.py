@@ -21,7 +21,6 @@ from makoredis.server.lookup.routes import Route
 from makoredis.server.sessions.caching import Tracking
 from makoredis.server.sessions.request import NO_WATCHES, Request
 from makoredis.server.sessions.used_shards import UsedShards
-from makoredis.server.users.user import User
 from resp.encode import encode
 from resp.parser import RequestLimits, RequestParser
 
@@ -183,8 +182,6 @@ class Session(Request):
         self.name = b""
         self.library_name = b""
         self.library_version = b""
-        self.user: User | None = None
-        """None: the server itself, which may do everything."""
         self.authenticated = True
         self.connected_at = now
         self.last_active = now

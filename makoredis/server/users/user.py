@@ -51,12 +51,13 @@ class User:
         self.sanitizes = True
         self.selectors = [Selector(allows_all_channels=allows_all_channels)]
         self.is_unrestricted = False
+        self._permissions: tuple[bytes, ...] = ()
 
     def take_over(self, other: "User") -> None:
         """Becomes equal to another user, except for the name. That one must not be used any more."""
         self.is_enabled, self.needs_no_password = other.is_enabled, other.needs_no_password
         self.passwords, self.sanitizes = other.passwords, other.sanitizes
-        self.selectors, self.is_unrestricted = other.selectors, other.is_unrestricted
+        self.selectors, self.is_unrestricted, self._permissions = other.selectors, other.is_unrestricted, ()
 
     # -- rules
 
@@ -91,6 +92,7 @@ class User:
             self.take_over(User(self.name, allows_all_channels=allows_all_channels))
         else:
             self.selectors[0].apply(rule)
+        self._permissions = ()
         self.is_unrestricted = any(selector.is_unrestricted() for selector in self.selectors)
 
     def _change_password(self, rule: bytes) -> None:
@@ -167,9 +169,14 @@ class User:
 
     def rules(self) -> list[bytes]:
         """Those that make a new user equal to this one."""
-        own, *others = (selector.describe() for selector in self.selectors)
-        passwords = (b"#" + hashed for hashed in self.passwords)
-        return [*self.flags(), *passwords, *own.split(b" "), *(b"(" + other + b")" for other in others)]
+        return [*self.flags(), *(b"#" + hashed for hashed in self.passwords), *self.permissions()]
+
+    def permissions(self) -> tuple[bytes, ...]:
+        """The rules on commands, keys and channels."""
+        if not self._permissions:
+            own, *others = (selector.describe() for selector in self.selectors)
+            self._permissions = (*own.split(b" "), *(b"(" + other + b")" for other in others))
+        return self._permissions
 
 
 def user_from(name: bytes, rules: list[bytes]) -> User:

@@ -10,6 +10,7 @@ from makoredis.server.crossshard.home_keys import HomeKeys
 from makoredis.server.crossshard.home_run import HomeRun
 from makoredis.server.crossshard.workspace import Scratch
 from makoredis.server.request import homes
+from makoredis.server.sessions.request import Request
 from makoredis.txn.shard.commit.home import Home
 from makoredis.txn.shard.commit.lending import Lending
 from tests.sim.cluster import loans
@@ -116,6 +117,67 @@ def test_an_error_keeps_the_writes_before_it_as_in_redis():
     reply = world.ask(THIRD, script("b", "c", text="redis.call('INCR', KEYS[2]) redis.call('LPOP', KEYS[2])"))
     assert isinstance(reply, hiredis.ReplyError) and "WRONGTYPE" in str(reply)
     assert world.loans() == 1 and world.ask(THIRD, "GET c") == "1"
+
+
+def as_app(world, node, *commands):
+    client = world.send(node, "AUTH app secret", *commands)
+    world.until(lambda: len(replies(client)) > len(commands))
+    return replies(client)[1:]
+
+
+def world_with_app():
+    world = HotWorld()
+    rules = ["on", ">secret", "+@all", "-del", "~b", "~c", "~{b}own", "%R~{b}shown", "(+del", "~{b}own)"]
+    assert world.ask(THIRD, ["ACL", "SETUSER", "app", *rules]) == "OK"
+    return world
+
+
+@pytest.mark.parametrize("node", [HOME, THIRD])
+def test_a_restricted_users_script_goes_to_the_home_too(node):
+    world = world_with_app()
+    text = "redis.call('DEL', '{b}own') redis.call('GET', '{b}shown') " + COUNT_ALL
+    asks = "return {redis.acl_check_cmd('GET', 'c') or 0, redis.acl_check_cmd('GET', 'a') or 0}"
+    assert as_app(world, node, script("b", "c", text=text)) == [1]
+    assert as_app(world, node, script("b", "c", text=asks)) == [[1, 0]]
+    assert world.info(HOME, "home_last_requests") == 2 and as_app(world, node, script("b", text=asks)) == [[1, 0]]
+
+
+DENIED = ["'DEL', 'b'", "'GET', '{b}other'", "'GET', 'a'", "'SET', '{b}shown', 1", "'PUBLISH', 'news', 1"]
+
+
+def check_denials(node, keys):
+    world = world_with_app()
+    for count, words in enumerate(DENIED, 1):
+        text = f"redis.call('INCR', 'b') return redis.pcall({words})"
+        [reply] = as_app(world, node, script(*keys, text=text))
+        assert isinstance(reply, hiredis.ReplyError) and "ACL failure in script" in str(reply)
+        assert world.ask(node, "MGET b {b}shown") == [str(count), None]
+    assert [entry[1] for entry in world.ask(node, "ACL LOG")] == [1] * len(DENIED)
+
+
+@pytest.mark.parametrize("node", [HOME, THIRD])
+@pytest.mark.parametrize("keys", [("b",), ("b", "c")])
+def test_a_leader_denies_what_the_user_may_not_do_and_the_clients_node_logs_it_once(node, keys):
+    check_denials(node, keys)
+
+
+def test_a_script_that_waits_for_a_leader_gains_no_rights_when_its_user_is_deleted():
+    world = world_with_app()
+    client = world.send(THIRD, "AUTH app secret")
+    world.until(lambda: replies(client))
+    world.node(LENDER).crash()
+    world.run(20)
+    client.say([word.encode() for word in script("c", text="return redis.call('SET', '{c}other', 1)")])
+    assert world.ask(THIRD, "ACL DELUSER app") == 1
+    assert world.ask(THIRD, "GET {c}other") is None
+    world.run(1000)
+    assert world.ask(THIRD, "GET {c}other") is None
+
+
+def test_a_home_that_ignores_rights_is_noticed(monkeypatch):
+    monkeypatch.setattr(Request, "restricted_user", lambda request: None)
+    with pytest.raises(AssertionError):
+        check_denials(THIRD, ("b", "c"))
 
 
 def test_a_loan_wakes_blocked_clients_of_the_home_and_of_a_lender():
