@@ -19,13 +19,15 @@ PUSH = "redis.call('incr', KEYS[2]) return redis.call('rpush', KEYS[1], ARGV[1])
 
 
 class Scene:
-    """Redis serves all waiters of a key before those of the keys that these push to. Here the latter may be served
-    sooner, so a scene either has several elements per push, or moves to keys that others wait for."""
+    """Redis serves all waiters of a key before those of the keys that these push to. In another shard the latter
+    may be served sooner, so there a scene has either several elements per push, or moves to keys that others wait for."""
 
     def __init__(self, rng):
         self.rng, self.number = rng, 0
         keys = rng.sample(KEYS, 4)
         self.has_chains = rng.random() < 0.5
+        self.is_one_shard = self.has_chains and rng.random() < 0.3
+        keys = ["{a}" + key for key in keys] if self.is_one_shard else keys
         self.keys, self.awaited = keys, keys if self.has_chains else keys[:2]
         self.waiters = [self._waiter() for _ in range(rng.randint(1, 5))]
         self.steps = [self._push(), *(rng.choice((self._push, self._look))() for _ in range(rng.randint(1, 5)))]
@@ -44,7 +46,8 @@ class Scene:
 
     def _push(self):
         rng, key = self.rng, self.rng.choice(self.awaited)
-        elements = [f"e{self.number + at}" for at in range(1 if self.has_chains else rng.randint(1, 3))]
+        count = 1 if self.has_chains and not self.is_one_shard else rng.randint(1, 3)
+        elements = [f"e{self.number + at}" for at in range(count)]
         self.number += len(elements)
         push, other = ["RPUSH", key, *elements], "{%s}n" % rng.choice("abc")  # noqa: UP031
         block = [["MULTI"], push, ["INCR", other], ["EXEC"]]

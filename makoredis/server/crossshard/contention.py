@@ -9,6 +9,7 @@ Conflicts are not settled here: all shards take transactions in one order, so a 
 * Requests share their `Rounds` if they and their clients need the same nodes, so none waits for a shard that it
   does not need. A key that has lately shown pending work of further shards is *exposed*, and has rounds of its own.
 * Clients that use all shards anyway share *mixed* rounds, while nodes are near and prompt, and shards can fail over.
+  So do all clients of a node that leads every shard: they need no other node.
 * Where leaders are far away, a round takes too long to wait for. Only groups that queue for locks have rounds there,
   and these end with the votes.
 * A round has about as many requests as there is time to run, oldest first, so the work per request does not grow with
@@ -135,8 +136,9 @@ class Contention:
         """Has requests wait for a round."""
         shards, mixed = self._shards, self._rounds[_ALL_NODES]
         shard_count = min(len(shards.slots.shards), ROAMING_SHARDS)
+        leads_all = len(members) > 0 and all(shards.leaders.of(each)[0] == shards.node for each in shards.slots.shards)
         for member in members:
-            member.is_roaming = member.session.used_shards.note(member.divided) >= shard_count
+            member.is_roaming = member.session.used_shards.note(member.divided) >= shard_count or leads_all
             if member.is_roaming and may_mix:
                 mixed.waiting.append(member)
                 continue

@@ -4,6 +4,8 @@ import pytest
 
 from makoredis.server.crossshard.contention import Contention
 from tests.sim.cluster import bystanders
+from tests.sim.cluster.spread import SpreadWorld
+from tests.sim.cluster.world import replies
 
 
 @pytest.mark.parametrize(("keys", "users"), [(1, 0), (100, 4)])
@@ -35,3 +37,16 @@ def test_a_shared_exposed_key_is_noticed(monkeypatch):
 @pytest.mark.parametrize("seed", range(4))
 def test_bystanders_with_any_requests(seed):
     bystanders.World(seed).run()
+
+
+def test_clients_of_a_node_that_leads_all_shards_share_their_rounds():
+    world = SpreadWorld()
+    for process in world.up():
+        process.node.balancer.tick = lambda now, is_full: None
+    for shard in (2, 3):
+        world.transfer(world.node(1), shard)
+    world.run(500)
+    assert all(world.leader(shard) is world.node(1) for shard in (1, 2, 3))
+    clients = [world.send(1, "MSET a 1 b 1 c 1"), world.send(1, "MSET a 2 b 2")]
+    world.until(lambda: all(map(replies, clients)))
+    assert world.node(1).server.scheduler.committed_groups == 1
