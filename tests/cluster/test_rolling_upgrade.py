@@ -41,6 +41,7 @@ from tests.cluster.shards_workload import (
 )
 from tests.cluster.test_operator import with_http
 from tests.cluster.test_release import fetch, sources_of
+from tests.cluster.tpcc_load import TpccLoad
 
 STEPS = (append, transfer, use_register, exchange, look_at_sum, look_at_ring)
 NEW_COMMANDS = [
@@ -57,7 +58,7 @@ PAUSE_SECONDS = 0.02
 class Bystanders(Workload):
     """Also records the errors and waits of the clients whose own node is not being restarted."""
 
-    def __init__(self, cluster: UpgradableCluster) -> None:
+    def __init__(self, cluster: UpgradableCluster, *more_steps: Callable[..., None]) -> None:
         super().__init__(cluster, seed=1)
         self.failures: list[str] = []
         self.waits: dict[str, float] = {}
@@ -66,7 +67,7 @@ class Bystanders(Workload):
         self._phases: Counter[Node] = Counter()
         """Odd while the node is away."""
         for node in cluster.nodes:
-            for step in STEPS:
+            for step in (*STEPS, *more_steps):
                 self.start(partial(self._watch, step, node), node)
             self.start(partial(self._watch, read_snapshot, node), node, is_readonly=True)
 
@@ -231,6 +232,10 @@ def test_a_cluster_is_upgraded_under_load_with_a_way_back(
         print(f"\nrolling upgrade: {sum(work.done.values()):,} transactions; other nodes' clients waited up to {waits}")
 
 
+def home_last_requests(cluster: UpgradableCluster) -> int:
+    return sum(node.client().info("everything")["home_last_requests"] for node in cluster.nodes)
+
+
 @pytest.mark.parametrize(("commit", "level"), [(THIRD_RELEASE, 2), (FOURTH_RELEASE, 3)], ids=["0.2.0", "0.3.0"])
 def test_the_commit_protocol_of_a_release_is_upgraded_under_cross_shard_load(
     commit: str,
@@ -243,13 +248,16 @@ def test_the_commit_protocol_of_a_release_is_upgraded_under_cross_shard_load(
     with UpgradableCluster(tmp_path, **SETTINGS).use(old).start().wait_spread() as cluster:
         open_accounts(cluster)
         close_ring(cluster)
-        with Bystanders(cluster) as work:
+        tpcc = TpccLoad(cluster[1])
+        with Bystanders(cluster, tpcc.step, tpcc.step) as work:
             operator = Operator(work, capsys)
             for id in (1, 2, 3):
                 operator.restart(id, None)
             assert f"from {level} to {LEVEL_MAX}" in operator.makoctl("finalize")
             work.wait_for_more()
             wait_for(lambda: has_done_enough(work), "there is something to be checked")
+            wait_for(lambda: home_last_requests(cluster) > 5, "scripts have run at their homes")
         assert not work.failures, work.failures[:3]
         check_end(cluster, work)
+        assert not tpcc.violations()
     check_history(work)
