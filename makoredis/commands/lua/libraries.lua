@@ -54,7 +54,10 @@ function string.find(...)
 end
 
 function string.match(...)
-  check_pattern(...)
+  local text, pattern = ...
+  if type(text) ~= "string" or type(pattern) ~= "string" or #pattern > REPETITIONS_MAX then
+    check_pattern(...)
+  end
   return match(...)
 end
 
@@ -71,10 +74,18 @@ function string.gsub(...)
 end
 
 local STACK_MAX = 8000
+-- Positions that need no check.
+local IS_SMALL = {}
+for position = 1, 128 do
+  IS_SMALL[position] = true
+end
 
 -- Lua's own computes how many there are in 32 bits: of a range longer than that it writes beyond its stack.
 function core.builtins.unpack(...)
   local list, first, last = ...
+  if type(list) == "table" and IS_SMALL[first == nil and 1 or first] and IS_SMALL[last == nil and #list or last] then
+    return unpack(list, first, last)
+  end
   local count = select("#", ...)
   if type(list) ~= "table" then
     core.type_error(1, "table", list, count)
