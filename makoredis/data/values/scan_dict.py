@@ -8,11 +8,14 @@ ever rehashes the whole (one dict of a million keys stops for 60 ms when it doub
 It costs 0.15 µs per access more than a plain dict; collections of up to a hundred elements do without.
 """
 
-from array import array
 from bisect import bisect_right
 from collections.abc import Iterator
+from sys import byteorder
+from types import BuiltinFunctionType
 from typing import Any, Final, Generic, TypeVar
 from zlib import crc32
+
+from mypy_extensions import i64
 
 from makoredis.data.tables import is_due, shrink
 
@@ -24,11 +27,34 @@ BUCKET_MAX = 170
 
 _HASH_BITS = 32
 _crc32: Final[Any] = crc32
-_bisect_right: Final = bisect_right
+_START_BYTES: Final = 4
+
+
+def _packed(start: int) -> bytes:
+    return start.to_bytes(_START_BYTES, byteorder)
+
+
+def by_halving(starts: bytes, checksum: i64) -> i64:
+    """The number of the last start that is not above a checksum, on a little-endian machine."""
+    low: i64 = 0
+    high: i64 = len(starts) >> 2
+    while high - low > 1:
+        middle = (low + high) >> 1
+        at = middle << 2
+        start = i64(starts[at]) | i64(starts[at + 1]) << 8 | i64(starts[at + 2]) << 16 | i64(starts[at + 3]) << 24
+        if start <= checksum:
+            low = middle
+        else:
+            high = middle
+    return low
+
+
+_HALVES: Final = isinstance(by_halving, BuiltinFunctionType) and byteorder == "little"
+"""Compiled, that takes a quarter of the instructions of `bisect`, which makes an object of each number."""
 
 
 class ScanDict(Generic[V]):
-    """Keys → values. Bucket i holds the keys whose CRC32 is at least `_starts[i]` and below `_starts[i + 1]`."""
+    """Keys → values. Bucket i holds the keys whose CRC32 is at least the i-th start and below the next."""
 
     __slots__ = ("_buckets", "_size", "_starts")
 
@@ -41,8 +67,8 @@ class ScanDict(Generic[V]):
         size = len(pairs) if pairs else 0
         bits = max(0, (max(size, expected) // (BUCKET_MAX // 2)).bit_length())
         shift = _HASH_BITS - bits
-        self._starts = array("Q", [at << shift for at in range(1 << bits)])
-        """An array, as integers that lie all over memory take longer to compare."""
+        self._starts = b"".join([_packed(at << shift) for at in range(1 << bits)])
+        """Packed, as integers that lie all over memory take longer to compare."""
         self._buckets: list[dict[bytes, V]] = [{} for _ in range(1 << bits)]
         self._size = size
         if pairs:
@@ -52,8 +78,12 @@ class ScanDict(Generic[V]):
 
     def _place(self, key: bytes) -> int:
         """The number of a key's bucket."""
-        checksum: Any = _crc32(key)  # compiled, an `int` would be unboxed and boxed again
-        return _bisect_right(self._starts, checksum) - 1
+        return self._place_of(_crc32(key))
+
+    def _place_of(self, checksum: int) -> int:
+        if _HALVES:
+            return by_halving(self._starts, checksum)
+        return bisect_right(memoryview(self._starts).cast("I"), checksum) - 1
 
     def __len__(self) -> int:
         return self._size
@@ -107,7 +137,7 @@ class ScanDict(Generic[V]):
             self._size -= 1
             if not bucket and at:
                 del self._buckets[at]
-                del self._starts[at]
+                self._starts = self._starts[: _START_BYTES * at] + self._starts[_START_BYTES * (at + 1) :]
             elif is_due(len(bucket)):
                 shrink(bucket)
         return value
@@ -119,7 +149,8 @@ class ScanDict(Generic[V]):
         middle = hashes[len(hashes) // 2]
         if middle == hashes[0]:
             return
-        self._starts.insert(at + 1, middle)
+        end = _START_BYTES * (at + 1)
+        self._starts = self._starts[:end] + _packed(middle) + self._starts[end:]
         self._buckets.insert(at + 1, {key: value for key, value in bucket.items() if crc32(key) >= middle})
         self._buckets[at] = {key: value for key, value in bucket.items() if crc32(key) < middle}
 
@@ -133,7 +164,7 @@ class ScanDict(Generic[V]):
         """
         found: list[tuple[bytes, V]] = []
         last = -1
-        for at in range(bisect_right(self._starts, cursor) - 1, len(self._buckets)):
+        for at in range(self._place_of(min(cursor, 1 << _HASH_BITS)), len(self._buckets)):
             bucket = self._buckets[at]
             for hashed, key in sorted((hashed, key) for key in bucket if (hashed := crc32(key)) >= cursor):
                 if len(found) >= count and hashed != last:
