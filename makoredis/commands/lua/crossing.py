@@ -60,6 +60,7 @@ CHUNK_BYTES: Final = 64 << 20
 """A chunk ends when its strings have this size, so that memory can be checked before the next."""
 
 _INT64_MIN: Final = -(2**63)
+_DIGITS: Final = tuple([b"%d" % number for number in range(1000)])
 _PLAIN: Final = frozenset((bytes, int))
 _NULLS: Final = (type(None), NullArray)
 _LINE_BREAKS_TO_SPACES: Final = bytes.maketrans(b"\r\n", b"  ")
@@ -228,7 +229,7 @@ def error_text(text: bytes) -> bytes:
 def number_argument(number: int | float) -> bytes:
     """A Lua number as a command's argument: without an exponent if it is whole, else with the fewest digits."""
     if type(number) is int and -(10**17) < number < 10**17:
-        return b"%d" % number
+        return _DIGITS[number] if 0 <= number < len(_DIGITS) else b"%d" % number
     if math.isnan(number):
         return b"-nan" if math.copysign(1.0, number) < 0 else b"nan"
     return format_double(float(number) or 0.0)

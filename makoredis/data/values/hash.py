@@ -263,7 +263,9 @@ class Hash:
         elif at < 0:
             self._packed = packed + _entry(field, value)
             self._count += 1
-        elif value != old:
+        elif len(value) == stop - start:
+            self._packed = packed if value == old else b"%b%b%b" % (packed[:start], value, packed[stop:])
+        else:
             self._packed = b"%b%b%b%b%b" % (packed[: at + 1], _TWO_BYTES[len(value)], field, value, packed[stop:])
         return old
 
