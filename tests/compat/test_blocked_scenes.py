@@ -20,7 +20,7 @@ PUSH = "redis.call('incr', KEYS[2]) return redis.call('rpush', KEYS[1], ARGV[1])
 
 class Scene:
     """Redis serves all waiters of a key before those of the keys that these push to. In another shard the latter
-    may be served sooner, so there a scene has either several elements per push, or moves to keys that others wait for."""
+    may be served sooner, so there a scene has either several elements per push, or chains of waiters."""
 
     def __init__(self, rng):
         self.rng, self.number = rng, 0
