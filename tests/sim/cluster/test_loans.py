@@ -282,6 +282,24 @@ def test_a_lender_lets_a_block_that_has_a_place_go_first():
     assert world.ask(HOME, script("b", "c")) == 2 and world.loans() == 1
 
 
+def count_beside_a_lock():
+    world = HotWorld()
+    world.slow[HOME, THIRD] = 20 * MS
+    locker = world.send(THIRD, script("a", "{b}n"))
+    world.until(lambda: world.has_voted(HOME))
+    guest = world.send(HOME, script("b", "c", text="return redis.call('INCR', '{b}n')"))
+    return sorted(map(world.answer, (locker, guest)))
+
+
+def test_a_guest_waits_for_an_unnamed_key_that_is_locked():
+    assert count_beside_a_lock() == [1, 2]
+
+
+def test_a_home_that_passes_locks_is_noticed(monkeypatch):
+    monkeypatch.setattr(HomeKeys, "admits", lambda keys, name: name[1].startswith((b"b", b"{b}")))
+    assert count_beside_a_lock() == [1, 1]
+
+
 def with_three_nodes(seed):
     return loans.World(seed, size=3)
 
@@ -308,10 +326,6 @@ def commit_without_answers(home, id, node, votes, run, sound=Home.commit):
     return sound(home, id, node, votes, run)
 
 
-def admit_locked_keys(keys, name):
-    return keys.participant.space.slot_table.shard_of(name[1]) == keys.participant.shard
-
-
 def lend_without_a_lock(lending, transaction):
     lending._vote(transaction)
 
@@ -324,7 +338,6 @@ MUTATIONS = {
     "home-ignores-lenders": (Home, "_vector", forget_the_lenders_vectors),
     "home-before-votes": (Home, "begin", run_before_the_votes),
     "home-forgets-answers": (Home, "commit", commit_without_answers),
-    "home-past-locks": (HomeKeys, "admits", admit_locked_keys),
     "lend-unlocked": (Lending, "lend", lend_without_a_lock),
     "lend-past-places": (Lending, "meets_places", lambda *arguments: False),
     "keep-void-run": (Scratch, "discard_last", keep_a_void_run),
@@ -333,7 +346,6 @@ MUTATIONS = {
 FIRST_SEEDS = {
     "home-ignores-lenders": 10,
     "home-forgets-answers": 3,
-    "home-past-locks": 21,
     "lend-past-places": 2,
     "keep-void-run": 3,
 }
