@@ -64,7 +64,7 @@ def mako_restore(server: "Server", session: Session, *options: bytes) -> Reply:
     size_max = server.node.metadata.core.entry_bytes_max
     session.parser.set_limits(RequestLimits(size_max, size_max))
     reserve = server.node.settings.disk_free_bytes_min
-    may_get = server.acl.permits(session, TABLE["CONFIG|GET"], [b"CONFIG", b"GET", b"*"])
+    may_get = server.acl.permits(session.user, TABLE["CONFIG|GET"], [b"CONFIG", b"GET", b"*"])
     facts = {b"is_restricted": session.is_restricted(), b"disk_free_bytes_min": reserve, b"may_get_parameters": may_get}
     return Map([(name, int(value)) for name, value in facts.items()])
 

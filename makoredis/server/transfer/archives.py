@@ -262,7 +262,7 @@ class Archives:
         named = [hold for each, hold in self._retention.holds.items() if name in (each, hold.location)]
         if self._consumer_users.get(name) == user_name(session) and all(hold.is_consumer for hold in named):
             return
-        if not self._acl.permits(session, TABLE["MAKO|REMOVE"], [b"MAKO", b"REMOVE"]):
+        if not self._acl.permits(session.user, TABLE["MAKO|REMOVE"], [b"MAKO", b"REMOVE"]):
             self._acl.log.add(session, "command", "toplevel", b"mako|remove", user_name(session))
             raise ClientError("NOPERM MAKO ARCHIVE FORGET also needs the permission +mako|remove")
 
