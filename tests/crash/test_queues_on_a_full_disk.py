@@ -51,7 +51,8 @@ def test_a_write_that_meets_the_end_of_the_disk_loses_nothing(small_disk, new_se
     client = server.client()
     (small_disk / "filler").unlink()
     wait_for(lambda: accepts(client, "z"), "writes are accepted")
-    assert (length := client.llen("list")) in (count, count + 1)  # the last one may have waited for space
+    length = client.llen("list")
+    assert length in (count, count + 1)  # the last one may have waited for space
     check(client, 0, length)
     client.save()
     server.kill()
