@@ -29,6 +29,8 @@ from itertools import chain, islice
 from typing import NamedTuple, cast
 from zlib import crc32
 
+import anycrc
+
 from makoredis.base.ids import Index, ShardId, Slot
 from makoredis.base.record import Wire, wire_decoder, wire_encode
 from makoredis.consensus.types import SnapshotMetadata
@@ -57,6 +59,8 @@ APART_BYTES_MIN = 1024
 """A shorter value takes a start about as long as its key does."""
 _APART = 0xFFFFFFFF
 """In place of a row's number of pieces."""
+_long_crc32 = anycrc.Model("CRC32").calc
+"""The same as zlib's, and four times as fast for 10 KB."""
 _FILTER_BITS = 1 << 21
 _PART_TAGS = (FIRST_PART, NEXT_PART)
 _FIRST_SEQUENCE = 1 << 63
@@ -160,7 +164,7 @@ def _checked_row(reader: Getter, key: bytes, value: bytes | None) -> tuple[int, 
         raise Damaged(f"{reader.place}, {describe_key(key)}", "it is missing or cut off")
     checksum, index, _, type_tag, piece_count = _ROW.unpack_from(value)
     body = value[_ROW.size :]
-    if crc32(body, crc32(value[_CHECKSUM_BYTES : _ROW.size], crc32(key))) != checksum:
+    if _long_crc32(body, crc32(value[_CHECKSUM_BYTES : _ROW.size], crc32(key))) != checksum:
         raise Damaged(f"{reader.place}, {describe_key(key)}", "checksum mismatch")
     return index, type_tag, piece_count, body
 

@@ -61,6 +61,8 @@ LARGE_READ_SHARE = 64
 """After a turn has read one part in so many of the limit from the disk, there is something to drop again."""
 WRITTEN_SHARE, WRITTEN_BYTES_MIN = 16, 1 << 20
 """With cold values a reading is also due after so much of the limit was written: changes may have become larger."""
+SKIP_SECONDS, SKIP_SHARE = 0.01, 64
+"""While values can go cold, turns skip the work for so long, or until so much of the limit is read or written."""
 QUERY_SHARE = 4
 SAMPLE_ERROR_FACTOR = 2
 SLACK_SHARE = 1024
@@ -157,6 +159,7 @@ class Eviction:
         self._reported: dict[str, int] = {}
         self._goes_on = False
         self._is_installing = False
+        self._skips_until, self._skips_below_bytes = 0.0, 0
 
     def configure(self) -> None:
         """Takes over what CONFIG SET has changed; what follows from it happens before the next turn."""
@@ -173,7 +176,7 @@ class Eviction:
         self.client_limit.configure(table["maxmemory-clients"], self.limit)
         self._limit_queries()
         self._time.reset()
-        self._helps = None
+        self._helps, self._skips_until = None, 0.0
         self._goes_on = self.limit > 0
         if not self.limit:
             self._within_limit()
@@ -204,9 +207,12 @@ class Eviction:
 
         Returns: whether a key was evicted.
         """
+        now, node = time.perf_counter(), self.node
+        moved_bytes = node.disk.submitted_bytes + node.keepers.cold_reads.loaded_bytes
+        if now < self._skips_until and moved_bytes < self._skips_below_bytes and node.full_disk.refusal is None:
+            return False
         self._goes_on = False
         count_before = self.evicted_count
-        now = time.perf_counter()
         was_installing, self._is_installing = self._is_installing, self.node.keepers.is_installing()
         if was_installing and not self._is_installing:
             self._start_over()
@@ -228,6 +234,9 @@ class Eviction:
         self._keep_disk_budget()
         self.pressure.ask()
         self.pressure.set_full(is_last_resort and not self._can_evict() and self._is_measured_above())
+        has_room = not (is_last_resort or self._goes_on or self.disk.is_tight or node.durability is Durability.MEMORY)
+        self._skips_until = now + SKIP_SECONDS if has_room and not node.keepers.is_short_of_memory else 0.0
+        self._skips_below_bytes = node.disk.submitted_bytes + self.limit // SKIP_SHARE
         return self.evicted_count > count_before
 
     def _note_loaded(self) -> None:

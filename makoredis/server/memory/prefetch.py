@@ -65,6 +65,7 @@ _DESTINATION_AT = {"RENAME": 2, "RENAMENX": 2, "COPY": 2, "BITOP": 2} | dict.fro
     "GEOSEARCHSTORE",
 ), 1)  # fmt: skip
 """The word that names a key which is only overwritten."""
+_LARGEST = attrgetter("cold_size_max")
 _SET_READS = COMPARISONS | {b"GET"}
 _NEEDS_NO_VALUE = frozenset((*REPLACES_VALUE, SetDeadline))
 
@@ -258,6 +259,8 @@ class Prefetch:
 
     def _needs_threads(self, space: Keyspace) -> bool:
         bytes_min = self._bytes_min()
+        if max(map(_LARGEST, space.by_id)) < bytes_min:  # the usual case, and each batch asks
+            return False
         return any(each.cold_count and each.cold_size_max >= bytes_min for each in space.by_id)
 
     def _read_ahead(self, places: Iterable[Place], then: Callable[[], None]) -> bool:
