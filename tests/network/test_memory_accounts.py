@@ -109,6 +109,9 @@ def test_cold_keys_are_not_evicted_in_vain_and_writers_do_not_hang(new_server):
 
     wait_for(is_refused, "writes are refused", 20)
     assert client.dbsize() == 100
+    with pytest.raises(redis.OutOfMemoryError, match="raise maxmemory or delete keys"):
+        client.set(0, "x")
+    assert client.delete(1) and client.config_set("maxmemory", "16mb") and client.set(0, "x")
 
 
 def test_cold_keys_are_evicted_when_they_fill_the_memory(new_server):
