@@ -64,7 +64,7 @@ class _StreamRange(LongRange):
 def check_list(access: Access, value: List, start: int, stop: int, *, is_reply: bool = False) -> None:
     """Before a range of a paged list is read. Raises: LongRange if it `is_reply`, Unreadable."""
     if value.fitting_count(start, stop, LONG_BYTES):
-        if is_reply and access.may_stream:
+        if is_reply and _may_stream(access, value):
             paging.release(value)
             raise _ListRange(value, start, stop)
         _check_fits(value, lambda size: value.fitting_count(start, stop, size))
@@ -75,7 +75,7 @@ def check_stream(
 ) -> None:
     """The same for a stream."""
     if value.fitting_count(*ids, count, is_reverse, LONG_BYTES):
-        if is_reply and access.may_stream:
+        if is_reply and _may_stream(access, value):
             paging.release(value)
             raise _StreamRange(value, *ids, count, is_reverse)
         _check_fits(value, lambda size: value.fitting_count(*ids, count, is_reverse, size))
@@ -89,7 +89,12 @@ def delivered_count(value: Stream, first: StreamId, count: int) -> int:
 
 
 def delivered_bytes_max(value: Stream) -> int:
-    return paging.copy_bytes_max(value) // DELIVERY_SHARE
+    return max(1, paging.copy_bytes_max(value) // DELIVERY_SHARE)
+
+
+def _may_stream(access: Access, value: List | Stream) -> bool:
+    """An excerpt, which may take no memory, cannot."""
+    return access.may_stream and paging.copy_bytes_max(value) > 0
 
 
 def _check_fits(value: List | Stream, fitting_count: Callable[[int], int]) -> None:

@@ -11,6 +11,7 @@ import msgspec
 
 from makoredis.data.deadlines import Deadlines
 from makoredis.data.encoding_stream import decode_stream, encode_stream
+from makoredis.data.excerpts import decode_excerpt
 from makoredis.data.keyspace import Cold, Content
 from makoredis.data.rdb.module import read_module, write_module
 from makoredis.data.rdb.reader import Reader
@@ -139,4 +140,5 @@ _DECODERS: dict[bytes, Any] = {
     b"x": decode_stream,
     b"m": lambda body: read_module(Reader(BytesIO(), body)),
     b"f": _decode_moved,
+    b"p": decode_excerpt,
 }

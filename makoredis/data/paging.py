@@ -9,10 +9,10 @@ from typing import Any
 
 import msgspec
 
-from makoredis.base.errors import Unreadable
 from makoredis.base.record import record
 from makoredis.data import parts
 from makoredis.data.encoding_stream import decode_items, encode_node
+from makoredis.data.excerpts import refusal
 from makoredis.data.values import List, Stream, Value
 from makoredis.data.values.page import Page, PageContent
 from makoredis.data.values.stream import pack_id, unpack_id
@@ -26,7 +26,6 @@ STEP_PAGES = 8
 SHARED_BYTES_MIN = 512 << 10
 """COPY of a smaller value writes it to the log."""
 _UNLIMITED = 1 << 60
-COPY_REFUSAL = "this command would copy a list or stream that is larger than maxmemory allows"
 
 Paged = List | Stream
 Write = Callable[[bytes], PageContent]
@@ -118,10 +117,7 @@ def release(value: Paged) -> None:
 def check_copy(value: Value) -> None:
     """Raises: Unreadable if it `exceeds_memory`."""
     if exceeds_memory(value):
-        raise Unreadable(
-            f"{COPY_REFUSAL}; if its keys are in different shards, give them one hash tag, or bring their slots "
-            "together with `makoctl reshard`"
-        )
+        raise refusal()
 
 
 def is_shared_by_copies(value: Value) -> bool:

@@ -18,7 +18,7 @@ from makoredis.admin.common.wire import Failed, Refused, Wire, Words, error_text
 from makoredis.admin.feed.core_types import Command, databases_needed
 from makoredis.admin.feed.feed import Change
 from makoredis.admin.standby.connection import REPLY_SECONDS, RETRY_SECONDS, Fenced, Standby
-from makoredis.data.paging import COPY_REFUSAL
+from makoredis.data.excerpts import COPY_REFUSAL
 from makoredis.data.slots import slot_of
 from makoredis.server.transfer.standby import POSITION_KEY
 from resp.replies import Error, Reply

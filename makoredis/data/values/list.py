@@ -263,6 +263,9 @@ class List:
     def insert(self, index: int, element: bytes, config: DataConfig) -> None:
         """Inserts an element so that it stands at `index`, which may be the length."""
         number, offset = self._locate(index) if index < self.length else (-1, _length(self.blocks[-1]))
+        if isinstance(self.blocks[number], Page) and (number < 0 or not offset) and self.packed_bytes == _QUICKLIST:
+            number, offset = len(self.blocks) if number < 0 else number, 0  # so a rollback reads no further page
+            self.blocks.insert(number, [])
         block = self._edit(number)
         if self.packed_bytes != _QUICKLIST:
             self._grow((element,), config)

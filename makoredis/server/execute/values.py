@@ -5,8 +5,9 @@ from collections.abc import Iterable
 from makoredis.cluster.shards import Shards
 from makoredis.data.access import Access
 from makoredis.data.encoding import encode_moved, weight
+from makoredis.data.excerpts import encode_excerpt
 from makoredis.data.keyspace import Keyspace, kind_of
-from makoredis.data.paging import check_copy
+from makoredis.data.paging import exceeds_memory
 from makoredis.data.values import MODULE_TYPES, Hash, List, Set, SortedSet, Stream, Value
 from makoredis.server.execute.operations import Delta, Difference, Fetched, Names, Surveyed
 from makoredis.server.execute.ranges import read_ranges
@@ -73,12 +74,16 @@ def fetch(shards: Shards, access: Access, keys: list[tuple[int, bytes]], known_t
             continue
         since = None if participant is None else difference(participant, number, key, value, known_ts)
         if since is None:
-            if isinstance(value, (List, Stream)) and value.is_paged:
-                check_copy(value)
-            found.append(Fetched(number, key, encode_moved(value), database.expires.get(key, 0)))
+            found.append(Fetched(number, key, _encoded(value), database.expires.get(key, 0)))
         else:
             found.append(Fetched(number, key, b"", 0, since))
     return found
+
+
+def _encoded(value: Value) -> bytes:
+    if isinstance(value, (List, Stream)) and value.is_paged and exceeds_memory(value):
+        return encode_excerpt(value)
+    return encode_moved(value)
 
 
 def delta_of(shards: Shards, access: Access, known_ts: int) -> Delta:
