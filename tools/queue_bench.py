@@ -60,7 +60,7 @@ def run(port: int, steps: Iterable[Commands]) -> None:
 
 
 def measure(server: Server, count: int, size: int) -> dict[str, float]:
-    """Elements per second, and the server's CPU time for each."""
+    """Elements per second, and the server's CPU time for each, with the checkpoints and compactions that follow."""
     shown: dict[str, float] = {}
     with server:
         empty_mb = memory_mb(server.process, "RssAnon")
@@ -69,6 +69,7 @@ def measure(server: Server, count: int, size: int) -> dict[str, float]:
             began, cpu = time.monotonic(), cpu_seconds(server.process)
             run(server.port, steps)
             shown[f"{name}_rate"] = round(count / (time.monotonic() - began))
+            server.wait_until_idle()
             shown[f"{name}_cpu_us"] = round(1e6 * (cpu_seconds(server.process) - cpu) / count, 1)
     return shown | {"peak_mb": server.peak_mb - empty_mb}
 
