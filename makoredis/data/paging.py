@@ -3,6 +3,7 @@
 A page's bytes are a part of elements (`parts`), so snapshots and backups carry pages as they carry any collection.
 """
 
+from bisect import bisect_left
 from collections.abc import Callable, Iterable
 from itertools import accumulate
 from typing import Any
@@ -15,7 +16,7 @@ from makoredis.data.encoding_stream import decode_items, encode_node
 from makoredis.data.excerpts import refusal
 from makoredis.data.values import List, Stream, Value
 from makoredis.data.values.page import Page, PageContent
-from makoredis.data.values.stream import pack_id, unpack_id
+from makoredis.data.values.stream import unpack_id
 from makoredis.data.values.stream_node import Node
 
 ELEMENT_BYTES = 48
@@ -147,13 +148,12 @@ def page_out(value: Paged, write: Write, sizes: Sizes) -> int:
 
 def _cuts(lengths: Iterable[int], sizes: Sizes) -> list[int]:
     """Where pages end."""
-    cuts, size, start, at = list[int](), 0, 0, 0
-    for at, length in enumerate(lengths, 1):
-        size += length
-        if size >= sizes.page_bytes or at - start == sizes.page_length:
-            cuts.append(at)
-            size, start = 0, at
-    return cuts if start == at else [*cuts, at]
+    totals, cuts, start = list(accumulate(lengths, initial=0)), list[int](), 0
+    while start < len(totals) - 1:
+        last = min(start + sizes.page_length, len(totals) - 1)
+        start = bisect_left(totals, totals[start] + sizes.page_bytes, start + 1, last)
+        cuts.append(start)
+    return cuts
 
 
 def _list_pages(elements: list[bytes], write: Write, sizes: Sizes) -> tuple[list[Page], list[bytes]]:
@@ -198,7 +198,7 @@ def describe(pages: list[Page]) -> bytes:
 
 
 def _short(id: int) -> bytes:
-    return pack_id(id).lstrip(b"\0")
+    return id.to_bytes(id.bit_length() + 7 >> 3)
 
 
 def attach(value: Paged, contents: Iterable[PageContent], description: bytes) -> list[Page]:
