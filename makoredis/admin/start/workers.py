@@ -71,7 +71,7 @@ SLOW_POLL_SECONDS = 0.5
 RESTART_SECONDS = 0.5
 ASK_SECONDS = 30.0
 DAMAGED_STATUS = 3
-"""With which a worker exits that has found damage."""
+"""With which a worker exits that has found damage. To the operator it is a failure like any other."""
 DIVIDE_SECONDS = 15.0
 """The `ready` line waits no longer for shards to move. Clients are served meanwhile."""
 
@@ -438,12 +438,13 @@ class Workers:
             self.start(number)
 
     def _ended(self, number: int, status: int, *, was_ready: bool) -> None:
+        is_damaged, status = status == DAMAGED_STATUS, 1 if status == DAMAGED_STATUS else status
         how = f"exited with status {status}" if status >= 0 else f"was ended by {signal.Signals(-status).name}"
         if self._status is not None:
             if status not in (0, -signal.SIGTERM):
                 console.log("warning", f"worker {number} {how}")
                 self._status = 1
-        elif not status or (status == DAMAGED_STATUS and self._is_repairable(was_ready=was_ready)):
+        elif not status or (is_damaged and self._is_repairable(was_ready=was_ready)):
             self._stop_all(0)
         elif was_ready:
             console.log("warning", f"worker {number} {how}; starting it again")
