@@ -44,12 +44,16 @@ def _client_id_from(source: str, server: Command) -> int:
     with socket.create_connection((server.host, server.port), WAIT_SECONDS, (source, 0)) as connection:
 
         def answer():
-            """A worker that takes longer than a quarter of a second to start says LOADING meanwhile."""
-            connection.sendall(b"CLIENT ID\r\n")
-            reply = connection.recv(64)
-            return not reply.startswith(b"-LOADING") and reply
+            """A worker that takes longer than a quarter of a second to start says LOADING meanwhile.
 
-        return int(wait_for(answer, "the worker has started")[1:])
+            It would close a connection on which it has refused CLIENT ID.
+            """
+            connection.sendall(b"PING\r\n")
+            return connection.recv(64) == b"+PONG\r\n"
+
+        wait_for(answer, "the worker has started")
+        connection.sendall(b"CLIENT ID\r\n")
+        return int(connection.recv(64)[1:])
 
 
 def test_an_existing_directory_is_divided_among_workers_and_merged_again(tmp_path: Path) -> None:
