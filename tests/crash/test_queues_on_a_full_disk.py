@@ -39,6 +39,9 @@ def test_trimming_is_the_way_out(small_disk, new_server) -> None:  # noqa: F811
     server, count = overfill(small_disk, new_server, 16 * MIB)
     client = server.client()
     check(client, 0, count)
+    assert not accepts(client, "z")
+    assert [client.lpop("list"), client.blpop("list")[1]] == [value_of(0), value_of(1)]
+    assert client.blpop("empty", 0.05) is None and client.xack("stream", "group", "1-1") == 0
     assert client.pipeline().ltrim("list", -50, -1).xtrim("stream", 50, approximate=False).execute()
     wait_for(lambda: accepts(client, "z"), "the space is given back")
     server.kill()
