@@ -201,6 +201,18 @@ class AccessControl:
         catalog = self.node.definitions().catalog
         return user.check(row, argv) is None and acl_unnamed.refusal(user, row, argv, catalog) is None
 
+    def script_refusal(self, session: Session, user: User, row: CommandRow, argv: list[bytes]) -> ClientError | None:
+        """Why a script may not call a command. Nothing is noted, because its run may be repeated."""
+        found = user.check(row, argv)
+        if found is None:
+            return acl_unnamed.refusal(user, row, argv, self.node.definitions().catalog)
+        return ClientError(f"ERR ACL failure in script: {self.text_of(session, row, found[0])}")
+
+    def note_script_denial(self, session: Session, row: CommandRow, argv: list[bytes]) -> None:
+        """Logs the same, for the run that counts."""
+        if self.check(session, row, argv, "lua") is None:
+            self.unnamed_refusal(session, row, argv, "lua")
+
     def unnamed_refusal(
         self, session: Session, row: CommandRow, argv: list[bytes], context: str = "toplevel"
     ) -> ClientError | None:

@@ -257,12 +257,12 @@ class Scripting(Surroundings):
         session, acl = self.caller, self.acl
         if self.bounds is not None:
             self.bounds.check(row, argv)
-        if session is None or session is self.nobody:
+        if session is None or session.user is None:
             return None
-        denied = acl.check(session, row, list(argv), "lua")
-        if denied is not None:
-            return ClientError(f"ERR ACL failure in script: {acl.text_of(session, row, denied)}")
-        return acl.unnamed_refusal(session, row, list(argv), "lua")
+        refusal = acl.script_refusal(session, session.user, row, list(argv))
+        if refusal is not None:
+            self._show(partial(acl.note_script_denial, session, row, list(argv)))
+        return refusal
 
     def is_permitted(self, row: CommandRow, argv: Sequence[bytes]) -> bool:
         user = None if self.caller is None else self.caller.user

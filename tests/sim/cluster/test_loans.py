@@ -161,6 +161,13 @@ def test_a_leader_denies_what_the_user_may_not_do_and_the_clients_node_logs_it_o
     check_denials(node, keys)
 
 
+def test_a_denial_is_logged_once_though_its_script_runs_again():
+    world = world_with_app()
+    text = "redis.pcall('DEL', 'b') return redis.call('INCR', 'c')"
+    assert as_app(world, THIRD, script("b", text=text)) == [1]
+    assert [entry[1] for entry in world.ask(THIRD, "ACL LOG")] == [1]
+
+
 def test_a_script_that_waits_for_a_leader_gains_no_rights_when_its_user_is_deleted():
     world = world_with_app()
     client = world.send(THIRD, "AUTH app secret")
