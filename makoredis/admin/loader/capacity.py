@@ -93,6 +93,11 @@ class Capacity:
     def least(self, field: str) -> int:
         return min(node.number(field) for node in self._nodes)
 
+    def cold_limit(self) -> int:
+        """The least `maxmemory` of the nodes that have cold values; 0 if there is none."""
+        limits = [node.number("maxmemory") for node in self._nodes if node.info.get("cold_values", "no") != "no"]
+        return min(filter(None, limits), default=0)
+
     def shortage(self, sizes: Sizes, parameters: dict[str, str], *, flushes: bool, may_evict: bool = False) -> str:
         """Why keys do not fit, with the remedy; empty if they do.
 

@@ -17,7 +17,7 @@ from makoredis.admin.loader.sizes import Sizes
 from makoredis.admin.loader.target import APPENDS, ORDINARY_REMEDY, Request, Target
 from makoredis.data.rdb.file import Entry
 from makoredis.data.slots import slot_of
-from makoredis.data.values import Value
+from makoredis.data.values import List, Stream, Value
 from resp.replies import Error, Reply
 
 BATCH_BYTES = 512 << 10
@@ -27,6 +27,8 @@ REQUEST_BYTES_MAX = 2_800_000_000
 WHOLE_BYTES_MAX = 32 << 20
 WHOLE_LENGTH_MAX = 500_000
 """A value with more bytes, or a collection with more elements, is sent in pieces."""
+PAGED_SHARE, PAGED_BYTES_MIN = 16, 1 << 20
+"""So is a list or stream above one part in so many of `maxmemory`, if the target has cold values."""
 RESTRICTED_FACTOR = 12
 """Pieces need more commands than RESTORE, so a user who may lack some gets them only for so much larger values."""
 _PROBE_ERROR = b"ERR Invalid TTL"
@@ -77,7 +79,15 @@ class Load:
         factor = RESTRICTED_FACTOR if self._is_restricted else 1
         if isinstance(value, bytes | bytearray):
             return len(value) > factor * WHOLE_BYTES_MAX and len(value) <= self._string_bytes_max
-        return len(value) > factor * WHOLE_LENGTH_MAX or content_bytes(value) > factor * WHOLE_BYTES_MAX
+        if len(value) > factor * WHOLE_LENGTH_MAX or (size := content_bytes(value)) > factor * WHOLE_BYTES_MAX:
+            return True
+        may_be_paged = isinstance(value, List | Stream) and size > PAGED_BYTES_MIN and not self._is_restricted
+        return may_be_paged and 0 < self._cold_limit < PAGED_SHARE * size
+
+    @cached_property
+    def _cold_limit(self) -> int:
+        """A node has several copies of a RESTORE at once, but pages out pieces as they come."""
+        return Capacity(self.target).cold_limit()
 
     @cached_property
     def _string_bytes_max(self) -> int:
