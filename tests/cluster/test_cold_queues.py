@@ -10,9 +10,11 @@ from threading import Event, Thread
 import pytest
 import redis
 
+from makoredis.admin.loader.requests import payload_of
 from makoredis.admin.makoctl import main
 from makoredis.data.rdb.file import Entry, read_file
 from makoredis.data.slots import slot_of
+from makoredis.data.values import List
 from tests.cluster.processes import ROOT, WAIT_SECONDS, Cluster, wait_for
 from tests.cluster.test_cold_values import COLD, LIMIT, anonymous_bytes, value_of
 from tests.cluster.test_standby import catch_up, following
@@ -112,6 +114,32 @@ def test_slow_readers_get_them_whole_within_the_limit(new_server):
     assert readers[1].read_response() == entries == readers[2].read_response()[::-1]
     peak.check()
     wait_for(lambda: client.info("memory")["values_on_disk_bytes"] == 0, "the pages are released")
+
+
+def test_a_restore_stays_within_the_limit(new_server, tmp_path):
+    source, file = new_server(durability="interval").start(), str(tmp_path / "backup")
+    fill(source.client(), 1200)
+    assert main(["--port", str(source.port), "backup", file]) == 0
+    target = new_server(durability="interval", parameters=BOUNDED).start()
+    peak = Peak(target.pid)
+    assert main(["--port", str(target.port), "restore", file]) == 0
+    check(target.client(), count=1200)
+    peak.check()
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("policy", ["noeviction", "allkeys-lru"])
+def test_the_copies_of_a_long_restore_command_do_not_count_as_keys(tmp_path, policy):
+    parameters = COLD | {"maxmemory": "12mb", "maxmemory-policy": policy}
+    with Cluster(tmp_path, 3, shards=3, parameters=parameters, election_ms=3000, heartbeat_ms=250) as cluster:
+        clients = [node.client() for node in cluster.start().wait_spread().nodes]
+        assert clients[0].mset({f"key{number}": "v" for number in range(100)})
+        clients[0].restore("{b}list", 0, payload_of(List([*map(value_of, range(2000))])))
+        for _ in range(10):
+            for client in clients:
+                assert client.info("memory")["mem_account_keys"] < 12 << 20 and client.set("{a}other", "v")
+            time.sleep(0.3)
+        assert clients[0].dbsize() == 102
 
 
 def test_a_list_from_before_the_setting_is_paged_out(new_server):

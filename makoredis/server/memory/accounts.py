@@ -29,6 +29,8 @@ REPLY_BYTES = 250
 LONG_ROW_COPIES = 3
 LONG_ROW_SECONDS = 30.0
 """Under a memory limit, a checkpoint has deleted a long entry by then."""
+PASSING_COPIES = 8
+"""Of a long entry: message, record, value and checkpoint, the disk's batches of these, and their spare room."""
 _IDLE_WAITS = (None, Wait.KEYS, Wait.PAUSE, Wait.MEMORY)
 
 
@@ -55,6 +57,7 @@ class MemoryAccounts:
         self._tracking = tracking
         self._interpreter = interpreter
         self._long_row_bytes, self._long_row_until = 0, 0.0
+        self._passing_row_bytes, self._passing_until = 0, 0.0
 
     def release_arguments(self) -> None:
         """Between turns only the name of a client's last command is needed. Its values may or may not be data too."""
@@ -79,13 +82,25 @@ class MemoryAccounts:
 
     def table_buffer_bytes(self) -> int:
         """At most what LevelDB takes to write a long log entry into a table, which it does not report."""
-        node, now = self._node, self._node.now()
-        if node.disk.long_row_bytes or now > self._long_row_until:
-            kept = self._long_row_bytes if now <= self._long_row_until else 0
-            self._long_row_bytes, self._long_row_until = max(kept, node.disk.long_row_bytes), now + LONG_ROW_SECONDS
-            node.disk.long_row_bytes = 0
-        is_possible = self._long_row_bytes > 0 and node.store.is_open and node.store.engine.is_writing_table()
+        self._note_long_row()
+        store = self._node.store
+        is_possible = self._long_row_bytes > 0 and store.is_open and store.engine.is_writing_table()
         return LONG_ROW_COPIES * self._long_row_bytes if is_possible else 0
+
+    def passing_bytes_max(self, row_bytes_min: int) -> int:
+        """At most what the copies of a recent long entry take that are in no account; 0 unless it is that long."""
+        self._note_long_row()
+        is_passing = self._passing_row_bytes > row_bytes_min and self._node.now() <= self._passing_until
+        return PASSING_COPIES * self._passing_row_bytes if is_passing else 0
+
+    def _note_long_row(self) -> None:
+        now, size = self._node.now(), self._node.disk.long_row_bytes
+        self._node.disk.long_row_bytes = 0
+        if size or now > self._long_row_until:
+            kept = self._long_row_bytes if now <= self._long_row_until else 0
+            self._long_row_bytes, self._long_row_until = max(kept, size), now + LONG_ROW_SECONDS
+        if size and (2 * size > self._passing_row_bytes or now > self._passing_until):
+            self._passing_row_bytes, self._passing_until = size, now + LONG_ROW_SECONDS
 
     def is_working(self) -> bool:
         """Whether a request may be under way. Its stages hold copies of values for a moment, in no account."""

@@ -25,6 +25,7 @@ from collections import deque
 from dataclasses import asdict
 from functools import partial
 from math import ceil
+from random import Random
 
 from makoredis.base.ids import NodeId, ShardId
 from makoredis.base.levels import CLIENT_MEMORY
@@ -64,6 +65,8 @@ WRITTEN_SHARE, WRITTEN_BYTES_MIN = 16, 1 << 20
 SKIP_SECONDS, SKIP_SHARE = 0.01, 64
 """While values can go cold, turns skip the work for so long, or until so much of the limit is read or written."""
 QUERY_SHARE = 4
+PASSING_SHARE = 4
+"""With cold values, an entry of one part in so many of the limit has the keys judged by a sample while it passes."""
 SAMPLE_ERROR_FACTOR = 2
 SLACK_SHARE = 1024
 """Once memory is above the limit, so much of the limit is freed besides, so that not every turn has to evict."""
@@ -254,7 +257,18 @@ class Eviction:
         if freed:
             self._usage.note_eviction(freed, 0)
         self._goes_on = self.cold.has_more or self.conditions.holds_writes
-        return self.cold.is_exhausted
+        if not self.cold.is_exhausted or self.conditions.is_out_of_memory:
+            return self.cold.is_exhausted
+        used = self._usage.estimate(version)
+        return used <= self.limit or used - self._passing_bytes(used) > self.limit
+
+    def _passing_bytes(self, data_bytes: int) -> int:
+        """How much of what counts as data may be copies of a long entry on its way."""
+        most = self.accounts.passing_bytes_max(self.limit // PASSING_SHARE) if self.limit and self.cold.is_on else 0
+        if most:
+            spaces = self.node.spaces()
+            data_bytes -= STARTUP_BYTES + sum(sampled_bytes(space, Random(0)) for space in spaces)
+        return max(0, min(most, data_bytes))
 
     def _can_evict(self) -> bool:
         """Whether this node holds a key that the policy lets go, whoever leads its shard, and whether that helps."""
@@ -286,12 +300,15 @@ class Eviction:
         buffers, memory = self.accounts.buffers(), self.memory
         replaced = sum(map(replaced_bytes, self.node.shards.snapshot.local.values()))
         data = max(0, memory.used() - buffers.total() - replaced)
+        passing = self._passing_bytes(data)
+        data -= passing
         values = min(data, self.cold.droppable_bytes())
         return {
             "values": values,
             "keys": data - values,
             **asdict(buffers),
             "log": buffers.log + replaced,
+            "in_flight": buffers.in_flight + passing,
             "interpreter": memory.interpreter_bytes + memory.static_bytes - STARTUP_BYTES,
         }
 
