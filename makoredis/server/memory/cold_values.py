@@ -40,6 +40,8 @@ SWEEP_SECONDS = 0.001
 """Of one turn; ten times as much above the limit."""
 STUCK_SECONDS = 3.0
 """Writers do not wait for checkpoints that have stood still so long: they get the errors that say why."""
+VAIN_SWEEPS_MAX = 2
+"""One before a checkpoint and one behind it. Further sweeps that find little do not prolong that wait."""
 SAMPLES = 8
 ACCOUNT_SAMPLES = 512
 VALUE_SHARE = 0.75
@@ -88,6 +90,8 @@ class ColdValues:
         """Checkpoints and reads when a sweep began that found little. Until there are more, the next one would too."""
         self._began = (0, 0)
         self._moved_at = 0.0
+        self._vain_sweeps = 0
+        """Those that have found little since memory was last freed, or a checkpoint written."""
         self._spared_bytes_min = inf
         """A value of this size is not dropped while it is in use."""
         self._has_spared = False
@@ -149,8 +153,9 @@ class ColdValues:
             self._ask_for_checkpoints()
         keepers, now = self._node.keepers, self._node.now()
         keepers.is_short_of_memory = used - freed > limit and not self.is_exhausted
-        is_moving = freed or self.has_more or any(each.has_more for each in self._checkpointers())
-        if is_moving or not keepers.is_short_of_memory:
+        if freed or any(each.has_more for each in self._checkpointers()) or not keepers.is_short_of_memory:
+            self._moved_at, self._vain_sweeps = now, 0
+        elif self.has_more and self._vain_sweeps < VAIN_SWEEPS_MAX:
             self._moved_at = now
         self._hold_writes(keepers.is_short_of_memory and now < self._moved_at + STUCK_SECONDS)
         return freed
@@ -168,7 +173,7 @@ class ColdValues:
 
     def _relax(self) -> None:
         self.is_exhausted = self.has_more = self._node.keepers.is_short_of_memory = False
-        self._goals, self._moved_at = None, self._node.now()
+        self._goals, self._moved_at, self._vain_sweeps = None, self._node.now(), 0
         self._hold_writes(False)
 
     def _hold_writes(self, is_held: bool) -> None:
@@ -199,7 +204,8 @@ class ColdValues:
                     continue
                 latest = map(state.space.by_id[db].stored, islice(reversed(keys), SAMPLES))
                 values = [each for each in latest if each is not None and not isinstance(each, Cold)]
-                sizes = [memory_bytes(each) for each in values if is_paged(each) or marker_for(each, VALUE_BYTES_MIN)]
+                sizes = [resident_bytes(each) for each in values if isinstance(each, Paged) and each.is_paged]
+                sizes += [memory_bytes(each) for each in values if marker_for(each, VALUE_BYTES_MIN)]
                 size += sum(sizes) * len(keys) // max(1, min(len(keys), SAMPLES))
         return size
 
@@ -249,6 +255,7 @@ class ColdValues:
             self._sweep = None
             if self._found_bytes < little_bytes:
                 self._swept = self._began
+                self._vain_sweeps += 1
                 self.is_exhausted |= self._is_behind_checkpoint and self._goals is not None
                 break
         return freed
