@@ -27,7 +27,18 @@ def freeze_data(phase: str, info: dict[str, int]) -> None:
     """Before each collection: freezes everything if the two young generations hold much."""
     if phase != "start":
         return
-    young = gc.get_objects(0) + gc.get_objects(1)
-    lengths = [len(each) for each in young if type(each) is dict or type(each) is list]
-    if len(young) + sum([length for length in lengths if length > LONG_ITEMS]) > REFERENCES_MAX:
+    if _is_much(gc.get_objects(0) + gc.get_objects(1)):
         gc.freeze()
+
+
+def collect_if_quick() -> None:
+    """A former leader's state is a cycle: few objects, which start no collection, but they may hold long values."""
+    if not _is_much(gc.get_objects()):
+        gc.collect()
+
+
+def _is_much(objects: list[object]) -> bool:
+    if len(objects) > REFERENCES_MAX:
+        return True
+    lengths = [len(each) for each in objects if type(each) is dict or type(each) is list]
+    return len(objects) + sum([length for length in lengths if length > LONG_ITEMS]) > REFERENCES_MAX

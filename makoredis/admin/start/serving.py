@@ -174,6 +174,7 @@ def _start(
         tell_others(address_file, "")  # a restarted container is not healthy before it has loaded its data
     collector.tame()
     server, recorder, web = start(config, settings, loaded)
+    server.reclaimer.collect_garbage = collector.collect_if_quick
     if address_file:
         host, port, has_tls = server.listeners.bound_address()
         tell_others(address_file, f"{host} {port} {'tls' if has_tls else 'plain'}\n")

@@ -20,7 +20,7 @@ from collections import deque
 from collections.abc import Callable, Iterator
 from threading import Thread
 
-from makoredis.cluster.group.log_owner import Written
+from makoredis.cluster.group.log_owner import Written, nothing
 from makoredis.cluster.node import Node
 from makoredis.cluster.state.budget import budget_for
 from makoredis.server.memory.eviction import Eviction
@@ -74,6 +74,11 @@ class Reclaimer:
         self.clock = clock
         self.eviction = eviction
         self.rates = rates
+        self.collect_garbage: Callable[[], None] = nothing
+        """Set by whoever owns the process. It is called only under a memory limit, where garbage counts as keys."""
+        self._states: set[int] = set()
+        """The identities of the shards' states at the last look."""
+        self._is_garbage_due = False
         self._steps: Iterator[None] | None = None
         self._is_requested = False
         self._flushes: list[Thread] = []
@@ -213,6 +218,7 @@ class Reclaimer:
         self._quiet_looks = self._quiet_looks + 1 if version == self._version else 0
         self._looked_at, self._written_bytes, self._version = now, written, version
         node.keepers.expire_history(self.clock.wall_us)
+        self._look_for_garbage()
         if not self._may_use_store():
             return
         if self._quiet_looks == SETTLING_LOOKS:
@@ -235,6 +241,13 @@ class Reclaimer:
         elif self._is_short():
             self.eviction.disk.note_reclaim()
 
+    def _look_for_garbage(self) -> None:
+        """Collects at the look after a leadership or a replica has ended; its last users are gone by then."""
+        states = {id(each) for each in self.node.shards.snapshot.local.values()}
+        if self._is_garbage_due and self.eviction.limit:
+            self.collect_garbage()
+        self._is_garbage_due, self._states = not self._states <= states, states
+
     def _measure(self, now: float) -> None:
         started = time.thread_time()
         self._data_bytes = max(0, self.eviction.counted_bytes())
@@ -253,6 +266,8 @@ class Reclaimer:
         while keepers.is_busy() or not keepers.is_clean():
             yield
         keepers.release_history(self._data_bytes)
+        if self.eviction.limit:
+            self.collect_garbage()
         for space in node.spaces():
             for database in space.by_id:
                 database.shrink(self.clock.now_ms)

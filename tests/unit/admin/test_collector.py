@@ -47,3 +47,17 @@ for _ in range(collector.THRESHOLDS[0]):
     Cycle()
 assert first() is None and gc.get_freeze_count() <= frozen
 """)
+
+
+def test_old_garbage_is_collected_on_request_unless_that_would_take_long():
+    run("""
+cycle = Cycle()
+first = weakref.ref(cycle)
+gc.collect(1)
+del cycle
+collector.collect_if_quick()
+assert first() is None
+second, data = weakref.ref(Cycle()), [b"member"] * collector.REFERENCES_MAX
+collector.collect_if_quick()
+assert second() is not None and is_collected(data)
+""")
