@@ -3,8 +3,8 @@
 from makoredis.base.errors import StorageError
 
 REPAIR_ADVICE = (
-    "if there are other replicas, start this node with --repair; otherwise stop it, and restore a backup into an empty "
-    "directory or keep the readable keys with `makoredis salvage DIR`"
+    "if there are other replicas, start this node with --repair unless it now repairs itself; otherwise stop it, and "
+    "restore a backup into an empty directory or keep the readable keys with `makoredis salvage DIR`"
 )
 
 
