@@ -44,7 +44,9 @@ class Keepers:
 
     def remove(self, shard: ShardId) -> None:
         """Stops those of a shard whose replica is destroyed."""
-        self.of.pop(shard).close()
+        snapshots = self.of.pop(shard)
+        snapshots.close()
+        snapshots.checkpointer.pages.close()
 
     def tick(self, log_bytes_max: int, disk: DiskState, *, is_refusing: bool) -> None:
         """Goes on with what is under way, and begins a checkpoint of each group whose log is longer than that.

@@ -13,7 +13,7 @@ from time import perf_counter
 from typing import Any
 from weakref import WeakValueDictionary
 
-from makoredis.base.errors import StorageError
+from makoredis.base.errors import StorageError, Unreadable
 from makoredis.base.ids import ShardId
 from makoredis.base.levels import COLD_PARTS
 from makoredis.cluster.group.log_owner import Disk, Written, nothing
@@ -96,6 +96,12 @@ class PageStore:
         self.cache_bytes_max = CACHE_BYTES_MAX
         self.value_count = self.stored_bytes = 0
         self.is_disk_full = False
+        self._is_closed = False
+
+    def close(self) -> None:
+        """The replica is deleted, with its pages. A later one of the same shard uses their numbers again."""
+        self._is_closed, self._cache_bytes = True, 0
+        self._cache.clear()
 
     def is_used(self, config: DataConfig) -> bool:
         """Whether the forms of feature level `COLD_PARTS` are written."""
@@ -120,7 +126,7 @@ class PageStore:
         return value.is_paged or paging.resident_bytes(value, least) >= least
 
     def has_room(self) -> bool:
-        return self._store.is_open and not self.is_disk_full
+        return self._store.is_open and not self.is_disk_full and not self._is_closed
 
     def is_held(self) -> bool:
         return self._unwritten_bytes >= UNWRITTEN_BYTES_MAX
@@ -189,6 +195,8 @@ class PageStore:
         """Raises: Unreadable."""
         if content.unwritten is not None:
             return content.unwritten
+        if self._is_closed:
+            raise Unreadable(f"this node has deleted its replica of shard {self.shard} while a value of it was read")
         started = perf_counter()
         try:
             part = pages.read_page(self.reader, self.shard, content.number)

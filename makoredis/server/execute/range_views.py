@@ -42,7 +42,7 @@ class RangeViews:
         try:
             elements, following = long.piece(cursor)
         except Unreadable as error:
-            console.log("error", str(error))
+            console.log("error" if error.__cause__ else "warning", f"a long reply ends early: {error}")
             return RangePiece(placeholder, 0)
         self._ranges[placeholder] = (long, self._node.now() + IDLE_SECONDS)
         data = encode(elements, RESP2).partition(b"\r\n")[2]  # strings and arrays are the same in RESP3

@@ -6,6 +6,7 @@ after its first piece, the connection is closed: the protocol has no way to end 
 
 from collections import deque
 
+from makoredis.base import console
 from makoredis.base.ids import NodeId
 from makoredis.cluster.group.log_owner import nothing
 from makoredis.cluster.net.batch_messages import RangePiece, RangeRequest
@@ -20,12 +21,14 @@ from makoredis.server.turn.agenda import LONG_REPLIES, Agenda
 RESEND_SECONDS = 2.0
 PATIENCE_SECONDS = 30.0
 """For one piece from another node."""
+RECONNECT_SECONDS = 1.0
+"""A node is gone if it has had no connection for so long."""
 
 
 class _Reply:
     """What one client has yet to get."""
 
-    def __init__(self, session: Session, data: bytes, ranges: list[tuple[int, bytes]]) -> None:
+    def __init__(self, session: Session, data: bytes, ranges: list[tuple[int, bytes]], now: float) -> None:
         self.session = session
         self.data = data
         self.ranges = deque(ranges)
@@ -34,6 +37,8 @@ class _Reply:
         self.asked_at = 0.0
         """When the next piece was first requested; 0: not yet."""
         self.resend_at = 0.0
+        self.connected_at = now
+        """When the node with the next piece was last seen connected."""
 
 
 class LongReplies:
@@ -52,12 +57,14 @@ class LongReplies:
             session.late_pushes = []
         shown = [each for each in ranges if not session.is_silent and each[1] in data]
         self._release([each for each in ranges if each not in shown])
-        self.replies.append(_Reply(session, data, shown))
+        self.replies.append(_Reply(session, data, shown, self._node.now()))
         self._agenda.announce(LONG_REPLIES)
 
     def end_turn(self) -> None:
         for reply in list(self.replies):
             session = reply.session
+            if reply.ranges and self._node.is_connected(NodeId(reply.ranges[0][0])):
+                reply.connected_at = self._node.now()
             if not reply.ranges or session.closed_reason is not None or session.is_lost:
                 self.replies.remove(reply)
                 self._release(list(reply.ranges))
@@ -72,8 +79,10 @@ class LongReplies:
         request = RangeRequest(placeholder, reply.cursor)
         if holder == self._node.settings.id:
             self._take(reply, self._views.answer(request))
+        elif now > reply.connected_at + RECONNECT_SECONDS:
+            self._take(reply, RangePiece(placeholder, 0), "there is no connection to node {}")
         elif reply.asked_at and now > reply.asked_at + PATIENCE_SECONDS:
-            self._take(reply, RangePiece(placeholder, 0))
+            self._take(reply, RangePiece(placeholder, 0), "node {} does not answer")
         elif now >= reply.resend_at:
             reply.asked_at, reply.resend_at = reply.asked_at or now, now + RESEND_SECONDS
             self._node.shards.send(NodeId(holder), request)
@@ -84,9 +93,11 @@ class LongReplies:
             if is_due and reply.ranges and reply.ranges[0] == (sender, piece.placeholder):
                 self._take(reply, piece)
 
-    def _take(self, reply: _Reply, piece: RangePiece) -> None:
+    def _take(self, reply: _Reply, piece: RangePiece, loss: str = "node {} no longer has the range") -> None:
         session, is_first = reply.session, not reply.cursor[0]
         if piece.cursor is None and not is_first:
+            reason = loss.format(reply.ranges[0][0])
+            console.log("warning", f"closed client {session.address} in the middle of a long reply: {reason}")
             self._clients.close(session, "the rest of a long reply is lost")
         elif is_first:
             before, _, reply.data = reply.data.partition(piece.placeholder)
@@ -95,6 +106,7 @@ class LongReplies:
             session.out.append(piece.data)
         session.want_flush()
         reply.asked_at = reply.resend_at = 0.0
+        reply.connected_at = self._node.now()
         if piece.cursor is not None and piece.cursor[0] < piece.count:
             reply.cursor = piece.cursor
         else:

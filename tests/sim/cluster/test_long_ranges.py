@@ -4,6 +4,7 @@ from random import Random
 
 import pytest
 
+from makoredis.base.errors import Unreadable
 from makoredis.commands import long_ranges
 from makoredis.server.execute import range_views
 from makoredis.server.request import long_replies
@@ -77,6 +78,24 @@ def test_a_lost_range_closes_its_connection(world, monkeypatch):
     world.node(1).crash()
     world.run(1000)
     assert client.session.closed_reason == "the rest of a long reply is lost" and b"PONG" not in client.replies
+
+
+def test_it_is_closed_soon_after_its_node_is_gone(world, monkeypatch):
+    lines = []
+    monkeypatch.setattr(long_replies.console, "log", lambda _, line: lines.append(line))
+    client = begun(world, "LRANGE b 0 -1")
+    world.node(1).crash()
+    world.run(1500)
+    assert client.session.closed_reason == "the rest of a long reply is lost"
+    assert any(line.endswith("middle of a long reply: there is no connection to node 1") for line in lines)
+
+
+def test_the_pages_of_a_removed_replica_are_not_called_damaged(world):
+    begun(world, "XRANGE {b}s - +")
+    [(long, _)] = world.node(1).server.handlers.views._ranges.values()
+    world.node(1).node.keepers.remove(1)
+    with pytest.raises(Unreadable, match=r"^this node has deleted its replica of shard 1 while [^;]*$"):
+        long.piece((0, b""))
 
 
 def test_one_that_is_lost_before_it_begins_is_an_error(world, monkeypatch):
