@@ -80,14 +80,12 @@ def test_a_lost_range_closes_its_connection(world, monkeypatch):
     assert client.session.closed_reason == "the rest of a long reply is lost" and b"PONG" not in client.replies
 
 
-def test_it_is_closed_soon_after_its_node_is_gone(world, monkeypatch):
-    lines = []
-    monkeypatch.setattr(long_replies.console, "log", lambda _, line: lines.append(line))
+def test_it_is_closed_soon_after_its_node_is_gone(world):
     client = begun(world, "LRANGE b 0 -1")
     world.node(1).crash()
     world.run(1500)
     assert client.session.closed_reason == "the rest of a long reply is lost"
-    assert any(line.endswith("middle of a long reply: there is no connection to node 1") for line in lines)
+    assert any("of a long reply: there is no connection to node 1" in line for line in world.node(2).lines)
 
 
 def test_the_pages_of_a_removed_replica_are_not_called_damaged(world):
