@@ -24,7 +24,7 @@ import time
 from collections import deque
 from dataclasses import asdict
 from functools import partial
-from math import ceil
+from math import ceil, inf
 from random import Random
 
 from makoredis.base.ids import NodeId, ShardId
@@ -68,6 +68,7 @@ QUERY_SHARE = 4
 PASSING_SHARE = 4
 """With cold values, an entry of one part in so many of the limit has the keys judged by a sample while it passes."""
 SAMPLE_ERROR_FACTOR = 2
+UNEXPLAINED_SECONDS = 3.0
 SLACK_SHARE = 1024
 """Once memory is above the limit, so much of the limit is freed besides, so that not every turn has to evict."""
 BEHIND_SHARE = 16
@@ -137,6 +138,7 @@ class Eviction:
         """To the disk, as of the last reading."""
         self._helps: bool | None = None
         """Whether evicting can end the present excess; judged once in a tick."""
+        self._full_since = inf
         self._beside_bytes = 0
         """History and storage, as of the last reading."""
         self._clients = clients
@@ -236,11 +238,18 @@ class Eviction:
             self._within_limit()
         self._keep_disk_budget()
         self.pressure.ask()
-        self.pressure.set_full(is_last_resort and not self._can_evict() and self._is_measured_above())
+        self._refuse_if(is_full=is_last_resort and not self._can_evict() and self._is_measured_above())
         has_room = not (is_last_resort or self._goes_on or self.disk.is_tight or node.durability is Durability.MEMORY)
         self._skips_until = now + SKIP_SECONDS if has_room and not node.keepers.is_short_of_memory else 0.0
         self._skips_below_bytes = node.disk.submitted_bytes + self.limit // SKIP_SHARE
         return self.evicted_count > count_before
+
+    def _refuse_if(self, *, is_full: bool) -> None:
+        """A cache refuses no write for a recent excess that its keys do not explain: that may be copies of writes."""
+        now = self.node.now()
+        self._full_since = min(self._full_since, now) if is_full else inf
+        may_pass = self._helps is False and self.limit > STARTUP_BYTES and now < self._full_since + UNEXPLAINED_SECONDS
+        self.pressure.set_full(is_full and not may_pass)
 
     def _note_loaded(self) -> None:
         reads = self.node.keepers.cold_reads
