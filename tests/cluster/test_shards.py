@@ -605,7 +605,7 @@ def test_everything_is_there_after_a_restart(tmp_path: Path) -> None:
 
 
 def test_clients_are_redirected_if_they_are_to_be(tmp_path: Path) -> None:
-    with Cluster(tmp_path, 3, redirect="moved", **SETTINGS).start() as cluster:
+    with Cluster(tmp_path, 3, redirect="moved", **SETTINGS).start().wait_spread() as cluster:
         plain = cluster[1].client()
         wait_for(lambda: plain.mset({A: 1, B: 1, C: 1}), "the shards have leaders")
 
@@ -620,6 +620,7 @@ def test_clients_are_redirected_if_they_are_to_be(tmp_path: Path) -> None:
 
         wait_for(lambda: len(answers()) == 2, "two shards are led elsewhere")
         client = redis.RedisCluster(port=cluster[2].port, host="127.0.0.1", socket_timeout=40)
+        wait_for(lambda: client.nodes_manager.initialize() or len(client.get_primaries()) == 3, "it knows the leaders")
         assert [client.incr(key) for key in (A, B, C)] == [2, 2, 2]
         # Asked of every master, and the answers put together.
         assert client.dbsize(target_nodes=client.PRIMARIES) == 3
