@@ -253,7 +253,7 @@ def test_a_full_cache_takes_back_its_backup_and_reports_evictions(node, file):
     assert "set maxmemory-policy to noeviction meanwhile" in refusal(node, file, "--match", "*")
     client.config_set("maxmemory-policy", "noeviction")
     assert restore(node, file, "--match", "*")["keys"] == outcome["keys"] == client.dbsize() - 1
-    client.delete(*[key for key in client.keys() if key != b"live"])
+    client.delete(*set(client.keys()) - {b"live"})
     client.config_set("maxmemory-policy", "allkeys-lru", "maxmemory", "2mb")
     assert "raise maxmemory to" in refusal(node, file, "--replace")
     client.config_set("maxmemory", "4mb", "maxmemory-policy", "noeviction")
