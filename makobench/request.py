@@ -25,8 +25,14 @@ class Request(NamedTuple):
     """Of the key that decides where a cluster-aware client sends it."""
 
 
+def packed(words: Command) -> bytes:
+    """Numbers are formatted here: hiredis crashes if a signal handler raises while it formats one."""
+    texts = tuple([word if isinstance(word, (str, bytes)) else str(word) for word in words])
+    return hiredis.pack_command(texts)  # type: ignore[arg-type]
+
+
 def prepare(kind: str, key: str, *commands: Command) -> Request:
-    data = b"".join([hiredis.pack_command(each) for each in commands])  # type: ignore[arg-type]
+    data = b"".join([packed(each) for each in commands])
     return Request(kind, data, len(commands), key_slot(key.encode()))
 
 

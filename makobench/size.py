@@ -7,12 +7,12 @@ from random import Random
 from time import monotonic, sleep
 from typing import Any
 
-import hiredis
 from redis import ResponseError
 
 from makobench.console import BenchError, Progress, log
 from makobench.machine import cpu_seconds, hardware, resident_bytes
 from makobench.report import table
+from makobench.request import packed
 from makobench.servers import Deployment, restarted, start_makoredis, start_redis, topology_of
 
 STRINGS, HASHES, MEMBERS, ENTRIES = 2_000_000, 300_000, 2_000_000, 1_000_000
@@ -206,7 +206,7 @@ def _connection(client: Any) -> Iterator[Any]:
 
 
 def _encoded(commands: list[Words]) -> list[bytes]:
-    return [b"".join(map(hiredis.pack_command, commands))]  # type: ignore[arg-type]
+    return [b"".join(map(packed, commands))]
 
 
 def _receive(connection: Any, count: int) -> None:

@@ -13,8 +13,9 @@ import pytest
 import redis
 
 from makobench import cli, results
-from makobench.request import PREFIX, command
-from makobench.suite import LAYOUTS, REDIS, SUMMARY_FILE, Summary
+from makobench.console import BenchError
+from makobench.request import PREFIX, command, prepare
+from makobench.suite import LAYOUTS, REDIS, SUMMARY_FILE, Summary, _time_limit
 from makobench.workloads.bank import Transfer
 from tests.bench.conftest import PROGRAM, makobench
 from tests.cluster.processes import wait_for
@@ -249,3 +250,10 @@ def test_the_suite_fills_the_whole_page(tmp_path):
     done = makobench("suite", "--quick", "--out", tmp_path / "results", *PROGRAM, timeout=700)
     assert done.returncode == 0, done.stderr
     assert not [name for name, value in Page(tmp_path / "results", tmp_path).write().items() if "–" in value]
+
+
+def test_a_time_limit_may_end_the_encoding_of_requests():
+    for _ in range(50):
+        with pytest.raises(BenchError), _time_limit(0.002):
+            while True:
+                prepare("", "key", ("SET", *range(100)))
