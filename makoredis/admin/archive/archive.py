@@ -177,15 +177,17 @@ class Archive:
             except Damaged as damage:
                 return damage
 
-        with ThreadPoolExecutor(READ_AHEAD) as pool:
-            ahead: deque[Future[bytes | Damaged]] = deque()
-            try:
-                for name in names:
-                    ahead.append(pool.submit(read, name))
-                    if len(ahead) == READ_AHEAD:
-                        yield ahead.popleft().result()
-                while ahead:
+        pool = ThreadPoolExecutor(READ_AHEAD)
+        ahead: deque[Future[bytes | Damaged]] = deque()
+        try:
+            for name in names:
+                ahead.append(pool.submit(read, name))
+                if len(ahead) == READ_AHEAD:
                     yield ahead.popleft().result()
-            except KeyboardInterrupt:
-                self.stop.set()  # or the threads would go on retrying
-                raise
+            while ahead:
+                yield ahead.popleft().result()
+        except KeyboardInterrupt:
+            self.stop.set()  # or the threads would go on retrying
+            raise
+        finally:  # the garbage collector may run this, in a thread that is starting, where a join would never return
+            pool.shutdown(wait=False, cancel_futures=True)
