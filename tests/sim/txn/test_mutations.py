@@ -35,7 +35,6 @@ AT_ONCE = [
 """Those that the first few seeds notice."""
 OF_THE_MODEL = {
     "in-place-late-copies": "connections do not repeat messages, and clients of several nodes are not gathered there",
-    "commit-in-newer-epoch": "elections take longer than a coordinator hopes",
     "commit-without-effects": "only the model loses commits on purpose; whole servers have a scenario for it",
     "serve-too-early": "a leader of Raft begins when all before its term is chosen, so it closes that alike",
 }
@@ -62,10 +61,10 @@ AT_ONCE_ON_REAL_CORES = [
     "step-down-as-is",
     "unlock-early",
 ]
-FIRST_SEEDS = {"commit-in-newer-epoch": 86, "in-place-pending-read": 101, "run-when-frozen": 17}
+FIRST_SEEDS = {"in-place-pending-read": 101, "run-when-frozen": 17}
 """Where none of the first seeds notices a mutation."""
 FIRST_SEEDS_ON_REAL_CORES = {"checkpoint-too-early": 14}
-IN_SCENARIOS = {"invert-timestamps", "invert-by-read", "release-early", "run-uncovered"}
+IN_SCENARIOS = {"invert-timestamps", "invert-by-read", "release-early", "run-uncovered", "commit-in-newer-epoch"}
 """Random runs do not get there; `test_scenarios.py` does."""
 
 

@@ -109,3 +109,23 @@ def follow_what_is_lost(machines):
 def test_a_run_depends_on_what_it_sees():
     assert not follow_what_is_lost(None)
     assert follow_what_is_lost(MUTATIONS["run-uncovered"]())
+
+
+def prepare_after_a_no(machines):
+    """Shard 2 lacks the prepare, and its no makes shard 3 abort. Then the prepare reaches its successor."""
+    scenario = Scenario(machines)
+    coordinator, cut_off = scenario.leader(1).coordinator, scenario.leader(2)
+    cut_off.is_cut = True
+    scenario.send("+1:a +2:b +3:c", is_independent=False)
+    scenario.wait()
+    [attempt] = coordinator._by_id.values()
+    assert sorted(attempt.votes) == [1, 3]
+    scenario.leader(3).participants[3].abort(attempt.id, attempt.started_ts)
+    scenario.world.end_epoch(2, scenario.world.groups[2].term)
+    cut_off.is_cut = False
+    return scenario.simulation.run()
+
+
+def test_a_successor_refuses_the_prepare_that_its_predecessor_has_denied():
+    assert not prepare_after_a_no(None)
+    assert prepare_after_a_no(MUTATIONS["commit-in-newer-epoch"]())
