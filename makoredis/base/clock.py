@@ -9,6 +9,7 @@ from makoredis.base.ids import Timestamp
 
 AHEAD_US_MIN: Final = 10_000
 """Timestamps may be so far ahead of real time with exact clocks: each proposal takes a few microseconds."""
+PLACED_MAX: Final = 64
 
 
 class HybridClock:
@@ -17,7 +18,7 @@ class HybridClock:
     It also gives commands their time, which therefore follows the order of timestamps (docs/protocol.md, "Time").
     """
 
-    __slots__ = ("ahead_us_max", "fixed_ts", "last", "now_us", "shown_us")
+    __slots__ = ("_placed", "ahead_us_max", "fixed_ts", "last", "now_us", "shown_us")
 
     def __init__(self, last: int = 0) -> None:
         self.last = last
@@ -29,6 +30,8 @@ class HybridClock:
         """The time of the running transaction."""
         self.shown_us = 0
         """The last time that TIME has given a script."""
+        self._placed: list[tuple[int, int]] = []
+        """The same for each of the last transactions that had a timestamp before their run, behind that timestamp."""
 
     def allow_offset(self, offset_us: int) -> None:
         """Wall clocks may differ by so much, and a new leader may start as far ahead of its own."""
@@ -55,13 +58,33 @@ class HybridClock:
         return self.now_us // 1000
 
     def show_us(self) -> int:
-        """The time for one script of that transaction: a later microsecond than any script has seen."""
-        is_taken = self.now_us <= self.shown_us <= self.now_us + self.ahead_us_max
-        self.shown_us = self.shown_us + 1 if is_taken else self.now_us
-        self.observe(self.shown_us)
-        return self.shown_us
+        """The time for one script of that transaction: a later microsecond than the scripts before it have seen."""
+        before_us = self.shown_before_us()
+        shown_us = before_us + 1 if self.now_us <= before_us <= self.now_us + self.ahead_us_max else self.now_us
+        if self.fixed_ts:
+            self.note_shown(shown_us, self.fixed_ts)
+        else:
+            self.shown_us = shown_us
+            self.observe(shown_us)
+        return shown_us
 
-    def note_shown(self, shown_us: int) -> None:
-        """A script on another node has seen this time, and has used keys of this shard."""
+    def shown_before_us(self) -> int:
+        """The last time that a script before the running transaction has seen.
+
+        One with a timestamp runs behind later ones on other keys. Those that ran in place on its keys are below it.
+        """
+        if not self.fixed_ts:
+            return self.shown_us
+        return max([shown_us for ts, shown_us in self._placed if ts <= self.fixed_ts], default=0)
+
+    def note_shown(self, shown_us: int, ts: int) -> None:
+        """A script has seen this time, or none if it is 0, in a transaction with that timestamp."""
+        if not shown_us:
+            return
+        placed = self._placed
+        if len(placed) > 0 and placed[-1][0] == ts:
+            shown_us = max(shown_us, placed.pop()[1])
+        placed.append((ts, shown_us))
+        del placed[:-PLACED_MAX]
         self.shown_us = max(self.shown_us, shown_us)
         self.observe(shown_us)

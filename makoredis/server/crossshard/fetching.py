@@ -218,7 +218,8 @@ class Fetching:
         if first.own_needs().is_escalated:
             values.read_other = LockedShards(self.shards, surveys, owner).read
         clock = self.clock.new_hybrid()
-        clock.fixed_ts, clock.shown_us = ts, max([each.shown_us for each in surveys.values()])
+        clock.fixed_ts = ts
+        clock.note_shown(max([each.shown_us for each in surveys.values()]), ts)
         scratch = self._try(group.members, group.owners, values, clock, run)
         if scratch.missing:
             return None

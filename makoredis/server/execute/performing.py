@@ -238,7 +238,7 @@ class Performer:
             access.note_uses(keys)
         refusal = self.conditions.leader_refusal(access.space) if operation.to_write else None
         participant = shards.leader_on(access.space)
-        names, shown_us = participant.awaited.names, participant.clock.shown_us
+        names, shown_us = participant.awaited.names, participant.clock.shown_before_us()
         awaited = [name for name in keys if name in names] if names else []
         shown_us = shown_us if self.node.levels.active >= SCRIPT_TIME else 0
         if operation.refuses_large and has_large(participant, keys, operation.known_ts):

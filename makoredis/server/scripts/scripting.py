@@ -167,7 +167,7 @@ class Scripting(Surroundings):
         if clock is None:
             return self.clock.wall_us
         if run is None:
-            return max(clock.now_us, min(clock.shown_us, clock.now_us + clock.ahead_us_max))
+            return max(clock.now_us, min(clock.shown_before_us(), clock.now_us + clock.ahead_us_max))
         self._time_us = self._time_us or clock.show_us()
         return self._time_us
 

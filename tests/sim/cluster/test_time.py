@@ -162,3 +162,18 @@ def test_a_mutation_is_noticed(monkeypatch, name, broken):
     with pytest.raises(AssertionError, match=r" then Sight"):
         for seed in range(12):
             deadlines.World(seed, 3).run()
+
+
+def test_a_script_at_its_place_sees_no_time_of_later_scripts_on_other_keys():
+    world = SpreadWorld()
+    world.slow = {(one, other): 10 * MS for one in world.members for other in world.members}
+    world.node(3).node.shards.coordinator.ways.is_contended = True
+    now = "local now = redis.call('TIME') return {redis.call('INCR', KEYS[1]), now[1] * 1000 + now[2] / 1000}"
+    script = world.send(3, ["EVAL", now, "2", "b", "c"])
+    world.run(3)
+    block = world.send(2, "MULTI", "INCR b", "PSETEX c 1000000 x", "PEXPIRETIME c", "EXEC")
+    while not (replies(script) and len(replies(block)) == 5):
+        world.send(1, ["EVAL", now, "1", "{b}other"])
+        world.run(2)
+    (first, seen_ms), (second, _, deadline_ms) = replies(script)[0], replies(block)[-1]
+    assert (first, second) == (1, 2) and seen_ms <= deadline_ms - 1_000_000

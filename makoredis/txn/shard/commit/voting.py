@@ -232,7 +232,7 @@ class Voting:
             state.abort(id, transaction.prepare.started_ts)
             return False
         state.want(decision.ts)
-        state.clock.note_shown(decision.shown_us)
+        state.clock.note_shown(decision.shown_us, decision.ts)
         by_shard = dict(decision.effects)
         effects = by_shard.get(state.shard, []) if by_shard else transaction.effects
         state.space.begins_long(len(effects))
