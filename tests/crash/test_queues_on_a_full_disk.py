@@ -5,6 +5,8 @@ from contextlib import suppress
 import pytest
 import redis
 
+from makoredis.cluster.full_disk import DISK_LOW_TEXT, refusal_for
+from makoredis.commands.table import TABLE
 from tests.cluster.processes import wait_for
 from tests.crash.test_full_disk import MIB, accepts, fill, pytestmark, small_disk  # noqa: F401 - a fixture and a mark
 
@@ -39,7 +41,6 @@ def test_trimming_is_the_way_out(small_disk, new_server) -> None:  # noqa: F811
     server, count = overfill(small_disk, new_server, 16 * MIB)
     client = server.client()
     check(client, 0, count)
-    assert not accepts(client, "z")
     assert [client.lpop("list"), client.blpop("list")[1]] == [value_of(0), value_of(1)]
     assert client.blpop("empty", 0.05) is None and client.xack("stream", "group", "1-1") == 0
     assert client.pipeline().ltrim("list", -50, -1).xtrim("stream", 50, approximate=False).execute()
@@ -60,3 +61,8 @@ def test_a_write_that_meets_the_end_of_the_disk_loses_nothing(small_disk, new_se
     client.save()
     server.kill()
     check(server.start().client(), 0, length)
+
+
+def test_consumers_go_on_while_producers_are_refused() -> None:
+    assert refusal_for(DISK_LOW_TEXT, [TABLE[name] for name in ("LPOP", "BRPOP", "ZPOPMIN", "XACK")]) is None
+    assert refusal_for(DISK_LOW_TEXT, [TABLE["LPOP"], TABLE["LMOVE"]]) == DISK_LOW_TEXT

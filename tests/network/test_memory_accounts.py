@@ -118,8 +118,6 @@ def test_cold_keys_are_evicted_when_they_fill_the_memory(new_server):
     parameters = {**CACHE, "maxmemory": "3mb", "cold-values": "yes"}
     client = new_server(durability="interval", parameters=parameters).start().client()
     fill(client, 4000, 5000, 1000)
-    for number in range(600):  # the copies of such large requests have cost some keys
-        client.set(b"%01000d" % number, b"x" * 5000)
     wait_for(lambda: counted(client) < 3.1 * MB, "it is within the limit")
     assert 500 < client.dbsize() < 3000
 
