@@ -74,6 +74,8 @@ class Archive:
         """What is wrong with the manifest, if its copy was read."""
         self._id = self._nonce = ""
         self._version: str | None = None
+        self._failed_since: float | None = None
+        """When an operation began that was reported as failing, and then given up."""
 
     def retried(self, operation: Callable[[], T], seconds_max: float = inf) -> T:
         """The result of an operation on the store, with exponential back-off."""
@@ -85,6 +87,8 @@ class Archive:
             except Unavailable as error:
                 now, is_lasting = time.monotonic(), isinstance(error, Misconfigured) and patience_seconds < inf
                 if is_lasting or now - began >= patience_seconds:
+                    if reported_at > -inf:
+                        self._failed_since = self._failed_since or began
                     raise Failed(str(error)) from None
                 if now - reported_at >= REPORT_SECONDS:
                     reported_at = now
@@ -93,8 +97,9 @@ class Archive:
                     raise Stopped from None
                 pause = min(2 * pause, RETRY_SECONDS_MAX)
             else:
-                if reported_at > -inf:
-                    report("info", f"{self.location} works again after {time.monotonic() - began:.0f} s")
+                since, self._failed_since = self._failed_since, None
+                if reported_at > -inf or since is not None:
+                    report("info", f"{self.location} works again after {time.monotonic() - (since or began):.0f} s")
                 return result
 
     # -- the manifest
