@@ -28,7 +28,8 @@ class Request(NamedTuple):
 def packed(words: Command) -> bytes:
     """Numbers are formatted here: hiredis crashes if a signal handler raises while it formats one."""
     texts = tuple([word if isinstance(word, (str, bytes)) else str(word) for word in words])
-    return hiredis.pack_command(texts)  # type: ignore[arg-type]
+    data: bytes = hiredis.pack_command(texts)  # type: ignore[arg-type]
+    return data
 
 
 def prepare(kind: str, key: str, *commands: Command) -> Request:
