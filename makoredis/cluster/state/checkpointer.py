@@ -62,8 +62,6 @@ ROW_OVERHEAD_BYTES = 160
 """What the objects of a captured row take beyond what it counts for in a batch."""
 COMMITTED_BYTES = 380
 """What a replica takes to remember that one transaction over several shards was committed."""
-LONG_BLOB_BYTES = 256 << 10
-"""A checkpoint's record stays in memory until the next one. It has the undecided transactions, with their values."""
 _SLOT_TABLE = (SLOT_TABLE_DB, SLOT_TABLE_KEY)
 
 
@@ -269,8 +267,6 @@ class ShardCheckpointer:
         size += key_set_bytes(state.written.changed_keys()) + self.table.tombstone_bytes()
         size += state.written.journals.memory_bytes() + state.written.watched_bytes()
         size += self.pages.memory_bytes()
-        if (blob_bytes := len(self.table.checkpoint.blob)) > LONG_BLOB_BYTES:
-            size += blob_bytes * 3 // 2  # the encoder does not give back its spare room
         if capture is not None:
             size += key_set_bytes(capture.changed.values()) + capture.memory_bytes()
         return size
