@@ -69,6 +69,8 @@ PASSING_SHARE = 4
 """With cold values, an entry of one part in so many of the limit has the keys judged by a sample while it passes."""
 SAMPLE_ERROR_FACTOR = 2
 UNEXPLAINED_SECONDS = 3.0
+KEPT_SHARE = 0.4
+"""With cold values, keys that take less of the limit are evicted only for an excess that has lasted so long."""
 SLACK_SHARE = 1024
 """Once memory is above the limit, so much of the limit is freed besides, so that not every turn has to evict."""
 BEHIND_SHARE = 16
@@ -389,6 +391,11 @@ class Eviction:
         if not self.exceeded_since:
             self.exceeded_since = time.monotonic()
         missing = self._usage.estimate(self.version()) - self.limit + self.limit // SLACK_SHARE
+        if self.cold.is_on and self.exceeding_seconds() < UNEXPLAINED_SECONDS:
+            missing = min(missing, self._sampled_bytes() - int(KEPT_SHARE * (self.limit - STARTUP_BYTES)))
+        if missing <= 0:
+            self._goes_on = True
+            return
         leads_any = self._divide(policy, missing, until, is_for_disk=False)
         self._goes_on = leads_any and self._usage.estimate(self.version()) > self.limit
 
