@@ -164,12 +164,13 @@ def test_a_mutation_is_noticed(monkeypatch, name, broken):
             deadlines.World(seed, 3).run()
 
 
-def test_a_script_at_its_place_sees_no_time_of_later_scripts_on_other_keys():
+@pytest.mark.parametrize("first", ["", "redis.call('GET', '{c}undeclared')"], ids=["declared", "inherited-place"])
+def test_a_script_at_its_place_sees_no_time_of_later_scripts_on_other_keys(first):
     world = SpreadWorld()
     world.slow = {(one, other): 10 * MS for one in world.members for other in world.members}
     world.node(3).node.shards.coordinator.ways.is_contended = True
     now = "local now = redis.call('TIME') return {redis.call('INCR', KEYS[1]), now[1] * 1000 + now[2] / 1000}"
-    script = world.send(3, ["EVAL", now, "2", "b", "c"])
+    script = world.send(3, ["EVAL", f"{first} {now}", "2", "b", "c"])
     world.run(3)
     block = world.send(2, "MULTI", "INCR b", "PSETEX c 1000000 x", "PEXPIRETIME c", "EXEC")
     while not (replies(script) and len(replies(block)) == 5):

@@ -155,8 +155,12 @@ class Voting:
         seen = state.pending.seen_by(locks)
         if ts:  # a lock on a run of keys sees all that is pending, but what is later is on other keys
             seen = [item for item in seen if item.record.ts < ts]
-        access = state.new_access()
-        transaction.results = state.program(access, prepare.part.operation)
+        outer_ts, state.clock.fixed_ts = state.clock.fixed_ts, ts  # an inherited place never becomes due
+        try:
+            access = state.new_access()
+            transaction.results = state.program(access, prepare.part.operation)
+        finally:
+            state.clock.fixed_ts = outer_ts
         if any(lock.is_exclusive for lock in locks):  # deletions of what has expired are for whoever holds it so
             transaction.effects, transaction.notices = list(access.effects), access.notices
         access.rollback()
