@@ -86,7 +86,8 @@ class Bench:
 
 
 @pytest.fixture
-def bench(data_path: Path) -> Iterator[Bench]:
+def bench(data_path: Path, monkeypatch) -> Iterator[Bench]:
+    monkeypatch.setattr("makoredis.storage.disk._seconds", float)  # one slow sync would end the direct writes
     opened = Bench(data_path)
     yield opened
     opened.close()
@@ -305,7 +306,6 @@ def test_a_direct_write_does_not_overtake_what_is_queued_or_not_taken(bench: Ben
     wait_for(disk, lambda: disk.queued_bytes == 0)
     assert not disk.write(put(3), 3), "the tokens before it are still to be taken"
     assert completed(disk, 4) == [0, 1, 2, 3]
-    disk.average_write_seconds = 0.0  # what it waited for the gate says nothing of the disk
     assert disk.write(put(4), 4)
     assert stored(bench.store) == [0, 1, 3, 4]
 
