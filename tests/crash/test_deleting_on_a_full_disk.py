@@ -1,6 +1,7 @@
 """Below `disk_free_bytes_min` deleting works, and gives the space back."""
 
 import os
+import shutil
 from contextlib import suppress
 from tempfile import NamedTemporaryFile
 
@@ -77,7 +78,8 @@ def test_a_cache_evicts_when_its_disk_fills(small_disk, new_server) -> None:  # 
     value = os.urandom(100_000)
     for number in range(3000):
         assert client.set(number, value) and client.get(0) == value
-    assert 600 < client.dbsize() < 1000 and client.exists(*range(2950, 3000)) == 50
+        assert shutil.disk_usage(small_disk).free > 8 * MIB, "without a ballast, a compaction that fails is the end"
+    assert 350 < client.dbsize() < 650 and client.exists(*range(2950, 3000)) == 50
 
 
 def test_a_cache_keeps_its_keys_when_others_leave_it_no_room(small_disk, new_server) -> None:  # noqa: F811

@@ -5,16 +5,22 @@ which takes the log, deleted rows and compactions. Evicting frees nothing before
 the size of the data, never by the free space. When half of the margin is used, a reclaim is due. At three quarters,
 writers wait for it.
 
+A compaction writes its tables before it deletes the old ones, and may rewrite all of a small store. So the room leaves
+half of a small disk free, even if `disk_free_bytes_min` and the ballast are set to less.
+
 If others have taken so much of the disk that no room is left, evicting would not help, and writes are refused.
 """
 
 from makoredis.cluster.node import Node
 from makoredis.server.state.conditions import Conditions
+from makoredis.storage.engine import WRITE_BUFFER_BYTES
 
 MARGIN_SHARE = 5
 MARGIN_BYTES_MIN = 512 << 20
 """The margin is one part in so many of the room, or this much, but at most half."""
 ROOM_BYTES_MIN = 16 << 20
+COMPACTION_BYTES_MAX = 12 * WRITE_BUFFER_BYTES
+"""LevelDB stops writes at twelve tables in its first level, and compacts them together."""
 LOOK_SECONDS = 0.02
 MEASURE_SECONDS = 1.0
 """The room does not change by the node's own writes."""
@@ -37,7 +43,7 @@ class DiskBudget:
         self._conditions = conditions
         self.capacity = 0
         self.is_tight = False
-        self._margin = 0
+        self._margin = self._compaction_bytes = 0
         self._look_due = self._measure_due = self._writable_at = 0.0
         self._reclaims_waited = 0
 
@@ -48,12 +54,10 @@ class DiskBudget:
         if now < self._look_due and not is_low:
             return False
         self._look_due = now + LOOK_SECONDS
-        spare = node.store.space.spare_bytes()
         if now >= self._measure_due:
             self._measure_due = now + MEASURE_SECONDS
-            room = node.store.disk_bytes()[0] + spare
-            self._margin = min(room // 2, max(room // MARGIN_SHARE, MARGIN_BYTES_MIN))
-            self.capacity = room - self._margin if room >= ROOM_BYTES_MIN else 0
+            self._measure()
+        spare = self._spare_bytes()
         is_short = is_low or spare < self._margin // 4
         if not is_short:
             self._reclaims_waited = 0
@@ -64,6 +68,19 @@ class DiskBudget:
         self.is_tight = may_help and (is_short or spare < self._margin // 2)
         self._conditions.hold_writes("disk", is_short and self.is_tight)
         return True
+
+    def _measure(self) -> None:
+        store = self._node.store
+        stored = store.disk_bytes()[0]
+        usable = stored + store.space.free_bytes() + store.space.reserve_bytes()
+        self._compaction_bytes = min(usable // 2, COMPACTION_BYTES_MAX)
+        room = stored + self._spare_bytes()
+        self._margin = min(room // 2, max(room // MARGIN_SHARE, MARGIN_BYTES_MIN))
+        self.capacity = room - self._margin if room >= ROOM_BYTES_MIN else 0
+
+    def _spare_bytes(self) -> int:
+        space = self._node.store.space
+        return min(space.spare_bytes(), space.free_bytes() + space.reserve_bytes() - self._compaction_bytes)
 
     def note_reclaim(self) -> None:
         """One has ended, or found no space to begin."""
