@@ -31,7 +31,7 @@ class HybridClock:
         self.shown_us = 0
         """The last time that TIME has given a script."""
         self._placed: list[tuple[int, int]] = []
-        """The same for each of the last transactions that had a timestamp before their run, behind that timestamp."""
+        """(timestamp, last time shown) of the latest transactions that had a timestamp before their run."""
 
     def allow_offset(self, offset_us: int) -> None:
         """Wall clocks may differ by so much, and a new leader may start as far ahead of its own."""

@@ -19,7 +19,7 @@ PIECE_BYTES = 256 << 10
 LONG_BYTES = 1 << 20
 """Of the pages that a range touches."""
 DELIVERY_SHARE = 4
-"""A consumer gets one part in so many of what a value may take in memory."""
+"""A delivery to a consumer takes at most 1/N of a value's memory limit."""
 
 Cursor = tuple[int, bytes]
 """How many elements are behind, and the id of the last one in a stream."""
@@ -73,7 +73,7 @@ def check_list(access: Access, value: List, start: int, stop: int, *, is_reply: 
 def check_stream(
     access: Access, value: Stream, ids: tuple[StreamId, StreamId], count: int, is_reverse: bool, *, is_reply: bool
 ) -> None:
-    """The same for a stream."""
+    """Before a range of a paged stream is read. Raises: LongRange if it `is_reply`, Unreadable."""
     if value.fitting_count(*ids, count, is_reverse, LONG_BYTES):
         if is_reply and _may_stream(access, value):
             paging.release(value)

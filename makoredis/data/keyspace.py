@@ -657,7 +657,7 @@ class Keyspace:
         self.staged: Database | None = None
         """The values that are on their way here (`makoredis.data.staging`); None until the first one."""
         self.outgoing: object | None = None
-        """The same for those on their way from here (an `Outgoing`); no part of the state."""
+        """The values that are on their way from here (an `Outgoing`); no part of the state."""
 
     def database(self, id: int) -> Database:
         """The one with this id, which may be that of the staged values."""

@@ -28,7 +28,7 @@ WHOLE_BYTES_MAX = 32 << 20
 WHOLE_LENGTH_MAX = 500_000
 """A value with more bytes, or a collection with more elements, is sent in pieces."""
 PAGED_SHARE, PAGED_BYTES_MIN = 16, 1 << 20
-"""So is a list or stream above one part in so many of `maxmemory`, if the target has cold values."""
+"""So is a list or stream above 1/N of `maxmemory`, if the target has cold values."""
 RESTRICTED_FACTOR = 12
 """Pieces need more commands than RESTORE, so a user who may lack some gets them only for so much larger values."""
 _PROBE_ERROR = b"ERR Invalid TTL"

@@ -141,7 +141,7 @@ class ShardReplay:
 
 
 class Group0Replay(ShardReplay):
-    """The same for group 0 of a backup in format 1 or 2. A payload begins with its index, which serves as timestamp."""
+    """Replays group 0 of a backup in format 1 or 2. A payload begins with its index, which serves as timestamp."""
 
     def __init__(self, head: BackupHead) -> None:
         super().__init__(0, b"", head.databases, Knowledge([]), 0)

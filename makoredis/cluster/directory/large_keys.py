@@ -24,10 +24,10 @@ from makoredis.txn.messages import Part
 from makoredis.txn.shard.slot_migration import BUSY, LOST, content, drop_staged, keys_in
 
 ABANDONED_TICKS = 600
-"""Staged values that stay the same for so long, 30 seconds, are deleted."""
+"""Staged values that are unchanged for this long, 30 seconds, are deleted."""
 STEPS_AHEAD_MAX = 8
 AHEAD_SHARE = 24
-"""Those steps get one part in so many of what a value may take in memory. A replica has each several times."""
+"""Those steps take at most 1/N of a value's memory limit. A replica has each several times."""
 DECLINED_STEPS_MAX = 60
 VAIN_PASSES_MAX = 5
 """After so many declined steps in a row, or passes that gain nothing, the delay is reported."""
@@ -62,7 +62,7 @@ def whole_bytes(replica: ShardReplica, space: Keyspace, name: Name) -> int | Non
 
 
 def large_values(replica: ShardReplica, space: Keyspace, position: int) -> dict[Name, Paged]:
-    """Those at a position that go in parts. Raises: Unmovable."""
+    """The values at a position that are sent in chunks. Raises: Unmovable."""
     names = [(db, key) for _, db, key in keys_in(space, position, position)]
     large = [name for name in names if whole_bytes(replica, space, name) is None]
     return {(db, key): cast(Paged, space.by_id[db].get(key)) for db, key in large}

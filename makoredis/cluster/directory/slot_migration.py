@@ -40,7 +40,7 @@ BATCH_BYTES = 128 * 1024
 LOOK_AGAIN_TICKS = 12_000
 """After so many, ten minutes, it is seen whether keys that could not go can now: that takes seconds."""
 READ_AGAIN_TICKS = 600
-"""The same for keys that could not be read, as while a store is reopened."""
+"""The retry interval for keys that could not be read, as while a store is reopened."""
 
 
 @dataclass(slots=True, eq=False)
@@ -57,7 +57,7 @@ class MoveTicket:
     """Of that value."""
     is_begun: bool = False
     sender: Sender | None = None
-    """If it has values that go in parts."""
+    """Set if the batch has values that are sent in chunks."""
     copy: Copy | None = None
     """One of those, if this is only a step of it."""
 

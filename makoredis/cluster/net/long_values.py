@@ -142,7 +142,7 @@ class LongValues:
             self._forget(self._ended.popleft())
 
     def keep_at_most(self, size: int) -> None:
-        """The same after `CROWDED_SECONDS` while more is in flight, or once another request has run
+        """Drops values early: after `CROWDED_SECONDS` while more is in flight, or once another request has run
         `SUPERSEDED_SECONDS` later. A kept value may be in a message on its way."""
         if len(self._ended) == 0:
             return

@@ -15,7 +15,7 @@ from resp.encode import RESP2, encode
 UNUSED_SECONDS = 30.0
 """A range is dropped if nobody asks for it, as when its request was rolled back."""
 IDLE_SECONDS = 600.0
-"""The same for one whose client has stopped reading. It keeps its pages on the disk."""
+"""A range is dropped if its client has stopped reading. Until then it keeps its pages on the disk."""
 
 
 class RangeViews:

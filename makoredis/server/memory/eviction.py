@@ -66,7 +66,7 @@ SKIP_SECONDS, SKIP_SHARE = 0.01, 64
 """While values can go cold, turns skip the work for so long, or until so much of the limit is read or written."""
 QUERY_SHARE = 4
 PASSING_SHARE = 4
-"""With cold values, an entry of one part in so many of the limit has the keys judged by a sample while it passes."""
+"""With cold values, an entry above 1/N of the limit has the keys judged by a sample while it passes."""
 SAMPLE_ERROR_FACTOR = 2
 UNEXPLAINED_SECONDS = 3.0
 KEPT_SHARE = 0.4

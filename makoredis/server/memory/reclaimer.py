@@ -49,7 +49,7 @@ MEASURING_SHARE = 500
 """While the data changes, one part in so many of the time is spent on measuring it at most."""
 MAPPED_BYTES_MAX = 32 << 20
 FREE_PAGES_SHARE = 16
-"""Above `maxmemory`, free pages are released whenever the process has grown by one part in so many of it."""
+"""Above `maxmemory`, free pages are released whenever the process has grown by 1/N of it."""
 FLUSHES_MAX = 8
 """Threads that flush the write buffer. Each may have to wait for a compaction of LevelDB's."""
 

@@ -264,7 +264,7 @@ def has_cold_values(directory: Path) -> bool:
 
 
 def stored_maxmemory(directory: Path) -> int:
-    """The same for the limit; 0: they have none."""
+    """The `maxmemory` in a data directory's settings; 0: they have none."""
     return int((_stored_entries(directory).get(b"maxmemory") or [b"0"])[0])
 
 
