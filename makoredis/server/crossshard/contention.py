@@ -84,13 +84,18 @@ class Contention:
             self._add_alone(member)
 
     def expose(self, names: list[Name]) -> None:
-        """These keys have made a group depend on a shard that none of its requests uses."""
+        """These keys have shown a group the pending work of a shard that none of its requests uses."""
         exposed = self._exposed
         for name in names[:EXPOSED_KEYS_MAX]:
             exposed.pop(name, None)
             exposed[name] = self._shards.turn_began + EXPOSED_SECONDS
         while len(exposed) > EXPOSED_KEYS_MAX or (exposed and next(iter(exposed.values())) < self._shards.turn_began):
             del exposed[next(iter(exposed))]
+
+    def is_exposed(self, group: Group) -> bool:
+        """Whether each of its requests has an exposed key."""
+        exposed = self._exposed
+        return len(exposed) > 0 and all(any(name in exposed for name in each.names) for each in group.members)
 
     def has_work(self) -> bool:
         """Whether `take` has something to do."""

@@ -137,6 +137,7 @@ class Scheduler:
             blocked=first.blocked_shards() if is_alone else (),
             uses_time=not group.is_fetched and (group.is_read_only or not is_independent) and uses_time(group),
             wants_exposed=group.is_shared and not first.is_roaming,
+            avoids_exposed=len(group.members) > 1 and not self.contention.is_exposed(group),
         )
 
     def _is_notifying(self) -> bool:
@@ -248,7 +249,7 @@ class Scheduler:
                 self._start(member)
             else:
                 others.append(member)
-        group.may_repeat = group.may_repeat or result.is_late
+        group.may_repeat = group.may_repeat or result.is_late or len(result.exposed) > 0
         self.contention.declined(group, others, set(result.blocked))
 
     def _ran(self, member: Member) -> None:

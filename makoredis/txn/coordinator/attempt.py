@@ -48,7 +48,7 @@ class Finished:
         self.is_contended = False
         """Whether it is a loan that was declined because others keep using its keys."""
         self.exposed: list[tuple[int, bytes]] = []
-        """The keys that have made it depend on further shards, if it has asked for them."""
+        """The keys through which it depends on further shards, or would have, if it has asked for them."""
 
 
 class Phase(IntEnum):
@@ -82,6 +82,7 @@ class Plan:
         self.is_mixed = False
         self.uses_time = False
         self.wants_exposed = False
+        self.avoids_exposed = False
         self.author = 0
         self.set_version = 0
         self.session = 0

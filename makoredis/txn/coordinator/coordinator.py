@@ -131,6 +131,7 @@ class Coordinator:
         blocked: Iterable[int] = (),
         uses_time: bool = False,
         wants_exposed: bool = False,
+        avoids_exposed: bool = False,
     ) -> None:
         """Starts a transaction. `Finished` with this ticket follows, in bounded time.
 
@@ -147,11 +148,12 @@ class Coordinator:
             blocked: the shards at which it will probably wait for a lock. The others are asked after them.
             uses_time: whether its parts show the time, or set deadlines. Then they need its timestamp to run.
             wants_exposed: see `Prepare`.
+            avoids_exposed: whether it is declined if it has such keys: only some of its clients use them.
         """
         plan = Plan(ticket, parts, is_read_only, combine)
         plan.is_independent, plan.is_tentative, plan.is_mixed = is_independent, is_tentative, is_mixed
         plan.uses_time, plan.author, plan.set_version = uses_time, author, self.knowledge.set_version
-        plan.wants_exposed = wants_exposed and self.confirms_results
+        plan.wants_exposed, plan.avoids_exposed = wants_exposed and self.confirms_results, avoids_exposed
         self.timeouts.set_limits(plan, since_us or self.now_us, result_bytes, combine_us)
         if is_independent and not is_read_only:
             plan.session = self._take_session()
@@ -517,19 +519,36 @@ class Coordinator:
         """Commits an independent transaction. Whatever it will see has a lower timestamp than its own."""
         plan, ts, proposals = attempt.plan, attempt.ts, attempt.proposals.values()
         vector = join([from_wire(each.vector) for each in proposals if len(each.vector) > 0])
-        if plan.is_tentative and not self.liveness.hears([shard for shard, _ in vector]):
+        further = [origin for each in proposals for origin in each.origins if origin[0] not in plan.parts]
+        if plan.is_tentative and self._would_hold_up(attempt, vector, has_further=len(further) > 0):
             self._decline(attempt)
             return
-        for proposal in proposals:
-            for origin in proposal.origins:
-                if origin[0] not in plan.parts and self._may_name(origin[0], origin[1]):
-                    vector[origin] = ts - 1
+        for origin in further:
+            if self._may_name(origin[0], origin[1]):
+                vector[origin] = ts - 1
         for origin in attempt.epochs:
             vector[origin] = ts
         self._note_author(attempt)
         self._decide(attempt, Phase.RUNNING, vector)
         attempt.results = {}
         self._send_commits(attempt)
+
+    def _would_hold_up(self, attempt: Attempt, seen: Vector, *, has_further: bool) -> bool:
+        """Whether what a group has seen would make some of its clients wait for a shard that they do not need.
+
+        Args:
+            has_further: whether places of transactions with other shards may come before its own.
+        """
+        plan = attempt.plan
+        if plan.wants_exposed and (
+            has_further or any(origin[0] not in plan.parts for origin in self.knowledge.open_part(seen))
+        ):
+            attempt.exposed = [name for each in attempt.proposals.values() for name in each.exposed]
+            attempt.exposed += [name for each in attempt.votes.values() for name in each.exposed]
+        if plan.avoids_exposed and len(attempt.exposed) > 0:
+            rare_branch("order: a group is given up for an exposed key")
+            return True
+        return not self.liveness.hears([shard for shard, _ in seen])
 
     def _may_name(self, shard: int, epoch: int) -> bool:
         """Whether a shard that does not take part is likely to get to a timestamp in this epoch."""
@@ -539,7 +558,8 @@ class Coordinator:
     def _commit(self, attempt: Attempt) -> None:
         """All shards have voted."""
         plan, votes = attempt.plan, attempt.votes
-        if plan.is_tentative and not self.liveness.hears([row[0] for vote in votes.values() for row in vote.vector]):
+        vector = join(from_wire(vote.vector) for vote in votes.values())
+        if plan.is_tentative and self._would_hold_up(attempt, vector, has_further=False):
             self._decline(attempt)
             return
         is_computed = plan.combine is not None or plan.conclude is not None
@@ -555,7 +575,6 @@ class Coordinator:
             self._decline(attempt)
             return
         attempt.ts = self._commit_ts(attempt)
-        vector = join(from_wire(vote.vector) for vote in votes.values())
         if not plan.is_read_only:
             join_into(vector, {(vote.shard, vote.epoch): attempt.ts for vote in votes.values()})
         self._note_author(attempt)
@@ -616,9 +635,6 @@ class Coordinator:
         if plan.is_read_only and phase is not Phase.RUNNING:
             # It has no effect; that no participant can say any more whether its locks were good, is no reason to wait.
             ends_us = min(ends_us, self.now_us + self.timeouts.phase_us(plan, is_queued=False))
-        if plan.wants_exposed and any(origin[0] not in plan.parts for origin in self.knowledge.open_part(vector)):
-            attempt.exposed = [name for each in attempt.proposals.values() for name in each.exposed]
-            attempt.exposed += [name for each in attempt.votes.values() for name in each.exposed]
         attempt.enter(phase, ends_us)
         attempt.vector, attempt.dependencies, attempt.facts_seen = vector, to_wire(vector), -1
         attempt.awaited, attempt.effects = list(attempt.dependencies), []

@@ -27,7 +27,19 @@ def test_they_share_no_group_with_a_request_that_sees_its_pending_work(seed):
     beside_a_neighbour(seed)
 
 
+def test_nor_when_that_work_is_seen_for_the_first_time():
+    bystanders.World(134807445).run()
+
+
+def test_a_group_that_is_kept_with_an_exposed_key_is_noticed(monkeypatch):
+    """keep-exposed-group"""
+    monkeypatch.setattr(Contention, "is_exposed", lambda contention, group: True)
+    with pytest.raises(AssertionError, match="a bystander has waited"):
+        bystanders.World(134807445).run()
+
+
 def test_a_shared_exposed_key_is_noticed(monkeypatch):
+    monkeypatch.setattr(Contention, "is_exposed", lambda contention, group: True)
     monkeypatch.setattr(Contention, "expose", lambda contention, names: None)
     with pytest.raises(AssertionError, match="a bystander has waited"):
         for seed in (14, 10, 20, 21):
