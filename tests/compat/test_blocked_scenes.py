@@ -119,8 +119,21 @@ def in_makoredis(world, scene):
     return found
 
 
-def compare(path, seeds):
-    scenes = [Scene(Random(seed)) for seed in seeds]
+class TwoPushes(Scene):
+    """Each block pushes to two keys of one shard, and writes to another shard. Keys are named in one order,
+    because Redis 7.0 pops from the key that became ready, and 7.2 from the first with an element."""
+
+    def __init__(self, rng):
+        super().__init__(rng)
+        self.keys = keys = ["{c}x", "{c}y", "{c}z"]
+        self.waiters = [["BLPOP", *sorted(rng.sample(keys, rng.randint(1, 2))), "0"] for _ in range(rng.randint(3, 6))]
+        pushes = [[["RPUSH", key, f"{key}{number}"] for key in sorted(rng.sample(keys, 2))] for number in range(2)]
+        self.steps = [[["MULTI"], *each, ["INCR", "a"], ["EXEC"]] for each in pushes]
+        self.steps += [[["LRANGE", key, "0", "-1"]] for key in keys]
+
+
+def compare(path, seeds, kind=Scene):
+    scenes = [kind(Random(seed)) for seed in seeds]
     expected = [in_redis(path, scene) for scene in scenes]  # before the simulation replaces the system
     world = SpreadWorld()
     for seed, scene, wanted in zip(seeds, scenes, expected):
@@ -131,6 +144,11 @@ def compare(path, seeds):
 @pytest.mark.parametrize("first", [0, 15, 30])
 def test_blocked_clients_are_served_as_in_redis(redis_server, first):
     compare(redis_server, range(first, first + 15))
+
+
+@pytest.mark.redis
+def test_waiters_keep_their_order_behind_a_block_with_several_pushes(redis_server):
+    compare(redis_server, range(12), TwoPushes)
 
 
 @pytest.mark.long

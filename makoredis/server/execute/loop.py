@@ -380,8 +380,7 @@ class Execution:
             nanos += [0] * (count + 2)
             return request.replies_of_step(at, answer)
         nanos.append(0)
-        is_bounded = self.is_bounded and request.kinds & (TIED | SCRIPT) != 0
-        found = self._bounded(request, at + 1, end, nanos) if is_bounded else self._calls(request, at + 1, end, nanos)
+        found = self._block_calls(request, at + 1, end, nanos)
         nanos.append(0)
         if found is None:
             return None
@@ -393,6 +392,16 @@ class Execution:
             self._call_before(request, end)
             request.sizes = [len(each) for each in found]
         return exec_replies(found)
+
+    def _block_calls(self, request: Request, first: int, end: int, nanos: list[int]) -> list[bytes] | None:
+        if not request.kinds & (TIED | SCRIPT):
+            return self._calls(request, first, end, nanos)
+        scripting = self.handlers.scripting
+        scripting.block = request.routes[first:end]
+        try:
+            return (self._bounded if self.is_bounded else self._calls)(request, first, end, nanos)
+        finally:
+            scripting.block = []
 
     def _bounded(self, request: Request, first: int, end: int, nanos: list[int]) -> list[bytes] | None:
         """Runs commands that may touch keys which they do not name. None: they went beyond this shard's free keys."""
@@ -457,9 +466,11 @@ class Execution:
         in_place, names = self.leader().in_place, request.names()
         if not in_place.is_free(names, is_exclusive=True):
             return Stop.DECLINED
-        touched = {(effect.db, effect.key) for effect in self.access.effects} if in_place.has_bound() else set()
-        if touched and any(name not in touched for name in in_place.awaited_shards(names)):
-            return Stop.DECLINED  # the others in this transaction would wait for those shards
+        if len(self.access.effects) > 0 and (awaited := in_place.awaited_shards(names)):
+            touched = [(effect.db, effect.key) for effect in self.access.effects if effect.key is not None]
+            inherited = NO_SHARDS.union(*in_place.awaited_shards(touched).values())
+            if not all(map(inherited.issuperset, awaited.values())):
+                return Stop.DECLINED  # the others in this transaction would wait for those shards
         reply = self._step(request, 0, self._begin(request), may_wait=False)
         if reply is None:
             block, self._block = self._block, None

@@ -25,7 +25,7 @@ from makoredis.data.access import Access
 from makoredis.server.acl.audit import event_of
 from makoredis.server.acl.control import AccessControl
 from makoredis.server.config.config import Config
-from makoredis.server.lookup.routes import NO_REPLY, Routes
+from makoredis.server.lookup.routes import NO_REPLY, Route, Routes
 from makoredis.server.notify.tracking import TrackingTable
 from makoredis.server.sessions.request import Request
 from makoredis.server.sessions.session import INTERNAL, Session
@@ -118,6 +118,9 @@ class Scripting(Surroundings):
         """The caller of the handler that runs now, or ran last."""
         self.request: Request | None = None
         """The one whose script runs now. Its result takes the errors to its client's node."""
+        self.block: list[Route] = []
+        """The commands of the MULTI block whose script runs now. If EXEC has admitted their writes, it has admitted the
+        script's too: a later refusal would leave half of the block."""
         self.block_clock: HybridClock | None = None
         """That of the transaction in which a MULTI block's commands on the server run now."""
         self._time_us = 0
@@ -276,10 +279,10 @@ class Scripting(Surroundings):
             return ClientError(self.disk_refusal)
         if is_write and self.config.data.is_standby:
             return READ_ONLY
-        if is_write and self.conditions.lacks_replicas():
+        if is_write and self.conditions.lacks_replicas() and not any(each.is_write for each in self.block):
             return NO_REPLICAS
         if denies_oom and self.conditions.lacks_memory(row or TABLE["EVAL"], argv or self.command):
-            return OUT_OF_MEMORY
+            return None if any("denyoom" in each.row.flags for each in self.block) else OUT_OF_MEMORY
         return None
 
     def run(self, row: CommandRow, argv: Sequence[bytes]) -> Reply:

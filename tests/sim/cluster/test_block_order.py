@@ -192,3 +192,22 @@ def test_an_eviction_is_logged_in_its_turn() -> None:
 def test_a_request_that_queues_for_locks_does_not_break_its_batch() -> None:
     """With synchronous execution, it queued for a key of a request that had been admitted already."""
     Throng(89387338).run()
+
+
+@pytest.mark.parametrize("is_script_first", [False, True])
+@pytest.mark.parametrize("key", ["{a}y", "b"])
+@pytest.mark.parametrize("lacking", ["memory", "replicas"])
+def test_a_script_is_not_refused_in_a_block_that_exec_has_admitted(lacking, key, is_script_first):
+    """The refusal begins while the block is on its way."""
+    world = SpreadWorld()
+    world.slow = {(one, other): 10_000 for one in world.members for other in world.members}
+    commands = [["INCR", "a"], ["EVAL", "return redis.call('INCR', KEYS[1])", "1", key]]
+    client = world.send(1, "MULTI", *commands[:: -1 if is_script_first else 1], "EXEC")
+    world.run(3)
+    for process in world.up():
+        if lacking == "memory":
+            process.deliver(lambda server=process.server: server.eviction.pressure.set_full(True))
+        else:
+            process.server.conditions.lacks_replicas = lambda: True
+    world.until(lambda: len(replies(client)) == 4)
+    assert replies(client)[-1] == [1, 1]
