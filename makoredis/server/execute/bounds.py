@@ -7,7 +7,7 @@ runs on its client's node if its caller matters: when it calls what its user may
 changes to what they have read.
 
 It is first tried in a batch (`leader`), within narrower bounds. Outside a batch it waits at the leader for a lock that
-it meets, a few times (`Participant.submit`).
+it meets, up to a limit (`Participant.submit`).
 """
 
 from collections.abc import Sequence

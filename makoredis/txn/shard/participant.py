@@ -59,8 +59,9 @@ from makoredis.txn.watermark.tracker import Knowledge
 IDLE_ADVANCE_US = 1_000_000
 """How often an idle shard follows the others' watermarks by itself, which costs every node a write each time. Whoever
 wants it sooner asks (`want`)."""
-RERUNS_MAX = 4
-"""So often a program waits for the lock of a key that it has not named. Then its result stands."""
+RERUNS_MAX = 32
+"""So often a program waits for the lock of a key that it has not named. Then its result stands, and its node
+locks all its keys across the network, which makes others meet more locks. So this is for starvation alone."""
 
 
 class Participant(ShardState):

@@ -60,8 +60,10 @@ def test_it_runs_before_the_next_holder_gets_its_other_keys(world: SpreadWorld) 
     assert replies(client) == [2] and "next" in world.participant(3).locks
 
 
-def test_a_script_that_keeps_meeting_locks_takes_its_own(world: SpreadWorld) -> None:
-    keys = [f"{{a}}{number}" for number in range(RERUNS_MAX + 1)]
+@pytest.mark.parametrize(("count", "takes_locks"), [(12, False), (RERUNS_MAX + 1, True)])
+def test_only_a_script_that_keeps_meeting_locks_takes_its_own(world: SpreadWorld, count, takes_locks) -> None:
+    """TPC-C's Stock-Level reads 200 unnamed keys, of which some are always lent."""
+    keys = [f"{{a}}{number}" for number in range(count)]
     for key in keys:
         lock(world, key)
     client = world.send(1, count_unnamed(*keys))
@@ -69,7 +71,7 @@ def test_a_script_that_keeps_meeting_locks_takes_its_own(world: SpreadWorld) -> 
         world.run(100)
         world.participant(3).unlock(key)
     world.run(200)
-    assert replies(client) == [len(keys) + 1] and world.info(1, "coordinated_attempts") > 0
+    assert replies(client) == [len(keys) + 1] and (world.info(1, "coordinated_attempts") > 0) == takes_locks
 
 
 def test_a_group_runs_for_as_long_as_it_has_waited(world: SpreadWorld, monkeypatch: pytest.MonkeyPatch) -> None:
