@@ -500,32 +500,39 @@ class Coordinator:
 
     def _order(self, attempt: Attempt) -> None:
         """All shards have proposed."""
-        plan = attempt.plan
+        plan, proposals = attempt.plan, attempt.proposals.values()
         must_lock, is_contended = not plan.is_independent, False
-        for proposal in attempt.proposals.values():
+        for proposal in proposals:
             attempt.ts = max(attempt.ts, proposal.ts)
             must_lock, is_contended = must_lock or proposal.must_lock, is_contended or proposal.is_contended
+        further = [origin for each in proposals for origin in each.origins if origin[0] not in plan.parts]
+        # With a dependency that it cannot name it would wait at its place, and hold back the watermark for everybody.
+        # While one shard withheld its proposal, others may have passed it that the first proposals do not know of.
+        may_lack = len(attempt.withheld) > 0 or not all(self._may_name(origin[0], origin[1]) for origin in further)
+        must_lock = must_lock or may_lack
         if must_lock or plan.is_read_only:
             self.ways.is_contended = is_contended
         if must_lock:
             attempt.enter(Phase.LOCKING, self.now_us + self.timeouts.phase_us(plan, is_queued=True))
             self._send_locks(attempt)
         else:
-            self._run(attempt)
+            self._run(attempt, further)
 
     # -- decisions
 
-    def _run(self, attempt: Attempt) -> None:
-        """Commits an independent transaction. Whatever it will see has a lower timestamp than its own."""
+    def _run(self, attempt: Attempt, further: list[tuple[int, int]]) -> None:
+        """Commits an independent transaction. Whatever it will see has a lower timestamp than its own.
+
+        Args:
+            further: the other shards, with their epochs, of the places on its keys.
+        """
         plan, ts, proposals = attempt.plan, attempt.ts, attempt.proposals.values()
         vector = join([from_wire(each.vector) for each in proposals if len(each.vector) > 0])
-        further = [origin for each in proposals for origin in each.origins if origin[0] not in plan.parts]
         if plan.is_tentative and self._would_hold_up(attempt, vector, has_further=len(further) > 0):
             self._decline(attempt)
             return
         for origin in further:
-            if self._may_name(origin[0], origin[1]):
-                vector[origin] = ts - 1
+            vector[origin] = ts - 1
         for origin in attempt.epochs:
             vector[origin] = ts
         self._note_author(attempt)

@@ -31,6 +31,10 @@ def test_nor_when_that_work_is_seen_for_the_first_time():
     bystanders.World(134807445).run()
 
 
+def test_a_transaction_whose_proposal_was_withheld_does_not_wait_at_its_place():
+    bystanders.World(7724331).run()
+
+
 def test_a_group_that_is_kept_with_an_exposed_key_is_noticed(monkeypatch):
     """keep-exposed-group"""
     monkeypatch.setattr(Contention, "is_exposed", lambda contention, group: True)
