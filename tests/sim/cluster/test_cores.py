@@ -9,5 +9,5 @@ def test_a_lone_client_waits_for_the_network_and_the_disk():
 
 
 def test_hot_transfers_share_group_commits_and_meet_no_lock():
-    *_, group, refused, _ = Cluster(3).measure("zipf", 20, 3)
+    *_, group, refused, _ = Cluster(3).measure("zipf", 20, 12)  # clients share rounds once they use all shards
     assert int(group) > 3 and refused == "0%"
