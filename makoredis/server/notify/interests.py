@@ -134,15 +134,18 @@ class Interests:
             self._derive()
 
     def check_leaders(self) -> None:
-        """A node that has become unreachable may still lead, and one that is unreachable may have been elected."""
+        """A node that has become unreachable may still lead, and one that is unreachable may have been elected.
+
+        One that is still heard is known to run, so there is a gap also for those who subscribe meanwhile.
+        """
         node = self.node
         if not self.config.notify_events or node.transport is None:
             self._situation = None
             return
         unreachable = [peer for peer in node.transport.links if not node.is_connected(peer)]
         situation = (node.shards.leaders.terms(), unreachable)
-        if self._situation is not None and situation != self._situation:
-            self._check_notes(unreachable)
+        has_changed = self._situation is not None and situation != self._situation
+        self._check_notes([peer for peer in unreachable if has_changed or peer in self._elsewhere])
         self._situation = situation
 
     def _check_notes(self, peers: Iterable[NodeId]) -> None:

@@ -12,7 +12,7 @@ from resp.encode import encode
 from tests.feed_history import Cache, History, Publication, Subscriber
 from tests.sim.cluster import listening
 from tests.sim.cluster.node import Process
-from tests.sim.cluster.world import Client, ShardsWorld, World, ask, requests
+from tests.sim.cluster.world import MS, Client, ShardsWorld, World, ask, requests
 
 
 @pytest.fixture(params=[World, ShardsWorld])
@@ -111,6 +111,17 @@ def test_notifications_that_one_node_alone_wants_end_with_its_connections(world:
     world.isolate(process)
     world.run(200)
     assert notified.session.closed_reason and not other.session.closed_reason
+
+
+def test_they_also_end_for_a_subscription_that_is_confirmed_later(world: ShardsWorld) -> None:
+    leader, process = world.member(leads=True), world.member(leads=False)
+    process.deliver(lambda: process.server.set_parameters([("notify-keyspace-events", "E$")]))
+    world.run(100)
+    world.slow[leader.id, process.id] = 100 * MS
+    notified = connect(world, process, "PSUBSCRIBE __key*", 20)  # its barrier is on the way back
+    world.cut((process.id, leader.id), is_noticed=True)
+    world.run(300)
+    assert "different notify-keyspace-events" in notified.session.closed_reason
 
 
 def test_notifications_keep_the_order_of_a_clients_writes(world: ShardsWorld) -> None:
