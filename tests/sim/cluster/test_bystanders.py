@@ -3,9 +3,10 @@
 import pytest
 
 from makoredis.server.crossshard.contention import Contention
+from makoredis.txn.coordinator.coordinator import Coordinator
 from tests.sim.cluster import bystanders
 from tests.sim.cluster.spread import SpreadWorld
-from tests.sim.cluster.world import replies
+from tests.sim.cluster.world import MS, replies
 
 
 @pytest.mark.parametrize(("keys", "users"), [(1, 0), (100, 4)])
@@ -33,6 +34,38 @@ def test_nor_when_that_work_is_seen_for_the_first_time():
 
 def test_a_transaction_whose_proposal_was_withheld_does_not_wait_at_its_place():
     bystanders.World(7724331).run()
+
+
+def follow_a_place_of_a_late_shard():
+    """Shard 3 hangs while the commit of its transaction is on the way to shard 2."""
+    world = SpreadWorld()
+    world.slow[3, 2] = 30 * MS
+    world.send(3, "MULTI", "INCR c", "INCR a", "EXEC")
+    world.until(lambda: world.participant(3).pending.has_bound)
+    world.node(3).pause()
+    world.node(1).node.shards.coordinator.liveness.late.add(3)
+    world.send(1, "MULTI", "INCR b", "INCR c", "EXEC")
+    world.run(50)
+    bystander = world.send(2, "MSET {b}own 1 {c}own 1")
+    world.until(lambda: replies(bystander))
+    assert bystander.waited_ms() < 50, "a bystander has waited"
+
+
+def test_nor_does_one_that_follows_a_place_of_a_late_shard():
+    follow_a_place_of_a_late_shard()
+
+
+def test_a_run_behind_a_place_of_a_late_shard_is_noticed(monkeypatch):
+    """run-unnamed"""
+
+    def order(coordinator, attempt, sound=Coordinator._order):
+        for proposal in attempt.proposals.values():
+            proposal.origins[:] = [origin for origin in proposal.origins if coordinator._may_name(*origin)]
+        sound(coordinator, attempt)
+
+    monkeypatch.setattr(Coordinator, "_order", order)
+    with pytest.raises(AssertionError, match="a bystander has waited"):
+        follow_a_place_of_a_late_shard()
 
 
 def test_a_group_that_is_kept_with_an_exposed_key_is_noticed(monkeypatch):
