@@ -7,7 +7,8 @@ The `scheduler` begins and ends every transaction. A request is a `member` of a 
 which requests share one, and `rounds` when the next ones begin.
 
 `home_last` takes the place of all that for a request that has come to the leader of its hottest key. It is a guest of
-a `loan` there, and `home_run` runs it on the lent keys and the `home_keys`.
+a `loan` there, and `home_run` runs it on the lent keys and the `home_keys`, unless its
+`loan_exposure` would hold up the other guests.
 
 `at_shards` divides commands among their leaders. `fetching` runs commands in a `workspace`, whose databases are
 `parts`. `delta_fetch` avoids sending large values, and `escalation` locks whole shards.

@@ -1,6 +1,6 @@
 """What a request may use while it runs at its home (`home_last`): the shard's free keys, and no client."""
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 
 from makoredis.commands.lua.run import RunEnded
 from makoredis.commands.table import CommandRow
@@ -24,14 +24,17 @@ class HomeKeys(Limits):
         self.participant = participant
         self.scripting = scripting
         self.awaited = awaited
+        self.is_shareable: Callable[[Name], bool] | None = None
+        """Whether a key would hold up no other guest (`loan_exposure`); None if there is no other."""
         self.used: list[Name] = []
         self.is_crossed = False
         """Whether a script has been ended. The caller resets it."""
         self._calls = 0
 
     def admits(self, name: Name) -> bool:
-        """Whether a key is in this shard, and free."""
-        return self.participant.in_place.is_free([name], is_exclusive=True)
+        """Whether a key is in this shard, free and shareable."""
+        is_free = self.participant.in_place.is_free([name], is_exclusive=True)
+        return is_free and (self.is_shareable is None or self.is_shareable(name))
 
     def read(self, name: Name) -> Stored | None:
         """An admitted key's value and deadline. The value is not a copy, so changes to it have to be rolled back."""

@@ -121,7 +121,7 @@ class HomeLast:
             return
         self._in_flight[loan.kind] = loan
         parts, home = loan.parts(self.fetching.borrowing), (participant.shard, participant.epoch)
-        self.coordinator.borrow(loan, parts, home, partial(self._conclude, loan))
+        self.coordinator.borrow(loan, parts, home, partial(self._conclude, loan), is_shared=len(loan.guests) > 1)
 
     def _conclude(self, loan: Loan, id: TransactionId, started_ts: int, votes: Mapping[int, Prepared]) -> Commit | None:
         """All lenders have voted (`Conclude`)."""

@@ -14,6 +14,7 @@ from makoredis.server.crossshard.delta_fetch import Values
 from makoredis.server.crossshard.fetching import Fetching
 from makoredis.server.crossshard.home_keys import HomeKeys
 from makoredis.server.crossshard.loan import Guest, Loan
+from makoredis.server.crossshard.loan_exposure import Exposure
 from makoredis.server.crossshard.workspace import Scratch
 from makoredis.server.execute import limits
 from makoredis.server.execute.leader import Batch, Leader
@@ -45,6 +46,7 @@ class HomeRun:
         """The keys of the first `_written_count` effects."""
         self._written_count = 0
         self._lacked: set[Name] = set()
+        self._exposure: Exposure | None = None
 
     def run(self, id: TransactionId, votes: Mapping[int, Prepared], guests: list[Guest]) -> Commit | None:
         """Returns the decision; None if nothing was committed."""
@@ -53,6 +55,9 @@ class HomeRun:
             return None
         fetching, participant, clock = self.fetching, self.participant, self.fetching.clock
         keys = values.home = HomeKeys(participant, self.scripting, values.awaited)
+        if len(guests) > 1:
+            self._exposure = Exposure(participant, votes, guests)
+            keys.is_shareable = self._exposure.is_shareable
         node = fetching.node
         scratch = Scratch(node, fetching.handlers, self.loan.lenders, values, node.rng, fetching.snapshot.guess, {})
         scratch.access.count_receivers = fetching.pubsub.count_receivers
@@ -95,6 +100,9 @@ class HomeRun:
                 self.later.append(guest)
             elif not guest.is_free():
                 rare_branch("loan: the home's key is taken at the run")
+                self.later.append(guest)
+            elif self._exposure is not None and self._exposure.sets_apart(guest):
+                rare_branch("loan: guests have seen different shards")
                 self.later.append(guest)
             elif guest.request.watches and not self._watches_hold(guest.request, scratch, values):
                 _fail_watch(guest)

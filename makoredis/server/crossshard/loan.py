@@ -12,8 +12,8 @@ from makoredis.server.lookup.reach import SCRIPT
 from makoredis.txn.messages import Part
 from makoredis.txn.shard.participant import Participant
 
-Kind = tuple[int, tuple[int, ...], bool]
-"""What the guests of a loan have in common: the home, the lenders, and whether they have scripts."""
+Kind = tuple[int, tuple[int, ...], bool, frozenset[int] | None]
+"""What the guests of a loan have in common: the home, the lenders, whether they have scripts, and `Guest.further`."""
 NO_ID: Final = (0, 0)
 """Of a loan without lenders."""
 
@@ -38,6 +38,8 @@ class Guest:
         """How many loans it has been in."""
         self.may_borrow = True
         """Whether large values may be those of this node's replicas (`delta_fetch`)."""
+        self.further: frozenset[int] | None = None
+        """The further shards that it had seen when it was set apart (`loan_exposure`); None: it never was."""
 
     def divide(self, table: SlotTable) -> Kind:
         """Finds the shard of each key. The home's own table decides what is here; the node's may be behind or ahead."""
@@ -50,7 +52,7 @@ class Guest:
             else:
                 known = table.shard_of(name[1])
                 self.lent.setdefault(shard if known == home else known, []).append(name)
-        return home, tuple(sorted(self.lent)), self.request.kinds & SCRIPT != 0
+        return home, tuple(sorted(self.lent)), self.request.kinds & SCRIPT != 0, self.further
 
     def is_wanted(self) -> bool:
         """Whether its client has neither left nor sent a later attempt."""

@@ -163,13 +163,17 @@ class Coordinator:
         self.begun += 1
         self._start(attempt, list(blocked))
 
-    def borrow(self, ticket: Hashable, parts: Mapping[int, Part], home: tuple[int, int], conclude: Conclude) -> None:
+    def borrow(
+        self, ticket: Hashable, parts: Mapping[int, Part], home: tuple[int, int], conclude: Conclude, *, is_shared: bool
+    ) -> None:
         """Starts a loan of at least one lender. It is tentative, and `Finished` follows as after `begin`.
 
         Args:
             home: the shard that decides, and its epoch.
+            is_shared: whether it is for several requests. Then the votes list the exposed keys.
         """
         plan = Plan(ticket, parts, False, None)
+        plan.wants_exposed = is_shared
         plan.home, plan.conclude, plan.is_tentative, plan.set_version = home, conclude, True, self.knowledge.set_version
         self.timeouts.set_limits(plan, self.now_us, 0, 0)
         self.begun += 1

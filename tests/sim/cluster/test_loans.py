@@ -8,6 +8,7 @@ import pytest
 from makoredis.data.slots import slot_of
 from makoredis.server.crossshard.home_keys import HomeKeys
 from makoredis.server.crossshard.home_run import HomeRun
+from makoredis.server.crossshard.loan_exposure import Exposure
 from makoredis.server.crossshard.workspace import Scratch
 from makoredis.server.request import homes
 from makoredis.server.sessions.request import Request
@@ -305,6 +306,46 @@ def test_a_guest_waits_for_an_unnamed_key_that_is_locked():
 def test_a_home_that_passes_locks_is_noticed(monkeypatch):
     monkeypatch.setattr(HomeKeys, "admits", lambda keys, name: name[1].startswith((b"b", b"{b}")))
     assert count_beside_a_lock() == [1, 1]
+
+
+EXPOSURES = {
+    "lent": ("{c}shared", script("{b}hot", "{c}shared")),
+    "own": ("{b}shared", script("{b}hot", "{b}shared", "{c}other")),
+    "unnamed": ("{b}shared", script("{b}hot", "{c}other", text="redis.call('INCR', '{b}shared') " + COUNT_ALL)),
+}
+"""The key that shows pending work of the third shard, and a neighbour's script that uses it."""
+
+
+def share_a_loan(exposure, is_neighbour_first):
+    world = HotWorld()
+    world.ask(HOME, *[script("{b}hot", text="return 1")] * 50)
+    shared, neighbours = EXPOSURES[exposure]
+    shard = HOME if shared.startswith("{b}") else LENDER
+    world.send(shard, "MULTI", f"INCR {shared}", "INCR a", "EXEC")
+    world.until(lambda: world.participant(shard).pending.has_bound)
+    world.node(THIRD).pause()
+    requests = [neighbours, script("b", "c")][:: 1 if is_neighbour_first else -1]
+    neighbour, bystander = [world.send(HOME, each) for each in requests][:: 1 if is_neighbour_first else -1]
+    assert world.answer(bystander) == 1 and bystander.waited_ms() < 100, "a bystander has waited"
+    assert not replies(neighbour) and world.loans() == 2
+    assert world.ask(HOME, script("b", "c")) == 2 and not replies(neighbour), "its keys are held up"
+    assert world.answer(neighbour) in (1, 2) and world.ask(HOME, "GET {b}hot") == "1"
+
+
+@pytest.mark.parametrize("is_neighbour_first", [False, True])
+@pytest.mark.parametrize("exposure", EXPOSURES)
+def test_a_guest_does_not_wait_for_a_shard_that_only_another_has_seen(exposure, is_neighbour_first):
+    with reaches(*["loan: guests have seen different shards"] * (exposure != "unnamed")):
+        share_a_loan(exposure, is_neighbour_first)
+
+
+@pytest.mark.parametrize("exposure", EXPOSURES)
+def test_a_loan_that_is_shared_with_an_exposed_key_is_noticed(exposure, monkeypatch):
+    """lend-exposed"""
+    monkeypatch.setattr(Exposure, "is_shareable", lambda *arguments: True)
+    monkeypatch.setattr(Exposure, "sets_apart", lambda *arguments: False)
+    with pytest.raises(AssertionError, match="a bystander has waited"):
+        share_a_loan(exposure, True)
 
 
 def with_three_nodes(seed):
