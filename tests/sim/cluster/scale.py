@@ -22,6 +22,8 @@ from tests.sim.cluster.sockets import ClientSocket, PeerSocket
 from tests.sim.cluster.world import MS, Connection, World, in_turn
 
 KEYS_PER_SHARD = 20
+START_MS = 1000
+"""New leaders send their slots to all nodes, and again after a second. That is no cost of a request."""
 TRANSFER_SHARE = 0.2
 """Of the requests of the load `transfer`: they write a key of any other shard too."""
 
@@ -60,6 +62,7 @@ class ScaleWorld(World):
         self.costs = Costs(0)
         self.clients: list[_Client] = []
         self._profiles: dict[int, cProfile.Profile] = {}
+        self.run(START_MS)
         self.keys = self._keys()
         for process in self.up():
             self._meter(process)

@@ -85,6 +85,6 @@ def test_the_busiest_node_does_less_with_more_nodes():
     for nodes in (3, 6, 9):
         world = ScaleWorld(nodes, 12)
         world.set_load("set", clients=4, pause_ms=20)
-        costs, _ = world.profile(500)
+        costs, _ = world.profile(1000)  # some work is done once a second
         busiest[nodes] = costs.busiest(costs.calls)
     assert busiest[6] <= 0.6 * busiest[3] and busiest[9] <= 0.45 * busiest[3], busiest
