@@ -43,7 +43,7 @@ def test_under_faults_nothing_is_lost_and_every_change_ends(seeds: range, settin
     for seed in seeds:
         print("seed", seed)
         world = ResizingWorld(seed, has_faults=True, **settings)
-        world.play(20)
+        world.play(25)
         counts += world.counts
     assert min(counts[name] for name in ("added", "removed", "writes", "reads", "snapshots")) >= 2 * len(seeds)
 
