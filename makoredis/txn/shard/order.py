@@ -144,6 +144,7 @@ class Order:
     def remove(self, place: Place) -> None:
         """A place is over, before or after it was due. `advance` has to follow."""
         del self.places[place]
+        place.owner, place.when_due = None, _nothing  # the heap and `_last` must not keep its values alive
         self.unfixed_count -= not place.is_fixed
         self._named = None
         if len(place.areas) > 0:
@@ -317,4 +318,4 @@ def _any_in(areas: list[KeyLock], names: Sequence[Name]) -> bool:
 
 
 def _nothing() -> None:
-    """A stand-in is never due."""
+    """A stand-in is never due, nor is a place that is over."""

@@ -1,0 +1,55 @@
+"""A transaction over several shards keeps no value alive once it is over. The node would count that as data."""
+
+import gc
+from collections import deque
+from types import FunctionType, ModuleType
+
+import pytest
+
+from tests.sim.cluster.world import World
+
+VALUE = "x" * 300_000
+APPEND = "redis.call('INCR', KEYS[1]) return redis.call('APPEND', KEYS[2], ARGV[1])"
+REQUESTS = {
+    "block": ["MULTI", "INCR b", ["SET", "a", VALUE, "GET"], "EXEC"],
+    "watch": ["WATCH b", "MULTI", "INCR b", ["SET", "a", VALUE, "GET"], "EXEC"],
+    "read": ["MGET a b"],
+    "rename": ["RENAME a b"],
+    "script": [["EVAL", APPEND, "2", "b", "a", VALUE]],
+    "loan": [*[["EVAL", "return 1", "1", "b"]] * 20, ["EVAL", APPEND, "2", "b", "a", VALUE]],
+}
+
+
+def holders(server):
+    """For each long string that a server can reach, the types on the way to it."""
+    paths, queue, found = {id(server): ()}, deque([server]), []
+    while queue:
+        holder = queue.popleft()
+        for each in gc.get_referents(holder):
+            is_code = isinstance(each, type | ModuleType) or (isinstance(holder, FunctionType) and type(each) is dict)
+            if id(each) in paths or is_code or type(each).__module__.startswith("tests."):
+                continue
+            paths[id(each)] = (*paths[id(holder)], type(each).__name__)
+            queue.append(each)
+            if isinstance(each, bytes | bytearray) and len(each) >= len(VALUE):
+                found.append(" > ".join(paths[id(each)]))
+    return found
+
+
+@pytest.mark.parametrize("is_contended", [False, True], ids=["tried", "ordered"])
+@pytest.mark.parametrize("name", REQUESTS)
+def test_nothing_is_left(name, is_contended):
+    world = World(1, 3, shards=3, replication_factor=1, spreads_leaders=True)
+    world.until(lambda: world.is_led() and len({world.leader(shard) for shard in (1, 2, 3)}) == 3)
+    process = world.leader(2)
+    world.ask(process.id, ["SET", "a", VALUE])
+    assert holders(world.leader(3).server)
+    process.node.shards.coordinator.ways.is_contended = is_contended
+    world.ask(process.id, *REQUESTS[name])
+    for key in "ab":
+        world.ask(process.id, f"DEL {key}")
+        world.ask(process.id, f"SET {key} 1")
+    world.run(3000)
+    left = [path for each in world.up() for path in holders(each.server)]
+    left = [path for path in left if "RequestTable" not in path]  # replies for a retry have an account of their own
+    assert not left, "\n".join(left)
