@@ -83,7 +83,9 @@ def test_writes_are_refused_for_the_shards_of_a_full_node_only() -> None:
     for process in world.up():
         for key, is_refused in ((mine, True), (free, False)):
             script = ["EVAL", "return redis.call('SET', KEYS[1], 1)", "1", key]
-            for requests in ([f"SET {key} 1"], [f"MSET {free} 1 {key} 1"], [script], ["MULTI", f"SET {key} 1"]):
+            second = ["EVAL", "redis.call('SET', KEYS[1], 1) return redis.call('SET', KEYS[2], 1)", "2", free, key]
+            commands = ([f"SET {key} 1"], [f"MSET {free} 1 {key} 1"], ["MULTI", f"SET {key} 1"])
+            for requests in (*commands, [script], *[[second]] * 5):  # the last ones have a hot key
                 assert ("OOM" in str(world.ask(process.id, *requests))) == is_refused, (process.id, requests)
         assert world.ask(process.id, f"STRLEN {mine}:0") == len(VALUE)
     stranger = world.stranger(1)
