@@ -266,7 +266,7 @@ class ShardCheckpointer:
         size = state.written.memory_bytes() + COMMITTED_BYTES * len(state.committed)
         size += key_set_bytes(state.written.changed_keys()) + self.table.tombstone_bytes()
         size += state.written.journals.memory_bytes() + state.written.watched_bytes()
-        size += self.pages.memory_bytes()
+        size += self.pages.memory_bytes() + len(self.table.checkpoint.blob)
         if capture is not None:
             size += key_set_bytes(capture.changed.values()) + capture.memory_bytes()
         return size

@@ -6,9 +6,12 @@ from types import FunctionType, ModuleType
 
 import pytest
 
+from tests.sim.cluster.spread import SpreadWorld
 from tests.sim.cluster.world import World
 
 VALUE = "x" * 300_000
+ACCOUNTED = ("RequestTable", "> Log >")
+"""Replies for a retry and the log have an account of their own."""
 APPEND = "redis.call('INCR', KEYS[1]) return redis.call('APPEND', KEYS[2], ARGV[1])"
 REQUESTS = {
     "block": ["MULTI", "INCR b", ["SET", "a", VALUE, "GET"], "EXEC"],
@@ -25,7 +28,8 @@ def holders(server):
     paths, queue, found = {id(server): ()}, deque([server]), []
     while queue:
         holder = queue.popleft()
-        for each in gc.get_referents(holder):
+        fields = [getattr(holder, name) for name in getattr(type(holder), "__struct_fields__", ())]
+        for each in gc.get_referents(holder) + fields:  # the collector does not see into messages
             is_code = isinstance(each, type | ModuleType) or (isinstance(holder, FunctionType) and type(each) is dict)
             if id(each) in paths or is_code or type(each).__module__.startswith("tests."):
                 continue
@@ -38,8 +42,9 @@ def holders(server):
 
 @pytest.mark.parametrize("is_contended", [False, True], ids=["tried", "ordered"])
 @pytest.mark.parametrize("name", REQUESTS)
-def test_nothing_is_left(name, is_contended):
-    world = World(1, 3, shards=3, replication_factor=1, spreads_leaders=True)
+@pytest.mark.parametrize("factor", [1, 3])
+def test_nothing_is_left(name, is_contended, factor):
+    world = World(1, 3, shards=3, replication_factor=factor, spreads_leaders=True)
     world.until(lambda: world.is_led() and len({world.leader(shard) for shard in (1, 2, 3)}) == 3)
     process = world.leader(2)
     world.ask(process.id, ["SET", "a", VALUE])
@@ -51,5 +56,16 @@ def test_nothing_is_left(name, is_contended):
         world.ask(process.id, f"SET {key} 1")
     world.run(3000)
     left = [path for each in world.up() for path in holders(each.server)]
-    left = [path for path in left if "RequestTable" not in path]  # replies for a retry have an account of their own
+    left = [path for path in left if not any(name in path for name in ACCOUNTED)]
     assert not left, "\n".join(left)
+
+
+def test_the_transactions_in_a_checkpoints_record_count_as_history():
+    world = SpreadWorld()
+    world.node(2).pause()  # so the snapshot stays behind
+    world.ask(3, ["SET", "a", VALUE])
+    world.run(50)
+    [checkpointer] = [each for each in world.node(1).node.keepers.checkpointers() if each.replica.shard == 3]
+    checkpointer.request()
+    world.until(lambda: len(checkpointer.table.checkpoint.blob) > len(VALUE))
+    assert checkpointer.history_bytes() > len(VALUE)
