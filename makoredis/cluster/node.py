@@ -2,6 +2,7 @@
 
 import time
 from collections.abc import Callable, Mapping
+from contextlib import suppress
 from functools import partial
 from pathlib import Path
 from random import Random, SystemRandom
@@ -57,6 +58,7 @@ from makoredis.data.keyspace import Keyspace
 from makoredis.fastpath.pool import Record
 from makoredis.placement.model import Labels
 from makoredis.storage.disk import DiskState, DiskThread, Durability
+from makoredis.storage.errors import DiskFull
 from makoredis.storage.layout import FORMAT_VERSION
 from makoredis.storage.store import Store, open_leveldb, open_store
 from makoredis.txn.shard.participant import Participant
@@ -583,20 +585,32 @@ def open_node(
 
     Raises: StorageError (DirectoryRefused, Damaged) with one line that says what to do.
     """
-    store = open_store(
-        directory,
-        cluster=settings.cluster,
-        node_id=settings.id,
-        now_ms=time.time_ns() // 1_000_000,
-        disk_free_bytes_min=settings.disk_free_bytes_min,
-        ballast_bytes=settings.disk_ballast_bytes,
-        open_engine=partial(open_leveldb, serves_reads=config.cold_values, buffer_bytes=settings.write_buffer_bytes),
-    )
-    migrate(store, config, progress, has_peers=settings.is_replicated)
-    node = Node(store, Durability(durability), databases, config, settings, clients)
-    try:
-        node.load(progress)
-    except BaseException:  # a program that embeds the node goes on, and may open the directory again
-        node.close(saves=False)
-        raise
-    return node
+    engine = partial(open_leveldb, serves_reads=config.cold_values, buffer_bytes=settings.write_buffer_bytes)
+
+    def start(*, uses_ballast: bool) -> Node:
+        store = open_store(
+            directory,
+            cluster=settings.cluster,
+            node_id=settings.id,
+            now_ms=time.time_ns() // 1_000_000,
+            disk_free_bytes_min=settings.disk_free_bytes_min,
+            ballast_bytes=settings.disk_ballast_bytes,
+            open_engine=engine,
+            uses_ballast=uses_ballast,
+        )
+        node = None
+        try:
+            migrate(store, config, progress, has_peers=settings.is_replicated)
+            node = Node(store, Durability(durability), databases, config, settings, clients)
+            node.load(progress)
+        except BaseException:  # the directory may be opened again, also by a program that embeds the node
+            if node is None:
+                store.close()
+            else:
+                node.close(saves=False)
+            raise
+        return node
+
+    with suppress(DiskFull):  # any step may meet it: LevelDB begins to compact when it is opened
+        return start(uses_ballast=False)
+    return start(uses_ballast=True)

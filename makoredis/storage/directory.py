@@ -24,7 +24,7 @@ from makoredis.base.files import sync_directory
 from makoredis.base.ids import NodeId
 from makoredis.base.levels import FIRST_LEVEL, LEVEL_MAX
 from makoredis.base.record import record
-from makoredis.storage.errors import Damaged, DirectoryRefused
+from makoredis.storage.errors import Damaged, DirectoryRefused, failure
 from makoredis.storage.layout import FORMAT_VERSION
 
 IDENTITY_FILE = "identity.json"
@@ -92,7 +92,7 @@ class DataDirectory:
             self._protect()
             self._lock: int | None = _take_lock(path)
         except OSError as error:
-            raise StorageError(f"{path}: {error.strerror}; check the path and its owner") from error
+            raise failure(error, f"{path}: {error.strerror}; check the path and its owner") from error
 
     @property
     def database_path(self) -> Path:
@@ -141,7 +141,7 @@ class DataDirectory:
         try:
             self._write_identity(identity)
         except OSError as error:
-            raise StorageError(f"{self.path}: {error.strerror}; cannot write {IDENTITY_FILE}") from error
+            raise failure(error, f"{self.path}: {error.strerror}; cannot write {IDENTITY_FILE}") from error
         self.finish_initialising()
 
     def _write_identity(self, identity: Identity) -> None:
@@ -172,7 +172,7 @@ class DataDirectory:
             os.rename(self.path / _NEW_IDENTITY_FILE, self.path / IDENTITY_FILE)
             sync_directory(self.path)
         except OSError as error:
-            raise StorageError(f"{self.path}: {error.strerror}; cannot initialise the directory") from error
+            raise failure(error, f"{self.path}: {error.strerror}; cannot initialise the directory") from error
 
     def move_content(self, folder: Path) -> None:
         """Empties the directory into a new folder. The identity goes last, so that an interrupted move leaves a
@@ -199,7 +199,7 @@ class DataDirectory:
         except (ValueError, TypeError) as error:
             raise Damaged(str(file), f"is not a list of processes ({error!r}); it may be deleted") from error
         except OSError as error:
-            raise StorageError(f"{file}: {error.strerror}; check the disk") from error
+            raise failure(error, f"{file}: {error.strerror}; check the disk") from error
         return earlier
 
     def close(self) -> None:

@@ -1,5 +1,7 @@
 """The ways a disk disappoints: full, damaged, taken, or failing. Each message names the place and what to do."""
 
+import errno
+
 from makoredis.base.errors import StorageError
 
 REPAIR_ADVICE = (
@@ -10,6 +12,11 @@ REPAIR_ADVICE = (
 
 class DiskFull(StorageError):
     """A write found no space. What was queued is kept and can be written once there is space again."""
+
+
+def failure(error: OSError, text: str) -> StorageError:
+    """For a write that the system has refused."""
+    return DiskFull(text) if error.errno in (errno.ENOSPC, errno.EDQUOT) else StorageError(text)
 
 
 class Damaged(StorageError):

@@ -206,11 +206,13 @@ def open_store(
     disk_free_bytes_min: int = DISK_FREE_BYTES_MIN,
     ballast_bytes: int = BALLAST_BYTES,
     open_engine: EngineOpener = open_leveldb,
+    uses_ballast: bool = False,
 ) -> Store:
     """Opens a node's data directory. One that does not exist or is empty becomes this node's.
 
     Args:
         now_ms: wall clock, for the identity of a new directory.
+        uses_ballast: its space is needed now. It returns with a later `DiskSpace.state`.
     Raises:
         DirectoryRefused: it is in use, or not this node's.
         Damaged: what is in it is not what was written.
@@ -222,6 +224,8 @@ def open_store(
         identity = directory.read_identity()
         if identity is not None:
             check_identity(path, identity, cluster, node_id)
+            if uses_ballast:
+                space.release_ballast()
             try:
                 store = Store(directory, identity, space, open_engine, create=False)
             except DiskFull:
@@ -232,7 +236,8 @@ def open_store(
             directory.begin_initialising(identity)
             store = Store(directory, identity, space, open_engine, create=True)
             directory.finish_initialising()
-        space.place_ballast()
+        if not uses_ballast:
+            space.place_ballast()
     except BaseException:
         directory.close()
         raise

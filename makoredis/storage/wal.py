@@ -5,13 +5,12 @@ buffer is full, without syncing the previous file or the new file's directory en
 writes, or the whole new file.
 """
 
-import errno
 import os
 from pathlib import Path
 
 from makoredis.base.errors import StorageError
 from makoredis.base.files import sync_directory
-from makoredis.storage.errors import DiskFull
+from makoredis.storage.errors import failure
 
 
 class WriteAheadLog:
@@ -72,8 +71,7 @@ class WriteAheadLog:
                 sync_directory(self._directory)
                 self._durable_name = files[-1].name
         except OSError as error:
-            kind = DiskFull if error.errno in (errno.ENOSPC, errno.EDQUOT) else StorageError
-            raise kind(f"{self._directory}: cannot sync: {error.strerror}; check the disk") from error
+            raise failure(error, f"{self._directory}: cannot sync: {error.strerror}; check the disk") from error
         return str(files[-1])
 
 

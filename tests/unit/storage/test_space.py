@@ -3,11 +3,17 @@
 import os
 import subprocess
 from collections.abc import Iterator
+from contextlib import closing
+from functools import partial
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 
 from makoredis.base.ids import NodeId
+from makoredis.cluster.node import open_node
+from makoredis.cluster.settings import NodeSettings
+from makoredis.data.config import DataConfig
 from makoredis.storage.disk import DiskState, DiskThread, Durability
 from makoredis.storage.engine import Engine, LevelDbEngine
 from makoredis.storage.errors import DiskFull
@@ -168,6 +174,19 @@ def test_a_disk_that_stays_full_keeps_what_is_queued(small_disk: Path) -> None:
     disk.close()
     assert stored(store) == list(range(number))
     store.close()
+
+
+def test_a_start_gets_the_ballast_wherever_the_space_ends(small_disk: Path) -> None:
+    """A compaction that LevelDB begins when it is opened can take the last byte at any step of the start."""
+    settings = NodeSettings(disk_free_bytes_min=0, disk_ballast_bytes=4 * WRITE_BUFFER_BYTES)
+    start = partial(open_node, small_disk / "data", "sync", 16, DataConfig(), print, settings, Mock())
+    for pages in range(10):
+        with closing(start()) as node:
+            assert node.store.space.has_ballast()
+        filler = fill(small_disk, leave_bytes=pages * os.statvfs(small_disk).f_frsize)
+        with closing(start()) as node:
+            assert node.main_group().is_serving() and is_running(node.disk)
+        filler.unlink()
 
 
 def test_a_full_disk_keeps_nobody_from_starting(small_disk: Path) -> None:
