@@ -22,7 +22,7 @@ _FLUSHES: Final = frozenset(("FLUSHALL", "FLUSHDB", "SWAPDB"))
 
 
 class RunEnded(Exception):
-    """The server ends a run that has not written: `interrupt` raises it. `text` is the error reply's."""
+    """The server ends a run that has not written, or whose writes are undone. `text` is the error reply's."""
 
     def __init__(self, text: str) -> None:
         super().__init__(text)
@@ -198,7 +198,7 @@ class ScriptRun:
 
     __slots__ = (
         "_access", "_allows_oom", "_bounded", "_commands", "_is_free", "_is_monitored", "_is_read_only",
-        "_is_restricted", "_protocol", "_surroundings", "has_written",
+        "_is_restricted", "_protocol", "_start", "_surroundings", "has_written",
     )  # fmt: skip
 
     def __init__(
@@ -223,6 +223,8 @@ class ScriptRun:
         self._is_free = (is_plain or is_bounded) and not is_read_only
         self._protocol = 0
         """What replies are wanted in, as the last command was told; 0: it is to be told anew."""
+        self._start = None if self._is_free else (len(access.effects), len(access.undo), len(access.notices))
+        """To roll back to, for as long as a full shard may still refuse the run."""
         self.has_written = False
 
     def renew(self, access: Access) -> bool:
@@ -304,10 +306,27 @@ class ScriptRun:
             return _READ_ONLY
         if surroundings is None or not (command.is_write or command.denies_oom):
             return None
-        if self.has_written:
-            return None
-        denies_oom = command.denies_oom and not self._allows_oom
-        return surroundings.write_refusal(command.row, argv, is_write=command.is_write, denies_oom=denies_oom)
+        row, denies_oom = command.row, command.denies_oom and not self._allows_oom
+        if not self.has_written:
+            refusal = surroundings.write_refusal(row, argv, is_write=command.is_write, denies_oom=denies_oom)
+            if refusal is not None:
+                return refusal
+        if self._start is not None and not self._allows_oom:
+            self._check_room(command, argv, surroundings.write_refusal(row, argv, is_write=False, denies_oom=True))
+        return None
+
+    def _check_room(self, command: ScriptCommand, argv: Sequence[bytes], lack: ClientError | None) -> None:
+        """Redis refuses nothing after the first write. Here that holds after the first write to a full shard: if that
+        one adds data, the whole run is undone. Raises: RunEnded."""
+        assert self._start is not None
+        if lack is not None and command.denies_oom:
+            effect_count, undo_count, notice_count = self._start
+            self._access.rollback_to(effect_count, undo_count)
+            del self._access.notices[notice_count:]
+            command.counters.rejected += 1
+            raise RunEnded(lack.text)
+        if not command.denies_oom and (lack is not None or not command.row.keys(argv)):
+            self._start = None
 
     def _execute(self, command: ScriptCommand, argv: tuple[bytes, ...], protocol: int) -> Reply:
         command.counters.calls += 1

@@ -281,17 +281,9 @@ class Scripting(Surroundings):
             return READ_ONLY
         if is_write and self.conditions.lacks_replicas() and not any(each.is_write for each in self.block):
             return NO_REPLICAS
-        if denies_oom and self._lacks_memory(row, argv):
+        if denies_oom and self.conditions.lacks_memory(row or TABLE["EVAL"], argv or self.command):
             return None if any("denyoom" in each.row.flags for each in self.block) else OUT_OF_MEMORY
         return None
-
-    def _lacks_memory(self, row: CommandRow | None, argv: Sequence[bytes]) -> bool:
-        """No write is refused after a script's first, so that one is judged by all declared keys too."""
-        conditions, script = self.conditions, TABLE["EVAL"]
-        if conditions.lacks_memory(row or script, argv or self.command):
-            return True
-        has_keys = len(conditions.full_shards) > 0 and len(self.command) > 0 and len(script.keys(self.command)) > 0
-        return has_keys and conditions.lacks_memory(script, self.command)
 
     def run(self, row: CommandRow, argv: Sequence[bytes]) -> Reply:
         session, route = self.session, self.routes.by_name.get(row.name)

@@ -73,6 +73,21 @@ def test_one_limit_keeps_every_node_within_it() -> None:
     assert 30 <= max(map(key_count, world.up())) <= KEYS_MAX
 
 
+def check_scripts(ask, full, free) -> None:
+    """A script is judged by what it writes, and one that is refused leaves nothing behind."""
+    count, add = "redis.call('INCR', KEYS[1])", "return redis.call('INCR', ARGV[1])"
+    for _ in range(5):  # the last ones have a hot key
+        before = ask(f"INCR {free}")
+        reads = f"{count} return redis.call('STRLEN', KEYS[2])"
+        assert ask(["EVAL", reads, "2", free, f"{full}:0"]) == len(VALUE)
+        for text in (f"{count} {add}", f"#!lua\n{count} {add}", f"{count} pcall(function() {add} end)"):
+            assert "OOM" in str(ask(["EVAL", text, "1", free, full]))
+        assert ask(f"INCR {free}") == before + 2 and ask(f"EXISTS {full}") == 0
+        assert ask(["EVAL", f"{count} redis.call('DEL', ARGV[1]) {add}", "1", free, full]) == 1, "as in Redis"
+        assert ask(["EVAL", f"#!lua flags=allow-oom\n{count} {add}", "1", free, full]) == 2
+        assert ask(f"DEL {full}") == 1
+
+
 def test_writes_are_refused_for_the_shards_of_a_full_node_only() -> None:
     world = placed()
     full = next(each for each in world.holders(1) if each is not world.leader(1) and len(each.node.spaces()) < 3)
@@ -88,6 +103,7 @@ def test_writes_are_refused_for_the_shards_of_a_full_node_only() -> None:
             for requests in (*commands, [script], *[[second]] * 5):  # the last ones have a hot key
                 assert ("OOM" in str(world.ask(process.id, *requests))) == is_refused, (process.id, requests)
         assert world.ask(process.id, f"STRLEN {mine}:0") == len(VALUE)
+        check_scripts(partial(world.ask, process.id), mine, free)
     stranger = world.stranger(1)
     assert world.ask(stranger.id, ["DEL", *[f"{mine}:{number}" for number in range(25)]]) == 25
     world.run(500)
