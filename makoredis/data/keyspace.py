@@ -609,6 +609,7 @@ class Keyspace:
         "databases",
         "exchanged_count",
         "expired_count",
+        "flushed_count",
         "has_frozen",
         "libraries",
         "moves",
@@ -631,6 +632,8 @@ class Keyspace:
         self.databases: list[Database] = list(self.by_id)
         """By number, as clients say it."""
         self.config = DataConfig() if config is None else config
+        self.flushed_count = 0
+        """Keys that were removed with their whole database."""
         self.exchanged_count = 0
         """How often databases have exchanged their content, or taken that back; for who reads them bit by bit."""
         self.expired_count = 0

@@ -93,7 +93,7 @@ class Usage:
         elif before - reading.high > (0 if self._may_shrink else reading.noise):
             self.bytes = reading.high
         self._version, self._key_count, self._has_evicted = reading.version, reading.key_count, False
-        if changes > 0:
+        if changes > 0 and before - self.bytes <= reading.noise:  # a large deletion says nothing of the next writes
             self._average(self.bytes - before, changes)
 
     def _credible(self, reading: Reading) -> int:

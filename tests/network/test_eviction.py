@@ -111,6 +111,19 @@ def test_writes_are_refused_when_nothing_may_go(client: Client, policy: str) -> 
         assert time.monotonic() < deadline, "there is room again"
 
 
+@pytest.mark.parametrize("durability", ["sync", "memory"])
+def test_a_write_behind_a_deletion_has_its_room(new_server: ServerFactory, durability: str) -> None:
+    client = new_server(durability=durability).start().client()
+    limit(client, "noeviction", 12 * ROOM)
+    for delete in ("FLUSHALL", "FLUSHDB", "DEL large") * 3:
+        assert client.flushall() and client.setrange("large", 10 * ROOM, "x")
+        batch, count = client.pipeline(transaction=False), 0
+        while not any(isinstance(reply, Exception) for reply in batch.execute(raise_on_error=False)):
+            for _ in range(50):
+                batch.set(count := count + 1, "x" * 300)
+        assert client.execute_command(delete) and client.set("next", 1)
+
+
 def test_a_lower_limit_is_reached_without_further_requests(client: Client) -> None:
     fill(client, 2000)
     client.config_set("maxmemory-policy", "allkeys-lru")

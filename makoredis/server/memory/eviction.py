@@ -69,6 +69,8 @@ PASSING_SHARE = 4
 """With cold values, an entry above 1/N of the limit has the keys judged by a sample while it passes."""
 SAMPLE_ERROR_FACTOR = 2
 UNEXPLAINED_SECONDS = 3.0
+FLUSHED_SECONDS = 1.0
+"""For so long after a flush of most keys, an excess counts only if a sample of the keys can explain it."""
 KEPT_SHARE = 0.4
 """With cold values, keys that take less of the limit are evicted only for an excess that has lasted so long."""
 SLACK_SHARE = 1024
@@ -162,10 +164,13 @@ class Eviction:
         self._version_run = 0
         """Of the data, before the previous turn: Redis has time to evict before each command."""
         self._time = TimeShare(MEASURING_SHARE)
+        self._relief_time = TimeShare(MEASURING_SHARE)
+        """For readings that may end a refusal. Those on the way to the limit have used up the other."""
         self._report_time = TimeShare(REPORTING_SHARE)
         self._reported: dict[str, int] = {}
         self._goes_on = False
         self._is_installing = False
+        self._flushed_count, self._flushed_until = 0, 0.0
         self._skips_until, self._skips_below_bytes = 0.0, 0
 
     def configure(self) -> None:
@@ -226,7 +231,7 @@ class Eviction:
         self._note_loaded()
         written = self.node.disk.submitted_bytes - self._submitted_bytes if self.cold.is_on else 0
         if self._time.is_due() or written > max(self.limit // WRITTEN_SHARE, WRITTEN_BYTES_MIN):
-            self._measure()
+            self._measure(self._time)
         version = self.version()
         changes, self._version_run = version - self._version_run, version
         is_last_resort = not self.cold.is_on or self._drop_values(version)
@@ -342,14 +347,17 @@ class Eviction:
     def _is_measured_above(self) -> bool:
         """Whether a reading says that the limit is passed. Where nothing can be evicted, what is written until the next
         reading would stay: so near the limit that is taken now, on time that is still to be saved."""
-        if self._usage.may_have_crossed(self.limit, self.version()) and self._time.may_borrow():
-            self._measure()
+        if self._usage.may_have_crossed(self.limit, self.version()):
+            if self._time.may_borrow():
+                self._measure(self._time)
+            elif self._usage.bytes > self.limit and self._relief_time.is_due():
+                self._measure(self._relief_time)
         return self._usage.bytes > self.limit
 
-    def _measure(self) -> None:
+    def _measure(self, share: TimeShare) -> None:
         started = time.thread_time()
         self._usage.follow(self._read())
-        self._time.spend(time.thread_time() - started)
+        share.spend(time.thread_time() - started)
 
     def _read(self) -> Reading:
         """The heap without the other accounts, and what is about to be freed."""
@@ -363,15 +371,23 @@ class Eviction:
         copies += max(table_buffer, self.accounts.table_buffer_bytes())
         self._beside_bytes, self._submitted_bytes = node.memory_beside_data(), node.disk.submitted_bytes
         low, high = used - most - copies, used - least
-        if not self.memory.sees_frees:
-            sampled = STARTUP_BYTES + self._sampled_bytes()
-            low, high = min(low, sampled), min(high, sampled)
         version, key_count = self.version(), sum(database.size for space in node.spaces() for database in space.by_id)
+        if (self._may_hold_flushed(key_count) and 0 < self.limit < high) or not self.memory.sees_frees:
+            sampled = STARTUP_BYTES + self._sampled_bytes() * (SAMPLE_ERROR_FACTOR if self.memory.sees_frees else 1)
+            low, high = min(low, sampled), min(high, sampled)
         if version != self._written[0]:
             self._written = (version, node.disk.submitted_bytes)
         explained = GROWTH_FACTOR * self._written[1] + CHANGE_BYTES_MAX * version + self._loaded_bytes
         noise = NOISE_BYTES + buffers.log // 2
         return Reading(low, high, noise, version, key_count, explained, node.now(), self.accounts.is_working())
+
+    def _may_hold_flushed(self, key_count: int) -> bool:
+        """Whether flushed keys may still be in memory: an undo, a checkpoint or `Disposal` keeps them for a moment."""
+        count, now = sum(space.flushed_count for space in self.node.spaces()), self.node.now()
+        if count - self._flushed_count > key_count:
+            self._flushed_until = now + FLUSHED_SECONDS
+        self._flushed_count = count
+        return now < self._flushed_until
 
     def _sampled_bytes(self) -> int:
         return sum(sampled_bytes(space, self.node.rng) for space in self.node.spaces())
