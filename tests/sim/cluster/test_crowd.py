@@ -130,13 +130,15 @@ OF_BATCHES = {
     "hand-back-unasked": (Requests, "queue", _retry_under_a_new_id),
 }
 FIRST_SEEDS = {
+    "apply-changes-twice": 1,
+    "answer-bundle-early": 1,
     "answer-part-early": 2,
     "series-past-locks": 2,
-    "forget-void-part": 16,
+    "forget-void-part": 30,
     "watch-past-the-series": 7,
     "forget-watches-when-handed-back": 14,
-    "unnamed-keys-past-locks": 16,
-    "hand-back-unasked": 24,
+    "unnamed-keys-past-locks": 19,
+    "hand-back-unasked": 25,
 }
 """Seeds that catch a mutation, where 0 does not. They only save time; `pytest -s` prints the present ones."""
 

@@ -93,7 +93,7 @@ def test_a_snapshot_that_does_not_wait_for_the_shards_that_it_has_asked_is_notic
 
     monkeypatch.setattr(Freshness, "keep_up", show_at_once)
     with pytest.raises(AssertionError):
-        for seed in range(12):
+        for seed in (*range(9, 12), *range(9)):  # the first one saves time
             listening.World(seed, 3, size=3).run()
 
 

@@ -392,9 +392,9 @@ MUTATIONS = {
     "loan-ignores-watches": (HomeRun, "_watches_hold", lambda *arguments: True),
 }
 FIRST_SEEDS = {
-    "home-ignores-lenders": 10,
-    "home-forgets-answers": 3,
-    "lend-past-places": 2,
+    "home-ignores-lenders": 16,
+    "home-forgets-answers": 19,
+    "lend-past-places": 4,
     "keep-void-run": 3,
 }
 """Seeds that catch a mutation, where 0 does not. They only save time; `pytest -s` prints the present ones."""
