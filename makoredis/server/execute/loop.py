@@ -397,11 +397,11 @@ class Execution:
         if not request.kinds & (TIED | SCRIPT):
             return self._calls(request, first, end, nanos)
         scripting = self.handlers.scripting
-        scripting.block = request.routes[first:end]
+        scripting.block, scripting.block_commands = request.routes[first:end], request.commands[first:end]
         try:
             return (self._bounded if self.is_bounded else self._calls)(request, first, end, nanos)
         finally:
-            scripting.block = []
+            scripting.block, scripting.block_commands = [], []
 
     def _bounded(self, request: Request, first: int, end: int, nanos: list[int]) -> list[bytes] | None:
         """Runs commands that may touch keys which they do not name. None: they went beyond this shard's free keys."""

@@ -121,6 +121,7 @@ class Scripting(Surroundings):
         self.block: list[Route] = []
         """The commands of the MULTI block whose script runs now. If EXEC has admitted their writes, it has admitted the
         script's too: a later refusal would leave half of the block."""
+        self.block_commands: list[list[bytes]] = []
         self.block_clock: HybridClock | None = None
         """That of the transaction in which a MULTI block's commands on the server run now."""
         self._time_us = 0
@@ -282,8 +283,16 @@ class Scripting(Surroundings):
         if is_write and self.conditions.lacks_replicas() and not any(each.is_write for each in self.block):
             return NO_REPLICAS
         if denies_oom and self.conditions.lacks_memory(row or TABLE["EVAL"], argv or self.command):
-            return None if any("denyoom" in each.row.flags for each in self.block) else OUT_OF_MEMORY
+            return None if self._is_admitted() else OUT_OF_MEMORY
         return None
+
+    def _is_admitted(self) -> bool:
+        """Whether EXEC has let the block add data before one of the shards that it names was full."""
+        rows = [each.row for each in self.block]
+        return any("denyoom" in row.flags for row in rows) and any(
+            len(row.keys(argv)) > 0 and self.conditions.lacks_memory(row, argv)
+            for row, argv in zip(rows, self.block_commands)
+        )
 
     def run(self, row: CommandRow, argv: Sequence[bytes]) -> Reply:
         session, route = self.session, self.routes.by_name.get(row.name)

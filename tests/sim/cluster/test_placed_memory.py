@@ -86,6 +86,8 @@ def check_scripts(ask, full, free) -> None:
         assert ask(["EVAL", f"{count} redis.call('DEL', ARGV[1]) {add}", "1", free, full]) == 1, "as in Redis"
         assert ask(["EVAL", f"#!lua flags=allow-oom\n{count} {add}", "1", free, full]) == 2
         assert ask(f"DEL {full}") == 1
+        block = ask("MULTI", f"INCR {free}", ["EVAL", add, "0", full], "EXEC")
+        assert ("OOM" in str(block) or "EXECABORT" in str(block)) and ask(f"EXISTS {full}") == 0
 
 
 def test_writes_are_refused_for_the_shards_of_a_full_node_only() -> None:
