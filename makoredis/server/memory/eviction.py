@@ -14,7 +14,7 @@ Only the data counts: the other `accounts` have limits of their own (`mem_not_co
 While a snapshot is installed the node has a shard's data twice, so it neither evicts nor begins to refuse writes until
 that is over. Cold keys free little, so none is evicted for an excess that all of them could not make up.
 
-The limit is per node. What is to be freed is divided among the node's shards by their evictable keys. It evicts from
+The limit is per node. What is to be freed is divided among the node's shards by their evictable bytes. It evicts from
 those that it leads, and asks the leaders of the others (`pressure`), which deduct what they have evicted since. What is
 still too much after a while is divided again. Leaders delete keys in their shards' logs, as any transaction does, and
 none that a transaction has locked.
@@ -24,7 +24,7 @@ import time
 from collections import deque
 from dataclasses import asdict
 from functools import partial
-from math import ceil, inf
+from math import inf
 from random import Random
 
 from makoredis.base.ids import NodeId, ShardId
@@ -42,7 +42,14 @@ from makoredis.server.memory.cold_values import ColdValues
 from makoredis.server.memory.disk_budget import DiskBudget
 from makoredis.server.memory.meter import STARTUP_BYTES, MemoryMeter, TimeShare
 from makoredis.server.memory.pressure import Pressure
-from makoredis.server.memory.victims import Victims, evictable_count, replaced_bytes, sampled_bytes
+from makoredis.server.memory.victims import (
+    Victims,
+    evictable_count,
+    mean_key_bytes,
+    replaced_bytes,
+    sampled_bytes,
+    shares_of,
+)
 from makoredis.server.sessions.clients import ClientTable
 from makoredis.server.state.conditions import Conditions
 from makoredis.server.stats.latency import LatencyMonitor
@@ -157,6 +164,8 @@ class Eviction:
         self._seconds_max = 0.0
         self._of_shards: dict[ShardId, Victims] = {}
         """Of those that were led here when keys were evicted last."""
+        self._means: dict[tuple[ShardId, bool], int] = {}
+        """What a shard's keys take in memory, and on the disk; sampled once in a tick."""
         self._expected: deque[tuple[float, int]] = deque()
         """What other leaders are to free, and until when; monotonic seconds, bytes."""
         self._expected_bytes = 0
@@ -427,17 +436,24 @@ class Eviction:
     def _divide(self, policy: Policy, missing: int, until: float, *, is_for_disk: bool) -> bool:
         """Has each shard free its share. Returns whether one of them is led here."""
         counts = self._evictable_counts(policy) if self.conditions.may_evict() else {}
-        total, leads_any = sum(counts.values()), False
-        for shard, count in counts.items():
-            share = ceil(missing * count / total) if count else 0
-            if share and (victims := self._victims(shard)) is not None:
-                leads_any = True
+        keys = {shard: (count, self._mean_key_bytes(shard, is_for_disk)) for shard, count in counts.items() if count}
+        shares, leads_any = shares_of(missing, keys, self.node.rng), False
+        for shard in keys:
+            share, victims = shares.get(shard, 0), self._victims(shard)
+            leads_any |= victims is not None
+            if share and victims is not None:
                 self._evict_from(victims, policy, share, until, is_for_disk=is_for_disk)
             elif share and is_for_disk:
                 self.pressure.want_disk_space(shard, share)
             elif share:
                 self._leave_to_leader(shard, share)
         return leads_any
+
+    def _mean_key_bytes(self, shard: ShardId, is_for_disk: bool) -> int:
+        if (shard, is_for_disk) not in self._means:
+            space = self.node.shards.snapshot.local[shard].space
+            self._means[shard, is_for_disk] = mean_key_bytes(space, self.node.rng, is_for_disk=is_for_disk)
+        return self._means[shard, is_for_disk]
 
     def _victims(self, shard: ShardId) -> Victims | None:
         """Those of a shard, if this node may delete its keys now."""
@@ -486,6 +502,7 @@ class Eviction:
             if shard not in replicas or replicas[shard].participant is not victims.participant:
                 del self._of_shards[shard]
         self._helps = None
+        self._means.clear()
         self._limit_queries()
         if self.disk.capacity:
             self.disk.look()  # the tick may have found space short, and parked writers go on in this turn

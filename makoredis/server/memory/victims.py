@@ -1,9 +1,11 @@
 """Where keys are evicted from: what this node may delete without asking anybody (`eviction` says when and how much)."""
 
 from collections import deque
+from math import ceil
 from random import Random
 from time import perf_counter
 
+from makoredis.base.ids import ShardId
 from makoredis.data import events
 from makoredis.data.effects import Delete, MoveValue, PutValue, SetString
 from makoredis.data.effects.base import PutBack
@@ -88,6 +90,32 @@ def evictable_count(space: Keyspace, policy: Policy, rng: Random) -> int:
     """About how many keys a policy lets go; 0 if there are only records of MAKO ONCE."""
     databases = [each for each in space.by_id if each.size and has_evictable(policy, each, rng)]
     return sum(len(each.expires) if policy.only_volatile else each.size for each in databases)
+
+
+def mean_key_bytes(space: Keyspace, rng: Random, *, is_for_disk: bool) -> int:
+    """About what evicting one key frees. At least 1."""
+    size = sampled_bytes(space, rng) + (sum(each.cold_bytes for each in space.by_id) if is_for_disk else 0)
+    return max(1, size // max(1, sum(each.size for each in space.by_id)))
+
+
+def shares_of(missing: int, keys: dict[ShardId, tuple[int, int]], rng: Random) -> dict[ShardId, int]:
+    """Divides bytes among shards, so that each loses the same part of its data.
+
+    A key goes whole. So a share below one key becomes one key by chance, or else nothing, except for the largest shard.
+
+    Args:
+        keys: the count and the mean bytes of each shard's evictable keys.
+    """
+    sizes = {shard: count * mean for shard, (count, mean) in keys.items()}
+    total, largest = sum(sizes.values()), max(sizes.values(), default=0)
+    shares: dict[ShardId, int] = {}
+    for shard, size in sizes.items():
+        share, mean = missing * size / total, keys[shard][1]
+        if share >= mean or size == largest:
+            shares[shard] = ceil(share)
+        elif rng.random() < share / mean:
+            shares[shard] = mean
+    return shares
 
 
 def _key_bytes(database: Database, key: bytes, value: Content) -> int:

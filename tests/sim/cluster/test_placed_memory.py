@@ -6,6 +6,7 @@ from typing import Any
 from makoredis.data.eviction import footprint
 from makoredis.server.memory.eviction import NOISE_BYTES
 from makoredis.server.memory.victims import KEY_TABLES_BYTES, replaced_bytes
+from tests.sim.cluster.spread import SpreadWorld
 from tests.sim.cluster.world import World, in_turn
 
 VALUE = "x" * 50_000
@@ -71,6 +72,25 @@ def test_one_limit_keeps_every_node_within_it() -> None:
         fill(world, shard, 50)
     world.run(2000)
     assert 30 <= max(map(key_count, world.up())) <= KEYS_MAX
+
+
+def test_a_shard_of_small_keys_gives_up_no_larger_part_than_the_others() -> None:
+    world = SpreadWorld()
+    for process in world.up():
+        process.server.memory.used = partial(large_bytes, process)
+    counters = [f"{tag_of(world, 2)}:{number}" for number in range(50)]
+    world.ask(1, *[f"INCR {key}" for key in counters])
+    assert world.ask(1, f"CONFIG SET maxmemory-policy allkeys-lru maxmemory {40 * KEY_BYTES}") == "OK"
+    for _ in range(2):
+        fill(world, 1, 55)
+        world.run(500)
+    left = world.ask(1, ["EXISTS", *counters])
+    assert world.ask(1, "DBSIZE") - left <= KEYS_MAX and 5 <= left < 50, "the other shard has turned over twice"
+
+
+def large_bytes(process: Any) -> int:
+    """The keys of shard 2 take next to nothing."""
+    return heap_bytes(process) - process.node.shards.snapshot.local[2].space.by_id[0].size * KEY_BYTES
 
 
 def check_scripts(ask, full, free) -> None:
