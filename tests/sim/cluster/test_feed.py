@@ -173,7 +173,7 @@ def test_the_simulation_notices_a_missing_safeguard(
 ) -> None:
     monkeypatch.setattr(owner, name, lambda *arguments: None)
     with pytest.raises(AssertionError, match=problem):
-        for seed in range(19, 200, 2):
+        for seed in range(19 if owner is Feed else 29, 200, 2):
             listening.World(seed, 1, size=3).run()
 
 

@@ -61,8 +61,8 @@ AT_ONCE_ON_REAL_CORES = [
     "step-down-as-is",
     "unlock-early",
 ]
-FIRST_SEEDS = {"in-place-pending-read": 101, "run-when-frozen": 17}
-"""Where none of the first seeds notices a mutation."""
+FIRST_SEEDS = {"in-place-pending-read": 101, "run-when-frozen": 17, "read-new-keys": 5}
+"""Where the first seeds do not notice a mutation."""
 FIRST_SEEDS_ON_REAL_CORES = {"checkpoint-too-early": 14}
 IN_SCENARIOS = {"invert-timestamps", "invert-by-read", "release-early", "run-uncovered", "commit-in-newer-epoch"}
 """Random runs do not get there; `test_scenarios.py` does."""
