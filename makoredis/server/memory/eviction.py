@@ -180,6 +180,8 @@ class Eviction:
         self._goes_on = False
         self._is_installing = False
         self._flushed_count, self._flushed_until = 0, 0.0
+        self._bytes_since_flush = 0
+        """The last reading within the limit, or an empty node's if there was none since the flush."""
         self._skips_until, self._skips_below_bytes = 0.0, 0
 
     def configure(self) -> None:
@@ -381,22 +383,26 @@ class Eviction:
         self._beside_bytes, self._submitted_bytes = node.memory_beside_data(), node.disk.submitted_bytes
         low, high = used - most - copies, used - least
         version, key_count = self.version(), sum(database.size for space in node.spaces() for database in space.by_id)
-        if (self._may_hold_flushed(key_count) and 0 < self.limit < high) or not self.memory.sees_frees:
-            sampled = STARTUP_BYTES + self._sampled_bytes() * (SAMPLE_ERROR_FACTOR if self.memory.sees_frees else 1)
-            low, high = min(low, sampled), min(high, sampled)
+        high = self._without_flushed(high, key_count)
+        if not self.memory.sees_frees:
+            high = min(high, STARTUP_BYTES + self._sampled_bytes())
+        low = min(low, high)
         if version != self._written[0]:
             self._written = (version, node.disk.submitted_bytes)
         explained = GROWTH_FACTOR * self._written[1] + CHANGE_BYTES_MAX * version + self._loaded_bytes
         noise = NOISE_BYTES + buffers.log // 2
         return Reading(low, high, noise, version, key_count, explained, node.now(), self.accounts.is_working())
 
-    def _may_hold_flushed(self, key_count: int) -> bool:
-        """Whether flushed keys may still be in memory: an undo, a checkpoint or `Disposal` keeps them for a moment."""
+    def _without_flushed(self, used: int, key_count: int) -> int:
+        """The most that a reading counts for. An undo, a checkpoint or `Disposal` keeps flushed keys for a moment."""
         count, now = sum(space.flushed_count for space in self.node.spaces()), self.node.now()
         if count - self._flushed_count > key_count:
-            self._flushed_until = now + FLUSHED_SECONDS
+            self._flushed_until, self._bytes_since_flush = now + FLUSHED_SECONDS, STARTUP_BYTES
         self._flushed_count = count
-        return now < self._flushed_until
+        if now >= self._flushed_until or not 0 < self.limit < used:
+            self._bytes_since_flush = used
+            return used
+        return min(used, self._bytes_since_flush + SAMPLE_ERROR_FACTOR * self._sampled_bytes())
 
     def _sampled_bytes(self) -> int:
         return sum(sampled_bytes(space, self.node.rng) for space in self.node.spaces())
