@@ -316,8 +316,9 @@ class DiskThread(Generic[T]):
                 group.append(submission)
                 size += submission.size
             self._write_group(group)
-            for _ in group:
+            for submission in group:
                 unwritten.popleft()
+                submission.ops, submission.batch = [], None  # freed while `queued_bytes` still explains them
             self._completed.extend([submission.token for submission in group])
             self._finished_bytes += size
             self._finished_count += len(group)

@@ -1,6 +1,8 @@
 """The disk thread: order, group commit, limits, and what happens when the disk fails or fills."""
 
+import os
 import select
+import sys
 import threading
 import time
 from collections.abc import Callable, Iterable, Iterator, Sequence
@@ -118,6 +120,16 @@ def put(number: int, size: int = 10) -> list[tuple[bytes, bytes | None]]:
 
 def stored(store: Store) -> list[int]:
     return [int(key[1:]) for key, _ in store.engine.scan(b"x", b"y")]
+
+
+def test_what_no_longer_counts_as_queued_is_freed(bench: Bench) -> None:
+    """The loop measures its memory as soon as it is woken, and would take the copies for keys."""
+    disk, value, counts = bench.thread(), os.urandom(100), []
+    disk._wake = lambda: counts.append(sys.getrefcount(value))
+    disk._wake()
+    disk.submit([(b"x", value)], 0)
+    wait_for(disk, lambda: len(counts) == 2)
+    assert counts[0] == counts[1]
 
 
 @pytest.mark.parametrize("durability", Durability)
