@@ -124,6 +124,12 @@ def test_a_write_behind_a_deletion_has_its_room(new_server: ServerFactory, durab
         assert client.execute_command(delete) and client.set("next", 1)
 
 
+def test_no_more_keys_fit_right_after_a_flush(client: Client) -> None:
+    limit(client, "noeviction")
+    fitted = KEYS // 2 - fill(client, KEYS // 2)
+    assert client.flushall() and KEYS // 2 - fill(client, KEYS // 2) < 1.25 * fitted < KEYS // 2
+
+
 def test_a_lower_limit_is_reached_without_further_requests(client: Client) -> None:
     fill(client, 2000)
     client.config_set("maxmemory-policy", "allkeys-lru")
