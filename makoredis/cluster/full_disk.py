@@ -7,16 +7,18 @@ rarely: while a leadership is being handed over nobody is served, and with all d
 """
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
-from typing import Any
 
+from makoredis.base.errors import StorageError
 from makoredis.base.ids import NodeId, ShardId
+from makoredis.cluster.group.log_owner import Written, nothing
 from makoredis.cluster.group.replica import ShardReplica
 from makoredis.cluster.reports import group_name
 from makoredis.commands.table import CommandRow
 from makoredis.consensus.types import Role
 from makoredis.storage.disk import DiskState, DiskThread, Durability
 from makoredis.storage.engine import WRITE_BUFFER_BYTES
-from makoredis.storage.space import DiskSpace, SpaceState
+from makoredis.storage.space import SpaceState
+from makoredis.storage.store import Store
 
 DISK_FULL_TEXT = (
     "MISCONF Errors writing to the log: no space left on the disk. Commands that may modify the data set are refused "
@@ -37,6 +39,8 @@ DELETING_FREE_BYTES_MIN = 1 << 20
 """With less free space, deletions are refused too: a write that finds the disk full waits until there is space."""
 REOPEN_BYTES = 2 * WRITE_BUFFER_BYTES
 """Enough to open the store again after a failed write."""
+QUIET_SECONDS = 1.0
+"""A ballast that barely fits returns when the store has written no table for so long."""
 REPORT_SECONDS = 10.0
 """No more than one line in this time, however often space comes and goes."""
 ASK_SECONDS_MAX = 16.0
@@ -106,7 +110,7 @@ class FullDisk:
     """Whether a node's disk takes writes, and what follows."""
 
     def __init__(
-        self, disk: DiskThread[Any], space: DiskSpace, durability: Durability, log: Callable[[str, str], None]
+        self, disk: DiskThread[Written], store: Store, durability: Durability, log: Callable[[str, str], None]
     ) -> None:
         """
         Args:
@@ -115,7 +119,12 @@ class FullDisk:
         self.refusal: str | None = None
         """The error for writes while space is short. `refusal_for` says which are exempt."""
         self._disk = disk
-        self._space = space
+        self._store = store
+        self._space = store.space
+        self._worked_at: float | None = None
+        """When the store last wrote a table into the ballast's space; None while the ballast is in place."""
+        self._recovers_from: StorageError | None = None
+        """Deletions wait for the first attempt to recover. If that fails, the disk has another failure."""
         self._durability = durability
         self._log = log
         self._reports = SpaceReports()
@@ -125,22 +134,39 @@ class FullDisk:
     def look(self, now: float) -> None:
         """Refuses writes while the disk is full or nearly so, and tries to go on when there is space again."""
         is_full, space = self._disk.state is DiskState.FULL, self._space
-        is_low = space.state() is SpaceState.LOW
-        if is_low and not is_full and space.free_bytes() < DELETING_FREE_BYTES_MIN:
+        is_low = self._needs_ballast_space(now) or space.state() is SpaceState.LOW
+        releases = space.reserve_bytes() > 0 and (is_full or (is_low and space.free_bytes() < DELETING_FREE_BYTES_MIN))
+        if releases:
             space.release_ballast()
-        if is_full and (not is_low or space.reserve_bytes() > 0 or space.free_bytes() >= REOPEN_BYTES):
+            if not is_full:  # a compaction may have failed, which LevelDB reports only to the next write
+                self._disk.submit([(b"", None)], Written(nothing))
+        if is_full and (releases or not is_low or space.free_bytes() >= REOPEN_BYTES):
+            self._recovers_from = self._recovers_from or self._disk.failure
             self._disk.recover()
+        elif not is_full:
+            self._recovers_from = None
+        is_writing = self._disk.state is DiskState.RUNNING or self._disk.failure is self._recovers_from
         refuses = (is_low or self._disk.state is DiskState.FULL) and self._durability is not Durability.MEMORY
         if not refuses:
             self.refusal = None
             self._successors.clear()
-        elif self._disk.state is DiskState.RUNNING and self._space.free_bytes() >= DELETING_FREE_BYTES_MIN:
+        elif is_writing and space.free_bytes() >= DELETING_FREE_BYTES_MIN:
             self.refusal = DISK_LOW_TEXT
         else:
             self.refusal = DISK_FULL_TEXT
         report = self._reports.look(self._space.shortage() if refuses else None, now)
         if report is not None:
             self._log(*report)
+
+    def _needs_ballast_space(self, now: float) -> bool:
+        """Whether the ballast stays away though it may fit. The compaction that it made way for would fail again."""
+        space = self._space
+        if not space.has_used_ballast() or space.spare_bytes() >= REOPEN_BYTES:
+            self._worked_at = None
+            return False
+        if self._worked_at is None or not self._store.is_open or self._store.engine.is_writing_table():
+            self._worked_at = now
+        return now < self._worked_at + QUIET_SECONDS
 
     def takes_deletions(self) -> bool:
         return self.refusal in (None, DISK_LOW_TEXT)

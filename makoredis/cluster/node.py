@@ -133,7 +133,7 @@ class Node(Host):
         self.joint_disk = JointDisk(self.disk, self.outbox.flush)
         self.long_values = LongValues(settings.id, self.outbox, lambda shard: self.shards.members_of(shard), self.now)
         self.connectivity = Connectivity(settings, self.outbox.send, self.is_connected, console.log)
-        self.full_disk = FullDisk(self.disk, store.space, durability, console.log)
+        self.full_disk = FullDisk(self.disk, store, durability, console.log)
         self.rng = Random(SystemRandom().getrandbits(64))
         self.keepers = Keepers(LogFiles(store.directory.path))
         self._databases = databases

@@ -274,7 +274,8 @@ class Reclaimer:
             yield
         while self._is_short() and not self._make_room(0):
             yield
-        yield from _run(release_free_pages, node.store.engine.flush)
+        engine = node.store.engine
+        yield from _run(release_free_pages, engine.flush)
         if compacts:
             yield from self._compact()
         yield from _run(release_free_pages, *([] if self._has_cold else [self._release_tables]))
@@ -282,7 +283,7 @@ class Reclaimer:
         self._measure(node.now())
         data_bytes = max(before, self._data_bytes)
         self._memory = _Excess(self._resident_bytes() - data_bytes)
-        if compacts:
+        if compacts and node.store.engine is engine:  # else it has met a full disk, and is still due
             self._disk = _Excess(node.store.disk_bytes()[0] - data_bytes - self._cold_bytes)
 
     def _compact(self) -> Iterator[None]:
@@ -290,11 +291,15 @@ class Reclaimer:
         while node.store.engine.has_views():  # they keep the old tables
             yield
         # LevelDB rewrites a table of its last level only if a newer one overlaps it. Every write has the batch number.
+        yield from self._write()
+        yield from _run(node.store.engine.compact)
+        yield from self._write()  # only a write shows that the compaction has failed
+
+    def _write(self) -> Iterator[None]:
         written: list[bool] = []
-        node.disk.submit([(b"", None)], Written(lambda: written.append(True)))
+        self.node.disk.submit([(b"", None)], Written(lambda: written.append(True)))
         while not written:
             yield
-        yield from _run(node.store.engine.compact)
 
 
 def _start(*calls: Callable[[], None]) -> Thread:

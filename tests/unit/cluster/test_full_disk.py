@@ -1,7 +1,25 @@
-"""Whom a leader with a full disk asks to lead, and what the log says."""
+"""Whom a leader with a full disk asks to lead, what the log says, and when the ballast goes and returns."""
+
+from contextlib import closing
+
+import pytest
 
 from makoredis.base.ids import NodeId
-from makoredis.cluster.full_disk import ASK_SECONDS_MAX, REPORT_SECONDS, SpaceReports, Successors
+from makoredis.cluster.full_disk import (
+    ASK_SECONDS_MAX,
+    DISK_FULL_TEXT,
+    DISK_LOW_TEXT,
+    QUIET_SECONDS,
+    REOPEN_BYTES,
+    REPORT_SECONDS,
+    FullDisk,
+    SpaceReports,
+    Successors,
+)
+from makoredis.storage.disk import DiskState, Durability
+from makoredis.storage.errors import DiskFull
+from makoredis.storage.space import DISK_FREE_BYTES_MIN
+from tests.unit.storage.test_disk import Bench, wait_for
 
 A, B, C = NodeId(1), NodeId(2), NodeId(3)
 
@@ -58,3 +76,38 @@ def test_space_that_comes_and_goes_does_not_fill_the_log() -> None:
 
 def test_nothing_is_said_while_there_is_space() -> None:
     assert SpaceReports().look(None, 100.0) is None
+
+
+@pytest.fixture
+def failed(tmp_path):
+    """A compaction has taken the last byte and failed. Nothing was written since."""
+    with closing(Bench(tmp_path / "data")) as bench:
+        space, bench.disk, bench.free = bench.store.space, bench.thread(), REOPEN_BYTES
+        space.free_bytes = lambda: 0 if space.has_ballast() else bench.free
+        bench.full_disk = FullDisk(bench.disk, bench.store, Durability.SYNC, lambda level, text: None)
+        bench.errors.append(DiskFull("no space"))
+        bench.full_disk.look(0)
+        wait_for(bench.disk, lambda: bench.disk.state is DiskState.FULL)
+        yield bench
+
+
+def test_the_store_recovers_without_a_client_and_keeps_the_space_until_it_rests(failed) -> None:
+    failed.full_disk.look(1)
+    assert failed.full_disk.refusal == DISK_LOW_TEXT
+    wait_for(failed.disk, lambda: failed.disk.state is DiskState.RUNNING)
+    failed.free = DISK_FREE_BYTES_MIN + REOPEN_BYTES // 2
+    for now, is_writing in ((10, True), (20, True), (20 + QUIET_SECONDS / 2, False)):
+        failed.store.engine.is_writing_table = lambda is_writing=is_writing: is_writing
+        failed.full_disk.look(now)
+        assert not failed.store.space.has_ballast() and failed.full_disk.refusal == DISK_LOW_TEXT
+    failed.full_disk.look(20 + QUIET_SECONDS)
+    assert failed.store.space.has_ballast() and failed.full_disk.refusal is None
+
+
+def test_deletions_wait_for_one_recovery_only(failed) -> None:
+    failed.open_errors += [DiskFull("quota"), DiskFull("quota")]
+    first = failed.disk.failure
+    failed.full_disk.look(1)
+    wait_for(failed.disk, lambda: failed.disk.failure is not first)
+    failed.full_disk.look(2)
+    assert failed.full_disk.refusal == DISK_FULL_TEXT
