@@ -101,7 +101,7 @@ def mean_key_bytes(space: Keyspace, rng: Random, *, is_for_disk: bool) -> int:
 def shares_of(missing: int, keys: dict[ShardId, tuple[int, int]], rng: Random) -> dict[ShardId, int]:
     """Divides bytes among shards, so that each loses the same part of its data.
 
-    A key goes whole. So a share below one key becomes one key by chance, or else nothing, except for the largest shard.
+    A share below one key is rounded at random to one key or none. The largest shard always gets its share.
 
     Args:
         keys: the count and the mean bytes of each shard's evictable keys.
