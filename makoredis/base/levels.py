@@ -46,5 +46,8 @@ STANDBY: Final = 4
 AUDIT: Final = 4
 """The audit log, and users that a certificate names."""
 
-LEVEL_MAX: Final = 4
+VERIFY: Final = 5
+"""Replicas compare digests of their data."""
+
+LEVEL_MAX: Final = 5
 """CONTRIBUTING.md says how to add a level."""
