@@ -30,6 +30,7 @@ from makoredis.cluster.group.replica import ShardReplica
 from makoredis.cluster.identity.addresses import AddressBook
 from makoredis.cluster.identity.driver import NodeIdentity
 from makoredis.cluster.identity.levels import Levels
+from makoredis.cluster.jobs import Jobs
 from makoredis.cluster.membership.connectivity import Connectivity
 from makoredis.cluster.membership.driver import Membership
 from makoredis.cluster.membership.members import notes_of
@@ -135,6 +136,7 @@ class Node(Host):
         self.connectivity = Connectivity(settings, self.outbox.send, self.is_connected, console.log)
         self.full_disk = FullDisk(self.disk, store, durability, console.log)
         self.rng = Random(SystemRandom().getrandbits(64))
+        self.jobs = Jobs()
         self.keepers = Keepers(LogFiles(store.directory.path))
         self._databases = databases
         self._records_databases: ShardCheckpointer | None = None

@@ -464,6 +464,8 @@ class Server(Stages):
         self.end_turn()
         self.reactor.flush()
         self.clock.advance()  # pauses count from the end of a step
+        if self.node.jobs.ready:
+            self.clients.wake()
 
     def tick(self) -> None:
         """Ten times a second, less often while nothing happens."""
@@ -493,6 +495,8 @@ class Server(Stages):
         self.polls.tick()
         self.answer_saves()
         self.reclaimer.tick()
+        self.node.jobs.wake_all()
+        self.reactor.run_slice()  # most jobs have no work, and need no turn of their own to find that out
         now = self.node.now()
         self.rates.sample(now, calls, self.stats.input_bytes, self.stats.output_bytes)
         if now - self._clients_checked_at >= 1.0:
@@ -504,7 +508,7 @@ class Server(Stages):
         """Whether nothing waits for time to pass, but deadlines."""
         if self.checkpoint_waiters or self.waits.waiting or self.reclaimer.is_running or not self.node.is_quiesced():
             return False
-        if self.router.is_waiting() or self.settings.is_waiting():
+        if self.router.is_waiting() or self.settings.is_waiting() or self.node.jobs.ready:
             return False
         if self.backups.is_waiting() or self.conditions.is_paused():
             return False

@@ -120,6 +120,11 @@ class Reactor:
         """0: every wait goes through trio."""
         self.has_input = False
         """Whether a client or a peer has sent anything since the timer's last turn."""
+        self._jobs = node.jobs
+        self._ready_jobs = node.jobs.ready
+        self._has_input = False
+        """Whether a client or a peer has sent anything since the last slice of the jobs."""
+        self._turn_seconds = 0.0
         self._watched: dict[int, Callable[[int], None]] = {}
         self._of_peers: set[int] = set()
         """Those of them that are known to be no listener or handshake of a client."""
@@ -149,7 +154,7 @@ class Reactor:
         if disk_fd is not None:
             self.epoll.register(disk_fd, select.EPOLLIN)
         while True:
-            if self.clients.resumed or self.clients.deferred or self.node.is_gathering():
+            if self.clients.resumed or self.clients.deferred or self._ready_jobs or self.node.is_gathering():
                 await trio.lowlevel.checkpoint()
             else:
                 with trio.CancelScope() as scope:
@@ -183,23 +188,40 @@ class Reactor:
         return min(SHORT_LINGER_SECONDS if is_short else longest, seconds_left)
 
     def turn(self, linger_seconds: float = 0) -> bool:
-        """One turn, waiting at most so long for something to do. Returns whether anything was."""
+        """Runs one turn, and then a slice of the jobs if one is due. Returns whether there is or was any work."""
         has_work = bool(self.clients.resumed or self.clients.deferred)
+        if len(self._ready_jobs) > 0:
+            linger_seconds = min(linger_seconds, self._pause_seconds())
         events_max = min(EVENTS_MAX, 1 + len(self.sessions) + len(self._watched))
         events = self._poll(0 if has_work else linger_seconds, events_max)
-        if not events and not has_work and not self.node.is_gathering():
+        if events or has_work or self.node.is_gathering():
+            self._turn(events)
+        elif len(self._ready_jobs) == 0:
             return False
-        self._turn(events)
+        if len(self._ready_jobs) > 0 and not self._pause_seconds():
+            self.stages.begin_turn()
+            self.run_slice()
+            self._end_turn()
         return True
+
+    def _pause_seconds(self) -> float:
+        return self._jobs.pause_seconds() if self._has_input else 0.0
+
+    def run_slice(self) -> None:
+        """Gives the jobs one slice, within a turn that has begun."""
+        self._jobs.run_slice(has_input=self._has_input, turn_seconds=self._turn_seconds)
+        self._has_input, self._turn_seconds = False, 0.0
 
     def _turn(self, events: list[tuple[int, int]]) -> None:
         """Reads and runs what is there, proposes and sends what comes of it."""
         sessions, clients = self.sessions, self.clients
+        began: float = _monotonic()
         self.stages.begin_turn()
         is_congested = self.node.is_congested()
         self.node.joint_disk.event_count += len(events)
         for fd, event in events:
             self.has_input = self.has_input or fd != self.node.disk_fd
+            self._has_input = self._has_input or fd != self.node.disk_fd
             session = sessions.get(fd)
             if session is None:
                 self._other_event(fd, event)
@@ -215,6 +237,10 @@ class Reactor:
             self.node.shards.stir()
             for go_on in deferred:
                 go_on()
+        self._end_turn()
+        self._turn_seconds = _monotonic() - began
+
+    def _end_turn(self) -> None:
         self.stages.end_turn()
         self.flush()
         if self.timer.is_idle:

@@ -32,7 +32,7 @@ class ClientTable:
     def resume(self, session: Session) -> None:
         """Continues with a session's backlog in this turn or the next."""
         self.resumed.append(session)
-        self._wake()
+        self.wake()
 
     def release(self, session: Session) -> None:
         """Ends a session's wait and resumes it."""
@@ -73,9 +73,10 @@ class ClientTable:
     def defer(self, work: Callable[[], None]) -> None:
         """Runs something in the next turn, so that other clients are served in between."""
         self.deferred.append(work)
-        self._wake()
+        self.wake()
 
-    def _wake(self) -> None:
+    def wake(self) -> None:
+        """Has the reactor look for work that no descriptor announces."""
         if self.sleep is not None:  # this is a turn of the timer, and no event may follow
             self.sleep.cancel()
 

@@ -23,6 +23,7 @@ import trio
 
 from makoredis.base import console
 from makoredis.base.uptime import uptime_seconds
+from makoredis.cluster.jobs import Slice
 from makoredis.cluster.state.pace import Pace
 from makoredis.server.memory.meter import MemoryMeter, mapped_bytes, resident_bytes
 from makoredis.storage.disk import DiskThread
@@ -116,6 +117,13 @@ class _Pace(Pace):
         return self.seconds != inf and System.current.rng.random() < 0.05
 
 
+class _Slice(Slice):
+    """Time stands still within a turn, so the node's random numbers decide after how many steps a slice is over."""
+
+    def is_over(self) -> bool:
+        return self.until != inf and System.current.rng.random() < 0.05
+
+
 _TIME = {
     "monotonic": _seconds,
     "perf_counter": _seconds,
@@ -188,6 +196,7 @@ _SUBSTITUTES = [
     *((getattr(time, name), substitute) for name, substitute in _TIME.items()),
     (uptime_seconds, lambda: System.current.uptime_us() / 1e6),
     (Pace, _Pace),
+    (Slice, _Slice),
     (trio, _TRIO),
     (random.SystemRandom, lambda: random.Random(System.current.rng.random())),
     (select, _Module(select, epoll=lambda: Epoll(System.current))),
