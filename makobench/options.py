@@ -21,23 +21,8 @@ from makobench.workloads.base import Workload
 _DEFAULT = " (default: %(default)s)"
 
 
-class _Parser(argparse.ArgumentParser):
-    """Refuses an option that is repeated with another value, unless it collects values."""
-
-    def __init__(self, **options: Any) -> None:
-        super().__init__(**options)
-        self.register("action", None, _Once)
-
-
-class _Once(argparse.Action):
-    def __call__(self, parser: Any, namespace: argparse.Namespace, values: Any, option_string: Any = None) -> None:
-        if vars(self).setdefault("given", values) != values:
-            raise argparse.ArgumentError(self, "is given twice with different values; give it once")
-        setattr(namespace, self.dest, values)
-
-
 def parser() -> argparse.ArgumentParser:
-    top = _Parser(prog="makobench", description="Benchmarks for servers that speak the Redis protocol.")
+    top = argparse.ArgumentParser(prog="makobench", description="Benchmarks for servers that speak the Redis protocol.")
     commands = top.add_subparsers(dest="action", required=True)
 
     run = commands.add_parser("run", help="load a workload, measure it and check the result")

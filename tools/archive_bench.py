@@ -22,8 +22,9 @@ from random import Random
 from subprocess import DEVNULL, PIPE
 from typing import Any
 
-from makoredis.admin.archive.moments import moment_text
 from makoredis.admin.common.parser import Parser
+
+from makoredis.admin.archive.moments import moment_text
 from tests.cluster.archiving import Archiver
 from tests.cluster.processes import ROOT, Cluster, Node
 

@@ -24,6 +24,7 @@ from random import Random
 from typing import cast
 
 from makoredis.admin.common.parser import Parser
+
 from tests.certificates import Authority
 from tests.cluster import bank, disasters, placement_chaos, shards_chaos
 from tests.cluster.listening import Listening

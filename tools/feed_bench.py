@@ -23,8 +23,9 @@ from pathlib import Path
 from subprocess import DEVNULL
 from types import SimpleNamespace
 
-import makoredis
 from makoredis.admin.common.parser import Parser
+
+import makoredis
 from tests.cluster.processes import ROOT, Cluster
 from tools.archive_bench import memory_mb, used
 

@@ -12,6 +12,7 @@ import pstats
 import time
 
 from makoredis.admin.common.parser import Parser
+
 from makoredis.base.ids import NodeId
 from tests.sim.cluster.node import Process
 from tests.sim.cluster.sockets import ClientSocket

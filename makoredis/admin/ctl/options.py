@@ -10,7 +10,6 @@ from collections.abc import Sequence
 
 from makoredis.admin.archive import commands as archive_commands
 from makoredis.admin.common import arguments
-from makoredis.admin.common.parser import Parser
 from makoredis.admin.common.tls_options import add_options
 from makoredis.admin.ctl import balancing, recovery, resharding
 from makoredis.admin.loader.restore import add_options as add_restore_options
@@ -37,7 +36,7 @@ def parse(words: Sequence[str] | None) -> argparse.Namespace:
 
 
 def _parser() -> argparse.ArgumentParser:
-    parser = Parser(
+    parser = argparse.ArgumentParser(
         prog="makoctl",
         description="Inspect and administer a makoredis cluster. `makoctl COMMAND --help` describes a command.",
         epilog="Exit status: 0 done, 1 refused or failed, 2 invalid arguments, 3 still in progress after --timeout.",
@@ -100,7 +99,7 @@ class _Commands:
 def _shared(port_flags: Sequence[str] = ("-p", "--port")) -> argparse.ArgumentParser:
     """The options of all commands. What is not given leaves no trace, so that neither place overrules the other; for
     that each place needs options of its own, as defaults are theirs."""
-    shared = Parser(add_help=False, argument_default=argparse.SUPPRESS)
+    shared = argparse.ArgumentParser(add_help=False, argument_default=argparse.SUPPRESS)
     shared.add_argument("--host", type=arguments.host, help="host of any node of the cluster (default: 127.0.0.1)")
     port = f"client port of that node (default: {DEFAULT_PORT})"
     shared.add_argument(*port_flags, dest="port", type=arguments.port, help=port)

@@ -10,6 +10,7 @@ ones may build on them, so those go too.
 Left out: damage to the store's manifest, to the metadata group or to the shards' own records. That needs a backup.
 """
 
+import argparse
 import os
 import shutil
 import sys
@@ -18,7 +19,6 @@ from collections.abc import Iterator
 from contextlib import ExitStack, closing
 from pathlib import Path
 
-from makoredis.admin.common.parser import Parser
 from makoredis.admin.start.survivor import stored_group
 from makoredis.base.console import time_text
 from makoredis.base.errors import Fatal
@@ -57,7 +57,7 @@ _NO_REMEDY = "nothing was changed; restore a backup into an empty directory"
 
 def main(arguments: list[str]) -> int:
     """Returns the exit status."""
-    parser = Parser(
+    parser = argparse.ArgumentParser(
         prog="makoredis salvage",
         description="Keep what is readable in the damaged data directory of a stopped node that has no replicas. "
         "Prints the database and name of each lost key. It needs free space for a copy of the data.",

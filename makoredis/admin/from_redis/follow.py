@@ -15,7 +15,6 @@ from pathlib import Path
 from types import FrameType
 
 from makoredis.admin.common.arguments import directory, host_and_port, size
-from makoredis.admin.common.parser import Parser
 from makoredis.admin.common.progress import Progress
 from makoredis.admin.common.tls_options import add_options, tls_of
 from makoredis.admin.common.wire import READ_BYTES, TIMEOUT_SECONDS, Address, Failed, Refused, Wire, database_sizes
@@ -49,7 +48,7 @@ def main(arguments: list[str]) -> int:
 
 
 def _parser() -> argparse.ArgumentParser:
-    parser = Parser(
+    parser = argparse.ArgumentParser(
         prog="makoredis follow",
         description="Copy all keys of a running Redis or makoredis, then replicate its writes until Ctrl-C. "
         "The copy of a makoredis is a read-only standby until then, and resumes after any other stop.",

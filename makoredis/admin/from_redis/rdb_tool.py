@@ -20,7 +20,6 @@ from threading import Event, Thread
 
 from makoredis.admin.common.arguments import file as local_file
 from makoredis.admin.common.new_file import written_beside
-from makoredis.admin.common.parser import Parser
 from makoredis.admin.common.progress import Progress
 from makoredis.admin.common.wire import (
     BATCH_BYTES,
@@ -79,7 +78,7 @@ def main(arguments: list[str]) -> int:
 
 
 def _parser() -> argparse.ArgumentParser:
-    parser = Parser(prog="makoredis", description="Import and export Redis RDB files.")
+    parser = argparse.ArgumentParser(prog="makoredis", description="Import and export Redis RDB files.")
     actions = parser.add_subparsers(dest="action", required=True)
     texts = {
         "import": "load the keys of an RDB file into a running server",

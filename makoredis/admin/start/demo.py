@@ -1,5 +1,6 @@
 """`makoredis demo`: a throw-away cluster on consecutive ports of this machine."""
 
+import argparse
 import signal
 import sys
 import tempfile
@@ -7,7 +8,6 @@ from pathlib import Path
 
 import yaml
 
-from makoredis.admin.common.parser import Parser
 from makoredis.admin.start.launcher import launch
 from makoredis.admin.start.member import LOOPBACK, check_free
 from makoredis.base import console
@@ -21,7 +21,7 @@ NODES_MAX = 32
 
 def main(arguments: list[str]) -> int:
     """Runs until Ctrl-C. Returns the exit status."""
-    parser = Parser(
+    parser = argparse.ArgumentParser(
         prog="makoredis demo", description="Run a throw-away cluster on this machine. Ctrl-C stops and deletes it."
     )
     parser.add_argument("--nodes", type=int, default=3, metavar="N", help="number of nodes (default: 3)")

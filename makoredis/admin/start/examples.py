@@ -3,17 +3,16 @@
 The files in `admin/conf/` are links to those in the project's `conf/`; a built package has copies.
 """
 
+import argparse
 import sys
 from importlib.resources import files
-
-from makoredis.admin.common.parser import Parser
 
 
 def main(arguments: list[str]) -> int:
     """Returns the exit status."""
     folder = files("makoredis.admin").joinpath("conf")
     examples = {file.name.removesuffix(".yml"): file for file in folder.iterdir() if file.name.endswith(".yml")}
-    parser = Parser(
+    parser = argparse.ArgumentParser(
         prog="makoredis example",
         description="Print an example configuration file: makoredis example 3replica > makoredis.yml",
     )

@@ -1,29 +1,34 @@
-"""A repeated option adds or is refused, and a file is read as an editor saves it."""
+"""A repeated option adds or overrides, and a file is read as an editor saves it."""
 
 import pytest
 
 from makobench.options import parser as makobench_parser
 from makoredis.admin.archive import sealing
 from makoredis.admin.ctl.options import parse
-from makoredis.command_line import main
+from makoredis.admin.from_redis import follow, rdb_tool
+
+
+def makobench(words):
+    return makobench_parser().parse_args(words)
 
 
 @pytest.mark.parametrize(
-    ("tool", "line"),
+    ("tool", "line", "name", "value"),
     [
-        (parse, "changes --consumer a --consumer b"),
-        (parse, "--port 1 status -p 2"),
-        (parse, "restore place --at latest --at 2026-01-01T00:00:00Z"),
-        (main, "follow 127.0.0.1:1 --port 1 --port 2"),
-        (main, "export file --user a --user b"),
-        (main, "demo --nodes 1 --nodes 2"),
-        (lambda words: makobench_parser().parse_args(words), "run app --seconds 1 --seconds 2"),
+        (parse, "-p 6380 -p 6381 status", "port", 6381),
+        (parse, "--port 1 status -p 2", "port", 2),
+        (parse, "--timeout 10 backup file --timeout 60", "timeout", 60),
+        (parse, "changes --consumer a --consumer b", "consumer", "b"),
+        (parse, "restore place --at 2026-01-01T00:00:00Z --at latest", "at", "latest"),
+        (parse, "restore place --db 1 --db 2", "db", [1, 2]),
+        (follow._parser().parse_args, "127.0.0.1:1 --port 1 --port 2", "port", 2),
+        (rdb_tool._parser().parse_args, "export file --user a --user b", "user", "b"),
+        (makobench, "run app --seconds 1 --seconds 2", "seconds", 2),
+        (makobench, "run app --url redis://a --url redis://b", "url", ["redis://a", "redis://b"]),
     ],
 )
-def test_two_values_are_refused(capsys, tool, line):
-    with pytest.raises(SystemExit, match="2"):
-        tool(line.split())
-    assert "is given twice" in capsys.readouterr().err
+def test_the_last_value_wins_and_selections_add(tool, line, name, value):
+    assert getattr(tool(line.split()), name) == value
 
 
 def test_patterns_add_and_the_same_value_may_be_repeated():
