@@ -9,6 +9,7 @@ from functools import partial
 from math import inf, isfinite
 from pathlib import Path
 from typing import Any
+from urllib.parse import quote
 
 import yaml
 
@@ -79,6 +80,10 @@ def _setting(text: str) -> tuple[str, Any]:
     raise argparse.ArgumentTypeError(f"'{text}' is not KEY=VALUE for a top-level key other than nodes")
 
 
+def _socket_urls(path: str) -> list[str]:
+    return [f"unix://{quote(str(Path(path).absolute()))}"]
+
+
 def _choice(key: str, values: tuple[str, ...], text: str) -> tuple[str, str]:
     if text not in values:
         raise argparse.ArgumentTypeError(f"'{text}' is not one of: {', '.join(values)}")
@@ -106,6 +111,7 @@ def _add_servers(parser: argparse.ArgumentParser) -> None:
     add = (group := parser.add_argument_group("servers (at least one of --url, --topology and --redis)")).add_argument
     either = group.add_mutually_exclusive_group().add_argument
     either("--url", action="append", help="redis://, rediss:// or unix://; repeat it to spread clients over nodes")
+    either("-s", "--socket", dest="url", type=_socket_urls, metavar="PATH", help="short for --url unix://PATH")
     either("--topology", type=Path, metavar="FILE", help="start the nodes of a makoredis configuration file")
     add("--redis", action="store_true", help="also start a redis-server, with the topology's durability or else `sync`")
     add("--set", type=_setting, action="append", default=[], metavar="KEY=VALUE", help="override a key of the topology")

@@ -19,11 +19,11 @@ def main() -> int:
         return _fail(f"{ADDRESS_FILE} is not set")
     try:
         with open(path, encoding="utf-8") as file:
-            words = file.read().split()
+            words = file.read().rsplit(maxsplit=2)
         if not words:
             return _fail("it is loading its data")
         host, port, kind = words
-        with socket.create_connection((host, int(port)), SECONDS) as sock:
+        with _connect(host, int(port)) as sock:
             if kind == "tls":
                 # Whoever hangs up on a client that says nothing is there; a handshake would take certificates.
                 sock.shutdown(socket.SHUT_WR)
@@ -33,6 +33,16 @@ def main() -> int:
             return 0 if sock.recv(64)[:1] in (b"+", b"-") else _fail("it does not respond")
     except (OSError, ValueError) as error:
         return _fail(str(error))
+
+
+def _connect(host: str, port: int) -> socket.socket:
+    """With port 0, the host is the path of a Unix socket."""
+    if port:
+        return socket.create_connection((host, port), SECONDS)
+    sock = socket.socket(socket.AF_UNIX)
+    sock.settimeout(SECONDS)
+    sock.connect(host)
+    return sock
 
 
 def _fail(why: str) -> int:

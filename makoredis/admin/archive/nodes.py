@@ -4,13 +4,11 @@ import time
 from collections.abc import Callable
 from concurrent.futures import FIRST_COMPLETED, Future, ThreadPoolExecutor, wait
 from contextlib import suppress
-from dataclasses import replace
 from math import inf
 from typing import cast
 
 from makoredis.admin.archive.archive import REPORT_SECONDS, report
 from makoredis.admin.common.wire import Address, Refused, Wire, plain
-from makoredis.base.addresses import read_address
 from makoredis.base.levels import LEVEL_MAX
 from makoredis.base.record import changed, wire_decoder, wire_encode
 from makoredis.server.transfer.archives import Description, Entries, HoldRequest, ReadRequest
@@ -96,7 +94,7 @@ class Link:
         finally:
             wire.close()
         places = [(self.address.tls and node["client_tls_address"]) or node["client_address"] for node in nodes]
-        return [replace(self.address, host=host, port=port) for host, port in map(read_address, filter(None, places))]
+        return [self.address.at(place) for place in places if place]
 
     def _ask(self, action: bytes, argument: bytes, seconds: float) -> bytes:
         began = time.monotonic()

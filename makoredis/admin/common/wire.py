@@ -3,9 +3,10 @@
 import socket
 import ssl
 from collections.abc import Sequence
+from dataclasses import replace
 from typing import Any
 
-from makoredis.base.addresses import address_text
+from makoredis.base.addresses import address_text, read_address
 from makoredis.base.record import record
 from makoredis.server.transfer import full_copy
 from makoredis.server.transfer.client_thread import Ends
@@ -36,17 +37,25 @@ class Address:
     """Which server, and as whom."""
 
     host: str
+    """With port 0, the path of a Unix socket."""
     port: int
     user: str
     password: str
     """Empty = don't log in, if the user is the default one."""
     tls: ssl.SSLContext | None = None
-    """None = in the clear."""
+    """None = in the clear. A Unix socket never has TLS."""
 
     @property
     def place(self) -> str:
-        """Host and port."""
-        return address_text(self.host, self.port)
+        """Host and port, or the path of the socket."""
+        return address_text(self.host, self.port) if self.port else self.host
+
+    def at(self, place: str) -> "Address":
+        """Returns the same login at a member's `HOST:PORT`, or at this address's own `place`. Raises: ValueError."""
+        if place == self.place:
+            return self
+        host, port = read_address(place)
+        return replace(self, host=host, port=port)
 
     @property
     def logs_in(self) -> bool:
@@ -55,6 +64,8 @@ class Address:
 
     def connect(self, timeout_seconds: float) -> socket.socket:
         """A connection. Raises: OSError."""
+        if not self.port:
+            return _connect_unix(self.host, timeout_seconds)
         connection = socket.create_connection((self.host, self.port), timeout_seconds)
         if self.tls is None:
             return connection
@@ -63,6 +74,17 @@ class Address:
         except OSError:
             connection.close()
             raise
+
+
+def _connect_unix(path: str, timeout_seconds: float) -> socket.socket:
+    connection = socket.socket(socket.AF_UNIX)
+    try:
+        connection.settimeout(timeout_seconds)
+        connection.connect(path)
+    except OSError:
+        connection.close()
+        raise
+    return connection
 
 
 class Wire:

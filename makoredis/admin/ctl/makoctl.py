@@ -16,17 +16,16 @@ import ssl
 import sys
 import time
 from collections.abc import Callable, Sequence
-from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
 from makoredis.admin.archive import commands as archive_commands
+from makoredis.admin.common.arguments import server_of
 from makoredis.admin.common.tls_options import tls_of
 from makoredis.admin.common.wire import Address, Failed, Refused, plain
 from makoredis.admin.ctl import backup_tool, balancing, recovery, resharding
 from makoredis.admin.ctl.options import parse
 from makoredis.admin.loader.restore import wanted_of
-from makoredis.base.addresses import read_address
 from resp.decode import ReplyError, ReplyParser
 from resp.encode import encode_command
 from resp.replies import Error
@@ -340,8 +339,7 @@ def _address_for(client: Client, node: Status) -> Any:
 
 def _on_node(client: Client, address: str, seconds: float, *words: str) -> Any:
     """What one node of the cluster answers, as the same user. Raises: Failure."""
-    host, port = read_address(address)
-    other = Client(replace(client.address, host=host, port=port), seconds)
+    other = Client(client.address.at(address), seconds)
     try:
         return other.call(*words)
     finally:
@@ -360,8 +358,7 @@ def _each(client: Client, options: argparse.Namespace) -> Any:
         if address is None:
             errors[name] = "its client address is unknown; check that it is running"
             continue
-        host, port = read_address(address)
-        others[name] = Client(replace(client.address, host=host, port=port), options.timeout)
+        others[name] = Client(client.address.at(address), options.timeout)
         others[name].log_in()  # the command may change the password on all nodes at once
     for name, other in others.items():
         other.deadline = time.monotonic() + options.timeout
@@ -576,7 +573,7 @@ def main(arguments: list[str] | None = None) -> int:
         tls = tls_of(options)
     except Refused as failure:
         return _fail(str(failure), 1, as_json=options.json)
-    address = Address(options.host, options.port, options.user or "default", options.password or "", tls)
+    address = Address(*server_of(options), options.user or "default", options.password or "", tls)
     client = Client(address, options.timeout)
     try:
         result = _files(address, options) if options.command in _ON_FILES else run(client, options)

@@ -103,6 +103,7 @@ def _shared(port_flags: Sequence[str] = ("-p", "--port")) -> argparse.ArgumentPa
     shared.add_argument("--host", type=arguments.host, help="host of any node of the cluster (default: 127.0.0.1)")
     port = f"client port of that node (default: {DEFAULT_PORT})"
     shared.add_argument(*port_flags, dest="port", type=arguments.port, help=port)
+    arguments.add_socket_option(shared)
     shared.add_argument("--user", help="ACL user name (default: the user `default`)")
     shared.add_argument("-a", "--password", help="password (default: $MAKOREDIS_PASSWORD)")
     add_options(shared)

@@ -71,7 +71,7 @@ def add_parsers(add: Callable[[str, str], argparse.ArgumentParser]) -> None:
         parser.add_argument("--node-log-max", type=arguments.size, default="1gb", metavar="BYTES", help=bound)
 
     wait = add("wait-replica", "wait until a Redis behind serve-replicas has everything up to now, and check its copy")
-    wait.add_argument("redis", type=arguments.host_and_port, metavar="HOST:PORT", help="the address of the Redis")
+    wait.add_argument("redis", type=arguments.server, metavar="HOST:PORT", help="the Redis's address or socket")
     wait.add_argument("--redis-user", default="default", help="ACL user on the Redis; password: $REDISCLI_AUTH")
     add_options(wait, "redis-")
 

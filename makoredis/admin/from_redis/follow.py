@@ -14,7 +14,7 @@ from contextlib import closing
 from pathlib import Path
 from types import FrameType
 
-from makoredis.admin.common.arguments import directory, host_and_port, size
+from makoredis.admin.common.arguments import directory, server, size
 from makoredis.admin.common.progress import Progress
 from makoredis.admin.common.tls_options import add_options, tls_of
 from makoredis.admin.common.wire import READ_BYTES, TIMEOUT_SECONDS, Address, Failed, Refused, Wire, database_sizes
@@ -44,7 +44,7 @@ def main(arguments: list[str]) -> int:
                 follower = Follower(source, target, Path(folder))
             return follower.run(replaces=options.replace, verifies=options.verify)
 
-    return carry_out(run, address_text(host, port))
+    return carry_out(run, address_text(host, port) if port else host)
 
 
 def _parser() -> argparse.ArgumentParser:
@@ -53,7 +53,7 @@ def _parser() -> argparse.ArgumentParser:
         description="Copy all keys of a running Redis or makoredis, then replicate its writes until Ctrl-C. "
         "The copy of a makoredis is a read-only standby until then, and resumes after any other stop.",
     )
-    parser.add_argument("source", metavar="HOST:PORT", type=_place, help="address of the source")
+    parser.add_argument("source", metavar="HOST:PORT", type=_place, help="address of the source, or its socket's path")
     parser.add_argument("--source-user", default="default", help="ACL user on the source; password: $REDISCLI_AUTH")
     folder = "directory for the temporary copy of the data (default: the system's)"
     parser.add_argument("--folder", type=directory, help=folder)
@@ -70,7 +70,7 @@ def _parser() -> argparse.ArgumentParser:
 def _place(text: str) -> tuple[str, int]:
     host, _, port = text.rpartition(":")
     is_local = not host and port.isdigit()
-    return host_and_port(f"127.0.0.1:{port}" if is_local else text)
+    return server(f"127.0.0.1:{port}" if is_local else text)
 
 
 class Follower:

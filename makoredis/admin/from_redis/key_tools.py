@@ -15,6 +15,7 @@ def add_server_options(parser: argparse.ArgumentParser) -> None:
     of_server = "of the makoredis server (default: %(default)s)"
     parser.add_argument("--host", type=arguments.host, default="127.0.0.1", help=f"host {of_server}")
     parser.add_argument("--port", type=arguments.port, default=6380, help=f"port {of_server}")
+    arguments.add_socket_option(parser)
     parser.add_argument("--user", default="default", help="ACL user name (default: the user `default`)")
     secret = os.environ.get("MAKOREDIS_PASSWORD", "")
     parser.add_argument("--password", default=secret, help="password (default: $MAKOREDIS_PASSWORD)")
@@ -23,7 +24,7 @@ def add_server_options(parser: argparse.ArgumentParser) -> None:
 
 def address_of(options: argparse.Namespace) -> Address:
     """The running makoredis. Raises: Refused for files of TLS that cannot be used."""
-    return Address(options.host, options.port, options.user, options.password, tls_of(options))
+    return Address(*arguments.server_of(options), options.user, options.password, tls_of(options))
 
 
 def carry_out(work: Callable[[], str], place: str) -> int:

@@ -8,7 +8,6 @@ from makoredis.admin.common.wire import Refused, Wire, plain
 from makoredis.admin.ctl.balancing import size_text
 from makoredis.admin.loader.sizes import Sizes
 from makoredis.admin.loader.target import ORDINARY_REMEDY, Target, as_dict
-from makoredis.base.addresses import read_address
 from makoredis.base.ids import SLOT_COUNT
 from makoredis.base.record import record
 from makoredis.server.memory.meter import STARTUP_BYTES
@@ -81,8 +80,7 @@ class Capacity:
         place = (node.get("client_tls_address") if address.tls else None) or node["client_address"]
         if place is None or node["live"] == 0:
             return {}
-        host, port = read_address(place)
-        with suppress(Refused), closing(Wire(replace(address, host=host, port=port), INFO_SECONDS)) as wire:
+        with suppress(Refused), closing(Wire(address.at(place), INFO_SECONDS)) as wire:
             return info_of(wire, self._target)
         return {}
 

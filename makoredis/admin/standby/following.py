@@ -186,7 +186,7 @@ class Following:
             if time.monotonic() >= members_due:
                 members_due = time.monotonic() + MEMBERS_SECONDS
                 self._standby.find_members()
-                writer.places = [each.place for each in self._feed.members()]
+                writer.places = [each.place for each in self._feed.members() if each.port]
             writer.apply(self._feed.poll())
             self._progress.show(0, f"{writer.writes:,} writes, complete up to {moment_text(self._feed.ts)}")
 

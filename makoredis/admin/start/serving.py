@@ -177,7 +177,7 @@ def _start(
     server.reclaimer.collect_garbage = collector.collect_if_quick
     if address_file:
         host, port, has_tls = server.listeners.bound_address()
-        tell_others(address_file, f"{host} {port} {'tls' if has_tls else 'plain'}\n")
+        tell_others(address_file, f"{host or config.table['unixsocket']} {port} {'tls' if has_tls else 'plain'}\n")
     return server, recorder, web
 
 
