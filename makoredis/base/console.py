@@ -11,13 +11,16 @@ need not tell anybody.
 """
 
 import os
+import stat
 import sys
 import time
 from collections.abc import Callable
+from contextlib import suppress
 from typing import ClassVar
 
 STDOUT = 1
-"""The file descriptor."""
+STDERR = 2
+"""File descriptors."""
 
 
 class Console:
@@ -25,6 +28,8 @@ class Console:
 
     file = ""
     """Instead of standard output."""
+    descriptor = STDOUT
+    """Where lines go without a file."""
     label = ""
     """Before each text, where several processes share the log."""
     is_quiet = False
@@ -64,9 +69,22 @@ def say(text: str) -> None:
             with open(Console.file, "ab", buffering=0) as file:
                 file.write(data)
         elif sys.__stdout__ is not None:  # else it was closed at the start, and its number may be another file's by now
-            os.write(STDOUT, data)
+            os.write(Console.descriptor, data)
     except OSError:
         return  # there is nowhere else to say it
+
+
+def standard_stream(path: str) -> int | None:
+    """Returns the descriptor of standard output or error, if a path such as `/dev/stdout` names it and it is no file.
+
+    Such a stream cannot always be opened again: it may be a socket, as under systemd, or another user's pipe.
+    """
+    for descriptor in (STDOUT, STDERR):
+        with suppress(OSError):
+            named = os.stat(path)
+            if not stat.S_ISREG(named.st_mode) and os.path.samestat(named, os.fstat(descriptor)):
+                return descriptor
+    return None
 
 
 def time_text(seconds: float) -> str:

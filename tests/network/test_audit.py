@@ -1,13 +1,18 @@
 """The audit log of one node. `tests/cluster/test_audit.py` has replicas and shards."""
 
+import json
 import re
 import resource
+import socket
+import subprocess
+import sys
 from contextlib import suppress
 from hashlib import sha256
 
 import pytest
 import redis
 
+from makoredis.admin.from_redis import rdb_tool
 from makoredis.base.config import load_config
 from makoredis.commands.lua.run import script_commands
 from makoredis.server.acl.audit import event_of
@@ -17,7 +22,7 @@ from makoredis.server.lookup.routes import Routes
 from resp.encode import encode_command
 from tests.audit import AuditLog
 from tests.cluster.archiving import ctl
-from tests.cluster.processes import wait_for
+from tests.cluster.processes import ROOT, wait_for
 from tests.http_client import Http, basic
 from tools.ports import free_ports
 
@@ -33,7 +38,9 @@ def log(tmp_path):
 def server(new_server, log):
     settings = {"nodes": {"n1": {"id": 1, "http_port": free_ports(1)[0]}}, "http_api": True, "disk_ballast_bytes": 0}
     parameters = {"audit-log": log.path, "requirepass": "hidden-root"}
-    return new_server(parameters=parameters, settings=settings).start()
+    server = new_server(parameters=parameters, settings=settings).start()
+    log.path.write_bytes(b"")  # the start has logged the password
+    return server
 
 
 @pytest.fixture
@@ -53,7 +60,7 @@ def test_a_line_says_who_did_what(server, log):
     client = server.client(password="hidden-root")
     client.execute_command("ACL", "SETUSER", "bob", "on", ">hidden-bob", "+get")
     client.set("key", "hidden")
-    client.config_get("*")
+    client.config_get("max*")
     login, change = log.lines()
     assert (login["event"], login["outcome"]) == ("login", "ok")
     assert re.fullmatch(r"\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d\.\d{3}Z", change.pop("time"))
@@ -118,7 +125,7 @@ def test_no_audited_command_bypasses_the_dispatcher_or_the_check_in_scripts():
     in_scripts = script_commands({}, has_server=True)
     audited = [route for route in Routes().by_name.values() if event_of(route, [b"", b"SET", b"SET"])]
     assert {route.name for route in audited if route.kind != OTHER} == set()
-    for command in (in_scripts[route.name.encode()] for route in audited):
+    for command in (in_scripts[route.name.encode()] for route in audited if route.name != "MIGRATE"):
         assert command.is_forbidden or (command.may_be_audited and not command.is_plain), command.name
 
 
@@ -153,7 +160,7 @@ def test_denials_and_failed_logins(server, admin, log):
         ("bob", "MAKO RANGE", "denied", "key", "toplevel"),
         ("default", "AUTH", "failed", None, None),
         ("bob", "AUTH", "ok", None, None),  # redis-py connects again after WRONGPASS
-        ("nobody", "AUTH", "failed", None, None),
+        ("(redacted)", "AUTH", "failed", None, None),
         ("bob", "AUTH", "ok", None, None),
         ("bob", "GET", "denied", "key", "multi"),
     ]
@@ -201,6 +208,74 @@ def test_backups_and_restores(server, admin, log, tmp_path):
     assert {("restore", "MAKO RESTORE"), ("flush", "FLUSHALL")} <= set(log.take("event", "command"))
 
 
+def test_exports_and_migrations(server, admin, log, tmp_path, new_server):
+    admin.set("hidden", "hidden")
+    for action in ("export", "import"):
+        words = [action, str(tmp_path / "dump.rdb"), "--port", str(server.port), "--password", "hidden-root"]
+        assert rdb_tool.main(words + ["--replace"] * (action == "import")) == 0
+        assert log.take("event", "user").count(("export", "default")) == (action == "export")
+    target = new_server(parameters={"requirepass": "hidden"}, settings={"disk_ballast_bytes": 0}).start()
+    assert admin.migrate("127.0.0.1", target.port, "hidden", 0, 60_000, auth="hidden")
+    assert log.take("event", "command", "arguments") == [("export", "MIGRATE", ["127.0.0.1", str(target.port)])]
+    with pytest.raises(redis.ResponseError, match="cannot be part of a transaction"):  # so a script cannot hide one
+        admin.eval("return redis.call('MIGRATE', '127.0.0.1', ARGV[1], 'key', 0, 1000)", 0, target.port)
+
+
+@pytest.mark.parametrize("protocol", [2, 3])
+def test_reads_of_secrets(server, admin, log, protocol):
+    admin.execute_command("ACL", "SETUSER", "locked")
+    client = server.client(password="hidden-root", protocol=protocol)
+    log.take()
+    for line, *expected in [
+        ("CONFIG GET requirepass", ["requirepass"]),
+        ("CONFIG GET *", ["requirepass"]),
+        ("CONFIG GET masterauth maxmemory",),
+        ("ACL GETUSER bob", ["bob"]),
+        ("ACL GETUSER locked",),
+        ("ACL LIST", None),
+    ]:
+        client.execute_command(*line.split())
+        assert log.take("event", "arguments") == [("secrets", each) for each in expected], line
+    admin.pipeline().config_get("req*").execute()
+    assert ("secrets", "multi") in log.take("event", "context")
+    assert "hidden" not in log.path.read_text()
+
+
+def test_a_start_logs_what_its_configuration_changes(server, log):
+    def restart(*arguments):
+        server.stop()
+        server.arguments = list(arguments)
+        server.start()
+        return dict(log.take("event", "arguments"))
+
+    assert restart() == {}
+    assert restart("--requirepass", "hidden-new")["parameters"] == ["requirepass"]
+    more = ("--user", "eve", "on", ">hidden", "--maxmemory", "1gb")
+    assert restart("--requirepass", "hidden-new", *more) == {"users": ["eve"], "parameters": ["maxmemory"]}
+    assert restart("--requirepass", "hidden-new", *more[-2:]) == {"users": ["eve"]}
+    assert {line["command"] for line in log.lines()} == {"start"} and "hidden" not in log.path.read_text()
+
+
+def test_standard_output_may_be_a_socket(tmp_path):
+    """It is one under systemd. A reader that stalls loses lines, and stops no client."""
+    (port,), (journal, output) = free_ports(1), socket.socketpair()
+    words = ["--port", str(port), "--dir", tmp_path, "--audit-log", "/dev/stdout", "--logfile", "/dev/stderr"]
+    own_log, errors = socket.socketpair()
+    with output, errors:
+        process = subprocess.Popen([sys.executable, "-m", "makoredis", *words], cwd=ROOT, stdout=output, stderr=errors)
+    try:
+        with journal, own_log, journal.makefile() as lines, own_log.makefile() as own_lines:
+            assert any("ready on" in line for line in own_lines)
+            client = redis.Redis(port=port, socket_timeout=60)
+            for _ in range(2000):
+                client.slowlog_reset()
+            assert json.loads(lines.readline())["command"] == "SLOWLOG RESET"
+            assert any(json.loads(line)["event"] == "gap" for line in lines)
+    finally:
+        process.kill()
+        process.wait()
+
+
 def test_no_password_or_value_appears_and_no_text_forges_a_line(server, admin, log):
     hashed = sha256(b"hidden").hexdigest()
     forged = b'x"}\n{"event":"forged"}\r\xe2\x80\xa8\xff\x00\x1b'
@@ -216,6 +291,8 @@ def test_no_password_or_value_appears_and_no_text_forges_a_line(server, admin, l
         ["CONFIG", "SET", "maxmemory", "hidden"],
         ["AUTH", "hidden"],
         ["AUTH", "hidden-bob", "bob"],
+        ["AUTH", "hidden-bob-mistyped", "bob"],
+        ["HELLO", 3, "AUTH", "hidden-elsewhere", "bob"],
         ["FUNCTION", "LOAD", LIBRARY + "\nerror('hidden')"],
         ["MAKO", "JOIN", "ADD", "hidden", "hidden"],
         ["AUTH", forged, "hidden"],
@@ -268,7 +345,7 @@ def test_logins_leave_the_reserve_of_the_data_directory_alone(new_server, log):
     settings = {"disk_free_bytes_min": 1 << 50, "disk_ballast_bytes": 0}
     server = new_server(parameters={"audit-log": log.path, "requirepass": "secret"}, settings=settings).start()
     server.client(password="secret").config_set("timeout", 60)
-    assert log.take("event", "reasons") == [("gap", {"the disk is short of space": 1}), ("parameters", None)]
+    assert log.take("event", "reasons")[-2:] == [("gap", {"the disk is short of space": 1}), ("parameters", None)]
 
 
 def test_the_log_stays_on_after_a_rewrite_of_the_configuration(server, admin, log):

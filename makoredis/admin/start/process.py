@@ -8,7 +8,7 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 
 from makoredis.base import console
-from makoredis.base.console import Console
+from makoredis.base.console import Console, standard_stream
 from makoredis.base.errors import Fatal
 from makoredis.server.config.config import Config, set_log_level
 
@@ -32,7 +32,10 @@ def processors(text: str) -> set[int]:
 
 def begin_log(config: Config) -> None:
     """Puts `logfile` and `loglevel` into effect. Raises: OSError if nothing can be written there."""
-    if path := config.table["logfile"]:
+    path = config.table["logfile"]
+    if (descriptor := standard_stream(path)) is not None:
+        Console.descriptor = descriptor
+    elif path:
         Path(path).open("ab").close()
         Console.file = path
     set_log_level(config.table["loglevel"])

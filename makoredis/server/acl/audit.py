@@ -10,6 +10,7 @@ from collections.abc import Sequence
 from functools import partial
 
 from makoredis.base import console
+from makoredis.base.config import SECRET_PARAMETERS
 from makoredis.base.errors import ClientError
 from makoredis.cluster.node import Node
 from makoredis.commands.table import CommandRow
@@ -20,6 +21,7 @@ from makoredis.server.config.parameters import ALIASES, PARAMETERS
 from makoredis.server.config.search_names import SEARCH_PARAMETERS
 from makoredis.server.lookup.routes import Route
 from makoredis.server.sessions.session import Session, Wait
+from makoredis.server.settings.model import USER
 from makoredis.server.stats.redaction import HIDDEN
 from makoredis.server.users.user import DEFAULT, User
 from resp.decode import split_array
@@ -43,10 +45,12 @@ _EVENTS = {
     **dict.fromkeys(("FLUSHALL", "FLUSHDB", "SWAPDB", "SCRIPT|FLUSH"), "flush"),
     **dict.fromkeys(("MAKO|BACKUP", "MAKO|SNAPSHOT", "SAVE", "BGSAVE", "SYNC", "PSYNC"), "backup"),
     **dict.fromkeys(("MAKO|RESTORE", "MAKO|DEFINE"), "restore"),
+    **dict.fromkeys(("MIGRATE", "FUNCTION|DUMP"), "export"),
+    **dict.fromkeys(("ACL|GETUSER", "ACL|LIST", "CONFIG|GET"), "secrets"),  # only if the reply has one
 }
 """Any other command with the flag `admin` is the event `admin`, unless it only reads."""
 _READS = frozenset((
-    *("ACL|DRYRUN", "ACL|GETUSER", "ACL|LIST", "ACL|LOG", "ACL|USERS", "CLIENT|LIST", "CLIENT|NO-EVICT", "CONFIG|GET"),
+    *("ACL|DRYRUN", "ACL|LOG", "ACL|USERS", "CLIENT|LIST", "CLIENT|NO-EVICT"),
     *("LATENCY|DOCTOR", "LATENCY|GRAPH", "LATENCY|HISTOGRAM", "LATENCY|HISTORY", "LATENCY|LATEST", "MODULE|LIST"),
     *("SLOWLOG|GET", "SLOWLOG|LEN", "CLUSTER|REPLICAS", "CLUSTER|SLAVES", "REPLCONF", "MAKO|PLAN", "MAKO|DEFINITIONS"),
     *("CLUSTER|COUNT-FAILURE-REPORTS", "PFDEBUG", "PFSELFTEST"),
@@ -64,10 +68,15 @@ _SHOWN_COUNTS = {
     **dict.fromkeys(("MAKO|ADD", "MAKO|REMOVE", "MAKO|REPLACE", "MAKO|PROMOTE", "MAKO|TRANSFER"), WORDS_MAX),
     **dict.fromkeys(("MAKO|ADDSHARD", "MAKO|REMOVESHARD", "MAKO|MOVE", "MAKO|DRAIN", "MAKO|UNDRAIN"), WORDS_MAX),
     **dict.fromkeys(("MAKO|ARCHIVE", "MAKO|BALANCER", "SWAPDB"), WORDS_MAX),
+    "ACL|GETUSER": 1,
+    "MIGRATE": 2,
 }
 """How many of their first arguments are names or numbers."""
 _has_password = re.compile(rb"(?:^|[\s(])[><#!]").search
 """Whether a word has a rule with a password or its hash, also where rules were quoted as one word."""
+_has_hash = re.compile(rb"[#\n][0-9a-f]{64}[ \r]").search
+_set_parameters = re.compile(rb"\n(%b)\r\n\$[1-9]" % "|".join(SECRET_PARAMETERS).encode()).findall
+"""The names of the secrets that have a value in a reply to CONFIG GET."""
 _NOT_RUN = (b"-EXECABORT", b"*-1", b"_")
 """Replies of EXEC."""
 _STARTED = b"started"
@@ -107,6 +116,14 @@ class Audit:
         self._file.write(_now(), fields, source=source, is_routine=is_failure or event == "login")
 
     # -- events without a reply to wait for
+
+    def started_with(self, keys: Sequence[bytes]) -> None:
+        """Logs the users and shared parameters that this start's files or command line have changed."""
+        users = [key.removeprefix(USER) for key in keys if key.startswith(USER)]
+        for event, names in ("users", users), ("parameters", [key for key in keys if not key.startswith(USER)]):
+            if names and self._file is not None:
+                fields: Fields = {"event": event, "user": None, "address": "", "command": "start", "outcome": "ok"}
+                self._file.write(_now(), {**fields, "arguments": _texts(names)})
 
     def login(self, session: Session, name: bytes, command: str, *, has_succeeded: bool) -> None:
         self._write(session, session.user, "login", command, "ok" if has_succeeded else "failed", {"user": _text(name)})
@@ -173,6 +190,8 @@ class Audit:
         route, argv = command
         more: Fields = {"context": context}
         event, outcome = event_of(route, argv), "ok"
+        if event == "secrets" and not (_set_parameters if route.name == "CONFIG|GET" else _has_hash)(reply):
+            return
         if not reply or reply.startswith(b"-UNKNOWN"):
             outcome = "unknown"
         elif reply == _STARTED:
@@ -184,7 +203,7 @@ class Audit:
         elif reply.startswith(b"-"):
             outcome, more["error"] = "failed", _text(reply[1:].split(maxsplit=1)[0])
         if shown := _shown(route, argv[route.skip :], reply, has_succeeded=outcome == "ok"):
-            more["arguments"] = [_text(word) for word in shown[:WORDS_MAX]] + ["..."] * (len(shown) > WORDS_MAX)
+            more["arguments"] = _texts(shown)
         if route.name == "FLUSHDB":
             more["database"] = database
         self._write(session, user, event, _name(route.row), outcome, more)
@@ -195,6 +214,8 @@ def event_of(route: Route, argv: list[bytes]) -> str:
     name = route.name
     if name in _READING_STEPS and argv[2].upper() in _READING_STEPS[name]:
         return ""
+    if name == "FUNCTION|LIST":  # `makoredis export` of every release begins with it, and then only reads keys
+        return "export" if any(word.upper() == b"WITHCODE" for word in argv[2:]) else ""
     if name == "FT.CONFIG":
         return "parameters" if argv[1].upper() == b"SET" else ""
     is_read = name in _READS and (name != "ACL|LOG" or argv[-1].upper() != b"RESET")
@@ -206,6 +227,8 @@ def _shown(route: Route, words: list[bytes], reply: bytes, *, has_succeeded: boo
     if route.name == "CONFIG|SET":
         names = [word.lower() for word in words[::2]]
         return [name for name in names if (text := name.decode("latin-1")) in PARAMETERS or text in ALIASES]
+    if route.name == "CONFIG|GET":
+        return _set_parameters(reply)
     if route.name == "FT.CONFIG":
         return [SEARCH_PARAMETERS[name].encode() for word in words[1:2] if (name := word.upper()) in SEARCH_PARAMETERS]
     if route.name == "MAKO|DEFINE":
@@ -230,6 +253,10 @@ def _login_name(route: Route, argv: list[bytes]) -> bytes | None:
 
 def _name(row: CommandRow) -> str:
     return row.name.replace("|", " ")
+
+
+def _texts(words: Sequence[bytes]) -> list[str]:
+    return [_text(word) for word in words[:WORDS_MAX]] + ["..."] * (len(words) > WORDS_MAX)
 
 
 def _text(word: bytes) -> str:

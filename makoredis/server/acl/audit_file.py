@@ -11,6 +11,7 @@ from collections import Counter
 from collections.abc import Callable
 from contextlib import suppress
 from pathlib import Path
+from select import select
 
 from makoredis.base import console
 from makoredis.base.errors import Fatal
@@ -49,10 +50,15 @@ class AuditFile:
         self._lost_since = ""
         self._error = ""
         """Of the last write."""
+        self._stream = console.standard_stream(self._path)
         try:
-            os.close(os.open(self._path, _FLAGS, 0o600))
+            os.close(self._open())
         except OSError as error:
             raise Fatal(f"audit-log: {path}: {error.strerror}") from None
+
+    def _open(self) -> int:
+        """Raises: OSError."""
+        return os.open(self._path, _FLAGS, 0o600) if self._stream is None else os.dup(self._stream)
 
     def write(self, time: str, fields: Fields, *, source: object = None, is_routine: bool = False) -> None:
         """
@@ -107,10 +113,11 @@ class AuditFile:
         line = json.dumps({"time": time, "node": self._node, **fields}, separators=(",", ":")).encode() + b"\n"
         error = ""
         try:
-            descriptor = os.open(self._path, _FLAGS, 0o600)
+            descriptor = self._open()
             try:
-                written = os.write(descriptor, line)
-                if written < len(line):
+                if self._stream is not None and not select([], [self._stream], [], 0)[1]:
+                    error = "the reader is too slow"
+                elif (written := os.write(descriptor, line)) < len(line):
                     error = "the line did not fit"
                     os.ftruncate(descriptor, os.lseek(descriptor, 0, os.SEEK_CUR) - written)
             finally:

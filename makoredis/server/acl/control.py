@@ -251,18 +251,13 @@ class AccessControl:
                 word = session.last_command[0] if session.last_command else b"AUTH"
                 self.log.add(session, "auth", context, word, name)
                 if self.is_audited:
-                    shown = HIDDEN if user is None and self._is_password(name) else name
+                    shown = HIDDEN if user is None else name  # an unknown name may be a password
                     self.audit.login(session, shown, "AUTH", has_succeeded=False)
             raise ClientError("WRONGPASS invalid username-password pair or user is disabled.")
         if self.early_logins is not None:
             self.early_logins[session.id] = hash_of(password)
             self._early_certificates.pop(session.id, None)
         self._become(session, user, "AUTH")
-
-    def _is_password(self, word: bytes) -> bool:
-        """Clients mix up the two arguments of AUTH."""
-        hashed = hash_of(word)
-        return any(hashed in user.passwords for user in self.users.values())
 
     def log_in_by_certificate(self, session: Session, name: bytes | None) -> None:
         """With `tls-auth-clients-user CN`, makes a new session the user that its verified certificate names.

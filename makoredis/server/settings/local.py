@@ -87,6 +87,8 @@ class LocalSettings:
         self.stated = self.parameters(self._config.stated) | self.users(named)
         self._digests = {key: digest(value) for key, value in self.stated.items()}
         stored = _read(self._path)
+        before = {} if stored is None else stored.stated
+        self._acl.audit.started_with(sorted({key for key, _ in before.items() ^ self._digests.items()}))
         known = Settings() if stored is None else stored.settings
         self.committed = logged if logged.version > known.version else known
         if stored is not None:
@@ -115,6 +117,7 @@ class LocalSettings:
             has_parameter = self.stated.get(REQUIREPASS, [b""]) != [b""]
             key = REQUIREPASS if has_parameter else DEFAULT_USER
             console.log("warning", "the password was removed at run time; the one in this node's configuration holds")
+            self._acl.audit.started_with([key])
             self.submit(self.edits({key: self.stated[key]}, Source.START_PASSWORD))
 
     def _file_users(self) -> list[bytes]:
