@@ -11,7 +11,7 @@ from functools import partial
 from pathlib import Path
 
 from makoredis.admin.damage import salvage
-from makoredis.admin.damage.self_repair import SelfRepair
+from makoredis.admin.damage.self_repair import DAMAGE_VARIABLE, SelfRepair, restart
 from makoredis.admin.from_redis import follow, rdb_tool
 from makoredis.admin.start import demo, examples
 from makoredis.admin.start.check_config import describe
@@ -102,6 +102,8 @@ def main(arguments: list[str] | None = None) -> int:
 
 def _run_node(words: list[str], options: argparse.Namespace, file: FileConfig) -> int:
     """Runs one node, or its workers. Raises: ConfigError, Fatal, OSError."""
+    if damage := os.environ.pop(DAMAGE_VARIABLE, ""):  # the previous process has carried these options out
+        options.repair = options.alone = False
     node = _pick_node(file, options.node)
     in_file = {NodeId(each.id): labels_of(each) for each in file.nodes}
     _override(options, file, node)
@@ -136,14 +138,16 @@ def _run_node(words: list[str], options: argparse.Namespace, file: FileConfig) -
         settings = replace(settings, members=(), witnesses=())
     # With more members the file has all addresses, and no node can found a cluster alone.
     seeds = read_seeds(options.join or ()) if len(settings.members) < 2 else None
-    has_others = len(file.nodes) > 1 and not node.witness
-    of_file = Repair(file, node, config.tls.of_tools()).logins() if has_others else []
-    with SelfRepair(words, config, settings, of_file, seeds or []) as self_repair:
-        if has_workers:
-            workers = Workers(config, settings, count, self_repair)
-            return workers.run(partial(_before_clients, prepare, seeds, None), stops_with_stdin=options.stop_with_stdin)
-        before_clients = partial(_before_clients, prepare, seeds, self_repair)
-        return serve(config, settings, before_clients, stops_with_stdin=options.stop_with_stdin)
+    if has_workers:
+        workers = Workers(config, settings, count)
+        return workers.run(partial(_before_clients, prepare, seeds, None), stops_with_stdin=options.stop_with_stdin)
+    self_repair = SelfRepair(config, settings, stops_with_stdin=options.stop_with_stdin)
+    before_clients = partial(_before_clients, prepare, seeds, self_repair)
+    run = partial(serve, config, before_clients=before_clients, stops_with_stdin=options.stop_with_stdin)
+    status = self_repair.run(damage, run)
+    if self_repair.damage:
+        restart(words, self_repair.damage)
+    return status
 
 
 class _Stopped(BaseException):

@@ -48,6 +48,8 @@ AUDIT: Final = 4
 
 VERIFY: Final = 5
 """Replicas compare digests of their data."""
+REPAIR: Final = 5
+"""A damaged node reports to its peers, and the placement records its repair."""
 
 LEVEL_MAX: Final = 5
 """CONTRIBUTING.md says how to add a level."""

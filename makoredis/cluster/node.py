@@ -15,6 +15,7 @@ from makoredis.base.record import changed
 from makoredis.base.tls import Poller
 from makoredis.base.uptime import uptime_seconds
 from makoredis.cluster.balancer.driver import Balancer
+from makoredis.cluster.balancer.repairs import Repairs
 from makoredis.cluster.directory.resizing import Resizer
 from makoredis.cluster.directory.shard_set import METADATA
 from makoredis.cluster.directory.slot_gossip import SlotGossip
@@ -147,6 +148,7 @@ class Node(Host):
         self.metadata: ShardReplica
         self.membership: Membership
         self.balancer: Balancer
+        self.repairs: Repairs
         self.resizer: Resizer
         self.slot_gossip: SlotGossip
         self.identity: NodeIdentity
@@ -176,6 +178,7 @@ class Node(Host):
         check_members(status.configuration, settings.id, first, is_alone=not self.is_replicated)
         self.membership = Membership(settings, shards, AddressBook(settings, self.outbox), self._dial)
         self.balancer = Balancer(settings, shards, self.keepers, self.membership, self.connectivity, console.log)
+        self.repairs = Repairs(self.store, self.balancer, self.outbox, self.now)
         replicas = LocalReplicas(loader)
         self.resizer = Resizer(settings, shards, self.membership, replicas, self._has_caught_up)
         self.resizer.start(progress)
@@ -278,24 +281,8 @@ class Node(Host):
         settings = self.settings
         if settings.listen is None:
             return
-        hello = Hello(
-            PROTOCOL_VERSION,
-            settings.cluster,
-            settings.id,
-            self.incarnation,
-            self.clocks.wall_us(),
-            *(settings.peer_address or settings.listen),
-            *settings.clients.get(settings.id, ("", 0)),
-            settings.tls_ports.get(settings.id, 0),
-            settings.secret,
-            FORMAT_VERSION,
-            cluster_client_ports=settings.cluster_client_ports.get(settings.id, (0, 0)),
-            zone=self.zone_of(settings.id),
-            founding=notes_of(self.metadata.core.status().configuration).founding,
-            level_max=settings.level_max,
-            software=VERSION,
-            cluster_replica_ports=settings.cluster_replica_ports,
-        )
+        founding = notes_of(self.metadata.core.status().configuration).founding
+        hello = changed(hello_of(settings, self.incarnation, self.clocks.wall_us()), founding=founding)
         self.transport = self.outbox.transport = Transport(
             hello, poller, self.inbox, self.identity, self.now, self.clocks, settings.tls,
             is_tls_optional=settings.is_tls_optional, delay_to=settings.delay_seconds_to,
@@ -501,6 +488,7 @@ class Node(Host):
         """Sees to what changes seldom: the members, what an operator is to be told, and the room on the disk."""
         self.membership.tick()
         self._record_databases()
+        self.repairs.tick()
         if self.transport is not None:
             self.balancer.tick(self.now(), is_full=self.full_disk.refusal is not None)
             for core in self.cores().values():
@@ -572,6 +560,28 @@ class Node(Host):
 
 def _wall_us() -> int:
     return time.time_ns() // 1000
+
+
+def hello_of(settings: NodeSettings, incarnation: int, clock_us: int) -> Hello:
+    """Returns what a process of a replicated node sends first on each connection."""
+    assert settings.peer_address is not None
+    return Hello(
+        PROTOCOL_VERSION,
+        settings.cluster,
+        settings.id,
+        incarnation,
+        clock_us,
+        *settings.peer_address,
+        *settings.clients.get(settings.id, ("", 0)),
+        settings.tls_ports.get(settings.id, 0),
+        settings.secret,
+        FORMAT_VERSION,
+        cluster_client_ports=settings.cluster_client_ports.get(settings.id, (0, 0)),
+        zone=settings.labels.get(settings.id, Labels()).zone,
+        level_max=settings.level_max,
+        software=VERSION,
+        cluster_replica_ports=settings.cluster_replica_ports,
+    )
 
 
 def open_node(

@@ -15,6 +15,7 @@ from makoredis.base.ids import NodeId, ShardId
 from makoredis.cluster.directory.shard_set import METADATA
 from makoredis.consensus.core import Status
 from makoredis.consensus.types import Configuration
+from makoredis.placement.steps import group_name as group_name
 
 LEADERLESS_SECONDS = 5.0
 """An election takes one or two; what takes longer needs somebody's attention."""
@@ -140,11 +141,6 @@ def _is_chosen(status: Status) -> bool:
 
 def _voters(configuration: Configuration) -> list[NodeId]:
     return sorted({*configuration.voters, *configuration.outgoing})
-
-
-def group_name(shard: ShardId) -> str:
-    """How people are told of a group."""
-    return f"shard {shard}" if shard else "the metadata group"
 
 
 def _list(nodes: Iterable[NodeId]) -> str:

@@ -135,6 +135,8 @@ class RaftState:
         self.forgotten_index = hard_state.forgotten_index
         self.is_barred = False
         """Set by the driver: this disk may be the successor of one that has voted."""
+        self.is_reluctant = False
+        """Whether it campaigns only after the other voters have had time to: its data is damaged."""
         self.role = Role.FOLLOWER
         self.is_leader = False
         self.leader: NodeId | None = None
@@ -407,6 +409,8 @@ class RaftState:
         self.election_timeout = ticks
         if self.preferred != self.node:
             self.election_timeout += self.rng.randrange(ticks)
+        if self.is_reluctant:
+            self.election_timeout += 2 * ticks
 
     def fail_forwarded_reads(self) -> None:
         """Follower: the leader that was asked is gone."""

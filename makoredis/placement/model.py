@@ -18,6 +18,15 @@ class Labels(Wire):
     """Whether the node's replicas have no vote."""
 
 
+class Repair(Wire):
+    """The decision to replace a damaged node's replicas. Fields are a file format."""
+
+    directory: str
+    """The id of the damaged data directory."""
+    address: tuple[str, int]
+    """Where the node listens for its peers."""
+
+
 class Placement(Wire):
     """Fields are a file format: a new one goes last, with a default."""
 
@@ -34,6 +43,8 @@ class Placement(Wire):
     is_balancing: bool = True
     overrides: dict[str, int | str] = field(default_factory=dict)
     """By key of `SETTABLE`, the value that was set at run time. It takes precedence over the nodes' files."""
+    repairs: dict[int, Repair] = field(default_factory=dict)
+    """By node, from its removal until it votes again. It is not a member in between."""
 
     def among(self, nodes: Collection[int]) -> "Placement":
         """Without what it says of other nodes."""

@@ -12,7 +12,7 @@ from makoredis.base.record import changed
 from makoredis.placement.leaders import assign_leaders
 from makoredis.placement.replicas import Round
 from makoredis.placement.spread import METADATA, NO_RANK, Domains
-from makoredis.placement.steps import Cluster, Step, Transfer, applied, completed
+from makoredis.placement.steps import Cluster, Step, Transfer, applied, completed, group_name
 
 MOVES_MAX = 8
 """Replicas that are copied at a time. Further moves wait."""
@@ -76,7 +76,7 @@ def check_removal(cluster: Cluster, node: int) -> None:
     for shard in [*cluster.shards, METADATA]:
         nodes = after.wanted(shard)
         if node in nodes:
-            name = f"shard {shard}" if shard else "the metadata group"
+            name = group_name(shard)
             if nodes == [node] and node in cluster.down:
                 raise ClientError(f"ERR node {node} has the last copy of {name}, and is down; start it first")
             if shard not in cluster.groups:

@@ -2,7 +2,7 @@
 
 * A group gets one move at a time, and only while a majority of both its old and its new voters is up.
 * A replica is dropped without a replacement only if the group has one on every machine that stays, or more than the
-  factor, or if its node is both down and leaving.
+  factor, or if its node is leaving and either down or being repaired.
 * Repairs come first, those of groups with the fewest live copies before the others.
 * A move for spread lowers a group's `Cost`. A move for balance keeps it, and lowers the sum of the nodes' squared
   loads by a margin. So the moves come to an end, and sizes that vary by less than the margin cause none.
@@ -142,7 +142,8 @@ class Round:
         warm = self._observers | self._promoted
         additions = self.domains.additions(good, candidates)
         if not additions:
-            gone = [node for node in bad if node in self._leaving and node in self.cluster.down]
+            useless = self.cluster.down.union(self.cluster.placement.repairs)
+            gone = [node for node in bad if node in self._leaving and node in useless]
             return Move(shard, (), (gone[0],), self._fate(gone[0])) if gone else None
         *_, target = min((cost, node not in warm, self._loads[node], node) for cost, node in additions)
         beside = [node for node in bad if self.domains.machine_count((node, target)) == 1]

@@ -2,7 +2,7 @@
 
 from collections.abc import Iterable
 
-from makoredis.base.record import Wire
+from makoredis.base.record import Wire, field
 from makoredis.placement.model import Labels
 
 
@@ -19,6 +19,8 @@ class GroupReport(Wire):
     size_bytes: int
     percent_copied: dict[int, int]
     """By learner."""
+    caught_up: list[int] = field(default_factory=list)
+    """The members that respond and have every committed entry. They are listed only while a node is damaged."""
 
 
 class NodeReport(Wire):

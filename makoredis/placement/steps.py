@@ -18,6 +18,8 @@ class Group:
     size_bytes: int = 0
     is_joint: bool = False
     witnesses: frozenset[int] = frozenset()
+    caught_up: frozenset[int] = frozenset()
+    """See `GroupReport.caught_up`."""
 
 
 @record
@@ -93,6 +95,11 @@ class Promote:
 
 
 Step = Move | Transfer | Promote
+
+
+def group_name(shard: int) -> str:
+    """Returns a group's name as it stands within a sentence."""
+    return "the metadata group" if shard == METADATA else f"shard {shard}"
 
 
 def _name(shard: int) -> str:

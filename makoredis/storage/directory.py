@@ -12,8 +12,10 @@ import os
 import re
 import shutil
 import stat
+import time
 from contextlib import suppress
 from dataclasses import field
+from itertools import chain, count
 from pathlib import Path
 
 import msgspec
@@ -47,6 +49,8 @@ _NOT_DATA = re.compile(
 """What file systems, file managers, version control and repairs leave in a directory. It is never touched."""
 _OF_OTHERS = re.compile(rf"{re.escape(MEMBER_FILE)}(\.new)?|{WORKER_PREFIX}\d+(\.removed)?")
 """What belongs to the node but not to its store. Initialising leaves it, and a repair moves it."""
+_REPLACING = 1
+"""`Standing.REPLACING`, of the cluster layer."""
 PROCESSES_MAX = 16
 """So many of the latest are known."""
 
@@ -74,6 +78,8 @@ class Identity:
     former_cluster_id: str = ""
     level: int = FIRST_LEVEL
     """The directory may hold the stored forms of the feature levels up to this one."""
+    damage: str = ""
+    """Why the node waits for a repair; empty if it does not."""
 
 
 class DataDirectory:
@@ -109,32 +115,8 @@ class DataDirectory:
                     (self.path / name).chmod(mode & ~0o077)
 
     def read_identity(self) -> Identity | None:
-        """The identity; None if the directory was never completely initialised.
-
-        Raises:
-            Damaged: the file cannot be understood.
-            DirectoryRefused: the format is of another version.
-        """
-        file = self.path / IDENTITY_FILE
-        if not file.exists():
-            return None
-        try:
-            identity = msgspec.json.decode(file.read_bytes(), type=Identity)
-        except ValueError as error:
-            raise Damaged(str(file), f"is not a valid identity file ({error!r})") from error
-        except OSError as error:
-            raise StorageError(f"{file}: {error.strerror}; check the disk") from error
-        if identity.format_version > FORMAT_VERSION:
-            raise DirectoryRefused(
-                f"{file}: format version {identity.format_version}, this makoredis reads up to {FORMAT_VERSION}; "
-                "use the version that wrote it"
-            )
-        if identity.level > LEVEL_MAX:
-            raise DirectoryRefused(
-                f"{self.path}: is at feature level {identity.level}, and this makoredis supports only up to "
-                f"{LEVEL_MAX}; start the later version that wrote it"
-            )
-        return identity
+        """See the function `read_identity`."""
+        return read_identity(self.path)
 
     def change_identity(self, identity: Identity) -> None:
         """Replaces the identity of a directory that is in use."""
@@ -183,6 +165,23 @@ class DataDirectory:
             entry.rename(folder / entry.name)
             sync_directory(self.path)
 
+    def put_store_aside(self, successor: Identity) -> Path:
+        """Moves the store into a new folder, and returns that. The workers and the member file stay.
+
+        The database goes first and the identity changes last, so an interrupted call leaves a damaged directory.
+
+        Raises: OSError, StorageError.
+        """
+        entries = [each for each in _stored(self.path) if each.name not in (IDENTITY_FILE, _NEW_IDENTITY_FILE)]
+        aside = new_aside(self.path)
+        shutil.copyfile(self.path / IDENTITY_FILE, aside / IDENTITY_FILE)
+        for entry in sorted(entries, key=lambda each: each != self.database_path):
+            entry.rename(aside / entry.name)
+            sync_directory(aside)
+            sync_directory(self.path)
+        self.change_identity(successor)
+        return aside
+
     def begin_process(self, incarnation: int) -> list[int]:
         """Notes the name of the process that has the directory. Returns those of the ones before it, which have ended.
 
@@ -209,6 +208,51 @@ class DataDirectory:
             self._lock = None
 
 
+def read_identity(path: Path) -> Identity | None:
+    """The identity; None if the directory was never completely initialised.
+
+    Raises:
+        Damaged: the file cannot be understood.
+        DirectoryRefused: the format is of another version.
+    """
+    file = path / IDENTITY_FILE
+    if not file.exists():
+        return None
+    try:
+        identity = msgspec.json.decode(file.read_bytes(), type=Identity)
+    except ValueError as error:
+        raise Damaged(str(file), f"is not a valid identity file ({error!r})") from error
+    except OSError as error:
+        raise StorageError(f"{file}: {error.strerror}; check the disk") from error
+    if identity.format_version > FORMAT_VERSION:
+        raise DirectoryRefused(
+            f"{file}: format version {identity.format_version}, this makoredis reads up to {FORMAT_VERSION}; "
+            "use the version that wrote it"
+        )
+    if identity.level > LEVEL_MAX:
+        raise DirectoryRefused(
+            f"{path}: is at feature level {identity.level}, and this makoredis supports only up to "
+            f"{LEVEL_MAX}; start the later version that wrote it"
+        )
+    return identity
+
+
+def is_replacing(path: Path) -> bool:
+    """Returns whether a directory takes the place of a lost or damaged one, and the cluster has yet to admit it."""
+    with suppress(StorageError):  # the start reports it
+        return (identity := read_identity(path)) is not None and identity.standing == _REPLACING
+    return False
+
+
+def new_aside(path: Path) -> Path:
+    """Creates a folder for damaged data within a data directory. Raises: OSError."""
+    name = f"{DAMAGED_PREFIX}{time.strftime('%Y%m%d-%H%M%S')}"
+    names = chain([name], (f"{name}-{number}" for number in count(2)))
+    aside = next(path / each for each in names if not (path / each).exists())
+    aside.mkdir(mode=0o700)
+    return aside
+
+
 def check_identity(path: Path, found: Identity, cluster: str, node_id: NodeId) -> None:
     """Raises DirectoryRefused unless the directory belongs to this node of this cluster."""
     if (found.cluster, found.node_id) != (cluster, node_id):
@@ -232,6 +276,15 @@ def _content(path: Path) -> list[Path]:
 
 def _stored(path: Path) -> list[Path]:
     return [each for each in _content(path) if not _OF_OTHERS.fullmatch(each.name)]
+
+
+def store_bytes(path: Path) -> int:
+    """Returns the size of the store in a data directory. Raises: OSError."""
+    size = 0
+    for file in (path / _DATABASE_DIRECTORY).glob("*"):
+        with suppress(FileNotFoundError):  # a running store deletes files at any time
+            size += file.stat().st_size
+    return size
 
 
 def worker_directories(path: Path) -> dict[int, Path]:

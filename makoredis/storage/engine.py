@@ -140,6 +140,9 @@ class Engine(Reader, Protocol):
     def is_writing_table(self) -> bool:
         """Whether a flush or a compaction is under way. It lists the files."""
 
+    def damage(self) -> str:
+        """Returns what a read or a write has found damaged since the store was opened; empty if nothing has."""
+
     def has_views(self) -> bool:
         """Whether a snapshot is open."""
 
@@ -152,6 +155,11 @@ class Engine(Reader, Protocol):
     def close(self) -> None:
         """Releases the files. Further calls fail; only sizes can still be asked for, and are 0: INFO does so while
         another thread opens the store anew."""
+
+
+def has_database(path: Path) -> bool:
+    """Returns whether LevelDB has finished creating a database in a directory."""
+    return (path / "CURRENT").exists()
 
 
 def ops_size(ops: Ops) -> int:
@@ -267,7 +275,7 @@ class LevelDbEngine:
         self._call_count = 0
         """Calls in progress that another thread's `close` may meet: that would crash the process."""
         self._is_closing = False
-        if not create and not (path / "CURRENT").exists():
+        if not create and not has_database(path):
             # LevelDB would say so too, but leave an empty directory behind.
             raise Damaged(place, "the database is missing (no CURRENT file)")
         with _MappedErrors(place), _refused_if_locked(place):
@@ -318,7 +326,6 @@ class LevelDbEngine:
             self._check_end(last_key)
 
     def damage(self) -> str:
-        """What a read or a write has found damaged since the store was opened; empty: nothing."""
         return self._errors.damage
 
     def surviving_rows(self, *, is_checked: bool) -> Iterator[tuple[bytes, bytes]]:

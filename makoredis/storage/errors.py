@@ -4,9 +4,10 @@ import errno
 
 from makoredis.base.errors import StorageError
 
+SALVAGE_ADVICE = "restore a backup into an empty directory, or keep the readable keys with `makoredis salvage DIR`"
 REPAIR_ADVICE = (
     "if there are other replicas, start this node with --repair unless it now repairs itself; otherwise stop it, and "
-    "restore a backup into an empty directory or keep the readable keys with `makoredis salvage DIR`"
+    f"{SALVAGE_ADVICE}"
 )
 
 

@@ -9,9 +9,10 @@ from dataclasses import replace
 from pathlib import Path
 
 from makoredis.base.errors import StorageError
+from makoredis.base.files import sync_directory
 from makoredis.base.ids import NodeId
-from makoredis.storage.directory import MARK_FILE, DataDirectory, Identity, check_identity
-from makoredis.storage.engine import WRITE_BUFFER_BYTES, Batch, Engine, LevelDbEngine, Ops
+from makoredis.storage.directory import MARK_FILE, DataDirectory, Identity, check_identity, is_replacing
+from makoredis.storage.engine import WRITE_BUFFER_BYTES, Batch, Engine, LevelDbEngine, Ops, has_database
 from makoredis.storage.errors import Damaged, DiskFull
 from makoredis.storage.layout import BATCH_NUMBER_KEY, FORMAT_VERSION, seal, unseal
 from makoredis.storage.space import BALLAST_BYTES, DISK_FREE_BYTES_MIN, DiskSpace
@@ -54,6 +55,7 @@ class Store:
         self._next_number = self._written_number
         self.is_open = True
         """Not while it is opened anew, which may take until there is space on the disk. Nobody may read then."""
+        self._damage = ""
 
     @property
     def last_number(self) -> int:
@@ -113,6 +115,16 @@ class Store:
         self.engine.close()
         self.engine, self._written_number = self._open_checked(create=False)
         self.is_open = True
+
+    def note_damage(self, error: Damaged) -> None:
+        """Remembers damage that a reader has found and survived."""
+        self._damage = f"{error.place}: {error.what}"
+
+    def damage(self) -> str:
+        """Returns what has been found damaged since the start; empty if nothing has."""
+        if not self._damage and self.engine.damage():
+            self._damage = f"{self.engine.place}: {self.engine.damage()}"
+        return self._damage
 
     def set_format(self, version: int) -> None:
         """Notes that what is written from now on may be of a later format."""
@@ -226,8 +238,13 @@ def open_store(
             check_identity(path, identity, cluster, node_id)
             if uses_ballast:
                 space.release_ballast()
+            # A repair writes the identity first. Such a directory has not voted or acknowledged anything.
+            is_new = is_replacing(path) and not has_database(directory.database_path)
             try:
-                store = Store(directory, identity, space, open_engine, create=False)
+                store = Store(directory, identity, space, open_engine, create=is_new)
+                if is_new:
+                    sync_directory(directory.database_path)
+                    sync_directory(path)
             except DiskFull:
                 space.release_ballast()  # it is kept for this: opening writes a table first
                 store = Store(directory, identity, space, open_engine, create=False)

@@ -128,9 +128,16 @@ def _damaged(node, start):
     return reader
 
 
+def reasons(node) -> str:
+    """Returns the reasons of the cluster's health; empty if it is healthy."""
+    with node.client(protocol=3, decode_responses=True) as client:
+        health = client.execute_command("MAKO", "HEALTH")
+    return "" if health["verdict"] == "healthy" else "; ".join(health["reasons"])
+
+
 def _is_repaired(node):
     with node.client(single_connection_client=True) as client:
-        return "now a voter" in node.output().rpartition("restarts with --repair")[2] and (
+        return "now a voter" in node.output().partition("the old data is in")[2] and (
             client.execute_command("READONLY") and client.get("key2") == VALUES[b"key2"]
         )
 
@@ -143,12 +150,13 @@ def test_a_replica_repairs_itself_once_the_others_can_do_without_it(tmp_path, ca
         cluster[2].stop()
         with pytest.raises(redis.ResponseError, match="cannot be read"):
             reader.get("key2")
-        wait_for(lambda: "start this node with --repair" in cluster[3].output(), "it gives advice")
+        wait_for(lambda: "would have no majority" in reasons(cluster[1]), "its repair waits")
+        assert "the repair of this node waits" in cluster[3].output()
         assert cluster[1].client().set("still", "served")
         cluster.start(cluster[2])
         wait_for(lambda: _is_repaired(cluster[3]), "it is repaired")
         cluster[3].stop()
-        assert salvage.main([str(next(tmp_path.glob("n3.damaged-*")))]) == 1
+        assert salvage.main([str(next(cluster[3].data.glob("damaged-*")))]) == 1
         assert "has other replicas" in capsys.readouterr().err
 
 
@@ -164,24 +172,15 @@ def test_a_founder_among_acl_users_repairs_itself_at_its_start(tmp_path):
         first.client().execute_command("ACL", "SETUSER", "admin", "on", ">secret", "+@all", "~*")
         admin = second.client(username="admin", password="secret")
         wait_for(lambda: admin.execute_command("ACL", "SETUSER", "default", "off"), "only ACL users are left")
-        wait_for(lambda: len(read_member(first.data).seeds) == 2, "it has noted the members")
-
-        login = {"username": repair_login.NAME, "password": repair_login.password_of(b"guessed")}
+        password = repair_login.password_of(read_member(first.data).secret.encode())
         with pytest.raises(redis.AuthenticationError):
-            second.client(**login).ping()
-        login["password"] = repair_login.password_of(read_member(first.data).secret.encode())
-        elsewhere = f'{{"node": 9, "address": ["127.0.0.1", {first.port}]}}'
-        for words in ("GET key0", "MAKO REMOVE 3 NOWAIT", f"MAKO ADD 9 {first.address}", f"MAKO ADD 3 {first.address}"):
-            with pytest.raises(redis.exceptions.NoPermissionError):
-                second.client(**login).execute_command(*words.split())
-        with pytest.raises(redis.exceptions.NoPermissionError):
-            second.client(**login).execute_command("MAKO", "JOIN", "ADD", elsewhere, "")
+            second.client(username=repair_login.NAME, password=password).ping()
 
         first.kill()
         shutil.rmtree(first.data / "db")
         first.start()
         wait_for(lambda: "now a voter" in first.output(), "it is repaired")
-        assert first.node_id() == 4 and len(list(tmp_path.glob("node1.damaged-*"))) == 1
+        assert first.node_id() == 1 and len(list(first.data.glob("damaged-*"))) == 1
         assert first.client(username="admin", password="secret").get("key2") == VALUES[b"key2"]
 
 
@@ -194,7 +193,7 @@ def test_a_node_of_a_file_repairs_itself_at_its_start(tmp_path):
         cluster[3].kill()
         damage(cluster[3])
         cluster[3].start()
-        wait_for(lambda: "now a voter" in cluster[3].output().partition("restarts with --repair")[2], "it is repaired")
+        wait_for(lambda: "now a voter" in cluster[3].output().partition("the old data is in")[2], "it is repaired")
 
 
 @pytest.mark.long
@@ -223,8 +222,8 @@ def test_workers_repair_themselves(tmp_path, is_at_start):
             flip(third.data, VALUES[b"key2"])
             with pytest.raises(redis.ResponseError, match="cannot be read"):
                 own.get("key2")
-        wait_for(lambda: "restarts with --repair" in third.output(), "the damage is found")
-        wait_for(lambda: first.members() == [*before[:2], 5, 6], "both workers are replaced")
+        wait_for(lambda: "the old data is in" in third.output() and not reasons(first), "the worker is repaired")
+        assert first.members() == before and len(list(third.data.rglob("damaged-*"))) == 1
         assert third.client().get("key2") == VALUES[b"key2"]
 
 
@@ -261,7 +260,7 @@ def test_a_joined_node_repairs_itself(tmp_path):
         wait_for(lambda: first.voters() == [1, 2, 3], "three voters")
         with pytest.raises(redis.ResponseError, match="cannot be read"):
             _damaged(third, lambda: third.start().ready()).get("key2")
-        wait_for(lambda: "restarts with --repair" in third.output() and _is_repaired(third), "it is repaired")
+        wait_for(lambda: _is_repaired(third), "it is repaired")
 
 
 @pytest.mark.long
@@ -277,5 +276,5 @@ def test_a_replica_repairs_itself_when_a_compaction_finds_the_damage(tmp_path):
             cluster[3].client().execute_command("MEMORY", "PURGE")
             time.sleep(0.5)
 
-        wait_for(lambda: "restarts with --repair" in cluster[3].output() or churn(), "the damage is found")
+        wait_for(lambda: "Corruption" in cluster[3].output() or churn(), "the damage is found")
         wait_for(lambda: _is_repaired(cluster[3]), "it is repaired")

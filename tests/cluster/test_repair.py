@@ -1,6 +1,7 @@
 """A replica whose data is damaged is refused, and repaired from the others by command."""
 
 import errno
+import json
 import os
 import shutil
 import subprocess
@@ -15,6 +16,7 @@ from makoredis.admin.start import repair
 from makoredis.base.config import load_config
 from makoredis.base.errors import Fatal
 from makoredis.base.ids import NodeId
+from makoredis.base.levels import REPAIR
 from makoredis.storage.store import open_store
 from tests.cluster.processes import ROOT, Cluster, Node, wait_for
 from tools.server_command import server_command
@@ -51,10 +53,12 @@ def assert_refused(node: Node) -> None:
 
 
 def run(node: Node, *options: str) -> "subprocess.CompletedProcess[str]":
-    """Starts a node that is to be refused. As an unknown user it cannot repair itself."""
+    """Starts a node that is to be refused. Its directory gets the level of an upgrade, which has no self-repair."""
+    identity = node.data / "identity.json"
+    if not options:
+        identity.write_text(json.dumps({**json.loads(identity.read_text()), "level": REPAIR - 1}))
     words = [*server_command(), "--config", str(node.config), "--node", node.name, *options]
-    environment = {**os.environ, "MAKOREDIS_USER": "unknown"}
-    return subprocess.run(words, capture_output=True, text=True, timeout=100, cwd=ROOT, env=environment)
+    return subprocess.run(words, capture_output=True, text=True, timeout=100, cwd=ROOT)
 
 
 def test_a_damaged_replica_gets_its_data_anew(tmp_path: Path) -> None:

@@ -303,7 +303,7 @@ def _status(client: Client) -> Status:
 
 def _check_members(options: argparse.Namespace, before: Status) -> None:
     """Raises: Failure for a node that the leader does not know, which is a slip rather than a change that was made."""
-    known = members(before)
+    known = {*members(before), *before.get("placement", {}).get("repairs", ())}
     if options.command in _ON_MEMBERS and before["leader"] == before["answered_by"] and options.id not in known:
         shown = ", ".join(map(str, sorted(known)))
         raise Failure(f"node {options.id} is not a member of cluster {before['cluster']}, which has {shown}")

@@ -10,8 +10,8 @@ instead, but only when every other address answers that it has no data and is wa
 import argparse
 import secrets
 import time
-from collections.abc import Iterator, Sequence
-from contextlib import closing, contextmanager, suppress
+from collections.abc import Sequence
+from contextlib import closing, suppress
 from dataclasses import replace
 from pathlib import Path
 from typing import TypeVar
@@ -20,7 +20,6 @@ import msgspec
 
 from makoredis.admin.common.wire import Address as Login
 from makoredis.admin.common.wire import Refused, Wire
-from makoredis.admin.start.loading import Loading
 from makoredis.admin.start.lookout import login_at
 from makoredis.admin.start.member import (
     LABELS,
@@ -38,7 +37,7 @@ from makoredis.admin.start.member import (
     write_member,
 )
 from makoredis.admin.start.repair import put_aside
-from makoredis.admin.start.serving import listen_for_clients
+from makoredis.admin.start.serving import holding_ports
 from makoredis.admin.start.settings import configure, labels_of
 from makoredis.base import console
 from makoredis.base.addresses import Address, address_text, is_loopback, locate_all, read_address
@@ -50,8 +49,7 @@ from makoredis.cluster.net.messages import PROTOCOL_VERSION
 from makoredis.cluster.net.names import wait_for_own_name
 from makoredis.placement.model import Labels
 from makoredis.server.config.config import Config
-from makoredis.server.config.places import Places
-from makoredis.storage.directory import DataDirectory, worker_directories
+from makoredis.storage.directory import DataDirectory, is_replacing, worker_directories
 from makoredis.storage.layout import FORMAT_VERSION
 
 UNREACHABLE_SECONDS = 5.0
@@ -140,7 +138,8 @@ class Joiner:
             raise Fatal(f"{self._directory}: has data of workers, but not of the first one; start with --repair")
         if self._directory.exists() and not self._sets_aside:
             DataDirectory(self._directory).close()
-        with self._waiting():
+        # INFO tells other joining nodes that this one has no data either.
+        with holding_ports(self._config, "" if self._sets_aside else f"waiting_to_join:{self._token}\r\n"):
             return self._join_any()
 
     def _was_removed(self) -> bool:
@@ -148,7 +147,7 @@ class Joiner:
         member = read_member(self._directory)
         if member is None:
             raise Fatal(f"--join: {self._directory} has other data; a joining node needs an empty directory")
-        for seed in self._seeds:
+        for seed in () if is_replacing(self._directory) else self._seeds:  # a repair rejoins under the same id
             with suppress(Refused), closing(Wire(self._login(seed), CHECK_SECONDS)) as wire:
                 roster = ask_roster(wire)
                 if roster.cluster_id != member.cluster_id:
@@ -163,20 +162,6 @@ class Joiner:
         if self._sets_aside:
             console.log("warning", f"node {member.node} was removed from the cluster, and joins again as a new node")
         return self._sets_aside
-
-    @contextmanager
-    def _waiting(self) -> Iterator[None]:
-        """Holds the client ports, and tells other joining nodes there that this one has no data either."""
-        loading = Loading(self._config)
-        loading.info = "" if self._sets_aside else f"waiting_to_join:{self._token}\r\n"
-        listeners = listen_for_clients(self._config, loading)
-        try:
-            with loading:
-                yield
-        finally:
-            listeners.close_unix()
-            listeners.move(Places((), 0))
-            loading.hang_up()
 
     def _join_any(self) -> Member:
         started, logged = time.monotonic(), ""

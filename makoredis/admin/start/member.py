@@ -61,9 +61,9 @@ class Member(msgspec.Struct):
     secret: str = ""
     """For the peer port, unless there is a `masterauth`."""
     peers: dict[int, Address] = {}
-    """The members when it joined."""
+    """The members when it joined, or when it was last found damaged."""
     seeds: list[Address] = []
-    """The addresses of `--join` then; later the members' client addresses (`self_repair`)."""
+    """The addresses of `--join` when it joined."""
 
 
 def has_data(directory: Path) -> bool:

@@ -31,7 +31,7 @@ from makoredis.base.config import FileConfig, NodeConfig
 from makoredis.base.errors import Fatal
 from makoredis.base.ids import NodeId
 from makoredis.storage.directory import DAMAGED_PREFIX, DataDirectory, check_identity, is_empty
-from makoredis.storage.errors import Damaged
+from makoredis.storage.errors import SALVAGE_ADVICE, Damaged
 from resp.replies import Reply
 
 WAIT_SECONDS = 60.0
@@ -47,7 +47,7 @@ class Repair:
     def __init__(self, file: FileConfig, node: NodeConfig, tls: ssl.SSLContext | None = None) -> None:
         """
         Args:
-            tls: for others that do not listen without it.
+            tls: for the others that have a TLS port. The password goes to a plain port only if there is none.
 
         Raises: Fatal for a node that cannot be repaired.
         """
@@ -111,10 +111,6 @@ class Repair:
 
     # -- asking the others
 
-    def logins(self) -> list[Address]:
-        """At each of them."""
-        return [self._address(each) for each in self.others]
-
     def _status(self, deadline: float) -> Facts:
         """The status as a leader sees it."""
         while True:
@@ -151,10 +147,12 @@ class Repair:
     def _address(self, node: NodeConfig) -> Address:
         """The announced one, unless nodes reach each other where they listen and only clients come through NAT."""
         if node.peer_address == (node.host, node.peer_port):
-            host, port = node.host, node.port or self.file.tls_port_of(node)
+            (host, port), tls_port = (node.host, node.port), self.file.tls_port_of(node)
         else:
-            host, port = node.client_address[0], node.client_address[1] or self.file.announced_tls_port(node)
-        return Address(host, port, self.user, self.password, None if node.port else self.tls)
+            (host, port), tls_port = node.client_address, self.file.announced_tls_port(node)
+        if tls_port and (self.tls is not None or not port):
+            return Address(host, tls_port, self.user, self.password, self.tls)
+        return Address(host, port, self.user, self.password)
 
     def _pause(self, deadline: float, why: str) -> None:
         if time.monotonic() > deadline:
@@ -197,10 +195,9 @@ def _facts(reply: Reply) -> Facts:
 
 def advice(file: FileConfig, node: str | None, is_member: bool = False) -> str:
     """What to do about damaged data."""
-    alone = "restore a backup into an empty directory, or keep the readable keys with `makoredis salvage DIR`"
     if is_member and len(file.nodes) < 2:
-        return f"if other machines have the data, start with --repair --join HOST:PORT; otherwise {alone}"
+        return f"if other machines have the data, start with --repair --join HOST:PORT; otherwise {SALVAGE_ADVICE}"
     if len(file.nodes) > 1 and node is not None:
         command = f"makoredis --config {file.path} --node {node} --repair"
-        return f"the other replicas have the data: {command} fetches it from them"
-    return alone
+        return f"if the other replicas have the data, {command} fetches it from them"
+    return SALVAGE_ADVICE

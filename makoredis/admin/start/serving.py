@@ -8,7 +8,8 @@ import signal
 import socket
 import time
 from collections.abc import AsyncIterator, Callable, Iterator
-from contextlib import ExitStack
+from contextlib import ExitStack, contextmanager
+from copy import copy
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
@@ -85,6 +86,28 @@ def listen_for_clients(config: Config, loading: Loading) -> Listeners:
         except OSError as error:
             raise ConfigError(f"cannot listen on {unix_path}: {error.strerror}") from None
     return listeners
+
+
+@contextmanager
+def holding_ports(config: Config, info: str = "") -> Iterator[None]:
+    """Answers `-LOADING` on the client ports of a node that cannot start yet. Raises: ConfigError.
+
+    Args:
+        info: more lines for INFO.
+    """
+    config, inherited = copy(config), config.places.inherited
+    if inherited is not None:  # a worker needs them again
+        config.places = replace(config.places, inherited={at: each.dup() for at, each in inherited.items()})
+    loading = Loading(config)
+    loading.info = info
+    listeners = listen_for_clients(config, loading)
+    try:
+        with loading:
+            yield
+    finally:
+        listeners.close_unix()
+        listeners.move(Places((), 0))
+        loading.hang_up()
 
 
 def _listen_for_web(config: Config, loading: Loading) -> "Web | None":

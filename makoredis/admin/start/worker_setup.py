@@ -21,7 +21,7 @@ from makoredis.base.ids import NodeId
 from makoredis.cluster.membership.joining import Roster
 from makoredis.placement.model import Labels
 from makoredis.server.config.config import Config
-from makoredis.storage.directory import WORKER_PREFIX, DataDirectory
+from makoredis.storage.directory import WORKER_PREFIX, DataDirectory, is_replacing
 
 WORKERS_MAX = 64
 
@@ -66,6 +66,8 @@ class WorkerSetup:
         if nodes[1] not in roster.addresses:
             return f"waiting until node {nodes[1]} is a member"
         for number, node in nodes.items():
+            if node not in roster.addresses and is_replacing(workers.directory(number)):
+                return f"waiting until worker {number} is a member again"
             if node not in roster.addresses:
                 self._discard(number, roster)
                 return f"worker {number} has left the cluster"

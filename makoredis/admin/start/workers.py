@@ -5,8 +5,8 @@ directory under `worker-K`, and have its machine label. All of them listen on th
 `PORT_STEP` apart. `worker_setup` changes the cluster until it has these workers.
 
 A worker that stops in order (SHUTDOWN, a signal) stops all. One that dies is started again; if it then fails before it
-is ready, all stop. One that has found damage has all repaired, if other machines have
-the data (`self_repair`). The workers also stop when the supervisor is killed, because their standard input ends.
+is ready, all stop. A damaged one is started again for its repair (`self_repair`). The workers also stop when the
+supervisor is killed, because their standard input ends.
 """
 
 import argparse
@@ -71,7 +71,7 @@ SLOW_POLL_SECONDS = 0.5
 RESTART_SECONDS = 0.5
 ASK_SECONDS = 30.0
 DAMAGED_STATUS = 3
-"""With which a worker exits that has found damage. To the operator it is a failure like any other."""
+"""The exit status of a worker that is to be started again for its repair."""
 DIVIDE_SECONDS = 15.0
 """The `ready` line waits no longer for shards to move. Clients are served meanwhile."""
 
@@ -142,7 +142,7 @@ def recording(member: Member, directory: Path) -> Callable[[Node], None]:
 class Workers:
     """The supervisor. It has no thread and no event loop, so it can fork."""
 
-    def __init__(self, config: Config, settings: NodeSettings, count: int, self_repair: SelfRepair) -> None:
+    def __init__(self, config: Config, settings: NodeSettings, count: int) -> None:
         """
         Args:
             settings: of the first worker, as a member of a cluster.
@@ -150,7 +150,8 @@ class Workers:
         assert settings.listen is not None
         self.count = count
         self._config = config
-        self._self_repair = self_repair
+        self._damaged: set[int] = set()
+        """The workers whose next start is for a repair."""
         self._listen = settings.listen
         self._directory = Path(config.directory)
         labels = settings.labels.get(settings.id, Labels())
@@ -199,6 +200,7 @@ class Workers:
         os.close(stdin)
         other.close()
         self._before_first = None
+        self._damaged.discard(number)
         with suppress(OSError):  # it has ended already
             own.sendall(b"PING\r\n")
 
@@ -234,20 +236,29 @@ class Workers:
                 os.environ.pop(name, None)
             Console.label = f"worker {number}: "
             supervision = Supervision(channel, self.count if number <= self.count else 0, self._is_daemon)
-            settings = self._configure(number)
-            status = serve(self._config, settings, self._before_clients, stops_with_stdin=True, supervision=supervision)
-            status = DAMAGED_STATUS if self._self_repair.is_decided else status
+            status = self._serve(number, supervision)
         except (ConfigError, Fatal, OSError) as error:
-            status = DAMAGED_STATUS if self._self_repair.damage(error) else 1
             print(f"makoredis: worker {number}: {error}", file=sys.stderr, flush=True)
         except BaseException:  # noqa: BLE001 - it must not unwind into the supervisor's frames
             traceback.print_exc()
         os._exit(status)
 
-    def _before_clients(self, server: Server) -> None:
-        self._self_repair.watch(server)
-        if self._before_first is not None:
-            self._before_first(server)
+    def _serve(self, number: int, supervision: Supervision) -> int:
+        """Returns the exit status. Raises: ConfigError, Fatal, OSError."""
+        repair = SelfRepair(self._config, self._configure(number), stops_with_stdin=True)
+
+        def before_clients(server: Server) -> None:
+            repair.watch(server)
+            if self._before_first is not None:
+                self._before_first(server)
+
+        def run(settings: NodeSettings) -> int:
+            return serve(self._config, settings, before_clients, stops_with_stdin=True, supervision=supervision)
+
+        status = repair.run(f"the store of worker {number} is damaged" if number in self._damaged else "", run)
+        if repair.damage:
+            console.log("error", repair.damage)
+        return DAMAGED_STATUS if repair.damage else status
 
     def _configure(self, number: int) -> NodeSettings:
         """Makes this process's copy of the configuration that of one worker."""
@@ -444,17 +455,17 @@ class Workers:
             if status not in (0, -signal.SIGTERM):
                 console.log("warning", f"worker {number} {how}")
                 self._status = 1
-        elif not status or (is_damaged and self._is_repairable(was_ready=was_ready)):
+        elif not status:
             self._stop_all(0)
+        elif is_damaged:
+            self._damaged.add(number)
+            self._restart_at[number] = time.monotonic()
         elif was_ready:
             console.log("warning", f"worker {number} {how}; starting it again")
             self._restart_at[number] = time.monotonic() + RESTART_SECONDS
         else:
             console.log("error", f"worker {number} {how} before it was ready: stopping")
             self._stop_all(1)
-
-    def _is_repairable(self, *, was_ready: bool) -> bool:
-        return (was_ready or self._self_repair.may_repair()) and self._self_repair.decide()
 
     def _on_signal(self, number: int, frame: object) -> None:
         """The first signal stops the workers in order, a second one at once."""

@@ -73,6 +73,8 @@ class Layout:
     upgrade_reminder: str = ""
     out_of_memory: list[int] = field(default_factory=list)
     """The nodes that are at `maxmemory` and can evict nothing."""
+    repairs: list[str] = field(default_factory=list)
+    """A sentence on each node that is damaged or being repaired."""
 
     def voters_wanted(self, shard: int) -> int:
         if shard and self.replication_factor and not self.is_standalone:
@@ -246,6 +248,7 @@ def _defects(layout: Layout, nodes: list[Facts], shards: list[Facts], states: St
             yield f"{_names('node', ids)} {'is' if len(ids) == 1 else 'are'} {text}"
     if layout.problem and not layout.refuses_writes:
         yield f"node {layout.node}: {layout.problem}"
+    yield from layout.repairs
     if ids := [node["id"] for node in nodes if node["is_disk_full"]]:
         yield f"the disk is full on {_names('node', ids)}"
     if layout.out_of_memory:

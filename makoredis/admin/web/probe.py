@@ -111,6 +111,7 @@ def layout(server: Server) -> Layout:
         is_standalone=not node.is_replicated or (len(machines) == 1 and "" not in machines),
         problem=node.identity.problem(),
         refuses_writes=node.identity.refusal is not None,
+        repairs=node.repairs.problems(),
         feature_level=node.levels.active,
         upgrade_reminder=Versions(node).reminder(),
         out_of_memory=server.eviction.pressure.full_nodes(),

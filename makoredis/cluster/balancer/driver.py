@@ -53,6 +53,8 @@ class Balancer:
         self.silence = Silence()
         self.is_stopping = False
         """Whether the node is about to stop. It reports like a full one, which gets no leadership and no replica."""
+        self.is_damaged = False
+        """Whether the node waits for its repair. It reports like a full one too."""
         self._log = log
         self._at_rest: tuple[Cluster, Placement] | None = None
         """The last state for which the planner had no step, and the placement that was recorded then."""
@@ -63,7 +65,7 @@ class Balancer:
     def tick(self, now: float, *, is_full: bool) -> None:
         """Reports and plans. The statuses of `membership` have to be current."""
         connectivity, status = self.connectivity, self.membership.statuses[METADATA]
-        report = self.reporter.report(self.membership.statuses, is_full=is_full or self.is_stopping)
+        report = self.reporter.report(self.membership.statuses, is_full=is_full or self.is_stopping or self.is_damaged)
         connectivity.tick(self.membership, now, report)
         configuration = status.configuration
         self._log_overrides(placement_of(configuration).overrides)
@@ -136,7 +138,7 @@ class Balancer:
         if notes.shard_set is not None:
             shards = [int(shard) for shard in notes.shard_set.replicated()]
         groups = {
-            shard: Group(frozenset(each.voters), leader, each.size_bytes, each.is_joint, frozenset(each.witnesses))
+            shard: _group(leader, each)
             for shard, (leader, each) in latest_groups(reports.values()).items()
             if shard == METADATA or shard in shards
         }
@@ -152,6 +154,11 @@ class Balancer:
             preference=self.preference(placement),
             unlabelled=frozenset(configuration.members().difference(configuration.witnesses, placement.labels)),
         )
+
+
+def _group(leader: int, report: GroupReport) -> Group:
+    voters, witnesses = frozenset(report.voters), frozenset(report.witnesses)
+    return Group(voters, leader, report.size_bytes, report.is_joint, witnesses, frozenset(report.caught_up))
 
 
 def _updated(configuration: Configuration, reports: dict[NodeId, NodeReport]) -> Placement:

@@ -27,6 +27,8 @@ class Reporter:
         self._sizes: dict[int, ShardSize] = {}
         self._copied: dict[int, dict[int, int]] = {}
         """The percentages of the last report, by shard."""
+        self.lists_caught_up = False
+        """Whether reports have `GroupReport.caught_up`. It changes often, and each change is a message."""
 
     def report(self, statuses: Mapping[ShardId, Status], *, is_full: bool) -> NodeReport:
         settings, local = self.settings, self.shards.snapshot.local
@@ -43,6 +45,7 @@ class Reporter:
     def _group(self, shard: ShardId, status: Status) -> GroupReport:
         configuration, size = status.configuration, self._sizes.get(shard)
         learners = [node for node in configuration.learners if node in status.peers]
+        caught_up = [node for node, peer in status.peers.items() if peer.is_live and peer.is_caught_up]
         return GroupReport(
             shard,
             status.term,
@@ -51,6 +54,7 @@ class Reporter:
             configuration.is_joint,
             0 if size is None else size.bytes,
             {node: self._percent_copied(shard, status, node) for node in learners if size is not None},
+            sorted([status.node, *caught_up]) if self.lists_caught_up else [],
         )
 
     def _percent_copied(self, shard: ShardId, status: Status, node: NodeId) -> int:

@@ -231,6 +231,15 @@ def with_placement(current: Configuration, placement: Placement) -> Configuratio
     return with_notes(current, changed(notes_of(current), placement=placement))
 
 
+def without_repair(current: Configuration, node: NodeId) -> Configuration:
+    """Returns the configuration without the record of a node's repair."""
+    placement = placement_of(current)
+    if node not in placement.repairs:
+        return current
+    repairs = {other: repair for other, repair in placement.repairs.items() if other != node}
+    return with_placement(current, changed(placement, repairs=repairs))
+
+
 def completed(
     current: Configuration, target: Configuration, labels: Mapping[NodeId, Labels], down: Collection[NodeId]
 ) -> Configuration:

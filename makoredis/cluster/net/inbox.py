@@ -58,6 +58,7 @@ class Inbox:
         """Registers the node's own parts, once it has them."""
         node = self.node
         self.receivers.update(node.shards.receivers())
+        self.receivers.update(node.repairs.receivers())
         self.receivers.update({
             Consensus: self._step,
             Announced: lambda sender, message: node.shards.hear(sender, message, self._came_since()),

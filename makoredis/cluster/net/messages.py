@@ -174,6 +174,27 @@ class Links(Wire, tag=50):
     """For the metadata leader only (`balancer`)."""
 
 
+class DamageReport(Wire, tag=155):
+    """The sender's data is damaged. It repeats this to all peers until it is repaired (`balancer.repairs`)."""
+
+    reason: str
+    has_room: bool
+    """Whether its disk can take a new copy beside the damaged one."""
+    obstacle: str
+    """That of the last verdict, for the health check."""
+
+
+class RepairVerdict(Wire, tag=156):
+    """The response."""
+
+    obstacle: str = ""
+    """What the repair waits for; empty once it has begun."""
+    is_final: bool = False
+    """Whether waiting is futile, because a group has no other replica."""
+    is_removed: bool = False
+    """Whether the node's removal from every group is committed, so that it may discard its store."""
+
+
 class ReportRequest(Wire, tag=70):
     """Somebody has the console of the sender open (`admin.web.survey`)."""
 
@@ -454,6 +475,8 @@ PeerMessage = (
     | Listeners
     | Clock
     | Links
+    | DamageReport
+    | RepairVerdict
     | ReportRequest
     | ReportResponse
     | BatchMessage

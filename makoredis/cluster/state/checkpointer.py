@@ -21,10 +21,11 @@ hold that marker. So where values are dropped, a row is replaced only when no un
 import time
 from collections import deque
 from collections.abc import Iterable, Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from itertools import chain, repeat
 from math import inf
 
+from makoredis.base.errors import Retryable
 from makoredis.base.ids import Index
 from makoredis.base.record import wire_encode
 from makoredis.cluster.directory.shard_set import METADATA
@@ -206,6 +207,14 @@ class ShardCheckpointer:
     def request(self) -> None:
         """Asks for a checkpoint as soon as possible."""
         self.is_requested = True
+
+    def request_rewrite(self) -> None:
+        """Requests a full checkpoint in place of damaged rows, if every value is in memory."""
+        if not (self.is_running or self.has_markers):
+            self._forget_changes()
+            self.request()
+            with suppress(Retryable):  # a checkpoint needs a new entry
+                self.replica.propose_empty()
 
     def is_capturing(self) -> bool:
         return self._capture is not None and not self._capture.is_done

@@ -7,6 +7,7 @@ from makoredis.cluster.group.log_owner import Disk, Written, nothing
 from makoredis.cluster.state.budget import UNLIMITED
 from makoredis.cluster.state.pace import Pace
 from makoredis.storage.engine import Ops, Reader
+from makoredis.storage.errors import Damaged
 from makoredis.storage.state import StateTable
 from makoredis.storage.store import Store
 
@@ -72,7 +73,11 @@ class Cleaner:
         engine = self.store.engine
         if self._garbage is None or self._garbage_of is not engine:
             self._garbage, self._garbage_of = self.table.garbage_ops(engine), engine
-        ops = next(self._garbage, None)
+        try:
+            ops = next(self._garbage, None)
+        except Damaged as error:  # nothing reads these rows, and a repair or a salvage leaves them behind
+            self.store.note_damage(error)
+            ops = None
         if ops is None:
             self._garbage = self._garbage_of = None
             self.has_garbage = False

@@ -55,6 +55,8 @@ LEARNER_BYTES_PER_SECOND = 16 * 1024 * 1024
 LEARNER_CHUNK_BYTES_MIN = 32 * 1024
 BURST_SECONDS = 0.1
 """How far a transfer may be ahead of its rate before it waits for a tick."""
+DAMAGED_RETRY_SECONDS = 10.0
+"""The pause after a snapshot that could not be read. Another replica takes over meanwhile, if one can."""
 INSTALL_SECONDS_PER_TICK = 0.03
 """How long one step may build on a received state, at most."""
 INSTALL_SHARE = 0.5
@@ -115,6 +117,8 @@ class SnapshotSender:
         self._waiting: list[ChunkRequest] = []
         self._attempts: Counter[int] = Counter()
         """By learner, the snapshots that were begun."""
+        self._opens_at = 0.0
+        """No transfer begins before this time."""
 
     @property
     def active_count(self) -> int:
@@ -127,6 +131,15 @@ class SnapshotSender:
 
     def request(self, request: ChunkRequest) -> None:
         """The core wants the next bytes of a transfer; perhaps it has to wait for a checkpoint or for others."""
+        try:
+            self._serve(request)
+        except Damaged as error:  # the node goes on: it may have the only copy
+            self.store.note_damage(error)
+            self.checkpoints.request_rewrite()
+            self._opens_at = self.host.now() + DAMAGED_RETRY_SECONDS
+            self.host.core.chunks_unavailable(request.transfer)
+
+    def _serve(self, request: ChunkRequest) -> None:
         transfer = self._outgoing.get(request.transfer)
         if transfer is None and request.metadata is not None:
             self.host.core.chunks_unavailable(request.transfer)
@@ -164,7 +177,8 @@ class SnapshotSender:
             self._attempts = Counter({node: count for node, count in self._attempts.items() if node in learners})
 
     def _open(self, request: ChunkRequest) -> None:
-        transfer = self._freeze(request.index_min) if len(self._outgoing) < TRANSFERS_MAX else None
+        is_open = len(self._outgoing) < TRANSFERS_MAX and self.host.now() >= self._opens_at
+        transfer = self._freeze(request.index_min) if is_open else None
         if transfer is None:
             self._waiting.append(request)
         else:

@@ -1,7 +1,8 @@
-"""How a damaged node logs in at the others when it knows no user's password: by the secret of the peer port.
+"""The login by which a damaged node of release 0.4.0 repairs itself while the cluster is being upgraded.
 
-The client port may be open more widely than the peer port, so this login can do nothing but a repair. It sees the
-status, removes a node that is down, and adds a node at an address that the cluster knows already.
+Its password is derived from the secret of the peer port. It exists only at feature level 4: later nodes report damage
+over the peer link (docs/adr/0155). It sees the status, removes a node that is down, and adds a new node at an address
+that the cluster knows already.
 """
 
 from contextlib import suppress
@@ -10,9 +11,9 @@ from hmac import compare_digest, digest
 import msgspec
 
 from makoredis.base.addresses import address_text
-from makoredis.base.ids import NodeId
-from makoredis.base.levels import CLIENT_MEMORY
+from makoredis.base.levels import CLIENT_MEMORY, REPAIR
 from makoredis.cluster.membership.joining import Request
+from makoredis.cluster.membership.members import notes_of
 from makoredis.cluster.node import Node
 from makoredis.server.users.user import User, user_from
 
@@ -28,12 +29,14 @@ def password_of(secret: bytes) -> bytes:
 def user_of(node: Node, name: bytes, password: bytes) -> User | None:
     """`USER`, if these are its credentials. A cluster without a secret has no such login."""
     secret = b"" if node.transport is None else node.transport.hello.secret
-    is_offered = name == NAME and bool(secret) and node.levels.active >= CLIENT_MEMORY
+    is_offered = name == NAME and bool(secret) and CLIENT_MEMORY <= node.levels.active < REPAIR
     return USER if is_offered and compare_digest(password, password_of(secret)) else None
 
 
 def is_repair(node: Node, argv: list[bytes]) -> bool:
     """Whether a command that `USER` has the right to stays within a repair."""
+    if node.levels.active >= REPAIR:  # the session has outlived the upgrade
+        return False
     words = [word.upper() for word in argv[:3]]
     of_file = {b"%d" % each: (each, address_text(*at).encode()) for each, at in node.settings.addresses.items()}
     if words[:2] in ([b"MAKO", b"REMOVE"], [b"MAKO", b"ADD"]):
@@ -42,9 +45,10 @@ def is_repair(node: Node, argv: list[bytes]) -> bool:
             return member != node.settings.id and argv[3] == address
         return member != node.settings.id and not node.is_connected(member)
     if words == [b"MAKO", b"JOIN", b"ADD"]:
-        known = node.membership.addresses(node.metadata.core.status().configuration)
+        cluster = node.metadata.core.status().configuration
         with suppress(ValueError, IndexError):
             request = msgspec.json.decode(argv[3], type=Request)
-            return request.address in known.values() and not node.is_connected(NodeId(request.node))
+            is_new = request.node > max(notes_of(cluster).last_node, *cluster.members())  # a member would be relabelled
+            return is_new and request.address in node.membership.addresses(cluster).values()
         return False
     return True

@@ -32,6 +32,7 @@ from makoredis.cluster.membership.members import (
     wanted_group,
     with_placement,
     with_shards,
+    without_repair,
 )
 from makoredis.cluster.reports import group_name
 from makoredis.commands.arguments import SYNTAX_ERROR, unsigned
@@ -239,6 +240,7 @@ def _removal_progress(status: Status, node: NodeId) -> Reply:
 
 
 def _without(server: "Server", current: Configuration, node: NodeId) -> Configuration:
+    current = without_repair(current, node)
     placement = placement_of(current)
     if node not in current.members() or node in placement.leaving:
         return current

@@ -79,6 +79,7 @@ class PlacementView:
                 (b"overridden", [key.encode() for key in placement.overrides]),
                 (b"shards", shards),
                 (b"moves", self._moves()),
+                (b"repairs", [*placement.repairs]),
             ]
         )
 

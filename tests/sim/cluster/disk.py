@@ -41,6 +41,9 @@ class MemoryEngine:
     def is_writing_table(self) -> bool:
         return False
 
+    def damage(self) -> str:
+        return ""
+
     def has_views(self) -> bool:
         return False
 

@@ -1,0 +1,241 @@
+"""Replaces a damaged node's replicas (docs/adr/0155).
+
+    the node reports ─▶ the metadata leader records a `Repair`, and removes the node from every group
+                     ─▶ the node moves its store aside, and restarts with a new directory id (`admin.damage`)
+                     ─▶ it rejoins like a node that has lost its disk (`identity`) ─▶ the leader deletes the record
+
+* The node changes nothing on its disk before the removal is committed.
+* Each step follows from the metadata group's configuration and the reports, so a restart of any node resumes it.
+* Until its removal the node votes and serves, but leads only groups that no other node can lead.
+"""
+
+from collections.abc import Callable
+from contextlib import suppress
+from dataclasses import replace
+from typing import Any
+
+from makoredis.base import console
+from makoredis.base.errors import ClientError, Retryable, StorageError
+from makoredis.base.ids import NodeId, ShardId
+from makoredis.base.levels import REPAIR
+from makoredis.base.record import changed
+from makoredis.cluster.balancer.damage import Damage
+from makoredis.cluster.balancer.driver import Balancer
+from makoredis.cluster.directory.shard_set import METADATA
+from makoredis.cluster.full_disk import Successors
+from makoredis.cluster.membership.driver import successors, try_transfer
+from makoredis.cluster.membership.joining import without
+from makoredis.cluster.membership.members import (
+    notes_of,
+    placement_of,
+    wanted_group,
+    wanted_members,
+    with_placement,
+    without_repair,
+)
+from makoredis.cluster.net.messages import DamageReport, RepairVerdict
+from makoredis.cluster.net.outbox import Outbox
+from makoredis.consensus.types import Configuration
+from makoredis.placement.model import Repair
+from makoredis.placement.repairs import is_rebuilt, repair_obstacle
+from makoredis.placement.steps import group_name
+from makoredis.storage.errors import REPAIR_ADVICE, SALVAGE_ADVICE
+from makoredis.storage.store import Store
+
+REPORT_LIFE_SECONDS = 5.0
+"""A report that is not repeated counts for this long."""
+SETTLE_SECONDS = 1.0
+"""The leader decides nothing for this long after a first report, so that the groups' leaders can report too."""
+
+
+class Repairs:
+    """Reports this node's damage, keeps the other nodes' reports, and as metadata leader decides on them.
+
+    Attributes:
+        damage: this node's own, if it has any.
+    """
+
+    def __init__(self, store: Store, balancer: Balancer, outbox: Outbox, now: Callable[[], float]) -> None:
+        self._store = store
+        self._balancer = balancer
+        self._membership = balancer.membership
+        self._node = balancer.settings.id
+        self._outbox = outbox
+        self._now = now
+        self.damage: Damage | None = None
+        self._reports: dict[NodeId, tuple[DamageReport, str, float]] = {}
+        """By node: its last report, the id of its directory, and when the report arrived."""
+        self._decides_at = 0.0
+        self._successors: dict[ShardId, Successors] = {}
+
+    def report(self, reason: str) -> None:
+        """Declares this node's data damaged, also across restarts. All its replicas are replaced when that is safe.
+
+        Args:
+            reason: for the log and the health check, such as "shard 2 differs from the other replicas".
+        """
+        if self.damage is not None:
+            return
+        self.damage = Damage(reason, self._store.directory.path, self._balancer.settings, self._now())
+        self._balancer.is_damaged = True
+        advice = "this node asks the cluster for a repair" if self._may_report() else REPAIR_ADVICE
+        console.log("warning" if self._may_report() else "error", f"{reason}; {advice}")
+
+    @property
+    def is_removed(self) -> bool:
+        """Whether the cluster has removed this node for its repair, so that it has to restart with an empty store."""
+        return self.damage is not None and self.damage.verdict.is_removed
+
+    def problems(self) -> list[str]:
+        """Returns a sentence for the health check on each node that is damaged or being repaired."""
+        found = {}
+        if self.damage is not None:
+            found[self._node] = f"node {self._node} is damaged ({self.damage.reason})"
+        for node, (report, _, _) in self._reports.items():
+            waits = f"; its repair waits: {report.obstacle}" if report.obstacle else ""
+            found[node] = f"node {node} is damaged ({report.reason}){waits}"
+        for number in placement_of(self._membership.metadata.core.state.configuration).repairs:
+            node = NodeId(number)
+            is_up = node == self._node or self._membership.shards.leaders.is_connected(node)
+            advice = "" if is_up else f", and is down; start it, or run `makoctl remove {node}`"
+            found[node] = f"node {node} is being repaired{advice}"
+        return [text for _, text in sorted(found.items())]
+
+    def receivers(self) -> dict[type, Callable[[NodeId, Any], None]]:
+        return {DamageReport: self._hear_report, RepairVerdict: self._hear_verdict}
+
+    def tick(self) -> None:
+        """Does what is due. The statuses of the membership have to be current."""
+        now = self._now()
+        if reason := self._store.identity.damage or self._store.damage():
+            self.report(reason)
+        if self._outbox.transport is None:
+            return
+        if self.damage is not None:
+            self._hand_over(now)
+            self._send_report(self.damage, now)
+        self._reports = {
+            node: (report, directory, at)
+            for node, (report, directory, at) in self._reports.items()
+            if now - at < REPORT_LIFE_SECONDS and directory == self._directory_of(node)
+        }
+        self._balancer.reporter.lists_caught_up = bool(self._reports)
+        metadata = self._membership.metadata
+        current = metadata.core.state.configuration
+        if not (self._reports or placement_of(current).repairs):
+            return
+        if metadata.is_settled() and not metadata.core.is_changing() and not current.is_joint:
+            with suppress(Retryable, ClientError):  # the next tick tries again
+                self._lead(current, now)
+
+    # -- the damaged node
+
+    def _may_report(self) -> bool:
+        settings = self._balancer.settings
+        return settings.is_replicated and not settings.is_witness and self._store.identity.level >= REPAIR
+
+    def _hand_over(self, now: float) -> None:
+        for shard, group in self._membership.shards.groups.items():
+            group.core.state.is_reluctant = True
+            if group.is_leader and not group.core.is_transferring():
+                is_connected = self._membership.shards.leaders.is_connected
+                able = [node for node in successors(group) if is_connected(node)]
+                fit = [node for node in able if node not in self._membership.avoided and node not in self._reports]
+                if (node := self._successors.setdefault(shard, Successors()).next(fit, now)) is not None:
+                    try_transfer(group, node)
+
+    def _send_report(self, damage: Damage, now: float) -> None:
+        report = damage.due_report(now) if self._may_report() else None
+        if report is None:
+            return
+        if not self._store.identity.damage:
+            with suppress(StorageError):  # the disk is full; the next report tries again
+                self._store.change_identity(replace(self._store.identity, damage=damage.reason))
+        for peer in self._membership.shards.peers():
+            self._outbox.send(peer, report)
+        self._hear_report(self._node, report)
+
+    def _hear_verdict(self, sender: NodeId, verdict: RepairVerdict) -> None:
+        if self.damage is None:
+            return
+        if verdict.is_final and not self.damage.verdict.is_final:
+            console.log("error", f"this node cannot be repaired: {verdict.obstacle}; stop it, and {SALVAGE_ADVICE}")
+        self.damage.hear(verdict, self._now())
+
+    # -- every node
+
+    def _directory_of(self, node: NodeId) -> str:
+        """Returns the id of the directory with which a node is running; empty if it is not connected."""
+        if node == self._node:
+            return self._store.identity.directory_id
+        assert self._outbox.transport is not None
+        callers = self._outbox.transport.callers
+        return callers.hellos[node].credentials.directory if callers.has(node) else ""
+
+    def _hear_report(self, sender: NodeId, report: DamageReport) -> None:
+        if sender not in self._reports:
+            self._decides_at = self._now() + SETTLE_SECONDS
+        self._reports[sender] = (report, self._directory_of(sender), self._now())
+        # Any node can respond to the only replica of a group. If that is the metadata group, it has no leader.
+        if obstacle := self._only_copy(self._membership.metadata.core.state.configuration, sender):
+            self._respond(sender, RepairVerdict(obstacle, is_final=True))
+
+    def _only_copy(self, current: Configuration, node: NodeId) -> str:
+        known = notes_of(current).shard_set
+        for shard in (*(known.replicated() if known else ()), METADATA):
+            group = wanted_group(current, shard)
+            if {*group.voters} - {*group.witnesses} == {node}:
+                return f"{group_name(shard)} has no other replica"
+        return ""
+
+    def _respond(self, node: NodeId, verdict: RepairVerdict) -> None:
+        if node == self._node:
+            self._hear_verdict(node, verdict)
+        else:
+            self._outbox.send(node, verdict)
+
+    # -- the metadata leader
+
+    def _lead(self, current: Configuration, now: float) -> None:
+        """Takes one step from a committed configuration. Raises: Retryable, ClientError."""
+        repairs = placement_of(current).repairs
+        for number, repair in repairs.items():
+            if outcome := self._outcome(current, NodeId(number), repair):
+                self._membership.change(without_repair(current, NodeId(number)))
+                console.log("info", f"planner: the repair of node {number} is {outcome}")
+                return
+        for node, (report, directory, _) in sorted(self._reports.items()):
+            if node in repairs and repairs[node].directory == directory:
+                self._respond(node, RepairVerdict(is_removed=node not in current.members()))
+            elif now < self._decides_at or self._only_copy(current, node):
+                continue
+            elif obstacle := self._obstacle(current, node, report, directory):
+                self._respond(node, RepairVerdict(obstacle))
+            else:
+                placement, address = placement_of(current), self._membership.addresses(current).get(node, ("", 0))
+                ordered = changed(placement, repairs={**repairs, node: Repair(directory, address)})
+                self._membership.change(without(with_placement(current, ordered), node))
+                console.log("warning", f"planner: replace the replicas of node {node} ({report.reason})")
+                return
+
+    def _obstacle(self, current: Configuration, node: NodeId, report: DamageReport, directory: str) -> str:
+        known = notes_of(current).directories.get(node)
+        if node not in wanted_members(current) or known is None or known.id != directory:
+            return "the node is not a member; start it with --repair to add it again"
+        if not report.has_room:
+            return "its disk has no room for a new copy beside the damaged one"
+        if leavers := sorted(current.members() - wanted_members(current)):
+            return f"node {leavers[0]} is being removed"
+        return repair_obstacle(self._balancer.cluster(current), node, self._reports.keys())
+
+    def _outcome(self, current: Configuration, node: NodeId, repair: Repair) -> str:
+        """Returns how a repair has ended; empty while it goes on."""
+        notes = notes_of(current)
+        staying = wanted_members(current).difference(placement_of(current).leaving)
+        # A node that is restarted with `--join` after its removal returns under a new id.
+        heirs = [each for each in staying if each == node or notes.addresses.get(each) == repair.address]
+        known = notes.directories.get(heirs[0]) if heirs else None
+        if known is not None and known.id == repair.directory:
+            return "cancelled"  # an operator has added the node again
+        is_back = known is not None and not notes.goal
+        return "finished" if is_back and is_rebuilt(self._balancer.cluster(current), heirs[0]) else ""
