@@ -19,7 +19,7 @@ PROGRAMS = ("etcd", "kube-apiserver", "kube-controller-manager", "kubectl", "ope
 
 
 class Kubernetes:
-    """`environment` lets kubectl reach this server and no other. The user `viewer` may only read."""
+    """`environment` lets kubectl reach this server and no other. The user `viewer` has no rights yet."""
 
     def __init__(self, folder: Path, port: int, authority: Authority) -> None:
         self.port = port

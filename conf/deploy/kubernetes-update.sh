@@ -1,7 +1,11 @@
 #!/bin/sh
-# Restarts the pods of kubernetes.yml that have an outdated template: kubernetes-update.sh [-f MANIFEST] [NAMESPACE]
+# Restarts the outdated pods of kubernetes.yml: kubernetes-update.sh [-f MANIFEST] [NAMESPACE]
 #
 # With -f it applies the manifest first, unless that would take more than one pod away, or leave fewer than three.
+# A lower `replicas` takes effect last, when all pods are up to date and ready.
+#
+# A pod is outdated if its template has changed, or a Secret or ConfigMap that it uses. The script notes a checksum of
+# those in the template, so its first run restarts all pods.
 #
 # It evicts the pods. The PodDisruptionBudget refuses to evict a ready pod while another is not ready, so the script never
 # takes a second node, and waits for as long as one stays down. Pods that are not ready get the new template at once.
@@ -21,13 +25,36 @@ fi
 [ $# -le 1 ] || fail "usage: kubernetes-update.sh [-f MANIFEST] [NAMESPACE]"
 namespace=${1:-$(kubectl get statefulset makoredis -o 'jsonpath={.metadata.namespace}')}
 
+of_statefulset() {
+    kubectl -n "$namespace" get statefulset makoredis -o "jsonpath=$1"
+}
+
+running=$(of_statefulset '{.spec.replicas}')
+wanted=$running
 if [ -n "$manifest" ]; then
-    running=$(kubectl -n "$namespace" get statefulset makoredis -o 'jsonpath={.spec.replicas}')
     wanted=$(kubectl -n "$namespace" apply -f "$manifest" --dry-run=server \
         -o 'jsonpath={.items[?(@.kind=="StatefulSet")].spec.replicas}')
     [ "$wanted" -ge "$((running - 1))" ] && [ "$wanted" -ge 3 ] ||
         fail "$manifest would scale from $running pods to $wanted; set \`replicas: $running\` in it. Nothing was changed."
-    kubectl -n "$namespace" apply -f "$manifest"
+    if [ "$wanted" -lt "$running" ]; then
+        objects=$(kubectl -n "$namespace" create -f "$manifest" --dry-run=client -o yaml)
+        printf '%s\n' "$objects" | sed "s/^  replicas: $wanted\$/  replicas: $running/" | kubectl -n "$namespace" apply -f -
+    else
+        kubectl -n "$namespace" apply -f "$manifest"
+    fi
+fi
+
+# The objects' random uids are part of the checksum, so it does not help to guess a password.
+secrets=$(of_statefulset '{.spec.template..secretName} {.spec.template..secretKeyRef.name} {.spec.template..secretRef.name}')
+maps=$(of_statefulset '{.spec.template..configMap.name} {.spec.template..configMapKeyRef.name} {.spec.template..configMapRef.name}')
+contents=
+for object in $(for name in $secrets; do echo "secret/$name"; done; for name in $maps; do echo "configmap/$name"; done); do
+    contents=$contents$(kubectl -n "$namespace" get "$object" --ignore-not-found -o 'jsonpath={.metadata.uid}{.data}{.binaryData}')
+done
+checksum=$(printf %s "$contents" | cksum | cut -d ' ' -f 1)
+if [ "$(of_statefulset '{.spec.template.metadata.annotations.makoredis/configuration}')" != "$checksum" ]; then
+    kubectl -n "$namespace" patch statefulset makoredis \
+        -p "{\"spec\":{\"template\":{\"metadata\":{\"annotations\":{\"makoredis/configuration\":\"$checksum\"}}}}}"
 fi
 
 evict() {
@@ -43,34 +70,45 @@ evict() {
     fi
 }
 
-kubectl -n "$namespace" get poddisruptionbudget makoredis > /dev/null
-reported=
-while true; do
-    state=$(kubectl -n "$namespace" get statefulset makoredis \
-        -o 'jsonpath={.metadata.generation},{.status.observedGeneration},{.status.updateRevision},{.spec.replicas}')
-    IFS=, read -r generation observed revision replicas <<END
+# Returns when exactly the wanted pods exist, up to date and ready.
+restart_outdated() {
+    reported=
+    while true; do
+        state=$(of_statefulset '{.metadata.generation},{.status.observedGeneration},{.status.updateRevision},{.spec.replicas}')
+        IFS=, read -r generation observed revision replicas <<END
 $state
 END
-    if [ "$observed" = "$generation" ]; then
-        pods=$(kubectl -n "$namespace" get pods -l app=makoredis -o 'jsonpath={range .items[*]}{.metadata.name},{.metadata.uid},{.metadata.labels.controller-revision-hash},{.status.conditions[?(@.type=="Ready")].status},{.metadata.deletionTimestamp}{"\n"}{end}')
-        done=0 unready=
-        for pod in $pods; do
-            IFS=, read -r name uid own ready deleted <<END
+        if [ "$observed" = "$generation" ]; then
+            pods=$(kubectl -n "$namespace" get pods -l app=makoredis -o 'jsonpath={range .items[*]}{.metadata.name},{.metadata.uid},{.metadata.labels.controller-revision-hash},{.status.conditions[?(@.type=="Ready")].status},{.metadata.deletionTimestamp}{"\n"}{end}')
+            # The budget does not count a pod that a lower `replicas` takes away.
+            surplus=$(($(echo "$pods" | wc -w) > replicas))
+            done=0 unready=
+            for pod in $pods; do
+                IFS=, read -r name uid own ready deleted <<END
 $pod
 END
-            [ "$ready" = True ] && [ -z "$deleted" ] || unready="$unready $name"
-            if [ -n "$deleted" ]; then
-                continue
-            elif [ "$own" != "$revision" ]; then
-                evict "$name" "$uid"
-            elif [ "$ready" = True ]; then
-                done=$((done + 1))
-            fi
-        done
-        [ "$done" = "$replicas" ] && break
-        [ -z "$unready" ] || [ "$unready" = "$reported" ] || echo "waiting until these are ready:$unready"
-        reported=$unready
-    fi
-    sleep 2
-done
+                [ "$ready" = True ] && [ -z "$deleted" ] || unready="$unready $name"
+                if [ -n "$deleted" ] || [ "$surplus" = 1 ]; then
+                    continue
+                elif [ "$own" != "$revision" ]; then
+                    evict "$name" "$uid"
+                elif [ "$ready" = True ]; then
+                    done=$((done + 1))
+                fi
+            done
+            [ "$done" = "$replicas" ] && return
+            [ -z "$unready" ] || [ "$unready" = "$reported" ] || echo "waiting until these are ready:$unready"
+            reported=$unready
+        fi
+        sleep 2
+    done
+}
+
+kubectl -n "$namespace" get poddisruptionbudget makoredis > /dev/null
+restart_outdated
+if [ "$wanted" -lt "$running" ]; then
+    kubectl -n "$namespace" apply -f "$manifest"
+    restart_outdated
+    echo "makoredis-$wanted is gone; change nothing else until \`makoctl health\` says that its replicas are rebuilt"
+fi
 echo "all pods are up to date and ready"

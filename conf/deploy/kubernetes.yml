@@ -8,7 +8,8 @@
 #
 #   sh conf/deploy/kubernetes-update.sh -f conf/deploy/kubernetes.yml
 #
-# That includes `replicas`. Do not use `kubectl scale`: the next `kubectl apply` would take the added pods away at once.
+# That includes the Secret and `replicas`. Set a new `masterauth` with `makoctl each CONFIG SET` first.
+# Do not use `kubectl scale`: the next `kubectl apply` would take the added pods away at once.
 # New pods join and get their share of the shards. To scale down, lower `replicas` by one, never below three, and wait
 # until the node's replicas are rebuilt (dead_after_ms); or run `makoctl remove ID` first.
 #

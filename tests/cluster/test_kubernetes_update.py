@@ -22,6 +22,11 @@ MANIFEST = DEPLOY / "kubernetes.yml"
 NAMES = (f"test-{number}" for number in count())
 
 
+def _is_ready(pod):
+    conditions = pod["status"].get("conditions", ())
+    return any(each["status"] == "True" for each in conditions) and "deletionTimestamp" not in pod["metadata"]
+
+
 class Namespace:
     def __init__(self, plane, folder):
         self.plane, self.folder, self.name = plane, folder, next(NAMES)
@@ -33,19 +38,16 @@ class Namespace:
     def kubectl(self, *words):
         return self.plane.kubectl("-n", self.name, *words)
 
-    def manifest(self, image="makoredis", replicas=3):
+    def manifest(self, image="makoredis", replicas=3, maxmemory="1gb"):
         text = MANIFEST.read_text().replace("image: makoredis", f"image: {image}")
+        text = re.sub(r"maxmemory: \w+", f"maxmemory: {maxmemory}", text)
         (self.folder / "manifest.yml").write_text(text.replace("replicas: 3", f"replicas: {replicas}"))
         return self.folder / "manifest.yml"
 
     def pods(self):
         """By name, the image and whether it is ready."""
         return {
-            pod["metadata"]["name"]: (
-                pod["spec"]["containers"][0]["image"],
-                any(each["status"] == "True" for each in pod["status"].get("conditions", ()))
-                and "deletionTimestamp" not in pod["metadata"],
-            )
+            pod["metadata"]["name"]: (pod["spec"]["containers"][0]["image"], _is_ready(pod))
             for pod in self.plane.request("GET", self._pods)["items"]
         }
 
@@ -72,12 +74,16 @@ class Namespace:
         If a pod is replaced before the budget has seen it go, its successor counts as evicted for two minutes.
         """
         for name in self.pods():
-            assert self.plane.request("PATCH", f"{self._pods}/{name}", {"metadata": {"finalizers": ["test/kubelet"]}})
+            self._set_finalizers(name, ["test/kubelet"])
 
-    def end_terminated(self):
+    def _set_finalizers(self, name, finalizers):
+        assert self.plane.request("PATCH", f"{self._pods}/{name}", {"metadata": {"finalizers": finalizers}})
+
+    def end_terminated(self, uids=None):
         for pod in (each["metadata"] for each in self.plane.request("GET", self._pods)["items"]):
-            if "deletionTimestamp" in pod and pod["name"] not in self._budget_status().get("disruptedPods", ()):
-                assert self.plane.request("PATCH", f"{self._pods}/{pod['name']}", {"metadata": {"finalizers": None}})
+            is_meant = "deletionTimestamp" in pod and (uids is None or pod["uid"] in uids)
+            if is_meant and pod["name"] not in self._budget_status().get("disruptedPods", ()):
+                self._set_finalizers(pod["name"], None)
 
     def update(self, *words, **variables):
         """Starts the script, whose pauses are shortened."""
@@ -88,6 +94,32 @@ class Namespace:
             command = ["sh", DEPLOY / "kubernetes-update.sh", *words, self.name]
             self._scripts.append(subprocess.Popen(command, env=environment, stdout=log, stderr=log))
         return self._scripts[-1]
+
+    def roll_out(self, manifest):
+        """Runs the script to its end, as a kubelet that starts each new pod. Returns the pods that were taken away.
+
+        No two may be away at once.
+        """
+
+        def has_ended():
+            pods = {each["metadata"]["name"]: each for each in self.plane.request("GET", self._pods)["items"]}
+            away = [name for name in names if name not in pods or not _is_ready(pods[name])]
+            assert len(away) <= 1, self.output()
+            for name in away:
+                metadata = pods[name]["metadata"] if name in pods else {}
+                if "deletionTimestamp" in metadata:
+                    taken[metadata["uid"]] = name
+                elif metadata and name not in self._budget_status().get("disruptedPods", ()):
+                    self._set_finalizers(name, ["test/kubelet"])
+                    self.run(name)
+            self.end_terminated(taken)
+            return script.poll() is not None
+
+        self.terminate_slowly()
+        names, taken, script = list(self.pods()), {}, self.update("-f", manifest)
+        wait_for(has_ended, "the script has ended", 4 * WAIT_SECONDS)
+        assert script.returncode == 0, self.output()
+        return list(taken.values())
 
     def output(self):
         return (self.folder / "output").read_text()
@@ -127,8 +159,25 @@ def test_a_manifest_that_would_take_several_pods_away_is_refused(space):
     assert space.update("-f", MANIFEST).wait(WAIT_SECONDS) == 1
     advised = int(re.search(r"set `replicas: (\d+)`", space.output())[1])
     for replicas in (advised, advised - 1):
-        assert space.update("-f", space.manifest(replicas=replicas)).wait(WAIT_SECONDS) == 0, space.output()
+        space.roll_out(space.manifest(replicas=replicas))
         assert list(space.pods().values()) == [("makoredis", True)] * replicas
+
+
+def test_a_changed_secret_restarts_each_pod_once(space):
+    space.kubectl("apply", "-f", space.manifest())
+    space.run_all(3)
+    names = sorted(space.pods())
+    assert sorted(space.roll_out(space.manifest())) == names
+    assert space.roll_out(space.manifest()) == []
+    space.kubectl("apply", "-f", space.manifest(maxmemory="2gb"))  # as if the script had been interrupted
+    assert sorted(space.roll_out(space.manifest(maxmemory="2gb"))) == names
+
+
+def test_fewer_replicas_and_a_new_image_take_one_pod_at_a_time(space):
+    space.kubectl("apply", "-f", space.manifest(replicas=4))
+    space.run_all(4)
+    assert space.roll_out(space.manifest("new", replicas=3))[4:] == ["makoredis-3"]
+    assert list(space.pods().values()) == [("new", True)] * 3
 
 
 def test_an_update_takes_one_pod_at_a_time_and_none_while_another_is_down(space):
@@ -167,10 +216,11 @@ def test_the_script_fails_when_kubectl_does(space):
     space.kubectl("apply", "-f", MANIFEST)
     space.run_all(3)
     space.kubectl("apply", "-f", space.manifest("new"))
-    space.kubectl("create", "role", "viewer", "--verb=get,list", "--resource=pods,statefulsets,poddisruptionbudgets")
+    resources = "--resource=pods,statefulsets,poddisruptionbudgets,secrets"
+    space.kubectl("create", "role", "viewer", "--verb=get,list,patch", resources)
     space.kubectl("create", "rolebinding", "viewer", "--role=viewer", "--user=viewer")
     assert space.update(KUBECONFIG=str(space.plane.folder / "viewer")).wait(WAIT_SECONDS) == 1
-    assert "Forbidden" in space.output()
+    assert "Forbidden" in space.output() and "eviction" in space.output()
 
     script = space.update()
     wait_for(lambda: "waiting until" in space.output(), "it waits for a pod")
