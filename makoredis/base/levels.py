@@ -50,6 +50,8 @@ VERIFY: Final = 5
 """Replicas compare digests of their data."""
 REPAIR: Final = 5
 """A damaged node reports to its peers, and the placement records its repair."""
+HOLD_USERS: Final = 5
+"""Nodes store and pass on which user an archive's or a consumer's hold belongs to."""
 
 LEVEL_MAX: Final = 5
 """CONTRIBUTING.md says how to add a level."""

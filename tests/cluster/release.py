@@ -15,6 +15,7 @@ RELEASE = "da17fdfb69a5f5db5e767368b8f1a8bf087e1941"
 SECOND_RELEASE = "3a6a1d6122679d576ca50bb1a872f5295b89d51f"
 THIRD_RELEASE = "425cd0b5ab1ea2bda78a458edbc9705f49acbb99"
 FOURTH_RELEASE = "757a84f2ec21baf2b1a923baac56d43684c9b2fc"
+FIFTH_RELEASE = "414776bcc730510d001547c8f2c09a6c879b8321"
 ROLLING_FROM = "933dc0ce0896a36f1650f3d6036155d6b00d3d10"
 """Every later version runs beside this one in a cluster. It supports only feature level 1."""
 

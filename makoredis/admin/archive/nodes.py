@@ -180,7 +180,8 @@ class Nodes:
 
 def describe(wire: Wire, history: str) -> Description:
     """Of the node at the end of this very connection, which an address may not determine. Raises: Refused."""
-    return _decode_description(_request(wire, b"HOLD", wire_encode(HoldRequest(history, "", None))))
+    request = HoldRequest(history, "", None, level_max=LEVEL_MAX)
+    return _decode_description(_request(wire, b"HOLD", wire_encode(request)))
 
 
 def _request(wire: Wire, action: bytes, argument: bytes) -> bytes:

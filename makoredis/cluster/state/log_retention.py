@@ -42,6 +42,8 @@ class Hold(Wire):
     """For how long it lasts behind `placed_us`; 0: until it is forgotten."""
     has_pattern: bool = False
     """Whether the consumer takes only some keys."""
+    user: bytes = b""
+    """The user that has placed it; empty if that is unknown."""
 
     def fetched_index(self, shard: int) -> int:
         return self.fetched.get(shard, 0 if shard > self.last_shard else UNLIMITED)

@@ -564,6 +564,7 @@ def mako_backup(server: "Server", session: Session, action: bytes) -> Reply:
         raise ClientError("ERR Command not allowed inside a transaction")
     session.is_tool = True
     if word == b"BEGIN":
+        server.archives.check_backup_reader(session)
         server.backups.begin(session)
     else:
         server.backups.read(session)

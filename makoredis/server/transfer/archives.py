@@ -17,7 +17,7 @@ from makoredis.base import console
 from makoredis.base.errors import ClientError, StorageError
 from makoredis.base.files import replace_file
 from makoredis.base.ids import NodeId, ShardId
-from makoredis.base.levels import ARCHIVE, CHANGE_FEED, LEVEL_MAX, RESTORE
+from makoredis.base.levels import ARCHIVE, CHANGE_FEED, HOLD_USERS, LEVEL_MAX, RESTORE, STANDBY
 from makoredis.base.record import Wire, changed, field, record, wire_decoder, wire_encode
 from makoredis.cluster.directory.shard_set import METADATA, ShardSet
 from makoredis.cluster.net.messages import Advance, Holds
@@ -35,6 +35,7 @@ from makoredis.storage.log import decode_record
 from makoredis.txn.entries import ClosedEpochs
 from makoredis.txn.state.checkpoint import known_facts
 from makoredis.txn.state.replica import Replica
+from makoredis.version import VERSION
 from resp.replies import Map, Reply
 
 HOLDS_FILE = "archives"
@@ -131,6 +132,7 @@ class _Reader:
     kind: str
     name: str
     level_max: int
+    host: str
 
 
 _decode_hold: Callable[[bytes], HoldRequest] = wire_decoder(HoldRequest)
@@ -151,8 +153,8 @@ class Archives:
         self._reclaim = reclaim
         self._readers: dict[int, _Reader] = {}
         """By session."""
-        self._consumer_users: dict[str, bytes] = {}
-        """By a consumer's name, the user as whom it has last connected to this process."""
+        self._described_levels: dict[int, int] = {}
+        """By session, the level that a request without a hold has named; 0 if it has named none."""
         self._config = node.shards.definitions.local[METADATA].space.config
         self._retention = node.keepers.retention
         self._path = node.store.directory.path / HOLDS_FILE
@@ -237,16 +239,18 @@ class Archives:
         try:
             if action == b"HOLD":
                 request = _decode_hold(argument)
-                description = self._hold(request)
-                if request.hold is not None:
+                description = self._hold(session, request)
+                if request.hold is None:
+                    self._described_levels[session.id] = request.level_max
+                else:
                     level_max = request.level_max or (CHANGE_FEED if request.id else ARCHIVE)
                     kind = "consumer" if request.hold.is_consumer else "archiver"
-                    self._note_reader(session, _Reader(kind, request.location, level_max))
+                    self._note_reader(session, _Reader(kind, request.location, level_max, _host_of(session)))
                 return _in_parts(description)
             if action == b"READ":
                 entries = self._read(_decode_read(argument))
                 if session.id not in self._readers:
-                    self._note_reader(session, _Reader("consumer", "", LEVEL_MAX))
+                    self._note_reader(session, _Reader("consumer", "", LEVEL_MAX, ""))
                 return _in_parts(entries)
             if action == b"FORGET":
                 self._check_may_retire(session, argument.decode())
@@ -260,34 +264,57 @@ class Archives:
     def _check_may_retire(self, session: Session, name: str) -> None:
         """ACL rules cannot tell the actions apart. A consumer's user may retire its own, but must not end a backup."""
         named = [hold for each, hold in self._retention.holds.items() if name in (each, hold.location)]
-        if self._consumer_users.get(name) == user_name(session) and all(hold.is_consumer for hold in named):
+        is_own = all(hold.is_consumer and hold.user == user_name(session) for hold in named)
+        if not is_own or not (named or f"consumer {name}" in self._forgotten_us):
+            self._check_may_remove(session, "MAKO ARCHIVE FORGET")
+
+    def _check_may_replace(self, session: Session, old: Hold | None, new: Hold) -> None:
+        """Replacing a hold can end it. It belongs to its user for as long as that user can log in."""
+        if old is None:
             return
+        owner = self._acl.users.get(old.user)
+        if old.is_consumer != new.is_consumer or (old.user != new.user and owner is not None and owner.is_enabled):
+            self._check_may_remove(session, "taking over another user's archive or consumer")
+
+    def _check_may_remove(self, session: Session, action: str) -> None:
         if not self._acl.permits(session.user, TABLE["MAKO|REMOVE"], [b"MAKO", b"REMOVE"]):
             self._acl.log.add(session, "command", "toplevel", b"mako|remove", user_name(session))
-            raise ClientError("NOPERM MAKO ARCHIVE FORGET also needs the permission +mako|remove")
+            raise ClientError(f"NOPERM {action} also needs the permission +mako|remove")
+
+    def check_backup_reader(self, session: Session) -> None:
+        """Refuses a backup to an archiver or a consumer that could not read it, and would retry. Raises: ClientError.
+
+        Up to 0.4.0, a tool names its level only on the connection of its hold, and NOPERM is what ends its retries.
+        """
+        level_max, active = self._described_levels.get(session.id, LEVEL_MAX), self._node.levels.active
+        if not level_max:
+            levels = [each.level_max for each in self._readers.values() if each.host == _host_of(session)]
+            level_max = min(STANDBY, max(levels, default=STANDBY))
+        if level_max < active:
+            levels_text = f"supports feature levels up to {level_max}, and the cluster is at {active}"
+            raise ClientError(f"NOPERM this tool or library {levels_text}; upgrade it to {VERSION}")
 
     def _note_reader(self, session: Session, reader: _Reader) -> None:
         if self._readers.get(session.id) != reader:
             self._readers[session.id] = reader
             self._acl.audit.consumer(session, reader.kind, reader.name)
-            users = self._consumer_users | {reader.name: user_name(session)}
-            self._consumer_users = {name: users[name] for hold in self._consumers() if (name := hold.location) in users}
 
     def forget_reader(self, session: Session) -> None:
         """Its connection is gone."""
         self._readers.pop(session.id, None)
+        self._described_levels.pop(session.id, None)
 
     def outdated(self, level: int) -> list[str]:
         """A sentence on each connected archiver and consumer that does not support a feature level."""
         old = [each for each in self._readers.values() if each.level_max < level]
         return sorted({f"the {each.kind} {each.name} supports up to level {each.level_max}" for each in old})
 
-    def _hold(self, request: HoldRequest) -> Description:
+    def _hold(self, session: Session, request: HoldRequest) -> Description:
         node = self._node
         history = self._checked_history(request.history)
         led = [int(shard) for shard, group in node.shards.groups.items() if group.is_settled()]
         if request.hold is not None:
-            self._place(request, request.hold)
+            self._place(session, request, changed(request.hold, user=user_name(session)))
             if request.closes_logs:
                 self._close_logs(led)
         logs = {shard: log for shard in (*node.shards.groups, *self._retention.orphans) if (log := self._log(shard))}
@@ -308,7 +335,7 @@ class Archives:
         clocks = [each.clock_ts if isinstance(each, Replica) else each.clock.last for each in groups]
         return max([shards.wall_us, *clocks])
 
-    def _place(self, request: HoldRequest, hold: Hold) -> None:
+    def _place(self, session: Session, request: HoldRequest, hold: Hold) -> None:
         holds = self._retention.holds
         if hold.is_consumer:
             self._node.levels.require(CHANGE_FEED, "the change feed")
@@ -316,9 +343,11 @@ class Archives:
         elif request.id and self._node.levels.active >= RESTORE:
             name, hold = request.id, changed(hold, location=request.location)
             if name not in holds and request.location in holds:  # its name at the earlier level
+                self._check_may_replace(session, holds[request.location], hold)
                 self._retire(request.location)
         else:
             name, hold = request.location, changed(hold, location="", full_backup_ts=0)
+        self._check_may_replace(session, holds.get(name), hold)
         if name not in holds:
             self._make_room(hold)
         holds[name] = changed(hold, placed_us=self._next_us(name))
@@ -425,7 +454,12 @@ class Archives:
     def tell(self, peer: NodeId) -> None:
         """Without an archive nothing is sent, so the feature level is active."""
         if self._retention.holds or self._forgotten_us:
-            self._node.shards.send(peer, Holds(self._retention.holds, self._forgotten_us))
+            self._node.shards.send(peer, Holds(self._shared_holds(), self._forgotten_us))
+
+    def _shared_holds(self) -> dict[str, Hold]:
+        """Returns the holds as they are sent and stored."""
+        has_users = self._node.levels.active >= HOLD_USERS
+        return {name: hold if has_users else changed(hold, user=b"") for name, hold in self._retention.holds.items()}
 
     def adopt(self, sender: NodeId, message: Holds) -> None:
         """Takes over what is newer than this node's. An old position only keeps more of the log."""
@@ -434,7 +468,8 @@ class Archives:
                 self._drop(location, at_us)
         for location, hold in message.holds.items():
             if hold.placed_us > self._changed_us(location) and not self._has_expired(hold):
-                self._retention.holds[location] = changed(hold, has_lapsed=False)
+                user = hold.user or self._retention.holds.get(location, hold).user
+                self._retention.holds[location] = changed(hold, has_lapsed=False, user=user)
         self._note_holds()
 
     def _changed_us(self, location: str) -> int:
@@ -505,7 +540,7 @@ class Archives:
     # -- the file
 
     def _state(self) -> _Saved:
-        return _Saved(dict(self._retention.holds), dict(self._retention.orphans), self._forgotten_us)
+        return _Saved(self._shared_holds(), dict(self._retention.orphans), self._forgotten_us)
 
     def _save(self, state: _Saved, now: float) -> None:
         self._saved, self._save_due = state, now + SAVE_SECONDS
@@ -530,6 +565,10 @@ class Archives:
         self._retention.orphans = {shard: log for shard, log in saved.orphans.items() if shard not in groups}
 
 
+def _host_of(session: Session) -> str:
+    return session.address.rpartition(":")[0]
+
+
 def _goes_on(log: KeptLog | None, after: int) -> bool:
     return log is not None and log.base_index <= after < log.last_index
 
@@ -541,4 +580,5 @@ def _in_parts(reply: Wire) -> list[Reply]:
 
 def _outline(state: _Saved) -> object:
     """The part of the state whose changes are saved at once."""
-    return {name: (hold.has_lapsed, not hold.restorable_ts) for name, hold in state.holds.items()}, state.orphans
+    holds = {name: (hold.has_lapsed, not hold.restorable_ts, hold.user) for name, hold in state.holds.items()}
+    return holds, state.orphans
