@@ -228,7 +228,7 @@ def _parser() -> argparse.ArgumentParser:
         "  makoredis export FILE.rdb    write all keys to an RDB file\n"
         "  makoredis follow HOST:PORT   copy a running Redis or makoredis and replicate its writes\n"
         "  makoredis salvage DIR        keep the readable keys of a damaged data directory\n"
-        "  makoredis example NAME       print a configuration: single, 3replica or 3shard",
+        "  makoredis example NAME       print a configuration, a systemd unit, a manifest or alert rules",
     )
     parser.add_argument("file", nargs="?", metavar="FILE", help="the same as --config")
     parser.add_argument("--config", metavar="FILE", help="YAML configuration file, or a redis.conf")

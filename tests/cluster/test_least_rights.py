@@ -20,7 +20,7 @@ from tools.ports import free_ports
 SECTION = (ROOT / "docs/security.md").read_text("utf-8").split("## Least rights")[1].split("\n## ")[0]
 RULES = {
     tool: rules.replace("\\|", "|").split()
-    for tools, rules in re.findall(r"^\| (`.*?) \| `(.*)` \|$", SECTION, re.MULTILINE)
+    for tools, rules in re.findall(r"^\| (`.*?) \| `(.*?)` \|", SECTION, re.MULTILINE)
     for tool in re.findall(r"`(?:makoctl |makoredis )?([a-z-]+)", tools)
 }
 READING = {"MAKO|ARCHIVE", "MAKO|BACKUP", "MAKO|SNAPSHOT", "MAKO|DEFINITIONS", "MAKO|PLAN"}

@@ -66,6 +66,12 @@ def test_examples_are_printed(name: str) -> None:
     assert run_forked("example", name) == (0, (ROOT / "conf" / f"{name}.yml").read_text())
 
 
+@pytest.mark.parametrize("name", sorted(path.name for path in (ROOT / "conf/deploy").iterdir()))
+def test_deployment_files_are_printed(name: str) -> None:
+    """A new file needs a link in `makoredis/admin/conf/deploy/`."""
+    assert run_forked("example", name) == (0, (ROOT / "conf/deploy" / name).read_text())
+
+
 def test_an_unknown_example_is_answered_with_those_that_exist() -> None:
     done = run(*server_command(), "example", "../page")
     assert done.returncode == 2 and not done.stdout

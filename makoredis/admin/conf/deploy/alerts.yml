@@ -1,0 +1,1 @@
+../../../../conf/deploy/alerts.yml
