@@ -247,13 +247,6 @@ class Order:
                 last_ts = place.ts - 1
         return last_ts
 
-    def row_ts(self, written_ts: int, name: Name) -> int:
-        """The same for one key, whose last write has at most this timestamp."""
-        for place in self.places:
-            if place.may_log and place.ts <= written_ts and place.covers([name]):
-                written_ts = place.ts - 1
-        return written_ts
-
     def covers(self, names: Sequence[Name]) -> bool:
         """Whether a place touches one of these keys."""
         if len(self.places) == 0:

@@ -42,6 +42,7 @@ from makoredis.txn.shard.commit.two_phase import TwoPhaseCommit
 from makoredis.txn.shard.held import Held, Submission, Waiting
 from makoredis.txn.shard.history import LAG_MAX_US, Change
 from makoredis.txn.shard.in_place import InPlace
+from makoredis.txn.shard.last_writes import LastWrites
 from makoredis.txn.shard.locks import elsewhere
 from makoredis.txn.shard.order import Place, key_names
 from makoredis.txn.shard.output import Output, Turned
@@ -71,6 +72,7 @@ class Participant(ShardState):
         super().__init__(replica, epoch, knowledge, program, rng)
         self.in_place = InPlace(self, rng)
         self.two_phase = TwoPhaseCommit(self)
+        self._last_writes = LastWrites(self.pending)
         self._last_entry_us = 0
         self._settled = (-1, -1)
         """What was known and chosen when `settle` was called last."""
@@ -350,8 +352,12 @@ class Participant(ShardState):
         return len(self.pending.items)
 
     def row_ts(self, db: int, key: bytes) -> int:
-        """Up to which timestamp a key's row goes that is captured now."""
-        return self.order.row_ts(self.two_phase.row_ts(self.written.of(db, key), db, key), (db, key))
+        """Returns a timestamp that is at or above all writes that a key shows now, and below all that will follow.
+
+        A key's writes run in timestamp order, and all up to `ts` have run. So that is its last write's, or `ts`.
+        """
+        written_ts, kept_ts = self.written.of(db, key), self.pending.kept_ts
+        return written_ts if written_ts <= kept_ts else max(kept_ts, self._last_writes.of(db, key))
 
     def checkpoint(self) -> ShardCheckpoint:
         """What the rows captured from now on are based on (see `replica`)."""
@@ -531,8 +537,9 @@ class Participant(ShardState):
             return False
         self.voided_count += len(voided)
         self.history.clear()
+        self._last_writes.clear()
         ts = self.clock.tick(self.wall_us)
-        self.want(ts)  # checkpoints and watches of these keys wait for the watermark to get there
+        self.want(ts)  # watches of these keys wait for the watermark to get there
         for item in voided:
             self._note_rolled_back(item, ts)
             self._unlock_item(item)

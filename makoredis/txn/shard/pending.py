@@ -93,6 +93,7 @@ class PendingList:
         """Shard and epoch of the dependencies that stragglers wait for."""
         self.executed = 0
         """Clients' requests that were, since the leadership began."""
+        self.last_position = 0
         self.request_count = 0
         """Clients' requests in those that are not final."""
         self._plain: deque[PendingTransaction] = deque()
@@ -120,7 +121,8 @@ class PendingList:
         self._note_answers(transaction, is_late=transaction.record.ts <= self.kept_ts)
         self.executed += transaction.request_count
         self.request_count += transaction.request_count
-        transaction.position = self.executed
+        self.last_position += 1
+        transaction.position = self.last_position
         self.items.append(transaction)
         if transaction.vector:
             self._bound.append(transaction)

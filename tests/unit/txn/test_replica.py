@@ -196,8 +196,8 @@ def test_a_locked_row_goes_up_to_before_the_vote() -> None:
     proposal_ts = vote(participant).proposal_ts
     assert participant.row_ts(0, b"k") == written < proposal_ts
     participant.written.forget(proposal_ts + 5)
-    assert participant.row_ts(0, b"k") == proposal_ts - 1
-    assert participant.row_ts(0, b"other") == proposal_ts + 5
+    assert participant.row_ts(0, b"k") == written
+    assert participant.row_ts(0, b"other") < proposal_ts, "the transaction may be replaced by one with further keys"
 
 
 def test_a_snapshot_of_leaders_and_replicas_reads_in_place_what_is_unchanged() -> None:

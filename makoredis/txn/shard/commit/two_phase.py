@@ -73,15 +73,6 @@ class TwoPhaseCommit:
                 last_ts = min(last_ts, item.proposal_ts - 1)
         return self.results.closable_ts(last_ts)
 
-    def row_ts(self, written_ts: int, db: int, key: bytes) -> int:
-        """Up to which timestamp a key's row goes, last written at `written_ts`: what is undecided is not in it."""
-        for transaction in self.state.prepared.values():
-            if 0 < transaction.proposal_ts <= written_ts and any(
-                lock.is_exclusive and lock.covers(db, key) for lock in transaction.locks
-            ):
-                written_ts = transaction.proposal_ts - 1
-        return written_ts
-
     def void(self, knowledge: Knowledge) -> None:
         """Gives up what depends on something lost."""
         for transaction in [item for item in self.state.prepared.values() if knowledge.is_broken(item.vector)]:
