@@ -32,6 +32,7 @@ from typing import NamedTuple
 from tests.sim.cluster import (
     bystanders,
     chaos,
+    checkpoints,
     crowd,
     deadlines,
     disasters,
@@ -58,6 +59,7 @@ SERVERS = {
     "throng": crowd.Throng,
     "tagged": crowd.Tagged,
     "loans": loans.World,
+    "checkpoints": checkpoints.World,
     "deadlines": deadlines.World,
     "bystanders": bystanders.World,
     "listening": listening.World,

@@ -23,6 +23,7 @@ from makoredis.cluster.membership.members import notes_of
 from makoredis.consensus.core import ElectionRule
 from tests.sim.cluster.node import EPOCH_US, Process
 from tests.sim.cluster.own_requests import CLOCKS_DIFFER_MS
+from tests.sim.cluster.restarts import RestartChecker
 from tests.sim.cluster.sockets import ClientSocket
 from tests.sim.cluster.world import MS, Client, Connection, Network
 from tools.server_command import ROOT
@@ -172,6 +173,7 @@ class World(Network):
         self.fault_ms = self.rng.choice((60, 200, 400))
         """The longest time between two faults."""
         self._removed: set[NodeId] = set()
+        self._restarts: dict[Process, RestartChecker] = {}
         for process in self.processes.values():
             process.disk_us = self.rng.choice(((100, 2_000), (1_000, 20_000)))
             process.turn_us = self.rng.choice(((10, 300), (100, 2_000), (500, 5_000)))
@@ -194,6 +196,11 @@ class World(Network):
         self._count_work(process)
         for client in self.clients:
             client.crashed(process)
+
+    def turned(self, process: Process) -> None:
+        if process not in self._restarts:
+            self._restarts[process] = RestartChecker(process)
+        self._restarts[process].look()
 
     def now_ms(self) -> int:
         return (EPOCH_US + self.clock.now) // MS
@@ -219,6 +226,7 @@ class World(Network):
                 raise AssertionError(f"seed {self.seed}: {str(error) or format_exc(limit=-4)}") from error
         for process in self.processes.values():
             self._count_work(process)
+        self.events["loaded checkpoints"] = sum(each.count for each in self._restarts.values())
         self.events["added shards"] = self._last_shard() - self.settings["shards"]
 
     def story(self) -> str:

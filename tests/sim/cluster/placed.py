@@ -52,6 +52,7 @@ class Placed(faults.World):
         """The metadata group's configuration, and since when."""
 
     def turned(self, process: Process) -> None:
+        super().turned(process)
         self.quorums.look(process)
 
     def pick(self, rng: Random) -> Process | None:

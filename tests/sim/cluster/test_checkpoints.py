@@ -1,0 +1,28 @@
+"""Every checkpoint loads as memory is; and each rule by which a replica skips or undoes an effect is needed."""
+
+import pytest
+
+from makoredis.txn.shard.participant import Participant
+from tests.sim.cluster import checkpoints
+
+
+@pytest.mark.parametrize("seed", range(2))
+def test_every_checkpoint_loads_as_memory_is(seed):
+    world = checkpoints.World(seed)
+    world.run()
+    assert world.events["loaded checkpoints"] > 20
+
+
+def row_by_write_time(participant, db, key):
+    """The rule up to 0.4.0: the bound of WATCH, lowered for the queued transactions that declare the key."""
+    queued = [place.ts for place in participant.order.places if place.may_log and place.covers([(db, key)])]
+    voted = [each for each in participant.prepared.values() if each.proposal_ts]
+    queued += [each.proposal_ts for each in voted if any(lock.covers(db, key) for lock in each.locks)]
+    return min([participant.written.of(db, key), *[ts - 1 for ts in queued]])
+
+
+def test_random_seeds_find_a_row_that_claims_too_much(monkeypatch):
+    monkeypatch.setattr(Participant, "row_ts", row_by_write_time)
+    with pytest.raises(AssertionError, match="would load other data"):
+        for seed in range(40):
+            checkpoints.World(seed).run()
