@@ -316,6 +316,7 @@ class Coordinator:
 
     def _abort(self, attempt: Attempt) -> None:
         """Only of an attempt that was not committed anywhere, only reads, or is void."""
+        assert attempt.phase is not Phase.COMMITTING or attempt.plan.is_read_only, "a commit is never aborted"
         for shard in attempt.plan.parts:
             self._messages.append((shard, Abort(attempt.id, attempt.started_ts)))
         self.timeouts.note_abort(attempt, self.now_us)
@@ -327,6 +328,8 @@ class Coordinator:
     def _finish(self, attempt: Attempt, verdict: Verdict) -> Finished:
         del self._by_id[attempt.id]
         plan = attempt.plan
+        assert verdict is not Verdict.DONE or plan.is_read_only or attempt.may_have_written(), "a write needs a commit"
+        assert verdict is not Verdict.NOT_DONE or not attempt.may_have_written(), "a decided write may take effect"
         if plan.session and verdict is not Verdict.UNKNOWN:  # that one may still run
             self._free_sessions.append(plan.session)
         ts = attempt.ts if verdict is Verdict.DONE or verdict is Verdict.UNKNOWN else 0
@@ -505,6 +508,7 @@ class Coordinator:
     def _order(self, attempt: Attempt) -> None:
         """All shards have proposed."""
         plan, proposals = attempt.plan, attempt.proposals.values()
+        assert all((each.shard, each.epoch) in attempt.epochs for each in proposals), "other epochs refuse a prepare"
         must_lock, is_contended = not plan.is_independent, False
         for proposal in proposals:
             attempt.ts = max(attempt.ts, proposal.ts)
@@ -569,6 +573,8 @@ class Coordinator:
     def _commit(self, attempt: Attempt) -> None:
         """All shards have voted."""
         plan, votes = attempt.plan, attempt.votes
+        assert len(votes) == len(plan.parts) and attempt.is_undecided(), "a decision needs all votes, and is made once"
+        assert all((vote.shard, vote.epoch) in attempt.epochs for vote in votes.values()), "other epochs do not vote"
         vector = join(from_wire(vote.vector) for vote in votes.values())
         if plan.is_tentative and self._would_hold_up(attempt, vector, has_further=False):
             self._decline(attempt)
@@ -608,6 +614,7 @@ class Coordinator:
         if decision is None:
             self._decline(attempt)
             return
+        assert decision.ts > self._commit_ts(attempt), "a home's clock is past its lenders' votes"
         attempt.ts = decision.ts
         self._decide(attempt, Phase.COMMITTING, from_wire(decision.vector))
         attempt.effects = decision.effects
@@ -642,6 +649,9 @@ class Coordinator:
 
     def _decide(self, attempt: Attempt, phase: Phase, vector: Vector) -> None:
         plan = attempt.plan
+        if not plan.is_read_only:
+            assert all(vector[origin] == attempt.ts for origin in attempt.epochs), "a write depends on each participant"
+            assert max(vector.values()) == attempt.ts, "all that it has seen has a lower timestamp"
         ends_us = plan.give_up_us
         if plan.is_read_only and phase is not Phase.RUNNING:
             # It has no effect; that no participant can say any more whether its locks were good, is no reason to wait.

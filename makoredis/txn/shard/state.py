@@ -205,6 +205,7 @@ class ShardState:
 
     def append(self, item: PendingTransaction, undo: list[Undo] | None = None) -> PendingTransaction:
         """Executes a transaction, unless that was done (`undo` given), and has it logged."""
+        assert item.record.ts > self.closed_ts, "no transaction follows at or below a closed timestamp"
         self.pending.execute(item, undo)
         self.proposals.add(item)
         self.history.note(item.record)
@@ -334,6 +335,7 @@ class ShardState:
 
     def abort(self, id: TransactionId, started_ts: int) -> None:
         """This shard will never commit it."""
+        assert id not in self.outcomes, "a shard does not deny its own commit"
         self.refused.add(id, started_ts)
         transaction = self.prepared.get(id)
         if transaction is not None:

@@ -9,7 +9,7 @@ When the snapshot stands still, `ts` goes on without it. What is undecided then 
 """
 
 from collections import OrderedDict
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from typing import Final
 
 from makoredis.base.marks import rare_branch
@@ -69,6 +69,8 @@ class Replica:
         self.rows_ts = 0
         self.rows: RowTimes = {}
         """Rows that are newer than `ts`."""
+        self.before_apply: Callable[[TransactionRecord], None] | None = None
+        """Sees each transaction just before it takes effect (`probes`)."""
         self.reported: list[TransactionRecord] | None = None
         """Collects the transactions of each entry that is chosen, void ones too. Whoever sets it has to empty it."""
 
@@ -76,6 +78,7 @@ class Replica:
 
     def take(self, index: int, entry: EntryPayload, knowledge: Knowledge) -> None:
         """The next chosen entry of the log."""
+        assert index > self.index, "an entry is applied once"
         for transaction in entry.transactions:
             self.undecided.append(LoggedTransaction(index, transaction))
             self.clock_ts = max(self.clock_ts, transaction.ts)
@@ -157,6 +160,8 @@ class Replica:
             self.rows = {}
 
     def _apply(self, transaction: TransactionRecord) -> None:
+        if self.before_apply is not None:
+            self.before_apply(transaction)
         ts = transaction.ts
         self.version += request_count(transaction)
         if len(transaction.effects) > STEP_EFFECTS:

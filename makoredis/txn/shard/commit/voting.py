@@ -231,6 +231,7 @@ class Voting:
             # No vote is later than the decision. So the prepare was a copy that came after all of it was forgotten.
             state.end(transaction)
             return True
+        assert transaction.has_voted() and not state.has_committed(decision.id), "a commit follows a vote, once"
         id, vector = decision.id, from_wire(decision.vector)
         if state.knowledge.is_broken(vector):
             state.abort(id, transaction.prepare.started_ts)
