@@ -23,7 +23,6 @@ from pathlib import Path
 from random import Random
 from typing import cast
 
-from makoredis.admin.common.parser import Parser
 
 from tests.certificates import Authority
 from tests.cluster import bank, disasters, placement_chaos, shards_chaos
@@ -190,7 +189,7 @@ def failover(count: int, quiesce_ms: int = 0, **settings: object) -> list[float]
 
 
 def main() -> int:
-    parser = Parser(description="Faults against a real cluster")
+    parser = argparse.ArgumentParser(description="Faults against a real cluster")
     kinds = ("faults", "shards", "placement", "bank", "failover")
     parser.add_argument("what", nargs="?", choices=kinds, default="faults")
     parser.add_argument("--without-once", action="store_true", help="with bank: the checker should find duplicates")
