@@ -22,8 +22,6 @@ from random import Random
 from subprocess import DEVNULL, PIPE
 from typing import Any
 
-from makoredis.admin.common.parser import Parser
-
 from makoredis.admin.archive.moments import moment_text
 from tests.cluster.archiving import Archiver
 from tests.cluster.processes import ROOT, Cluster, Node
@@ -125,7 +123,7 @@ def restore(folder: Path, megabytes: int, shards: int, rewrites: int) -> None:
 
 
 def main() -> None:
-    parser = Parser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("what", choices=("load", "restore"))
     parser.add_argument("--seconds", type=int, default=10, help="of each turn of `load`")
     parser.add_argument("--turns", type=int, default=4)

@@ -23,7 +23,6 @@ from pathlib import Path
 from random import Random
 from typing import cast
 
-
 from tests.certificates import Authority
 from tests.cluster import bank, disasters, placement_chaos, shards_chaos
 from tests.cluster.listening import Listening

@@ -23,8 +23,6 @@ from pathlib import Path
 from subprocess import DEVNULL
 from types import SimpleNamespace
 
-from makoredis.admin.common.parser import Parser
-
 import makoredis
 from tests.cluster.processes import ROOT, Cluster
 from tools.archive_bench import memory_mb, used
@@ -110,7 +108,7 @@ def measure_standby(source: Cluster, standby: Cluster, seconds: float) -> None:
 
 
 def main() -> None:
-    parser = Parser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--nodes", type=int, default=1)
     parser.add_argument("--shards", type=int, default=1)
     parser.add_argument("--share", type=float, default=1.0, help="of the full rate")

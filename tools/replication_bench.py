@@ -11,8 +11,6 @@ import cProfile
 import pstats
 import time
 
-from makoredis.admin.common.parser import Parser
-
 from makoredis.base.ids import NodeId
 from tests.sim.cluster.node import Process
 from tests.sim.cluster.sockets import ClientSocket
@@ -66,7 +64,7 @@ class Meter:
 
 
 def main() -> None:
-    parser = Parser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--clients", type=int, default=50)
     parser.add_argument("--pipeline", type=int, default=1)
     parser.add_argument("--requests", type=int, default=20_000, help="of each round")
