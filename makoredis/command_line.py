@@ -44,10 +44,11 @@ from makoredis.base.ids import NodeId
 from makoredis.base.levels import LEVEL_MAX
 from makoredis.cluster.net.messages import PROTOCOL_VERSION
 from makoredis.cluster.node import Node
+from makoredis.placement.model import Labels
 from makoredis.server.config.config_file import understood
 from makoredis.server.config.redis_conf import RedisConf, is_redis_conf, split_command_line
 from makoredis.server.server import Server
-from makoredis.storage.directory import MEMBER_FILE, worker_directories
+from makoredis.storage.directory import MEMBER_FILE, keeping_owner, worker_directories
 from makoredis.storage.errors import Damaged
 from makoredis.storage.layout import FORMAT_VERSION
 from makoredis.version import VERSION, build_kind
@@ -116,9 +117,23 @@ def _run_node(words: list[str], options: argparse.Namespace, file: FileConfig) -
         config, _ = configured(options, file, node, placeholder)
         print(f"the configuration is valid\n{describe(file, node, config)}", end="")
         return 0
+    directory = Path(configure(options, file, node).directory)
+    with keeping_owner(directory):
+        return _serve_node(words, options, file, node, in_file, directory, damage)
+
+
+def _serve_node(
+    words: list[str],
+    options: argparse.Namespace,
+    file: FileConfig,
+    node: NodeConfig,
+    in_file: dict[NodeId, Labels],
+    directory: Path,
+    damage: str,
+) -> int:
+    """Prepares the data directory as the options say, and serves. Raises: ConfigError, Fatal, OSError."""
     with _stopped_by_sigterm():
         member = Joiner(options, file, node).run() if options.join else None
-    directory = Path(configure(options, file, node).directory)
     if options.alone:
         console.log("info", carry_on(file, node, directory))
     count = worker_count(directory, options.workers)

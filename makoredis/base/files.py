@@ -20,10 +20,17 @@ def replace_file(path: Path, content: bytes, mode: int = 0o666) -> None:
 
 
 def copy_access(old: Path, new: Path) -> None:
-    """Gives a file the mode of the one that it replaces, and its group where that is allowed. Raises: OSError."""
-    with suppress(PermissionError):
-        os.chown(new, -1, old.stat().st_gid)
+    """Gives a file the mode of the one that it replaces, and its owners where that is allowed. Raises: OSError."""
+    copy_owner(old, new)
     shutil.copymode(old, new)
+
+
+def copy_owner(old: Path, new: Path) -> None:
+    """Gives a file the group and the user of the one that it replaces, if there is one and that is allowed."""
+    with suppress(OSError):
+        found = old.stat()
+        os.chown(new, -1, found.st_gid, follow_symlinks=False)
+        os.chown(new, found.st_uid, -1, follow_symlinks=False)
 
 
 def sync_directory(path: Path) -> None:

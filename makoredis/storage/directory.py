@@ -13,7 +13,8 @@ import re
 import shutil
 import stat
 import time
-from contextlib import suppress
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
 from dataclasses import field
 from itertools import chain, count
 from pathlib import Path
@@ -22,7 +23,7 @@ import msgspec
 
 from makoredis.base.console import Console
 from makoredis.base.errors import StorageError
-from makoredis.base.files import sync_directory
+from makoredis.base.files import copy_owner, sync_directory
 from makoredis.base.ids import NodeId
 from makoredis.base.levels import FIRST_LEVEL, LEVEL_MAX
 from makoredis.base.record import record
@@ -129,6 +130,7 @@ class DataDirectory:
     def _write_identity(self, identity: Identity) -> None:
         fields = {name: getattr(identity, name) for name in Identity.__slots__}  # type: ignore[attr-defined]
         _write_synced(self.path / _NEW_IDENTITY_FILE, json.dumps(fields, indent=2) + "\n")
+        copy_owner(self.path / IDENTITY_FILE, self.path / _NEW_IDENTITY_FILE)  # `keeping_owner` goes by it
 
     def begin_initialising(self, identity: Identity) -> None:
         """Notes the identity to be, and clears what an interrupted attempt left."""
@@ -242,6 +244,31 @@ def is_replacing(path: Path) -> bool:
     with suppress(StorageError):  # the start reports it
         return (identity := read_identity(path)) is not None and identity.standing == _REPLACING
     return False
+
+
+@contextmanager
+def keeping_owner(path: Path) -> Iterator[None]:
+    """Gives what root creates in another user's data directory to that user, so that `sudo` does not lock it out."""
+    try:
+        owner = (path / IDENTITY_FILE if (path / IDENTITY_FILE).exists() else path).stat()
+    except OSError:
+        owner = None
+    try:
+        yield
+    finally:
+        if owner is not None and owner.st_uid and not os.geteuid() and path.is_dir():
+            _give_away(path, owner.st_uid, owner.st_gid)
+
+
+def _give_away(path: Path, user: int, group: int) -> None:
+    """The user controls these names, so no link is followed, and a file with another name elsewhere is left alone."""
+    for _, folders, files, descriptor in os.fwalk(path.resolve()):
+        folders[:] = [name for name in folders if name.startswith(DAMAGED_PREFIX) or not _NOT_DATA.fullmatch(name)]
+        for name in (".", *files):
+            with suppress(OSError):
+                found = os.stat(name, dir_fd=descriptor, follow_symlinks=False)
+                if not found.st_uid and (name == "." or found.st_nlink == 1):
+                    os.chown(name, user, group, dir_fd=descriptor, follow_symlinks=False)
 
 
 def new_aside(path: Path) -> Path:

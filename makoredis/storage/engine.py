@@ -187,10 +187,11 @@ class _MappedErrors:
         if error is None:
             return
         place = self._place
-        if isinstance(error, binding().CorruptionError):
+        is_of_leveldb = isinstance(error, binding().Error)
+        if isinstance(error, binding().CorruptionError) or (is_of_leveldb and _BAD_TABLE.search(_text(error))):
             self.damage = _text(error)
             raise Damaged(place, self.damage) from error
-        if isinstance(error, binding().Error):
+        if is_of_leveldb:
             text = _text(error)
             if os.strerror(errno.ENOSPC) in text or os.strerror(errno.EDQUOT) in text:
                 raise DiskFull(f"{place}: the disk is full ({text}); free some space to continue") from error
@@ -327,27 +328,6 @@ class LevelDbEngine:
 
     def damage(self) -> str:
         return self._errors.damage
-
-    def surviving_rows(self, *, is_checked: bool) -> Iterator[tuple[bytes, bytes]]:
-        """All rows, past any damage. They may be outdated, and without `is_checked` anything."""
-        cursor = self._db.raw_iterator(verify_checksums=is_checked, fill_cache=False)
-        try:
-            self._move_past_damage(cursor, is_first=True)
-            while cursor.valid():
-                yield cursor.key(), cursor.value()
-                self._move_past_damage(cursor, is_first=False)
-        finally:
-            cursor.close()
-
-    def _move_past_damage(self, cursor: "plyvel.RawIterator", *, is_first: bool) -> None:
-        try:
-            with self._errors:
-                if is_first:
-                    cursor.seek(b"")
-                else:
-                    cursor.next()
-        except Damaged:
-            return  # it has moved all the same
 
     def key_batches(self, start: bytes, stop: bytes, count: int) -> Iterator[list[bytes]]:
         while True:
@@ -504,6 +484,8 @@ class LevelDbEngine:
 _TABLE_LINE = re.compile(rb"^ \d+:\d+\['(.*)' @ \d+ : \d \.\. '(.*)' @ \d+ : \d\]$")
 _TABLE_NUMBER = re.compile(rb"^ (\d+):\d+\[", re.MULTILINE)
 _TABLE_FILE = re.compile(r"\d+\.ldb")
+_BAD_TABLE = re.compile(r"\.ldb: (Invalid argument|No such file|Input/output error)")
+"""How LevelDB reports a table that is cut off, missing or unreadable."""
 _ESCAPE = re.compile(rb"\\x([0189a-f][0-9a-f]|7f)")
 
 

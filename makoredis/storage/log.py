@@ -184,7 +184,7 @@ def load_log(reader: Reader, shard: ShardId, after: int = 0) -> LoadedLog:
     Raises:
         Damaged: an entry is missing or not what was written; the message says which.
     """
-    log = _load_base(reader, shard)
+    log = load_log_base(reader, shard)
     entries: list[Entry] = []
     sweep: Ops = []
     place = reader.place
@@ -247,7 +247,8 @@ def load_hard_states(reader: Reader) -> dict[ShardId, HardState]:
     return {key_shard(key): _decode_hard_state(unseal(key, value, reader.place)) for key, value in rows}
 
 
-def _load_base(reader: Reader, shard: ShardId) -> ShardLog:
+def load_log_base(reader: Reader, shard: ShardId) -> ShardLog:
+    """Returns a shard's log without its entries."""
     key = log_base_key(shard)
     value = reader.get(key)
     if value is None:

@@ -1,112 +1,219 @@
 """Copies what is sound of a damaged store, and finds the keys whose values are not whole in the copy.
 
-A damaged block hides an unknown set of rows, and a scan then shows older versions of them from other tables. A lookup
-tells: it fails if the newest version may be in that block. Such a row of a value is dropped. Any other row is taken if
-its own checksum holds, because a start would notice an older version of it.
+The tables are copied from the oldest to the newest, and then the write-ahead log. A row is *in doubt* while a gap of a
+table may hide its newest version. Such a row of a value is dropped, so an older value never comes back. Of the store's
+own records the newest readable version is kept, because they can be checked against each other.
 """
 
 import struct
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
+from contextlib import closing
+from pathlib import Path
 from zlib import crc32
 
-from makoredis.base.ids import Index, ShardId
+from makoredis.base.ids import SLOT_COUNT, Index, ShardId
 from makoredis.base.record import changed
-from makoredis.storage.engine import LevelDbEngine, Ops, Reader
+from makoredis.consensus.types import HardState
+from makoredis.storage.engine import Engine, Op, Ops, Reader
 from makoredis.storage.errors import Damaged
-from makoredis.storage.layout import describe_key, key_shard, log_key, log_key_index, prefix_end, shard_range
-from makoredis.storage.log import ShardLog, hard_state_op, load_hard_states, load_log
+from makoredis.storage.layout import (
+    BATCH_NUMBER_KEY,
+    checkpoint_key,
+    log_key,
+    log_key_index,
+    prefix_end,
+    seal,
+    shard_range,
+    table_range,
+)
+from makoredis.storage.log import ShardLog, hard_state_op, load_hard_states, load_log, load_log_base
 from makoredis.storage.pages import expanded
-from makoredis.storage.state import CHECKPOINT_BATCH_BYTES, FIRST_PART, TOMBSTONE, KeyId, load_checkpoint, read_row
+from makoredis.storage.state import FIRST_PART, TOMBSTONE, KeyId, load_checkpoint, read_row
+from makoredis.storage.store import last_batch_number
+from makoredis.storage.synced import SyncedMark
+from makoredis.storage.tables import Gap, TableReader, batch_ops, read_manifest
+from makoredis.storage.torn import SoundWrites
 
 _ROW_KEY = struct.Struct(">cIIHH")
+_PLACE = struct.Struct(">HH")
+"""The database and the slot, with which a row's key goes on behind the generation."""
 _TAG_AT = 20
 """In a state row."""
-_OF_VALUES = (b"s", b"p", b"w")
-_DISPENSABLE = (*_OF_VALUES, b"g", b"q", b"r", b"l")
+_RECORDS = (b"b", b"v", b"h", b"t", b"l", b"m")
 _SYSTEM_DB = 0xFFFF
+
+Place = tuple[int, int]
+"""A database and a slot."""
 
 
 def _is_sealed(key: bytes, value: bytes) -> bool:
     return value[:4] == crc32(value[4:], crc32(key)).to_bytes(4, "big") or (key[:1] == b"g" and not value)
 
 
-def _is_newest(engine: LevelDbEngine, key: bytes) -> bool:
-    try:
-        return engine.get(key) is not None
-    except Damaged:
-        return False
+def _is_record(key: bytes) -> bool:
+    """Returns whether a row is no part of a client's value. The metadata group's rows and slot tables count too."""
+    if key[:1] in (b"s", b"p") and len(key) >= _ROW_KEY.size:
+        _, shard, _, db, _ = _ROW_KEY.unpack_from(key)
+        return bool(shard == 0 or db == _SYSTEM_DB)
+    return key[:1] in _RECORDS
 
 
-def _is_of_value(key: bytes) -> bool:
-    is_row = key[:1] in _OF_VALUES and len(key) >= _ROW_KEY.size
-    return is_row and key_shard(key) != 0 and _ROW_KEY.unpack_from(key)[3] != _SYSTEM_DB
+def _rows_prefix(reader: Reader, shard: ShardId) -> bytes:
+    return _ROW_KEY.pack(b"s", shard, load_checkpoint(reader, shard).generation, 0, 0)[: -_PLACE.size]
 
 
-def copy_sound_rows(old: LevelDbEngine, new: LevelDbEngine) -> list[bytes]:
-    """Returns the keys of the rows that were dropped, as far as they can be read.
+class SoundCopy:
+    """A copy of a store's sound rows in a new engine. The old files are only read.
 
-    Raises: Damaged if one of them cannot be done without.
+    Attributes:
+        is_damaged: whether any file of the store is.
+        is_cut: whether the last writes to the store may be lost.
     """
-    dropped: list[bytes] = []
-    ops: Ops = []
-    size = 0
-    for key, value in old.surviving_rows(is_checked=True):
-        if not _is_newest(old, key):
-            continue
-        if not _is_sealed(key, value):
-            dropped.append(key)
-            continue
-        ops.append((key, value))
-        size += len(key) + len(value)
-        if size > CHECKPOINT_BATCH_BYTES:
-            new.write_ops(ops, sync=False)
-            ops, size = [], 0
-    for key, value in old.surviving_rows(is_checked=False) if old.damage() else ():
-        if not _is_newest(old, key):
-            if _is_sealed(key, value) and not _is_of_value(key):
+
+    def __init__(self, database: Path, mark: Path, new: Engine) -> None:
+        """Makes the copy. Raises: Damaged if the manifest is, StorageError, OSError."""
+        self.engine = new
+        self.is_damaged = False
+        self._gaps: list[Gap] = []
+        self._dropped: set[bytes] = set()
+        """The rows in doubt whose keys are known."""
+        self._rewritten: set[bytes] = set()
+        """The rows that a gap may hide, and that a newer table or the log has."""
+        self._recovered: set[bytes] = set()
+        """The records that were taken from a damaged block, because their own checksums hold."""
+        tables, log_number = read_manifest(database)
+        for reader in map(TableReader, tables):
+            self._copy_table(reader)
+            self.is_damaged |= reader.is_damaged
+        writes = SoundWrites(database, log_number)
+        for write in writes:
+            self._write(batch_ops(write))
+        self.is_cut = self._misses_synced(mark) or writes.is_damaged
+        self.is_damaged |= self.is_cut
+        if self._gaps:  # a start must know every page, or it would use a number again
+            notes = (b"r" + key[1:] for key, _ in new.scan(*table_range(b"q")))
+            new.write_ops([(note, seal(note, b"")) for note in notes], sync=False)
+
+    def _copy_table(self, reader: TableReader) -> None:
+        previous_key, gap = None, None
+        for item in reader.read():
+            if isinstance(item, Gap):
+                gap = item  # it follows the next block, whose first row may be older than a hidden one
+                continue
+            self._write({key: value for key, value in reversed(item) if key != previous_key}.items())
+            previous_key = item[-1][0]
+            if gap is not None:
+                self._add_gap(gap)
+                gap = None
+        if gap is not None:
+            self._add_gap(gap)
+
+    def _add_gap(self, gap: Gap) -> None:
+        self._gaps.append(gap)
+        self._rewritten = {key for key in self._rewritten if not gap.may_hide(key)}
+        self._recovered = {key for key in self._recovered if not gap.may_hide(key)}
+        older = [key for key, _ in self.engine.scan(gap.first, gap.last + b"\0")]
+        remains = {key: value for key, value in reversed(gap.remains) if gap.may_hide(key)}
+        dropped = [key for key in (*filter(gap.may_hide, older), *remains) if not _is_record(key)]
+        self._dropped.update(dropped)
+        ops: Ops = [(key, None) for key in dropped]
+        for key, value in remains.items():
+            if value is not None and _is_record(key) and _is_sealed(key, value):
+                self._recovered.add(key)
                 ops.append((key, value))
-            else:
-                dropped.append(key)
-    new.write_ops(ops, sync=True)
-    for key in dropped:
-        if key[:1] not in _DISPENSABLE:
-            raise Damaged(old.place, f"{describe_key(key)} is damaged")
-    return dropped
+        self.engine.write_ops(ops, sync=False)
 
+    def _write(self, rows: Iterable[Op]) -> None:
+        ops: Ops = []
+        for key, value in rows:
+            if value is not None and not _is_sealed(key, value):
+                self.is_damaged = True
+                self._dropped.add(key)
+                self._rewritten.discard(key)
+                value = None
+            elif (self._gaps or self._dropped) and self.is_in_doubt(key):
+                self._dropped.discard(key)
+                self._rewritten.add(key)
+            ops.append((key, value))
+        self.engine.write_ops(ops, sync=False)
 
-def mend_log(old: LevelDbEngine, new: LevelDbEngine, shard: ShardId) -> bool:
-    """Leaves the entries that follow the checkpoint without a gap. Returns whether later ones are lost."""
-    checkpoint = load_checkpoint(new, shard)
-    last, ops = checkpoint.index, Ops()
-    for key, _ in new.scan(*shard_range(b"l", shard)):
-        if log_key_index(key) == last + 1:
-            last = Index(last + 1)
-        elif log_key_index(key) > last:
-            ops.append((key, None))
-    try:
-        is_cut = bool(ops) or old.get(log_key(shard, Index(last + 1))) is not None
-    except Damaged:
-        is_cut = True
-    state = load_hard_states(new)[shard]
-    new.write_ops([*ops, hard_state_op(shard, changed(state, commit=min(state.commit, last)))], sync=False)
-    try:
-        is_whole = load_log(new, shard, last).log.last_index >= checkpoint.index
-    except Damaged:
-        is_whole = False
-    if not is_whole and (kept := checkpoint.metadata) is not None:  # the gap is among entries that nothing needs
-        new.write_ops(ShardLog(shard, kept.index, kept.term).reset_ops(kept.index, kept.term), sync=False)
-    return is_cut
+    def _misses_synced(self, path: Path) -> bool:
+        """Adds the copies of the latest writes, as a start does, and returns whether a synced one is still missing."""
+        try:
+            mark = SyncedMark(path) if path.exists() else None
+        except Damaged:
+            self.is_damaged, mark = True, None
+        if mark is None:
+            return False
+        with closing(mark):
+            while not self.is_in_doubt(BATCH_NUMBER_KEY) and (kept := mark.after(last_batch_number(self.engine))):
+                self._write(kept[1])
+            return last_batch_number(self.engine) < mark.number
 
+    # -- what is lost
 
-def unreadable_keys(reader: Reader, shard: ShardId, dropped: Iterable[bytes]) -> set[tuple[int, bytes]]:
-    """The database ids and keys of a shard's checkpoint whose rows were dropped, or lack a part."""
-    generation = load_checkpoint(reader, shard).generation
-    prefix = _ROW_KEY.pack(b"s", shard, generation, 0, 0)[:-4]
-    rows = [key for key in dropped if key.startswith(prefix) and len(key) >= _ROW_KEY.size]
-    for key, value in reader.scan(prefix, prefix_end(prefix)):
-        if value[_TAG_AT] != TOMBSTONE and not _is_whole(reader, key):
-            rows.append(key)
-    return {(_ROW_KEY.unpack_from(key)[3], key[_ROW_KEY.size :]) for key in rows}
+    def is_in_doubt(self, key: bytes) -> bool:
+        """Returns whether the newest version of a row may be lost, whether or not the copy has such a row."""
+        return key not in self._rewritten and (key in self._dropped or any(gap.may_hide(key) for gap in self._gaps))
+
+    def is_lost(self, shard: ShardId, generation: int, key_id: KeyId) -> bool:
+        """Returns whether a key's row is in doubt, and was not recovered."""
+        key = _ROW_KEY.pack(b"s", shard, generation, *key_id[:2]) + key_id[2]
+        return self.is_in_doubt(key) and key not in self._recovered
+
+    def check_checkpoint(self, shard: ShardId) -> None:
+        """Raises: Damaged if a shard's checkpoint record is lost, or is an older one that its rows or log have left."""
+        new = self.engine
+        if not self.is_in_doubt(checkpoint_key(shard)):
+            return
+        checkpoint, prefix = load_checkpoint(new, shard), _rows_prefix(new, shard)
+        has_later_rows = any(True for _ in new.scan(prefix_end(prefix), shard_range(b"s", shard)[1]))
+        if checkpoint.metadata is None or has_later_rows or load_log_base(new, shard).base_index > checkpoint.index:
+            raise Damaged(new.place, f"the checkpoint record of shard {shard} is lost")
+
+    def lost_names(self, shard: ShardId) -> set[tuple[int, bytes]]:
+        """Returns the database ids and keys of a shard's checkpoint whose rows were dropped, or lack a part."""
+        new, prefix = self.engine, _rows_prefix(self.engine, shard)
+        rows = [key for key in self._dropped if key.startswith(prefix) and len(key) >= _ROW_KEY.size]
+        if self._gaps:  # a value that is stored apart names its row
+            apart = new.scan(b"w" + prefix[1:], prefix_end(b"w" + prefix[1:]))
+            rows += filter(self.is_in_doubt, (b"s" + key[1:] for key, _ in apart))
+        for key, value in new.scan(prefix, prefix_end(prefix)):
+            if value[_TAG_AT] != TOMBSTONE and not _is_whole(new, key):
+                rows.append(key)
+        return {(_ROW_KEY.unpack_from(key)[3], key[_ROW_KEY.size :]) for key in rows}
+
+    def lost_places(self, shard: ShardId) -> Iterator[tuple[Place, Place]]:
+        """Yields the first and the last place of each run of a shard's rows that a gap overlaps."""
+        prefix = _rows_prefix(self.engine, shard)
+        for gap in self._gaps:
+            if gap.first <= gap.last and gap.first < prefix_end(prefix) and gap.last >= prefix:
+                first = _PLACE.unpack_from(gap.first, len(prefix)) if gap.first > prefix else (0, 0)
+                is_inside = gap.last.startswith(prefix)
+                yield first, _PLACE.unpack_from(gap.last, len(prefix)) if is_inside else (_SYSTEM_DB, SLOT_COUNT - 1)
+
+    def mend_log(self, shard: ShardId) -> bool:
+        """Leaves the entries that follow the checkpoint without a gap. Returns whether later ones may be lost."""
+        new = self.engine
+        checkpoint = load_checkpoint(new, shard)
+        last, ops = checkpoint.index, Ops()
+        for key, _ in new.scan(*shard_range(b"l", shard)):
+            if log_key_index(key) == last + 1:
+                last = Index(last + 1)
+            elif log_key_index(key) > last:
+                ops.append((key, None))
+        new.write_ops(ops, sync=False)
+        try:
+            is_whole = load_log(new, shard, last).log.last_index >= checkpoint.index
+        except Damaged:
+            is_whole = False
+        if not is_whole and (kept := checkpoint.metadata) is not None:  # the gap is among entries that nothing needs
+            new.write_ops(ShardLog(shard, kept.index, kept.term).reset_ops(kept.index, kept.term), sync=False)
+        state, term = load_hard_states(new).get(shard, HardState()), load_log(new, shard, last).log.terms.term_at(last)
+        if state.commit > last or state.term < term:
+            mended = changed(state, term=max(state.term, term), commit=min(state.commit, last))
+            new.write_ops([hard_state_op(shard, mended)], sync=False)
+        return bool(ops) or state.commit > last or self.is_in_doubt(log_key(shard, last + 1))
 
 
 def _is_whole(reader: Reader, key: bytes) -> bool:

@@ -154,7 +154,7 @@ class Store:
         """The engine and its batch number, which must not be behind the mark once the latest writes are there again."""
         engine = self._open_whole(create)
         try:
-            number = _last_batch_number(engine)
+            number = last_batch_number(engine)
             while (lost := self._mark.after(number)) is not None:
                 number, ops = lost
                 engine.write_ops(ops, sync=True)
@@ -204,7 +204,8 @@ def _number_in(write: bytes) -> int | None:
     return int.from_bytes(number, "big") if number and write.endswith(seal(BATCH_NUMBER_KEY, number)) else None
 
 
-def _last_batch_number(engine: Engine) -> int:
+def last_batch_number(engine: Engine) -> int:
+    """Returns the number of the last batch that a store has; 0 if it has none."""
     value = engine.get(BATCH_NUMBER_KEY)
     return 0 if value is None else int.from_bytes(unseal(BATCH_NUMBER_KEY, value, engine.place), "big")
 

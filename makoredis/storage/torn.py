@@ -21,6 +21,7 @@ from pathlib import Path
 import anycrc
 
 from makoredis.base.record import record
+from makoredis.storage.errors import Damaged
 from makoredis.storage.wal import WriteAheadLog
 
 BLOCK_BYTES = 32 * 1024
@@ -54,16 +55,18 @@ class TornTail:
 
 
 def find_torn_tail(directory: Path, *, checks_records: bool) -> TornTail | None:
-    """None if nothing is torn, or the directory has no database. Raises: OSError.
+    """None if nothing is torn, or the directory has no database. Raises: Damaged, OSError.
 
     Args:
         checks_records: whether to verify records with zeros in them. That is slow, and LevelDB notices those itself.
     """
     try:
-        manifest = _Log(directory / os.fsdecode((directory / "CURRENT").read_bytes().strip()), checks_records=True)
+        manifest = LogFile(directory / os.fsdecode((directory / "CURRENT").read_bytes().strip()), checks_records=True)
     except (FileNotFoundError, IsADirectoryError, ValueError):
         return None
     first_number = max(map(_log_number, manifest.records()), default=0)
+    if misses_first_log(directory, first_number):
+        raise Damaged(str(directory), f"log {first_number} is missing, or the manifest is damaged or cut off")
     paths = [path for path in WriteAheadLog(directory).files() if int(path.stem) >= first_number]
     sizes, last_write = _torn_logs(paths, checks_records)
     # Once a record of the manifest is synced, the logs that it replaces are deleted.
@@ -72,25 +75,46 @@ def find_torn_tail(directory: Path, *, checks_records: bool) -> TornTail | None:
     return TornTail(sizes, last_write) if sizes else None
 
 
-def cut_at_damage(directory: Path) -> None:
-    """Leaves what a crash just before the first bad record or gap of the write-ahead logs would. Raises: OSError."""
-    paths, last = WriteAheadLog(directory).files(), b""
-    for at, path in enumerate(paths):
-        log, size = _Log(path, checks_records=True, checks_all=True), 0
-        for write in log.records():
-            if _has_gap(last, write):
-                break
-            last, size = write, log.whole_bytes
-        if size < log.whole_bytes or log.is_torn or log.is_damaged or log.is_cut_short:
-            TornTail(dict.fromkeys(paths[at + 1 :], 0) | {path: size}, last).cut()
-            return
+def misses_first_log(directory: Path, number: int) -> bool:
+    """Returns whether the log that the manifest needs first has been replaced by a later one.
+
+    Then the manifest has lost its end. LevelDB would open the store without the newest tables, and delete them.
+    """
+    numbers = [int(path.stem) for path in WriteAheadLog(directory).files()]
+    return number not in numbers and 0 < number < max(numbers, default=0)
+
+
+class SoundWrites:
+    """The records of the write-ahead logs, up to the first bad one or gap: what a crash just before that would leave.
+
+    Attributes:
+        is_damaged: whether the iteration has ended at something that no crash leaves.
+    """
+
+    def __init__(self, directory: Path, first_number: int) -> None:
+        self._paths = [path for path in WriteAheadLog(directory).files() if int(path.stem) >= first_number]
+        self.is_damaged = False
+
+    def __iter__(self) -> Iterator[bytes]:
+        """Raises: OSError."""
+        last = b""
+        for path in self._paths:
+            log = LogFile(path, checks_records=True, checks_all=True)
+            for write in log.records():
+                if _has_gap(last, write):
+                    return
+                last = write
+                yield write
+            self.is_damaged = log.is_damaged
+            if log.is_torn or log.is_damaged or log.is_cut_short:
+                return
 
 
 def _torn_logs(paths: list[Path], checks_records: bool) -> tuple[dict[Path, int], bytes]:
     """Later files are emptied first, so that an interrupted cut leaves the gap to be found again."""
     last = b""
     for at, path in enumerate(paths):
-        log = _Log(path, checks_records=checks_records)
+        log = LogFile(path, checks_records=checks_records)
         for count, write in enumerate(log.records()):
             if not count and _has_gap(last, write):
                 return dict.fromkeys(reversed(paths[at:]), 0), last
@@ -108,7 +132,7 @@ def _has_gap(write: bytes, following: bytes) -> bool:
     return bool(sum(_BATCH.unpack_from(write)) < _BATCH.unpack_from(following)[0])
 
 
-class _Log:
+class LogFile:
     """One file in the log format. Its flags say why `records` has ended before the file does."""
 
     def __init__(self, path: Path, *, checks_records: bool, checks_all: bool = False) -> None:
@@ -131,7 +155,7 @@ class _Log:
             if is_bad or self._checks_records:
                 has_zeros = self._has_zero_sector(at, at + _HEADER.size if is_bad else end)
                 is_suspect = has_zeros or self._checks_all
-                if is_bad or (is_suspect and _checksum(content[at + _HEADER.size - 1 : end]) != checksum):
+                if is_bad or (is_suspect and masked_crc(content[at + _HEADER.size - 1 : end]) != checksum):
                     self.is_torn, self.is_damaged = has_zeros, not has_zeros
                     return
             parts.append(content[at + _HEADER.size : end])
@@ -159,7 +183,7 @@ def _log_number(edit: bytes) -> int:
     return number
 
 
-def _checksum(content: bytes) -> int:
+def masked_crc(content: bytes) -> int:
     """CRC-32C, masked as LevelDB stores it."""
     crc: int = _CRC32C.calc(content)
     return ((crc >> 15 | crc << 17) + 0xA282EAD8) & 0xFFFFFFFF

@@ -7,7 +7,7 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 
 from makoredis.admin.common.wire import Failed
-from makoredis.base.files import sync_directory
+from makoredis.base.files import copy_owner, sync_directory
 
 PRIVATE = 0o600
 """Backups and exports have all the data."""
@@ -30,6 +30,7 @@ def written_beside(path: Path) -> Iterator[Path]:
             with suppress(PermissionError):  # some network file systems have no modes
                 os.fchmod(descriptor, PRIVATE)  # an interrupted run may have left the file
             yield temporary
+            copy_owner(path, temporary)
             os.replace(temporary, path)
             sync_directory(path.parent)
         except BaseException:

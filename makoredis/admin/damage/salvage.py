@@ -1,58 +1,86 @@
-"""`makoredis salvage DIR`: rebuilds a stopped node's store from what is readable, and names the keys that are lost.
+"""`makoredis salvage DIR`: rebuilds a stopped node's store from what is readable, and reports all that is lost.
 
-LevelDB cannot drop a damaged block, so all sound rows are copied to a new store. A key is lost if any part of its value
-is not among them. An older version of it is never used. The log's changes of a lost key are removed too, up to the
-first that replaces its whole value. The old store is kept until the operator deletes it.
+A key is lost if any part of its value may be, and an older version of it is never used. The log's changes of a lost key
+are removed too, up to the first that replaces its whole value. The report has (docs/adr/0156):
 
-A damaged log, or journal of the store, ends before the damage. Which keys the lost writes had cannot be told, and later
-ones may build on them, so those go too.
+* the name of each lost key that anything still names;
+* the slots of the unreadable rows, whose keys may have no name left;
+* the time at which a damaged log ends. Later writes may build on the lost ones, so they go too.
 
-Left out: damage to the store's manifest, to the metadata group or to the shards' own records. That needs a backup.
+The new store is built beside the old one, which is kept until the operator deletes it. An interrupted run is repeated.
+
+Left out: damage to the store's manifest, or to a shard's checkpoint record or slot table. That needs a backup.
 """
 
 import argparse
-import os
 import shutil
 import sys
-import time
 from collections.abc import Iterator
-from contextlib import ExitStack, closing
+from contextlib import closing
+from dataclasses import field, replace
+from itertools import groupby
 from pathlib import Path
 
-from makoredis.admin.start.survivor import stored_group
+from makoredis.admin.start.survivor import carry_on, stored_group
+from makoredis.base.config import FileConfig, NodeConfig
 from makoredis.base.console import time_text
 from makoredis.base.errors import Fatal
-from makoredis.base.files import sync_directory
-from makoredis.base.ids import ShardId
-from makoredis.base.record import changed, wire_encode
+from makoredis.base.files import replace_file, sync_directory
+from makoredis.base.ids import SLOT_COUNT, NodeId, ShardId
+from makoredis.base.record import changed, record, wire_encode
 from makoredis.cluster.directory.shard_set import METADATA
+from makoredis.cluster.group.loader import stored_shards
+from makoredis.cluster.membership.members import notes_of, wanted_group
 from makoredis.consensus.types import EntryKind
 from makoredis.data.effects import REPLACES_VALUE, Delete, Effect, ExchangeDatabases, FlushDatabase, MoveValue
 from makoredis.data.moves import Name
-from makoredis.data.slot_table import SLOT_TABLE_DB
+from makoredis.data.slot_table import SLOT_TABLE_DB, SLOT_TABLE_KEY
 from makoredis.data.slots import slot_of
 from makoredis.storage.directory import (
-    DAMAGED_PREFIX,
     IDENTITY_FILE,
     MARK_FILE,
     DataDirectory,
-    Identity,
+    keeping_owner,
+    new_aside,
+    store_bytes,
     worker_directories,
 )
-from makoredis.storage.engine import LevelDbEngine, Ops
+from makoredis.storage.engine import Engine, LevelDbEngine, Ops, has_database
 from makoredis.storage.errors import Damaged
-from makoredis.storage.layout import FORMAT_VERSION, checkpoint_key, seal
-from makoredis.storage.log import encode_record, load_hard_states, load_log
-from makoredis.storage.salvage import copy_sound_rows, mend_log, removal_ops, unreadable_keys
+from makoredis.storage.layout import FORMAT_VERSION, checkpoint_key, hard_state_key, seal
+from makoredis.storage.log import encode_record, load_log
+from makoredis.storage.salvage import Place, SoundCopy, removal_ops
+from makoredis.storage.space import DiskSpace
 from makoredis.storage.state import load_checkpoint
-from makoredis.storage.store import open_store
-from makoredis.storage.torn import cut_at_damage
 from makoredis.txn.encoding import encode_payload
 from makoredis.txn.entries import TransactionRecord, decode_payload
 from makoredis.txn.state.checkpoint import decode_checkpoint
 from resp.inline import quote_word
 
+DATABASES = 16
+"""The number of databases if a checkpoint of an early release does not state it."""
+REPORT_FILE = "lost.txt"
 _NO_REMEDY = "nothing was changed; restore a backup into an empty directory"
+_HAS_REPLICAS = (
+    "has other replicas, which would differ from this one; start the node to have it repaired, or add --alone if no "
+    "other node has all the data"
+)
+
+
+@record
+class _Losses:
+    """What a store has lost."""
+
+    names: list[Name] = field(default_factory=list)
+    warnings: list[str] = field(default_factory=list)
+    """A sentence on each loss that has no names."""
+
+    def key_lines(self) -> str:
+        return "".join(f"{db} {quote_word(key).decode()}\n" for db, key in sorted(self.names))
+
+    def summary(self) -> str:
+        more = " by name, and an unknown number as stated above" if self.warnings else ""
+        return "".join(f"{line}\n" for line in (*self.warnings, f"lost keys: {len(self.names)}{more}"))
 
 
 def main(arguments: list[str]) -> int:
@@ -60,13 +88,23 @@ def main(arguments: list[str]) -> int:
     parser = argparse.ArgumentParser(
         prog="makoredis salvage",
         description="Keep what is readable in the damaged data directory of a stopped node that has no replicas. "
-        "Prints the database and name of each lost key. It needs free space for a copy of the data.",
+        "Prints the database and name of each lost key, and the slots of those whose names are lost too. It needs "
+        "free space for a copy of the data.",
     )
     parser.add_argument("directory", metavar="DIR", type=Path, help="the data directory")
-    path = each = parser.parse_args(arguments).directory
+    parser.add_argument(
+        "--alone", action="store_true", help="for the last copy of replicated data: leave the cluster, as a new one"
+    )
+    options = parser.parse_args(arguments)
+    path = each = options.directory
     try:
-        for each in (path, *worker_directories(path).values()):
-            _salvage(each)
+        if options.alone and worker_directories(path):
+            raise Fatal(f"--alone: {path} has several workers, of which none has all shards")
+        with keeping_owner(path):
+            for each in (path, *worker_directories(path).values()):
+                _salvage(each, is_alone=options.alone)
+            if options.alone:
+                print(carry_on(FileConfig(), NodeConfig("n1", 1), path), file=sys.stderr)
     except Damaged as error:
         print(f"makoredis: {each}: {error.what}; {_NO_REMEDY}", file=sys.stderr)
         return 1
@@ -76,122 +114,152 @@ def main(arguments: list[str]) -> int:
     return 0
 
 
-def _salvage(path: Path) -> None:
+def _salvage(path: Path, *, is_alone: bool) -> None:
     """Raises: Fatal, OSError."""
     if not (path / IDENTITY_FILE).is_file():
         raise Fatal(f"{path} is not the data directory of a node")
     with closing(DataDirectory(path)) as directory:
-        identity = directory.read_identity()
-    if identity is None or identity.format_version != FORMAT_VERSION:
-        raise Fatal(f"{path} has the format of an earlier release; {_NO_REMEDY}")
-    aside = path / f"{DAMAGED_PREFIX}{time.strftime('%Y%m%d-%H%M%S')}"
-    with ExitStack() as stack, ExitStack() as undo:
-        old = _open(stack, path, identity)
-        aside.mkdir(mode=0o700)
-        undo.callback(shutil.rmtree, aside)
-        is_cut = old is None
-        old = old or stack.enter_context(closing(_open_cut(directory.database_path, aside / "cut")))
-        with closing(LevelDbEngine(aside / "new", create=True)) as new:
-            lost, ends = _rebuild(old, new, is_cut=is_cut)
-        if not (lost or ends or old.damage()):
-            print(f"{path}: no damage was found; nothing was changed", file=sys.stderr)
-            return
-        undo.pop_all()
-        old.close()
-        (aside / "new").chmod(0o700)
-        sync_directory(aside / "new")
-        directory.database_path.rename(aside / "db")
-        (aside / "new").rename(directory.database_path)
-        if (path / MARK_FILE).exists():  # it would miss the lost writes, or repeat the last ones
-            (path / MARK_FILE).rename(aside / MARK_FILE)
-        sync_directory(aside)
-        sync_directory(path)
-    shutil.rmtree(aside / "cut", ignore_errors=True)
-    for db, key in lost:
-        print(db, quote_word(key).decode())
-    for shard, ts in ends.items():
-        since = f"after {time_text(ts / 1e6)}" if ts else "since the first start"
-        print(f"the log is damaged: the writes to shard {shard} {since} are lost, or kept in part", file=sys.stderr)
+        identity, old = directory.read_identity(), directory.database_path
+        if identity is None or identity.format_version != FORMAT_VERSION:
+            raise Fatal(f"{path} has the format of an earlier release; {_NO_REMEDY}")
+        new = old.with_suffix(".new")
+        if not old.exists() and has_database(new):  # the last run was interrupted after its report
+            new.rename(old)
+            print(f"{path}: an interrupted salvage is finished; see damaged-*/{REPORT_FILE}", file=sys.stderr)
+        shutil.rmtree(new, ignore_errors=True)
+        if not DiskSpace(path).make_room(size := store_bytes(path)):
+            raise Fatal(f"{path}: the copy needs {size:,} bytes of free space; nothing was changed")
+        try:
+            new.mkdir(mode=0o700)
+            with closing(LevelDbEngine(new, create=True)) as engine:
+                copy = SoundCopy(old, path / MARK_FILE, engine)
+                losses, shared = _rebuild(copy, identity.node_id)
+                engine.sync()
+            is_damaged = copy.is_damaged or losses != _Losses()
+            if shared and not is_alone and (is_damaged or identity.damage):
+                raise Fatal(f"{shared} {_HAS_REPLICAS}")
+            if is_damaged:
+                if shared:  # until it has left its cluster, it must not count as a sound replica
+                    directory.change_identity(replace(identity, damage="it was salvaged"))
+                _exchange(directory, new, losses)
+            else:
+                print(f"{path}: no damage was found; nothing was changed", file=sys.stderr)
+        finally:
+            if old.exists():
+                shutil.rmtree(new, ignore_errors=True)
+        if identity.damage and not shared:
+            directory.change_identity(replace(identity, damage=""))
+
+
+def _exchange(directory: DataDirectory, new: Path, losses: _Losses) -> None:
+    """Reports the losses, and only then puts the new store in the old one's place. Raises: OSError."""
+    path, aside = directory.path, new_aside(directory.path)
+    replace_file(aside / REPORT_FILE, (losses.key_lines() + losses.summary()).encode())
+    print(losses.key_lines(), end="", flush=True)
+    print(losses.summary(), end="", file=sys.stderr)
+    sync_directory(new)
+    directory.database_path.rename(aside / directory.database_path.name)
+    sync_directory(aside)
+    if (path / MARK_FILE).exists():  # it would miss the lost writes
+        (path / MARK_FILE).rename(aside / MARK_FILE)
+    new.rename(directory.database_path)
+    sync_directory(path)
     print(
-        f"lost keys: {len(lost)}, and any whose name was damaged too. Start the node, take a backup, and check its "
-        f"disk. The damaged store is in {aside}; delete it when you no longer need it",
+        f"Start the node, take a backup, and check its disk. The damaged store and this report are in {aside}; delete "
+        "it when you no longer need it",
         file=sys.stderr,
     )
 
 
-def _open(stack: ExitStack, path: Path, identity: Identity) -> LevelDbEngine | None:
-    """Locks the directory. None if a start would refuse the store's journal."""
-    try:
-        store = open_store(path, cluster=identity.cluster, node_id=identity.node_id, now_ms=0, ballast_bytes=0)
-    except Damaged:
-        stack.enter_context(closing(DataDirectory(path)))
-        return None
-    stack.enter_context(closing(store))
-    assert isinstance(store.engine, LevelDbEngine)
-    return store.engine
+def _rebuild(copy: SoundCopy, node: NodeId) -> tuple[_Losses, str]:
+    """Makes the copy consistent. Returns what is lost, and the name of a group that has other voters, if one has.
+
+    Raises: Damaged.
+    """
+    new, losses, shared = copy.engine, _Losses(), ""
+    copy.check_checkpoint(METADATA)
+    if copy.mend_log(METADATA) or copy.lost_names(METADATA) or load_checkpoint(new, METADATA).metadata is None:
+        raise Damaged(new.place, "the metadata group's log or settings are lost")
+    if any(copy.lost_places(METADATA)):
+        losses.warnings.append("functions, index definitions, users and shared parameters may be missing or outdated")
+    cluster = stored_group(new, METADATA)[1]
+    if len(cluster.voters) > 1 and (copy.is_cut or copy.is_in_doubt(hard_state_key(METADATA))):
+        shared = "the metadata group"  # this node may have forgotten a vote
+    known = notes_of(cluster).shard_set
+    every = known.replicated() if known else [ShardId(1)]
+    for shard in {*stored_shards(new), *(each for each in every if node in wanted_group(cluster, each).members())}:
+        copy.check_checkpoint(shard)
+    for shard in stored_shards(new):
+        has_gap = copy.mend_log(shard)
+        if len(stored_group(new, shard)[1].voters) > 1:
+            shared = f"shard {shard}"
+        _remove_lost(copy, shard, losses, has_slot_table=every != [1])
+        if copy.is_cut or has_gap:
+            since = f"after {time_text(ts / 1e6)}" if (ts := _last_ts(new, shard)) else "since the first start"
+            losses.warnings.append(f"the log is damaged: the writes to shard {shard} {since} are lost, or kept in part")
+    return losses, shared
 
 
-def _open_cut(database: Path, copy: Path) -> LevelDbEngine:
-    """A copy whose journal ends before its damage. Tables never change, so they are linked."""
-    if not (database / "CURRENT").exists():
-        raise Damaged(str(database), "the database is missing (no CURRENT file)")
-    copy.mkdir()
-    for file in database.iterdir():
-        (os.link if file.suffix == ".ldb" else shutil.copyfile)(file, copy / file.name)
-    cut_at_damage(copy)
-    return LevelDbEngine(copy, create=False)
+def _slot_ranges(first: Place, last: Place, databases: int) -> Iterator[tuple[int, int, int]]:
+    """Yields each database between two places, with its first and last slot."""
+    for db in range(first[0], min(last[0] + 1, databases)):
+        yield db, first[1] if db == first[0] else 0, last[1] if db == last[0] else SLOT_COUNT - 1
 
 
-def _rebuild(old: LevelDbEngine, new: LevelDbEngine, *, is_cut: bool) -> tuple[list[Name], dict[ShardId, int]]:
-    """Returns the lost keys, and the last timestamp of each shard that has lost its log's end. Raises: Fatal."""
-    dropped, found, ends = copy_sound_rows(old, new), list[Name](), dict[ShardId, int]()
-    for shard in load_hard_states(new):
-        has_gap = mend_log(old, new, shard)
-        if (old.damage() or is_cut or has_gap) and len(stored_group(new, shard)[1].voters) > 1 and shard != METADATA:
-            raise Fatal(f"shard {shard} has other replicas, which would differ from this one; start with --repair")
-        names = unreadable_keys(new, shard, dropped)
-        if (shard == METADATA and (names or has_gap)) or any(db == SLOT_TABLE_DB for db, _ in names):
-            raise Damaged(old.place, f"the settings or the slots of shard {shard} are lost")
-        if shard == METADATA and is_cut and len(stored_group(new, shard)[1].voters) > 1:
-            raise Fatal("this node would forget votes that other nodes count on; start with --repair")
-        if names:
-            found += _remove(new, shard, names)
-        if shard != METADATA and (is_cut or has_gap):
-            ends[shard] = _last_ts(new, shard)
-    if is_cut and not ends:
-        raise Damaged(old.place, "nothing of the store is left before the damage")
-    new.sync()
-    return sorted(found), ends
-
-
-def _last_ts(engine: LevelDbEngine, shard: ShardId) -> int:
+def _last_ts(engine: Engine, shard: ShardId) -> int:
     checkpoint = load_checkpoint(engine, shard)
     entries = (each for each in load_log(engine, shard, checkpoint.index).entries if each.kind is EntryKind.NORMAL)
     saved_ts = decode_checkpoint(checkpoint.blob).ts if checkpoint.blob else 0
     return max([saved_ts, *(record.ts for each in entries for record in decode_payload(each.payload).transactions)])
 
 
-def _remove(engine: LevelDbEngine, shard: ShardId, names: set[Name]) -> set[Name]:
-    """Takes keys out of a shard's rows and log. Returns those that the log does not write anew."""
+def _remove_lost(copy: SoundCopy, shard: ShardId, losses: _Losses, *, has_slot_table: bool) -> None:
+    """Takes the lost keys out of a shard's rows and log, and reports those that the log does not write anew.
+
+    Raises: Damaged.
+    """
+    engine = copy.engine
     checkpoint = load_checkpoint(engine, shard)
-    saved, loaded = decode_checkpoint(checkpoint.blob), load_log(engine, shard, checkpoint.index)
+    saved = decode_checkpoint(checkpoint.blob) if checkpoint.blob else None
+    loaded = load_log(engine, shard, checkpoint.index)
     payloads = [(each, decode_payload(each.payload)) for each in loaded.entries if each.kind is EntryKind.NORMAL]
-    records = [each for _, each in saved.undecided] + [each for _, one in payloads for each in one.transactions]
-    lost = _with_partners(names, [effect for record in records for effect in record.effects])
+    records = [each for _, each in saved.undecided] if saved else []
+    records += [each for _, payload in payloads for each in payload.transactions]
+    effects = [effect for each in records for effect in each.effects]
+    swapped = {db for each in effects if isinstance(each, ExchangeDatabases) for db in (each.first, each.second)}
+    # The log may change a part of a value whose row is gone without a trace.
+    changed_names = {(each.db, each.key) for each in effects if each.key is not None}
+    changed_names |= {(each.source_db, each.source) for each in effects if isinstance(each, MoveValue)}
+    changed_names |= {(other, key) for db, key in changed_names if db in swapped for other in swapped}
+    generation, names = checkpoint.generation, copy.lost_names(shard)
+    names |= {(db, key) for db, key in changed_names if copy.is_lost(shard, generation, (db, slot_of(key), key))}
+    is_table_lost = copy.is_lost(shard, generation, (SLOT_TABLE_DB, 0, SLOT_TABLE_KEY))
+    if (has_slot_table and is_table_lost) or any(db == SLOT_TABLE_DB for db, _ in names):
+        raise Damaged(engine.place, f"the slot table of shard {shard} is lost")
+    for first, last in copy.lost_places(shard):
+        ranges = [*_slot_ranges(first, last, (saved.databases or DATABASES) if saved else 0)]
+        ranges = sorted({(each, a, b) for db, a, b in ranges for each in (swapped if db in swapped else [db])})
+        for (start, stop), run in groupby(ranges, key=lambda each: each[1:]):
+            databases = ",".join(str(db) for db, _, _ in run)
+            losses.warnings.append(f"unnamed keys may be lost: shard {shard}, db {databases}, slots {start}-{stop}")
+    if not names:
+        return
+    lost = _with_partners(names, effects)
     ops: Ops = [op for db, key in lost for op in removal_ops(shard, checkpoint.generation, (db, slot_of(key), key))]
 
     def cleared(record: TransactionRecord) -> TransactionRecord:
         return changed(record, effects=[*_without(lost, record.effects)])
 
-    saved = changed(saved, undecided=[(index, cleared(record)) for index, record in saved.undecided])
-    row = checkpoint_key(shard)
-    ops.append((row, seal(row, wire_encode(changed(checkpoint, blob=wire_encode(saved))))))
+    if saved is not None:
+        saved = changed(saved, undecided=[(index, cleared(record)) for index, record in saved.undecided])
+        row = checkpoint_key(shard)
+        ops.append((row, seal(row, wire_encode(changed(checkpoint, blob=wire_encode(saved))))))
     for entry, payload in payloads:
         if (transactions := [*map(cleared, payload.transactions)]) != payload.transactions:
             rewritten = changed(entry, payload=encode_payload(changed(payload, transactions=transactions)))
             ops.append(encode_record(shard, rewritten, loaded.log.terms.term_at(entry.index - 1)))
-    engine.write_ops(ops, sync=True)
-    return lost
+    engine.write_ops(ops, sync=False)
+    losses.names.extend(lost)
 
 
 def _with_partners(names: set[Name], effects: list[Effect]) -> set[Name]:

@@ -79,7 +79,8 @@ def carry_on(file: FileConfig, node: NodeConfig, path: Path) -> str:
         store.write_ops(_sole_member_ops(store, address, node.name if is_described else str(old.node_id)), sync=True)
         cluster_id = notes_of(stored_group(store.engine, METADATA)[1]).cluster_id or old.cluster_id
         former = old.former_cluster_id if cluster_id == old.cluster_id else old.cluster_id or before.cluster_id
-        store.change_identity(replace(store.identity, cluster=name, cluster_id=cluster_id, former_cluster_id=former))
+        identity = replace(store.identity, cluster=name, cluster_id=cluster_id, former_cluster_id=former)
+        store.change_identity(replace(identity, damage=""))  # no replica is left to be compared with
         if is_described:
             forget_member(path)
         else:

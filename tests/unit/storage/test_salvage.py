@@ -1,25 +1,88 @@
-"""What salvage makes of a log that lacks an entry."""
+"""What salvage makes of damaged tables, and of a log that lacks an entry."""
 
+import shutil
 from contextlib import closing
+from random import Random
 
 import pytest
 
 from makoredis.consensus.types import Configuration, Entry, EntryKind, HardState, SnapshotMetadata
-from makoredis.storage.layout import log_key
+from makoredis.storage.engine import LevelDbEngine
+from makoredis.storage.errors import Damaged
+from makoredis.storage.layout import log_key, seal
 from makoredis.storage.log import ShardLog, hard_state_op, load_hard_states, load_log
-from makoredis.storage.salvage import mend_log
+from makoredis.storage.salvage import SoundCopy
 from makoredis.storage.state import StateTable
+from tests.damage import WAYS
 from tests.unit.storage.conftest import open_test_store
 
 
-@pytest.mark.parametrize(("missing", "last"), [(2, 9), (5, 9), (6, 5), (8, 7)])
-def test_only_a_gap_behind_the_checkpoint_loses_entries(data_path, missing, last):
+@pytest.mark.parametrize(("missing", "last"), [(2, 9), (5, 9), (6, 5), (8, 7), (9, 8)])
+def test_only_a_gap_behind_the_checkpoint_loses_entries(data_path, tmp_path, missing, last):
     with closing(open_test_store(data_path)) as store:
-        engine = store.engine
         ops = ShardLog(1, 0, 0).append_ops([Entry(1, index, EntryKind.EMPTY, b"") for index in range(1, 10)])
-        ops += StateTable(engine, 1).replacement_writer().finish(SnapshotMetadata(5, 1, Configuration((1,))), b"")
+        ops += StateTable(store.engine, 1).replacement_writer().finish(SnapshotMetadata(5, 1, Configuration((1,))), b"")
         store.write_ops([*ops, hard_state_op(1, HardState(1, 1, 9)), (log_key(1, missing), None)], sync=False)
-
-        assert mend_log(engine, engine, 1) == (last < 9)
+    with closing(LevelDbEngine(tmp_path / "new", create=True)) as engine:
+        assert SoundCopy(data_path / "db", data_path / "synced", engine).mend_log(1) == (last < 9)
         assert [each.index for each in load_log(engine, 1, 5).entries] == [*range(6, last + 1)]
         assert load_hard_states(engine)[1].commit == last
+
+
+@pytest.fixture(scope="module")
+def layered(tmp_path_factory):
+    """A store whose tables and log override and delete each other's rows, some many times, and its content."""
+    path, rng, rows = tmp_path_factory.mktemp("layered") / "db", Random(1), {}
+    for layer in range(4):
+        with closing(LevelDbEngine(path, create=not layer)) as engine:  # opening makes a table of the log
+            for _ in range(900 >> layer):
+                key = b"w%03d" % rng.choice([rng.randrange(500)] * 4 + [250]) + b"x" * rng.randrange(2)
+                rows[key] = None if rng.random() < 0.2 else seal(key, rng.randbytes(rng.randrange(200)))
+                engine.write_ops([(key, rows[key])], sync=False)
+            if not layer:
+                engine.compact()
+    return path, rows
+
+
+def copied(path, tmp_path, rows):
+    """Returns the keys in doubt. Every other row is right, and no row in doubt is kept."""
+    shutil.rmtree(tmp_path / "new", ignore_errors=True)
+    with closing(LevelDbEngine(tmp_path / "new", create=True)) as engine:
+        copy = SoundCopy(path, tmp_path / "no mark", engine)
+        doubted = set(filter(copy.is_in_doubt, rows))
+        kept = {key: value for key, value in rows.items() if value and key not in doubted}
+        assert dict(engine.scan(b"", b"z")) == kept
+    return doubted
+
+
+@pytest.mark.parametrize("way", WAYS)
+def test_every_row_is_right_or_in_doubt(layered, tmp_path, way):
+    path, rows = layered
+    assert not copied(path, tmp_path, rows)
+    counts = []
+    for seed in range(3 if way == "missing" else 20):
+        rng, damaged = Random(seed), shutil.copytree(path, tmp_path / str(seed))
+        for table in rng.sample(sorted(damaged.glob("*.ldb")), 1 + seed % 2):
+            WAYS[way](table, rng)
+        counts.append(len(copied(damaged, tmp_path, rows)))
+    assert max(counts) and (way != "bit" or max(counts) < len(rows) / 5)
+
+
+@pytest.mark.parametrize("from_end", [1, 45, 60, 100])
+def test_a_table_needs_neither_its_index_nor_its_footer(layered, tmp_path, from_end):
+    damaged = shutil.copytree(layered[0], tmp_path / "damaged")
+    for table in damaged.glob("*.ldb"):
+        content = bytearray(table.read_bytes())
+        content[-from_end] ^= 0xFF
+        table.write_bytes(content)
+    assert not copied(damaged, tmp_path, layered[1])
+
+
+def test_a_table_that_is_cut_off_counts_as_damage(layered, tmp_path):
+    damaged = shutil.copytree(layered[0], tmp_path / "damaged")
+    table = min(damaged.glob("*.ldb"))
+    table.write_bytes(table.read_bytes()[:-5000])
+    with closing(LevelDbEngine(damaged, create=False)) as engine:
+        with pytest.raises(Damaged, match="salvage"):
+            list(engine.scan(b"", b"z"))
+        assert table.name in engine.damage()
