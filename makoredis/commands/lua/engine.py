@@ -1,10 +1,12 @@
 """Scripts and functions of one keyspace on this node: the Lua state, what is compiled, and how a run is set up."""
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
+from types import ModuleType
 from typing import Any
 
 from makoredis.base.errors import ClientError, CountedError
 from makoredis.commands.counters import Counters
+from makoredis.commands.lua.acceleration import installed_accelerator
 from makoredis.commands.lua.crossing import PassedOnError
 from makoredis.commands.lua.function_libraries import Function, Library, LibraryTable
 from makoredis.commands.lua.interpreter import MEMORY_BYTES_MAX, REDIS_VERSION, Interpreter
@@ -14,6 +16,7 @@ from makoredis.data.access import Access
 from resp.replies import Error, Reply
 
 _WRITES_IN_READ_ONLY = ClientError("ERR Can not execute a script with write flag using *_ro command.")
+_find_accelerator: Callable[[], ModuleType | None] = installed_accelerator
 
 
 class ScriptEngine:
@@ -33,11 +36,17 @@ class ScriptEngine:
             redis_version: what `redis.REDIS_VERSION` is.
         """
         self.surroundings = surroundings
-        self.interpreter = Interpreter(memory_bytes_max, redis_version=redis_version)
+        accelerator = _find_accelerator()
+        self.interpreter = Interpreter(memory_bytes_max, redis_version=redis_version, accelerator=accelerator)
         self.scripts = ScriptCache(self.interpreter)
         self.libraries = LibraryTable(self.interpreter)
         self._last_host: ScriptRun | None = None
-        self._commands = script_commands(counters or {}, has_server=surroundings is not None)
+        self._commands = script_commands(
+            counters or {},
+            has_server=surroundings is not None,
+            only_keys=None if surroundings is None else surroundings.only_keys(),
+            invoke=None if accelerator is None else accelerator.invoke,
+        )
 
     def rename(self, renamed: Mapping[str, str]) -> None:
         """Has scripts call commands by other names, or not at all (empty). All names in capitals."""

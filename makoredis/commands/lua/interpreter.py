@@ -19,12 +19,14 @@ import struct
 from collections.abc import Callable, Iterator, Sequence
 from functools import cache
 from importlib.resources import files
+from types import ModuleType
 from typing import Any, Final, NoReturn, Protocol
 
 from lupa import lua51
 
 from makoredis.base.record import record
 from makoredis.commands.lua import crossing
+from makoredis.commands.lua.acceleration import ENTRY_POINT, path_of
 from makoredis.commands.lua.run import ScriptRun
 from makoredis.commands.lua.tailcalls import keep_all_frames, keep_library_frames
 from resp.replies import OK, Error, Reply
@@ -52,6 +54,7 @@ LIBRARY_CHUNKS: Final = ("sandbox", "values", "libraries", "bit", "struct", "cms
 """The Lua chunks, in the order in which they build on each other."""
 
 _ABORTED: Final = (0, crossing.ABORT)
+_CHUNKED: Final = (0, crossing.CHUNKED)
 _NOT_TEXT: Final = (b"ERR Lua redis lib command arguments must be strings or integers", crossing.REFUSED)
 _NO_ARGUMENTS: Final = (b"ERR Please specify at least one argument for this redis lib call", crossing.REFUSED)
 _UNKNOWN_COMMAND: Final = (b"ERR Invalid command passed to redis.acl_check_cmd()", crossing.REFUSED)
@@ -71,7 +74,7 @@ class Host(Protocol):
         """Takes a line for the server's log; 0 = debug … 3 = warning."""
 
     def interrupt(self) -> None:
-        """Is called every 100,000 instructions."""
+        """Is called at least every 100,000 instructions."""
 
 
 class LibraryError(Exception):
@@ -113,6 +116,8 @@ class _Bridge:
         """What Lua is about to fetch."""
         self.kept: list[crossing.Token] = []
         """What Lua gave in pieces: a result, or the arguments of a command."""
+        self.array: list[Reply] | None = None
+        """The result of the run, if the accelerator has built it."""
         self.position: bytes | None = None
         """The source and line at which the run was ended."""
         self.declare: Callable[[FunctionDeclaration], bytes | None] | None = None
@@ -150,6 +155,10 @@ class _Bridge:
                 break
         if not arguments:
             return _NO_ARGUMENTS
+        return self.execute(arguments)
+
+    def execute(self, arguments: tuple[bytes, ...]) -> Any:
+        """Returns a command's reply as it crosses. It never raises, or the accelerator would repeat the command."""
         if self.host is None or self.failure is not None:
             return _ABORTED if self.failure else _NO_RUN
         run = self.run
@@ -163,13 +172,13 @@ class _Bridge:
             if reply is None:
                 return False if self.protocol == 2 else None
             crossed = crossing.outgoing(reply, self.protocol)
+            if type(crossed) is tuple:
+                return crossed
+            self.pieces = crossing.chunks(crossed)
+            return _CHUNKED
         except BaseException as failure:  # noqa: BLE001 - it ends the run and is raised there
             self.failure = failure
             return _ABORTED
-        if type(crossed) is tuple:
-            return crossed
-        self.pieces = crossing.chunks(crossed)
-        return 0, crossing.CHUNKED
 
     def call_kept(self) -> Any:
         arguments, self.kept = self.kept, []
@@ -221,6 +230,9 @@ class _Bridge:
             self.kept = []  # an error may have ended what was given before
         self.kept.extend(tokens)
 
+    def keep_array(self, array: list[Reply]) -> None:
+        self.array = array
+
     def register(self, handle: int, name: bytes, description: bytes | None, flags: bytes) -> bytes | None:
         assert self.declare is not None
         chosen = set(flags.split(b","))
@@ -236,6 +248,7 @@ class Interpreter:
         memory_bytes_max: int = MEMORY_BYTES_MAX,
         reserve_bytes: int = RESERVE_BYTES,
         redis_version: str = REDIS_VERSION,
+        accelerator: ModuleType | None = None,
     ) -> None:
         self._runtime = lua51.LuaRuntime(
             encoding=None,
@@ -247,7 +260,9 @@ class Interpreter:
         )
         self._memory_used: Callable[[], int] = self._runtime.get_memory_used
         self._bridge = _Bridge()
-        core = self._boot(memory_bytes_max, redis_version)
+        self._owner: object = None
+        """What the accelerator's functions borrow."""
+        core = self._boot(memory_bytes_max, redis_version, accelerator)
         self._run_script = core[b"run_script"]
         self._run_function = core[b"run_function"]
         self._compile_source = core[b"compile_source"]
@@ -259,7 +274,7 @@ class Interpreter:
         self._runtime.gccollect()
         self._memory_at_start = self._memory_used()
 
-    def _boot(self, memory_bytes_max: int, redis_version: str) -> Any:
+    def _boot(self, memory_bytes_max: int, redis_version: str, accelerator: ModuleType | None) -> Any:
         table = self._runtime.table_from
         major, minor, patch = [*map(int, re.findall("[0-9]+", redis_version)), 0, 0, 0][:3]
         core = table(
@@ -275,6 +290,11 @@ class Interpreter:
                 b"version_number": major << 16 | minor << 8 | patch,
             }
         )
+        if accelerator is not None:
+            bridge, kb_max = self._bridge, memory_bytes_max // 1024
+            self._owner = accelerator.Owner(bridge.execute, crossing.number_argument, bridge.keep_array, kb_max)
+            core[b"make_closure"] = self._runtime.globals()[b"package"][b"loadlib"](path_of(accelerator), ENTRY_POINT)
+            core[b"accelerator_owner"] = id(self._owner)
         load = self._runtime.globals()[b"loadstring"]
         for name in LIBRARY_CHUNKS:
             load(_library_code(name))(core)
@@ -357,6 +377,9 @@ class Interpreter:
         if kind is bytes or kind is Error:
             reply: Reply = result
             return reply
+        if result is True:
+            array, self._bridge.array = self._bridge.array, None
+            return array
         return crossing.incoming(result, self._bridge.kept)
 
     def _guarded(self, function: Any, values: tuple[Any, ...], host: Host) -> Any:

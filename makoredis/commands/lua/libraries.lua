@@ -5,12 +5,14 @@ local core = ...
 
 local error, floor, pairs, select = error, math.floor, pairs, select
 local argument_error, fail, check_int, check_string = core.argument_error, core.fail, core.check_int, core.check_string
+local accelerated = core.accelerated
 
 local table_library = {}
 for name, value in pairs(table) do
   table_library[name] = value
 end
-table_library.insert = core.insert
+table_library.insert = accelerated("use_table", core.insert, table.insert)
+table_library.concat = accelerated("concat", table.concat, table.concat)
 core.table_library = table_library
 
 local rep = string.rep
@@ -66,12 +68,15 @@ function string.gmatch(...)
   return gmatch(...)
 end
 
-string.gfind = string.gmatch
-
 function string.gsub(...)
   check_pattern(...)
   return gsub(...)
 end
+
+for name, original in pairs { find = find, match = match, gmatch = gmatch, gsub = gsub } do
+  string[name] = accelerated("match", string[name], original)
+end
+string.gfind = string.gmatch
 
 local STACK_MAX = 8000
 -- Positions that need no check.
@@ -97,6 +102,8 @@ function core.builtins.unpack(...)
   end
   return unpack(...)
 end
+
+core.builtins.unpack = accelerated("unpack", core.builtins.unpack, unpack)
 
 -- The state x is 48 bits, kept as two halves of 24, since a double holds products up to 53 bits exactly:
 -- x' = (0x5DEECE66D x + 11) mod 2^48.

@@ -12,7 +12,9 @@ local host, protect, fail, check_int = core.host, core.protect, core.fail, core.
 local host_call, host_register = host.call, host.register
 local receive, receive_or_raise, check_memory = core.receive, core.receive_or_raise, core.check_memory
 local set_protocol, reset_cjson = core.set_protocol, core.reset_cjson
-local send, send_error, fetch_all, describe_error = core.send, core.send_error, core.fetch_all, core.describe_error
+local send_error, fetch_all, describe_error = core.send_error, core.fetch_all, core.describe_error
+local accelerated = core.accelerated
+local send = accelerated("send", core.send)
 
 -- Raises an error table, as the functions of the redis table do.
 local function raise(text)
@@ -92,6 +94,9 @@ function api.pcall(...)
   end
   return receive(host_call(...))
 end
+
+api.call = accelerated("call", api.call, receive_or_raise)
+api.pcall = accelerated("call", api.pcall, receive)
 
 function api.acl_check_cmd(...)
   check_memory()
@@ -262,6 +267,8 @@ local function gather(key_count, ...)
   end
   return keys, arguments
 end
+
+gather = accelerated("gather", gather)
 
 -- What one run chose does not hold for the next.
 local function reset()

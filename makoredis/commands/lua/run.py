@@ -20,6 +20,8 @@ _NOT_ALLOWED: Final = ClientError("ERR This Redis command is not allowed from sc
 _READ_ONLY: Final = ClientError("ERR Write commands are not allowed from read-only scripts.")
 _FLUSHES: Final = frozenset(("FLUSHALL", "FLUSHDB", "SWAPDB"))
 
+Invoke = Callable[[Callable[..., Reply], Access, tuple[bytes, ...]], Reply]
+
 
 class RunEnded(Exception):
     """The server ends a run that has not written, or whose writes are undone. `text` is the error reply's."""
@@ -51,7 +53,7 @@ class Surroundings(ABC):
 
     @abstractmethod
     def interrupt(self) -> None:
-        """Is called every 100,000 instructions. Raises: RunEnded."""
+        """Is called at least every 100,000 instructions. Raises: RunEnded."""
 
     @abstractmethod
     def run(self, row: CommandRow, argv: Sequence[bytes]) -> Reply:
@@ -66,7 +68,11 @@ class Surroundings(ABC):
         """Whether that holds but for `check_bounds`."""
 
     @abstractmethod
-    def check_bounds(self, command: "ScriptCommand", argv: Sequence[bytes]) -> None:
+    def only_keys(self) -> Mapping[str, int]:
+        """Returns the position of the key for each command whose bounds depend on one key alone."""
+
+    @abstractmethod
+    def check_bounds(self, command: "ScriptCommand", argv: tuple[bytes, ...]) -> None:
         """A command is about to run and be counted at a shard's leader. Raises: RunEnded."""
 
     @abstractmethod
@@ -128,15 +134,26 @@ class ScriptCommand:
     """A command as scripts see it, with all that does not depend on the run worked out before."""
 
     __slots__ = (
-        "arity", "changes", "counters", "denies_oom", "handler", "is_container", "is_forbidden", "is_plain", "is_write",
-        "may_be_audited", "name", "reads", "row", "skip",
+        "arity", "changes", "counters", "denies_oom", "handler", "invoke", "is_container", "is_forbidden", "is_plain",
+        "is_write", "may_be_audited", "name", "only_key", "reads", "row", "skip",
     )  # fmt: skip
 
-    def __init__(self, row: CommandRow, handler: Callable[..., Reply] | None, counters: Counters | None) -> None:
+    def __init__(
+        self,
+        row: CommandRow,
+        handler: Callable[..., Reply] | None,
+        counters: Counters | None,
+        invoke: Invoke | None,
+        only_key: int,
+    ) -> None:
         self.row = row
         self.name = row.name
         self.handler = handler
         """None for commands that are not on keys."""
+        self.invoke = invoke
+        """The accelerator's way to call the handler, if there is one."""
+        self.only_key = only_key
+        """The position from `Surroundings.only_keys`, or 0."""
         self.arity = row.arity
         self.is_forbidden = NO_SCRIPT in row.flags
         self.is_container = bool(row.row.get("has_subcommands"))
@@ -154,7 +171,13 @@ class ScriptCommand:
         self.counters = Counters() if counters is None else counters
 
 
-def script_commands(counters: Mapping[str, Counters], *, has_server: bool) -> dict[bytes, ScriptCommand]:
+def script_commands(
+    counters: Mapping[str, Counters],
+    *,
+    has_server: bool,
+    only_keys: Mapping[str, int] | None = None,
+    invoke: Invoke | None = None,
+) -> dict[bytes, ScriptCommand]:
     """All commands as scripts find them: by name in upper and lower case; subcommands in upper case, with `|`."""
     found: dict[bytes, ScriptCommand] = {}
     for name, row in TABLE.items():
@@ -162,7 +185,7 @@ def script_commands(counters: Mapping[str, Counters], *, has_server: bool) -> di
         handler = command.handler if command is not None else None
         if name == "SELECT":
             handler = _select
-        known = ScriptCommand(row, handler, counters.get(name))
+        known = ScriptCommand(row, handler, counters.get(name), invoke, only_keys.get(name, 0) if only_keys else 0)
         if handler is None and not has_server and not known.is_forbidden and not known.is_container:
             continue
         found[name.encode()] = known
@@ -249,12 +272,12 @@ class ScriptRun:
         command.counters.calls += 1
         if command.is_write:
             self.has_written = True
-        access, handler = self._access, command.handler
+        access, handler, invoke = self._access, command.handler, command.invoke
         assert handler is not None  # plain commands have one
         if protocol != self._protocol:
             access.protocol = self._protocol = protocol
         try:
-            return _invoke(handler, access, argv, 1)
+            return _invoke(handler, access, argv, 1) if invoke is None else invoke(handler, access, argv)
         except ClientError as error:
             command.counters.failed += 1
             return self._error(error)

@@ -21,13 +21,31 @@ local shown_metatable = {}
 
 core.real_of = real_of
 
+-- The entry point of `accelerator.pyx`, or nil. A C function that stands in for one of our Lua functions is our frame.
+local make_closure, owner = core.make_closure, core.accelerator_owner
+local is_stand_in = {}
+
+-- Returns the accelerator's function of that name, which falls back to the given one; or else the given one.
+local function accelerated(name, fallback, helper)
+  if not make_closure then
+    return fallback
+  end
+  local stand_in = make_closure(name, fallback, helper, owner)
+  is_stand_in[stand_in] = getinfo(fallback, "S").source == TRUSTED
+  return stand_in
+end
+
+core.accelerated = accelerated
+
+local function is_ours(info)
+  return info and (info.source == TRUSTED or is_stand_in[info.func])
+end
+
 -- The level, seen from the caller of this function, of the first frame that is not ours.
 local function user_level()
   local level = 2
-  local info = getinfo(level, "S")
-  while info and info.source == TRUSTED do
+  while is_ours(getinfo(level, "Sf")) do
     level = level + 1
-    info = getinfo(level, "S")
   end
   return level - 1
 end
@@ -232,16 +250,19 @@ local function user_next(...)
   return next(real_of[target] or target, key)
 end
 
-builtins.next = user_next
+builtins.next = accelerated("use_table", user_next, next)
+builtins.rawget = accelerated("use_table", builtins.rawget, rawget)
 
 function builtins.pairs(...)
   local target = ...
   check_table(target, select("#", ...))
   if real_of[target] then
-    return user_next, target, nil
+    return builtins.next, target, nil
   end
   return next, target, nil
 end
+
+builtins.pairs = accelerated("pairs", builtins.pairs, next)
 
 local insert = table.insert
 
@@ -304,11 +325,11 @@ end
 local function describe_error(failure)
   local level = 2
   local info = getinfo(level, "Sl")
-  local follower = getinfo(level + 1, "Sl")
+  local follower = getinfo(level + 1, "Slf")
   local is_library = info and (info.what == "C" or info.source == TRUSTED)
-  while is_library and follower and follower.source == TRUSTED do
+  while is_library and is_ours(follower) do
     level = level + 1
-    info, follower = follower, getinfo(level + 1, "Sl")
+    info, follower = follower, getinfo(level + 1, "Slf")
   end
   if is_library then
     info = follower
@@ -411,8 +432,10 @@ end
 core.check_memory = check_memory
 
 local sethook, max, min = debug.sethook, math.max, math.min
-local HOOK_INSTRUCTIONS, HOOK_INSTRUCTIONS_MIN = 100000, 1000
-local INSTRUCTIONS_TIMES_KB = 2 ^ 26
+-- With the accelerator, a loop over library calls takes as little as an eighth of the instructions.
+local SHARE = make_closure and 1 / 8 or 1
+local HOOK_INSTRUCTIONS, HOOK_INSTRUCTIONS_MIN = 100000 * SHARE, 1000 * SHARE
+local INSTRUCTIONS_TIMES_KB = 2 ^ 26 * SHARE
 
 -- How many instructions to let pass. Each may be a call that goes over all of memory, as table.remove(t, 1) does, and
 -- takes up to a microsecond for each KB.
@@ -537,7 +560,8 @@ function builtins.collectgarbage(...)
 end
 
 for _, name in ipairs {
-  "assert", "error", "gcinfo", "ipairs", "rawequal", "select", "tonumber", "tostring", "type", "_VERSION",
+  "assert", "error", "gcinfo", "ipairs", "rawequal", "select", "tonumber", "type", "_VERSION",
 } do
   builtins[name] = _G[name]
 end
+builtins.tostring = accelerated("tostring", tostring, tostring)

@@ -11,7 +11,8 @@
 --   0, CHUNKED                     the same tokens, too many for the stack: to be fetched piece by piece
 --   0, ABORT                       the run is over
 --
--- and a result goes back as one plain value, or as `true` followed by tokens.
+-- and a result goes back as one plain value, or as `true` followed by tokens. `true` alone means that the accelerator
+-- has built the array (`_Bridge.array`).
 --
 -- Tokens are values in pre-order. `true` marks what is not a plain value and is followed by its kind, then: ARRAY, SET:
 -- count, items; MAP: count, key, value, key, value...; STATUS, ERROR, BIG_NUMBER: text; DOUBLE: number; VERBATIM:

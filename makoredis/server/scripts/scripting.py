@@ -25,6 +25,7 @@ from makoredis.data.access import Access
 from makoredis.server.acl.audit import event_of
 from makoredis.server.acl.control import AccessControl
 from makoredis.server.config.config import Config
+from makoredis.server.lookup.reach import PLAIN
 from makoredis.server.lookup.routes import NO_REPLY, Route, Routes
 from makoredis.server.notify.tracking import TrackingTable
 from makoredis.server.sessions.request import Request
@@ -72,6 +73,10 @@ class Limits:
 
     def check(self, row: CommandRow, argv: Sequence[bytes]) -> None:
         """A script calls a command."""
+
+    def admits_at_once(self, key: bytes) -> bool:
+        """Admits a command on one key if any key may be used. Returns False if the command needs `check`."""
+        return False
 
     def check_time(self) -> None:
         """A script goes on."""
@@ -247,10 +252,14 @@ class Scripting(Surroundings):
         is_watched = is_watched or conditions.replicas_min > 0 or self.config.data.is_standby or self.has_monitors()
         return self.bounds is not None and self.session is self.nobody and not is_watched
 
-    def check_bounds(self, command: ScriptCommand, argv: Sequence[bytes]) -> None:
+    def only_keys(self) -> dict[str, int]:
+        return {name: route.only_key for name, route in self.routes.by_name.items() if route.kind == PLAIN}
+
+    def check_bounds(self, command: ScriptCommand, argv: tuple[bytes, ...]) -> None:
         self.will_count(command.counters)
-        if self.bounds is not None:
-            self.bounds.check(command.row, argv)
+        bounds = self.bounds
+        if bounds is not None and not (command.only_key > 0 and bounds.admits_at_once(argv[command.only_key])):
+            bounds.check(command.row, argv)
 
     def is_restricted(self) -> bool:
         session = self.session

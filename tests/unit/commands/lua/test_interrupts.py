@@ -14,8 +14,8 @@ SECONDS_MAX = 5.0
 
 
 @pytest.fixture(scope="module")
-def interpreter() -> Interpreter:
-    return Interpreter()
+def interpreter(accelerator) -> Interpreter:
+    return Interpreter(accelerator=accelerator)
 
 
 def run(interpreter: Interpreter, source: str, host: RecordingHost) -> Reply:
