@@ -107,9 +107,7 @@ class Bounds(Limits):
 
     def check(self, row: CommandRow, argv: Sequence[bytes]) -> None:
         """A script calls a command. Raises: RunEnded if it is not to be had here."""
-        self._calls += 1
-        if self._calls % CALLS_PER_LOOK == 1:
-            self.check_time()
+        self._count_call()
         if self.user is not None and not self.scripting.acl.permits(self.user, row, list(argv)):
             self._cross()
         route = self.scripting.routes.by_name[row.name]
@@ -123,6 +121,18 @@ class Bounds(Limits):
             return
         if not runs_anywhere(route):
             self._cross()
+
+    def admits_at_once(self, key: bytes) -> bool:
+        if not self._is_clear or self.user is not None:
+            return False
+        self._count_call()
+        self.added.append((self.access.number, key))
+        return True
+
+    def _count_call(self) -> None:
+        self._calls += 1
+        if self._calls % CALLS_PER_LOOK == 1:
+            self.check_time()
 
     def check_time(self) -> None:
         """Raises: RunEnded if others have waited long enough."""
