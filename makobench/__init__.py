@@ -9,5 +9,6 @@ In reading order:
 * `driver`: closed and open loops in worker processes. `servers`: the servers that makobench starts itself.
 * `run`: load, measure, check. `results`: what a run records. `report`, `plots`: tables and pictures of results.
 * `suite`: the runs behind docs/performance.md. `scale`, `quota`: more nodes and cores.
+* `size`, `watch`: much data, and what operations on it cost.
 * `compare`, `costs`: single commands beside redis-server. `options`, `cli`: the command.
 """

@@ -22,7 +22,7 @@ from makobench.driver import Load
 from makobench.run import Run, fitted
 from makobench.scale import Scale
 from makobench.servers import REDIS_DURABILITY, Deployment, read_topology, start_makoredis, start_redis
-from makobench.size import Size
+from makobench.size import SHAPES, Shape, Size, Tasks
 from makobench.suite import Suite
 from makobench.target import from_urls
 from makobench.workloads import WORKLOADS
@@ -159,7 +159,10 @@ def _suite(given: Namespace) -> bool:
 
 
 def _size(given: Namespace) -> bool:
-    print(Size(given.makoredis, given.scale, given.seconds).report())
+    for name in given.deployment or [None]:
+        for scale in given.scale:
+            size = Size(given.makoredis, scale, given.seconds, SHAPES.get(name, Shape()))
+            print(size.report() if name is None else Tasks(name, size, given.makoctl).report(), end="\n\n", flush=True)
     return True
 
 

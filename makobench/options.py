@@ -15,7 +15,8 @@ import yaml
 
 from makobench.driver import Load
 from makobench.scale import PARTS
-from makobench.servers import REDIS_DURABILITY, installed_makoredis
+from makobench.servers import REDIS_DURABILITY, installed_makoctl, installed_makoredis
+from makobench.size import SHAPES
 from makobench.workloads import WORKLOADS
 from makobench.workloads.base import Workload
 
@@ -48,10 +49,14 @@ def parser() -> argparse.ArgumentParser:
     _add_program(suite)
 
     size = commands.add_parser("size", help="memory, stalls and restart time with much data, beside redis-server")
-    text = "1 is 2.3 million keys, a sorted set of 2 million and a stream of 1 million"
-    size.add_argument("--scale", type=_number(float, 0.0001, 100), default=1.0, help=text + _DEFAULT)
+    text = "time an operator's tasks on these instead; at scale 1, node has 20 million keys, replicas 5, cold 20 GB"
+    size.add_argument("--deployment", nargs="+", action="extend", choices=list(SHAPES), help=text)
+    text = "a run for each; 1 is 2.3 million keys, a sorted set of 2 million and a stream of 1 million"
+    size.add_argument("--scale", nargs="+", type=_number(float, 0.0001, 100), default=[1.0], help=text + _DEFAULT)
     size.add_argument("--seconds", type=_number(float, 0.1), default=30.0, help="of writes, for stalls" + _DEFAULT)
     _add_program(size)
+    text = "the command that starts makoctl (default: the one installed with makobench)"
+    size.add_argument("--makoctl", type=shlex.split, default=installed_makoctl(), metavar="COMMAND", help=text)
 
     _add_scale(commands.add_parser("scale", help="more nodes, more workers, adding and healing a node, Paxos"))
     _add_compare(commands.add_parser("compare", help="single commands beside redis-server, by redis-benchmark"))

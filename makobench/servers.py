@@ -111,6 +111,10 @@ def installed_makoredis() -> list[str]:
     return [sys.executable, "-P", "-m", "makoredis"]
 
 
+def installed_makoctl() -> list[str]:
+    return [sys.executable, "-P", "-m", "makoredis.admin.makoctl"]
+
+
 @contextmanager
 def start_makoredis(name: str, topology: Topology, program: Sequence[str], spares: int = 0) -> Iterator[Deployment]:
     """Runs the nodes until the end of the block. Clients connect to those that lead a shard."""
@@ -231,17 +235,27 @@ def start_redis(durability: str = "sync", replicas: int = 0) -> Iterator[Deploym
 
 
 @contextmanager
-def restarted(deployment: Deployment, seconds: float) -> Iterator[Node]:
-    """Kills a deployment's only node with SIGKILL, and runs it again until the end of the block, which begins when it
-    takes a write."""
-    (old,) = deployment.nodes
+def restarted(deployment: Deployment, seconds: float, *, is_emptied: bool = False) -> Iterator[Node]:
+    """Kills a deployment's last node with SIGKILL, and runs it again until the end of the block, which begins when it
+    takes a write. A replica must also have all keys, and find the cluster healthy."""
+    old = deployment.nodes[-1]
     old.process.kill()
     old.process.wait()
+    if is_emptied:
+        shutil.rmtree(old.log.with_suffix(""))
     assert isinstance(old.process.args, list)
-    with ExitStack() as stack, deployment.target.client() as client:
-        node = _spawn(stack, old.name, old.address[1], old.process.args, old.log)
+    with ExitStack() as stack, deployment.target.client(old.address) as client:
+        node = deployment.nodes[-1] = _spawn(stack, old.name, old.address[1], old.process.args, old.log)
         _wait([node], "the data is loaded", lambda: client.delete(PREFIX) == 0, seconds)
+        if len(deployment.nodes) > 1:
+            _wait([node], "the replica has caught up", lambda: _has_caught_up(client), seconds)
         yield node
+
+
+def _has_caught_up(client: Any) -> bool:
+    health = client.execute_command("MAKO", "HEALTH")
+    is_healthy = dict(zip(health[::2], health[1::2]))[b"verdict"] == b"healthy"
+    return bool(is_healthy and client.memory_stats()["keys.count"] >= client.dbsize())
 
 
 def _reserve_ports(stack: ExitStack, count: int) -> int:

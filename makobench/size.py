@@ -1,9 +1,13 @@
-"""`makobench size`: the memory, the stalls and the restart of one node with much data, beside redis-server."""
+"""`makobench size`: much data, on one node beside redis-server (`Size`), or through an operator's tasks (`Tasks`)."""
 
+import subprocess
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import AbstractContextManager, contextmanager
+from contextlib import AbstractContextManager, ExitStack, contextmanager
+from dataclasses import dataclass
 from itertools import islice
+from pathlib import Path
 from random import Random
+from tempfile import TemporaryDirectory
 from time import monotonic, sleep
 from typing import Any
 
@@ -13,10 +17,9 @@ from makobench.console import BenchError, Progress, log
 from makobench.machine import cpu_seconds, hardware, resident_bytes
 from makobench.report import table
 from makobench.request import packed
-from makobench.servers import Deployment, restarted, start_makoredis, start_redis, topology_of
+from makobench.servers import Deployment, require_running, restarted, start_makoredis, start_redis, topology_of
+from makobench.watch import Cost, watched
 
-STRINGS, HASHES, MEMBERS, ENTRIES = 2_000_000, 300_000, 2_000_000, 1_000_000
-"""At scale 1."""
 VALUE_BYTES = 100
 FIELDS = ("name", "email", "city", "country", "plan", "created", "visits", "score")
 BATCH = 500
@@ -26,6 +29,8 @@ ROUND = 10
 READ_SHARE = 10
 """The reads last for one part in so many of the time of the writes."""
 RESTART_SECONDS = 3600.0
+TASK_SECONDS = 86_400
+MAXMEMORY_MIN = 32 << 20
 
 Words = tuple[str | bytes | int, ...]
 Figures = dict[str, float]
@@ -44,16 +49,40 @@ ROWS = {
     "restart_us": "restart per key, µs",
     "resident_mb": "resident after that restart, MB",
 }
+TASK_COLUMNS = ("", "seconds", "s per GB", "p99 ms", "longest ms", "peak MB")
+
+
+@dataclass(frozen=True)
+class Shape:
+    """A deployment, and its data at scale 1."""
+
+    strings: int = 2_000_000
+    hashes: int = 300_000
+    members: int = 2_000_000
+    entries: int = 1_000_000
+    value_bytes: int = VALUE_BYTES
+    nodes: int = 1
+    maxmemory: int = 0
+    """Above 0, values are cold."""
+
+
+SHAPES = {
+    "node": Shape(17_400_000, 2_600_000),
+    "replicas": Shape(4_350_000, 650_000, 500_000, 250_000, nodes=3),
+    "cold": Shape(5_000_000, 300_000, 200_000, 1_000_000, value_bytes=4000, maxmemory=2 << 30),
+}
 
 
 class Size:
     """One run. Both servers sync every write."""
 
-    def __init__(self, program: Sequence[str], scale: float, seconds: float) -> None:
+    def __init__(self, program: Sequence[str], scale: float, seconds: float, shape: Shape) -> None:
         self.program = program
+        self.scale = scale
+        self.shape = shape
         self.seconds = seconds
         self.strings, self.hashes, self.members, self.entries = (
-            max(1, round(count * scale)) for count in (STRINGS, HASHES, MEMBERS, ENTRIES)
+            max(1, round(count * scale)) for count in (shape.strings, shape.hashes, shape.members, shape.entries)
         )
 
     def report(self) -> str:
@@ -63,11 +92,22 @@ class Size:
         for name, title in ROWS.items():
             one, other = mine[name], theirs[name]
             rows.append((title, _number(one), _number(other), f"{one / other:.1f}" if other > 0 else ""))
-        data = (
+        return f"{self.description()}\n{hardware()}\n\n{table(('', 'makoredis', 'redis-server', 'ratio'), rows)}"
+
+    def description(self) -> str:
+        return (
             f"{self.strings:,} strings, {self.hashes:,} hashes, a sorted set of {self.members:,} "
             f"and a stream of {self.entries:,}"
         )
-        return f"{data}\n{hardware()}\n\n{table(('', 'makoredis', 'redis-server', 'ratio'), rows)}"
+
+    def parts(self, rng: Random) -> dict[str, tuple[str, Iterator[Words], int, int]]:
+        """Returns the arguments of `_fill` for each kind of data, by the row of its size."""
+        return {
+            "string_bytes": ("strings", _strings(self.strings, self.shape.value_bytes, rng), 1, self.strings),
+            "hash_bytes": ("hashes", _hashes(self.hashes), BATCH, self.hashes),
+            "member_bytes": ("sorted set", _members(self.members, rng), 1, self.members),
+            "entry_bytes": ("stream", map(_entry, range(self.entries)), BATCH, self.entries),
+        }
 
     def _measure(self, server: AbstractContextManager[Deployment]) -> Figures:
         figures: Figures = {}
@@ -89,12 +129,10 @@ class Size:
                     _save(client, step)
                     return (resident_bytes(pid) - before) / count
 
-                note("string_bytes", cost("strings", _strings(self.strings, rng), 1, self.strings))
-                note("hash_bytes", cost("hashes", _hashes(self.hashes), BATCH, self.hashes))
-                note("member_bytes", cost("sorted set", _members(self.members, rng), 1, self.members))
-                note("entry_bytes", cost("stream", map(_entry, range(self.entries)), BATCH, self.entries))
+                for name, part in self.parts(rng).items():
+                    note(name, cost(*part))
                 note("read_us", 1e6 * self._read(client, pid, rng))
-                write_seconds, stall_seconds = self._write(client, pid, rng)
+                write_seconds, stall_seconds, _ = self.write(client, pid, rng)
                 note("write_us", 1e6 * write_seconds)
                 note("stall_ms", 1000 * stall_seconds)
                 note("rename_ms", 1000 * _seconds_of(lambda: client.rename("{scores}", "{scores}:final")))
@@ -123,9 +161,9 @@ class Size:
             count += len(commands)
         return (cpu_seconds(pid) - used) / count
 
-    def _write(self, client: Any, pid: int, rng: Random) -> tuple[float, float]:
-        """The same for writes, and the longest round trip. A checkpoint, or a rewrite of the append-only file, begins
-        after a third of the time, and the load lasts until that is done."""
+    def write(self, client: Any, pid: int, rng: Random) -> tuple[float, float, int]:
+        """Returns the CPU seconds per write, the longest round trip and the number of writes. A checkpoint, or a
+        rewrite of the append-only file, begins after a third of the time, and the load lasts until that is done."""
         started, longest, is_requested = monotonic(), 0.0, False
         progress, used, count = Progress("writes"), cpu_seconds(pid), 0
         while True:
@@ -135,7 +173,7 @@ class Size:
                     ("ZADD", "{scores}", rng.randrange(10**9), _member(rng.randrange(self.members))),
                     _entry(rng.randrange(self.entries)),
                     ("XTRIM", "events", "MAXLEN", "~", self.entries),
-                    ("SET", _key(rng.randrange(self.strings)), _value(rng)),
+                    ("SET", _key(rng.randrange(self.strings)), _value(self.shape.value_bytes, rng)),
                 ]
             longest = max(longest, _round_trip(client, commands))
             count += len(commands)
@@ -149,7 +187,93 @@ class Size:
                 is_saving = _is_saving(client)
                 longest = max(longest, monotonic() - asked)
                 if not is_saving:
-                    return (cpu_seconds(pid) - used) / count, longest
+                    return (cpu_seconds(pid) - used) / count, longest, count
+
+
+class Tasks:
+    """One deployment goes through an operator's tasks. Its data is checked after each that could lose some."""
+
+    def __init__(self, name: str, size: Size, makoctl: Sequence[str]) -> None:
+        self._name = name
+        self._size = size
+        self._makoctl = makoctl
+        self._costs: dict[str, Cost] = {}
+        self._data_bytes = self._writes = 0
+        maxmemory = size.shape.maxmemory and max(MAXMEMORY_MIN, round(size.shape.maxmemory * size.scale))
+        parameters = {"maxmemory": maxmemory, "cold-values": "yes"} if maxmemory else {}
+        self._topology = topology_of(size.shape.nodes, parameters=parameters)
+
+    def report(self) -> str:
+        """Raises: BenchError, RedisError."""
+        log(f"{self._name}, scale {self._size.scale:g}:")
+        with TemporaryDirectory(prefix="makobench-") as folder:
+            backup = Path(folder, "backup")
+            with start_makoredis(self._name, self._topology, self._size.program) as deployment:
+                expected = self._fill(deployment)
+                self._operate(deployment, expected, backup)
+            with start_makoredis(self._name, self._topology, self._size.program) as deployment:
+                with self._task("restore", deployment, expected, probes=False):
+                    self._run(deployment, "restore", str(backup))
+                sizes = f"{self._data_bytes / 1e9:.3g} GB of data, a backup of {backup.stat().st_size / 1e9:.3g} GB"
+        rate = self._writes / self._costs["writes"].seconds
+        title = f"{self._name}: {self._size.description()}\n{sizes}, {rate:,.0f} writes/s\n{hardware()}"
+        return f"{title}\n\n{table(TASK_COLUMNS, map(self._row, self._costs))}"
+
+    def _fill(self, deployment: Deployment) -> list[Any]:
+        """Loads the data and writes to it. Returns its summary."""
+        rng = Random(1)
+        with deployment.target.client() as client:
+            with self._task("load", deployment):
+                for part in self._size.parts(rng).values():
+                    _fill(client, *part)
+                _save(client, "load")
+                memory = client.info("memory")
+                self._data_bytes = memory["used_memory"] + memory.get("values_on_disk_bytes", 0)
+            with self._task("writes", deployment):
+                self._writes = self._size.write(client, deployment.nodes[0].process.pid, rng)[2]
+            return _summary(client, "{scores}")
+
+    def _operate(self, deployment: Deployment, expected: list[Any], backup: Path) -> None:
+        """With replicas, a follower is restarted and replaced. A single node is verified against its disk."""
+        has_replicas = len(deployment.nodes) > 1
+        with ExitStack() as stack:
+            with self._task("restart after kill -9", deployment, expected, probes=has_replicas):
+                stack.enter_context(restarted(deployment, TASK_SECONDS))
+            with self._task("backup", deployment):
+                self._run(deployment, "backup", str(backup))
+            if has_replicas:
+                with self._task("replace a replica", deployment, expected):
+                    stack.enter_context(restarted(deployment, TASK_SECONDS, is_emptied=True))
+            with self._task("add a shard", deployment, expected):
+                self._run(deployment, "add-shard")
+                self._run(deployment, "rebalance")
+            with self._task("verify", deployment):
+                self._run(deployment, "verify", *["--stored"] * (not has_replicas))
+
+    @contextmanager
+    def _task(
+        self, name: str, deployment: Deployment, expected: list[Any] | None = None, *, probes: bool = True
+    ) -> Iterator[None]:
+        """A large run takes hours, so each row is logged as soon as it is known."""
+        with watched(deployment, probes=probes) as self._costs[name]:
+            yield
+        log("  " + ", ".join(f"{title} {cell}".strip() for title, cell in zip(TASK_COLUMNS, self._row(name)) if cell))
+        with deployment.target.client() as client:
+            if expected is not None and _summary(client, "{scores}") != expected:
+                raise BenchError(f"{self._name} has other data after this task: {name}")
+
+    def _row(self, name: str) -> list[str]:
+        cost = self._costs[name]
+        per_gigabyte = 0 if name == "writes" else 1e9 * cost.seconds / self._data_bytes
+        figures = (cost.seconds, per_gigabyte, cost.latency_ms(99), cost.latency_ms(100), cost.peak_bytes / 1e6)
+        return [name, *(_number(figure) if figure else "" for figure in figures)]
+
+    def _run(self, deployment: Deployment, *words: str) -> None:
+        options = ["--port", str(deployment.target.addresses[0][1]), "--timeout", str(TASK_SECONDS)]
+        done = subprocess.run([*self._makoctl, *options, *words], capture_output=True, text=True)
+        if done.returncode:
+            require_running(deployment.nodes)
+            raise BenchError(f"makoctl {words[0]} ended with status {done.returncode}:\n{done.stdout}{done.stderr}")
 
 
 def _number(figure: float) -> str:
@@ -166,18 +290,18 @@ def _key(number: int) -> str:
     return f"key:{number:010}"
 
 
-def _value(rng: Random) -> str:
-    return rng.randbytes(VALUE_BYTES // 2).hex()
+def _value(size: int, rng: Random) -> str:
+    return rng.randbytes(size // 2).hex()
 
 
 def _member(number: int) -> str:
     return f"player:{number}"
 
 
-def _strings(count: int, rng: Random) -> Iterator[Words]:
+def _strings(count: int, size: int, rng: Random) -> Iterator[Words]:
     for start in range(0, count, BATCH):
         numbers = range(start, min(start + BATCH, count))
-        yield "MSET", *[word for number in numbers for word in (_key(number), _value(rng))]
+        yield "MSET", *[word for number in numbers for word in (_key(number), _value(size, rng))]
 
 
 def _hashes(count: int) -> Iterator[Words]:
@@ -259,7 +383,6 @@ def _save(client: Any, step: str) -> None:
         sleep(0.1)
 
 
-def _summary(client: Any) -> list[Any]:
-    scores = "{scores}:final"
+def _summary(client: Any, scores: str = "{scores}:final") -> list[Any]:
     collections = [client.zcard(scores), client.zrange(scores, 0, 99), client.xlen("events")]
     return [client.dbsize(), client.get(_key(0)), client.xrevrange("events", count=10), *collections]
