@@ -15,13 +15,20 @@ ARGS ?=
 # What `make setup` installs: the sources, or a wheel that was built from them.
 PACKAGE := .
 THROUGH_SHARDS := DIFFERENTIAL_SHARDS=3 DIFFERENTIAL_NODES=3
+# What `make test` runs: these folders whole, new files included, and some files of every other kind.
+SHORT := tests/test_tidy.py tests/golden tests/unit \
+	$(patsubst %,tests/sim/%.py,cluster/test_cluster cluster/test_transactions consensus/test_simulation txn/test_moves) \
+	$(patsubst %,tests/cluster/test_%.py,three_replicas shards) \
+	$(patsubst %,tests/compat/test_%.py,strings keys hashes lists sets sorted_sets streams scripting pubsub) \
+	$(patsubst %,tests/network/test_%.py,framing pipelines http_api) \
+	tests/crash/test_kill.py tests/library/test_interface.py tests/bench/test_distributions.py
 QUICK := tests/test_tidy.py tests/golden tests/unit tests/compat/test_strings.py tests/compat/test_keys.py \
 	tests/sim/cluster/test_cluster.py tests/sim/cluster/test_transactions.py tests/crash/test_kill.py \
 	tests/cluster/test_three_replicas.py
 
 .DEFAULT_GOAL := help
-.PHONY: help setup run dist test test-quick test-shards test-long check format docs bench performance sim chaos spec java clean
-.PHONY: lane-clusters lane-servers lane-simulations
+.PHONY: help setup run dist test test-all test-quick test-shards test-long check format docs bench performance sim chaos spec java clean
+.PHONY: lane-short-servers lane-short-simulations lane-clusters lane-servers lane-simulations
 
 help: ## Shows this list
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-12s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
@@ -58,31 +65,45 @@ dist: $(VENV)/.packages ## Writes a source archive and a compiled manylinux whee
 	@$(PIP) -r $(VENV)/dist.txt
 	@MAKOREDIS_REQUIRE_COMPILED=1 $(RUN) -m tools.build dist
 
-test: setup ## Runs the tests, in 20 to 30 minutes (ARGS= for a part; ARGS='-n 0 -s' one at a time, with output)
+test: setup ## Runs tests of every kind, within six minutes (ARGS= for others; ARGS='-n 0 -s' one at a time, with output)
 ifeq ($(ARGS),)
-	@$(MAKE) --no-print-directory --keep-going --jobs 3 lane-clusters lane-servers lane-simulations
+	+@$(LANES) lane-short-servers lane-short-simulations
 else
 	$(RUN) -m pytest -n 2 --dist loadfile $(ARGS)
 endif
 
-# `make test` in three lanes. Tests of real processes wait much of the time, so two clusters run at once. The lane without
+test-all: setup ## Runs all but the soak tests, in about half an hour (AFTER_TEST=1 leaves out those of `make test`)
+ifeq ($(ARGS),)
+	+@$(LANES) lane-clusters lane-servers lane-simulations
+else
+	$(RUN) -m pytest -n 2 --dist loadfile $(ARGS)
+endif
+
+# Tests run in parallel lanes. Tests of real processes wait much of the time, so two clusters run at once. The lane without
 # servers yields to the others. Tests start Python hundreds of times, so its bytecode is always cached.
 unexport PYTHONDONTWRITEBYTECODE
+LANES = $(MAKE) --no-print-directory --keep-going --jobs 3
 # A test that hangs ends its process after ten minutes, with the stacks of all threads.
-LANE := $(RUN) -m pytest -o faulthandler_timeout=600 -o faulthandler_exit_on_timeout=true
+LANE := $(RUN) -m pytest -o faulthandler_timeout=600 -o faulthandler_exit_on_timeout=true --durations 10
 SIMULATIONS := tests/sim tests/golden tests/unit tests/test_tidy.py
+DONE := $(if $(AFTER_TEST),$(SHORT))
+REST := $(addprefix --ignore ,$(DONE))
+lane-short-servers:
+	$(LANE) -n 2 --dist loadfile $(filter-out $(SIMULATIONS) tests/sim/%,$(SHORT))
+lane-short-simulations:
+	nice -n 8 $(LANE) -n 2 --dist loadfile $(filter $(SIMULATIONS) tests/sim/%,$(SHORT))
 lane-clusters:
-	$(LANE) -n 2 --dist loadfile tests/cluster
+	$(LANE) -n 2 --dist loadfile $(REST) tests/cluster
 lane-servers:
-	$(LANE) $(addprefix --ignore ,tests/cluster $(SIMULATIONS))
+	$(LANE) $(REST) $(addprefix --ignore ,tests/cluster $(SIMULATIONS))
 	$(THROUGH_SHARDS) $(LANE) tests/compat
 lane-simulations:
-	nice -n 8 $(LANE) -n 2 --dist loadfile $(SIMULATIONS)
+	nice -n 8 $(LANE) -n 2 --dist loadfile $(REST) $(filter-out $(DONE),$(SIMULATIONS))
 
 test-quick: $(VENV)/.tools ## Runs the unit tests and a few of every other kind, in under three minutes; no build
 	$(RUN) -m pytest -n 2 $(QUICK) $(ARGS)
 
-test-shards: setup ## The part of `make test` that compares three nodes with three shards to a real redis-server
+test-shards: setup ## The part of `make test-all` that compares three nodes with three shards to a real redis-server
 	$(THROUGH_SHARDS) $(RUN) -m pytest -n 2 tests/compat $(ARGS)
 
 test-long: setup ## Runs the soak tests too: many crashes, a million keys

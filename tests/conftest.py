@@ -4,8 +4,10 @@ import gc
 import os
 import shutil
 import sys
+from collections import Counter
 from collections.abc import Callable, Iterator
 from functools import cache
+from itertools import chain
 from unittest.mock import patch
 
 import pytest
@@ -37,6 +39,18 @@ def pytest_collection() -> Iterator[None]:
         gc.collect()
         gc.freeze()
         gc.enable()
+
+
+def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter) -> None:
+    """With `--durations`, also the slowest files: the Makefile divides the tests by file."""
+    seconds = Counter[str]()
+    for report in chain.from_iterable(terminalreporter.stats.values()):
+        if isinstance(report, pytest.TestReport):
+            seconds[report.nodeid.partition("::")[0]] += report.duration
+    if terminalreporter.config.option.durations and seconds:
+        terminalreporter.section(f"slowest files, of {seconds.total():.0f} s in all")
+        for name, total in seconds.most_common(25):
+            terminalreporter.line(f"{total:.0f} s {name}")
 
 
 @pytest.fixture(autouse=True)
