@@ -21,7 +21,6 @@ from makoredis.server.config.parameters import ALIASES, PARAMETERS
 from makoredis.server.config.search_names import SEARCH_PARAMETERS
 from makoredis.server.lookup.routes import Route
 from makoredis.server.sessions.session import Session, Wait
-from makoredis.server.settings.model import USER
 from makoredis.server.stats.redaction import HIDDEN
 from makoredis.server.users.user import DEFAULT, User
 from resp.decode import split_array
@@ -117,10 +116,9 @@ class Audit:
 
     # -- events without a reply to wait for
 
-    def started_with(self, keys: Sequence[bytes]) -> None:
+    def started_with(self, users: Sequence[bytes], parameters: Sequence[bytes]) -> None:
         """Logs the users and shared parameters that this start's files or command line have changed."""
-        users = [key.removeprefix(USER) for key in keys if key.startswith(USER)]
-        for event, names in ("users", users), ("parameters", [key for key in keys if not key.startswith(USER)]):
+        for event, names in ("users", users), ("parameters", parameters):
             if names and self._file is not None:
                 fields: Fields = {"event": event, "user": None, "address": "", "command": "start", "outcome": "ok"}
                 self._file.write(_now(), {**fields, "arguments": _texts(names)})

@@ -88,7 +88,7 @@ class LocalSettings:
         self._digests = {key: digest(value) for key, value in self.stated.items()}
         stored = _read(self._path)
         before = {} if stored is None else stored.stated
-        self._acl.audit.started_with(sorted({key for key, _ in before.items() ^ self._digests.items()}))
+        self._audit(sorted({key for key, _ in before.items() ^ self._digests.items()}))
         known = Settings() if stored is None else stored.settings
         self.committed = logged if logged.version > known.version else known
         if stored is not None:
@@ -105,6 +105,10 @@ class LocalSettings:
             names = ", ".join(map(printable, sorted(overridden)))
             console.log("warning", f"changed at run time, so the configuration does not apply to: {names}; {_REMEDY}")
 
+    def _audit(self, keys: list[bytes]) -> None:
+        users = [key.removeprefix(USER) for key in keys if key.startswith(USER)]
+        self._acl.audit.started_with(users, [key for key in keys if not key.startswith(USER)])
+
     def _file_edits(self, before: dict[bytes, bytes]) -> list[Edit]:
         """What has changed in the files since they had these digests. Only a user can be removed that way."""
         new = {key: value for key, value in self.stated.items() if before.get(key) != self._digests[key]}
@@ -117,7 +121,7 @@ class LocalSettings:
             has_parameter = self.stated.get(REQUIREPASS, [b""]) != [b""]
             key = REQUIREPASS if has_parameter else DEFAULT_USER
             console.log("warning", "the password was removed at run time; the one in this node's configuration holds")
-            self._acl.audit.started_with([key])
+            self._audit([key])
             self.submit(self.edits({key: self.stated[key]}, Source.START_PASSWORD))
 
     def _file_users(self) -> list[bytes]:

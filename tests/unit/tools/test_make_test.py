@@ -4,6 +4,7 @@ import os
 import shlex
 import shutil
 import subprocess
+from itertools import pairwise
 from pathlib import Path
 
 import pytest
@@ -21,7 +22,7 @@ def files_of(*words):
     output = subprocess.run(command, cwd=ROOT, env=environment, capture_output=True, text=True, check=True).stdout
     found = []
     for lane in (shlex.split(line) for line in output.splitlines() if "-m pytest" in line and "SHARDS=" not in line):
-        paths = [(before, Path(word)) for before, word in zip(lane, lane[1:]) if word.startswith("tests/")]
+        paths = [(before, Path(word)) for before, word in pairwise(lane) if word.startswith("tests/")]
         assert all((ROOT / path).exists() for _, path in paths), lane
         ignored = {path for before, path in paths if before == "--ignore"}
         named = {path for before, path in paths if before != "--ignore"} or {Path("tests")}
