@@ -14,6 +14,7 @@ import pytest
 import redis
 
 from makoredis.admin.feed.commands import REPLICA_VERSIONS
+from makoredis.data.rdb.payload import restore_libraries
 from tests.certificates import Authority
 from tests.cluster.archiving import ctl
 from tests.cluster.following import everything, makoctl, mark
@@ -344,3 +345,23 @@ def test_a_newer_replica_gets_what_its_version_adds(tmp_path, node, own_version)
             check_equal(replica, node)
             write("in the stream")
             check_equal(replica, node)
+
+
+def test_a_function_that_moves_to_another_library(tmp_path, node):
+    def library(name, *functions):
+        lines = (f"redis.register_function('{each}', function() return '{name}' end)" for each in functions)
+        return "\n".join([f"#!lua name={name}", *lines])
+
+    with node.client() as client, real_server(tmp_path) as replica, serving(tmp_path, node) as master:
+        for source in (library("first", "one", "moved", "left"), library("second", "two", "right")):
+            client.function_load(source)
+        dump = client.function_dump()
+        client.function_flush()
+        for source in (library("first", "one", "right"), library("second", "two", "moved", "left")):
+            client.function_load(source)
+        replica.replicaof("127.0.0.1", master.port)
+        check_equal(replica, node)
+        client.function_restore(dump, "REPLACE")
+        check_equal(replica, node)
+        theirs, ours = (sorted(restore_libraries(each.function_dump())) for each in (replica, client))
+        assert theirs == ours

@@ -6,6 +6,7 @@ the command needs, such as the pivot of LINSERT, the node logs the command behin
 
 from collections import Counter, deque
 from collections.abc import Callable, Iterable, Iterator
+from itertools import groupby
 from typing import Any
 
 from makoredis.admin.feed import core_types, module_types
@@ -22,6 +23,7 @@ from makoredis.data.effects import (
     PutLibrary,
 )
 from makoredis.data.keyspace import Keyspace
+from makoredis.data.rdb.payload import dump_libraries
 
 Wanted = Callable[[bytes], object]
 """Takes a key."""
@@ -44,9 +46,21 @@ def commands_of(
     logs = [_shown(effects, wanted, hidden) for shard, effects in by_shard.items() if shard not in (METADATA, MESSAGES)]
     effects = logs[0] if len(logs) == 1 else _interleaved(logs)
     effects += by_shard.get(MESSAGES, ())
+    steps = [(effect.db, _translated(effect)) for effect in effects]
     if wanted is None:  # the metadata group's only key has the users and their passwords
-        effects += [effect for effect in by_shard.get(METADATA, ()) if effect.key is None]
-    return in_databases((effect.db, _translated(effect)) for effect in effects)
+        steps += _definition_steps(effect for effect in by_shard.get(METADATA, ()) if effect.key is None)
+    return in_databases(steps)
+
+
+def _definition_steps(effects: Iterable[Effect]) -> Iterator[Step]:
+    """Libraries that change together are one FUNCTION RESTORE: a function may have moved from one to another."""
+    for _, group in groupby(effects, type):
+        run = list(group)
+        sources = {effect.name: effect.source for effect in run if isinstance(effect, PutLibrary)}
+        if len(sources) > 1:
+            yield -1, [("FUNCTION", b"RESTORE", dump_libraries(sources.values()), b"REPLACE")]
+        else:
+            yield from ((-1, _translated(effect)) for effect in run)
 
 
 def steps_of(space: Keyspace, wanted: Wanted | None) -> Iterator[Step]:
