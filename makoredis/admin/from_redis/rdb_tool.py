@@ -46,6 +46,7 @@ from makoredis.search.catalog import definitions, dictionaries
 from makoredis.search.rdb.decode import read_section
 from makoredis.search.rdb.encode import sections
 from makoredis.server.transfer.full_copy import dumps
+from makoredis.server.transfer.standby import POSITION_KEY
 from makoredis.version import VERSION
 from resp.replies import Error
 
@@ -217,6 +218,8 @@ def batches_of(path: Path, facts: FileFacts | None = None) -> Iterator[list[_Ite
     began_at = 0
     with path.open("rb") as file:
         for item in read_file(file, read_section, facts):
+            if isinstance(item, Entry) and item.key == POSITION_KEY:  # the file is a standby's
+                continue
             batch.append(item)
             if len(batch) >= BATCH_KEYS or item.position - began_at >= BATCH_BYTES:
                 yield batch

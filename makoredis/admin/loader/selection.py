@@ -8,6 +8,7 @@ from makoredis.commands.glob import matcher
 from makoredis.data.keyspace import Keyspace
 from makoredis.data.rdb.file import Entry
 from makoredis.data.values import Hash
+from makoredis.server.transfer.standby import POSITION_KEY
 
 
 class Selection:
@@ -40,7 +41,7 @@ class Selection:
 
         for number, database in enumerate(space.databases):
             for key in database.keys() if not self._databases or number in self._databases else ():
-                value = database.get(key)
+                value = None if key == POSITION_KEY else database.get(key)
                 if value is None or (self._matchers and not any(matches(key) for matches in self._matchers)):
                     continue
                 deadline_ms, fields = database.expires.get(key, 0), field_deadlines(value)
