@@ -148,7 +148,7 @@ class LocalSettings:
         """Drops the edits that are committed, and puts what has changed into force."""
         own = self._node.settings.id
         self.pending = [edit for edit in self.pending if edit.number > self.committed.applied.get(own, 0)]
-        entries = edited(self.committed, own, self.pending).entries
+        entries = edited(self.committed, own, [edit for edit in self.pending if edit.seen_version is None]).entries
         parameters: dict[str, str] = {}
         for key, value in entries.items():
             if key in self._in_force and self._in_force[key] == value:

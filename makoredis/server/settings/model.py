@@ -63,6 +63,8 @@ class Edit(Wire):
     """Grows at each node, so that an edit is applied once."""
     request: tuple[bytes, int] = (b"", 0)
     """A digest of the ACL command, and how many users it has deleted."""
+    seen_version: int | None = None
+    """Makes it a compare-and-set: it is dropped if another such edit was committed after that version."""
 
 
 class Settings(Wire):
@@ -82,6 +84,8 @@ class Settings(Wire):
     """Of the last edit."""
     file_users: dict[int, list[bytes]] = field(default_factory=dict)
     """By node, the keys of the users in its files, if there are any."""
+    compared_version: int = 0
+    """The version that the last edit with a `seen_version` has made."""
 
 
 decode_settings: Callable[[bytes], Settings] = wire_decoder(Settings)
@@ -98,8 +102,12 @@ def edited(settings: Settings, node: int, edits: Iterable[Edit]) -> Settings:
     if not new:
         return settings
     entries, saved = dict(settings.entries), dict(settings.saved)
-    file_users = dict(settings.file_users)
+    file_users, compared = dict(settings.file_users), settings.compared_version
     for edit in new:
+        if edit.seen_version is not None:
+            if edit.seen_version < compared:
+                continue
+            compared = settings.version + 1
         if edit.source is Source.SAVED_FILE:
             saved[edit.key] = digest(edit.value)
             continue
@@ -117,7 +125,7 @@ def edited(settings: Settings, node: int, edits: Iterable[Edit]) -> Settings:
         entries.update(changes)
     applied = {**settings.applied, node: new[-1].number}
     version, request = settings.version + 1, new[-1].request
-    return Settings(version, entries, applied, saved, settings.shares_files, request, node, file_users)
+    return Settings(version, entries, applied, saved, settings.shares_files, request, node, file_users, compared)
 
 
 def pruned(settings: Settings, nodes: Collection[int]) -> Settings:
