@@ -52,6 +52,8 @@ REPAIR: Final = 5
 """A damaged node reports to its peers, and the placement records its repair."""
 HOLD_USERS: Final = 5
 """Nodes store and pass on which user an archive's or a consumer's hold belongs to."""
+SWITCHOVER: Final = 5
+"""A standby and its source exchange their roles, and compare their users."""
 
 LEVEL_MAX: Final = 5
 """CONTRIBUTING.md says how to add a level."""

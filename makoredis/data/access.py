@@ -110,7 +110,7 @@ class Access:
             database.note_use_now(key, self.now_ms)
         if value is not None:
             expires = database.expires  # what `_live` does, without the call
-            if len(expires) > 0 and expires.get(key, _NEVER) <= self.now_ms and not self.space.config.is_standby:
+            if len(expires) > 0 and expires.get(key, _NEVER) <= self.now_ms and self._has_deadlines():
                 self.expire(key)
                 value = None
             elif type(value) is Hash and value.deadlines is not None:
@@ -155,11 +155,14 @@ class Access:
         return self.database.scan(key) if isinstance(content, Cold) else content
 
     def has_passed(self, deadline_ms: int) -> bool:
-        """On a standby no deadline has."""
-        return deadline_ms <= self.now_ms and not self.space.config.is_standby
+        return deadline_ms <= self.now_ms and self._has_deadlines()
 
     def has_expired(self, key: bytes) -> bool:
-        return self.database.is_expired(key, self.now_ms) and not self.space.config.is_standby
+        return self.database.is_expired(key, self.now_ms) and self._has_deadlines()
+
+    def _has_deadlines(self) -> bool:
+        """A standby hides expired keys from readers. The writes of its source still find them."""
+        return self.is_replica or not self.space.config.is_standby
 
     def _live(self, key: bytes, value: Value) -> Value | None:
         """A value as it is now, after what has expired."""

@@ -78,5 +78,5 @@ class DataConfig:
     is_followed_in_part: bool = False
     """Whether a consumer takes only some keys, so that no effect may refer to another key's value."""
     is_standby: bool = False
-    """Whether the cluster follows another one. Then no deadline passes: the source's deletions arrive as commands."""
+    """Whether the cluster follows another one. Then nothing expires: the source's deletions arrive as commands."""
     filters: FilterConfig = field(default_factory=FilterConfig)

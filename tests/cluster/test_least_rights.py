@@ -58,7 +58,7 @@ def login(node: Node, tool: str) -> list[str]:
 def test_no_tool_may_administer(cluster, tool):
     admin = cluster[1].client()
     names = {name for name, row in TABLE.items() if "admin" in row.flags} | {"EVAL"}
-    is_follower = tool in ("follow", "promote-standby")  # it repeats every write of its source
+    is_follower = tool in ("follow", "promote-standby", "switchover")  # it repeats every write of its source
     is_loader = is_follower or tool in ("import", "restore")
     if is_follower:
         names.remove("MAKO|STANDBY")

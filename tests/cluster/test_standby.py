@@ -161,7 +161,7 @@ def test_every_type_is_copied_and_followed(tmp_path, pair):
         assert not ctl("-p", source.port, "status")["consumers"]
 
 
-def test_a_standby_takes_no_writes_and_expires_nothing(tmp_path, clusters, pair):
+def test_a_standby_takes_no_writes_and_only_hides_expired_keys(tmp_path, clusters, pair):
     source, standby = pair
     client, other = source.client(), standby.client()
     with following(tmp_path, source, standby) as process:
@@ -170,7 +170,7 @@ def test_a_standby_takes_no_writes_and_expires_nothing(tmp_path, clusters, pair)
             pipeline.set(key, 1, px=1500).execute_command("HSETEX", f"{key}:hash", "PX", 1500, "FIELDS", 1, "field", 1)
         pipeline.persist("renewed").execute_command("HPERSIST", "renewed:hash", "FIELDS", 1, "field").execute()
         client.set("late", 1, px=1500)
-        wait_for(lambda: other.exists("late"), "the standby has the deadline")
+        wait_for(lambda: other.dbsize() == 5, "the standby has the deadline")
         process.send_signal(signal.SIGTERM)
         assert client.persist("late") and process.wait(WAIT_SECONDS) == 0
     client.pipeline().set("unseen", 1, px=300).append("unseen", "0").persist("unseen").execute()
@@ -179,7 +179,11 @@ def test_a_standby_takes_no_writes_and_expires_nothing(tmp_path, clusters, pair)
     clusters[1].start()
     other = standby.client()
     script = "return redis.call(unpack(ARGV))"
-    assert other.eval(script, 0, "GET", "late") == b"1" and other.pttl("late") == 0 and b"late" in other.keys("*")
+    wait_for(lambda: other.get("late") is None, "the key is hidden")
+    assert other.eval(script, 0, "GET", "late") is None and other.pttl("late") == -2 and b"late" not in other.keys("*")
+    assert other.pipeline(transaction=False).get("late").eval("return 1", 1, "late").execute() == [None, 1]
+    assert other.pipeline().mget("late", *"abcd").exists("late").execute() == [[None] * 5, 0]
+    assert other.eval("return redis.call('EXISTS', unpack(KEYS))", 5, "late", *"abcd") == 0
     for words in ("SET a 1", "DEL late", "FLUSHALL", "FUNCTION FLUSH", "BLPOP a 1", "FT.CREATE i SCHEMA a TEXT"):
         with pytest.raises(redis.ReadOnlyError):
             other.execute_command(*words.split())
@@ -257,11 +261,12 @@ def test_the_advice_on_a_standby_that_is_too_small_and_on_a_lost_source(tmp_path
             assert process.wait(WAIT_SECONDS) == 1
         restart_with(re.search(r"restart the standby with `databases (\d+)`", process.output())[1])
         with following(tmp_path, a[1], b[1]) as process:
-            b[1].client().config_set("maxmemory", "1mb")
-            client.set("more", 1)
-            wait_for(lambda: "'maxmemory'" in process.output(), "the standby is full")
+            b[1].client().config_set("maxmemory", "1mb", "maxmemory-policy", "allkeys-lru")
+            for policy in ("noeviction", "allkeys-lru"):
+                client.mset({f"more:{policy}:{number}": bytes(50_000) for number in range(10)})
+                check_equal(a[1], b[1], "it takes whatever its source has taken, and evicts nothing")
+                b[1].client().config_set("maxmemory-policy", policy)
             b[1].client().config_set("maxmemory", 0)
-            check_equal(a[1], b[1])
             assert "resumed" in process.output() and b[1].client(db=17).get("high") == b"1"
             expected = everything(a[1].port)
             a[1].kill()
@@ -305,41 +310,52 @@ def test_a_node_without_the_position_knows_the_lag(tmp_path, pair):
                     node.client().set("key", 1)
 
 
-def test_the_page(tmp_path):
-    """Its commands in their order: the planned switch, the way back, and the disaster."""
-    lines = re.findall(r"(?m)^\$ (.*)", (ROOT / "docs/standby.md").read_text())
+def test_the_page(tmp_path, monkeypatch):
+    """Its commands in their order, from an open standby of a protected source, and the service's command."""
+    export, *lines = re.findall(r"(?m)^\$ (.*)", (ROOT / "docs/standby.md").read_text())
+    unit = (ROOT / "conf/deploy/makoredis-follow@.service").read_text()
+    command = unit.partition("ExecStart=")[2]
+    lines.append(re.sub(r"\$\{?(\w+)}?", lambda match: re.search(f"{match[1]}=(.*)", unit)[1], command))
+    for pair in shlex.split(export, comments=True)[1:]:
+        monkeypatch.setenv(*pair.split("="))
     with Cluster(tmp_path / "a", 1, disk_ballast_bytes=0) as a, Cluster(tmp_path / "b", 1, disk_ballast_bytes=0) as b:
         nodes = {"a.example": a.start()[1], "b.example": b.start()[1]}
+        at_a, at_b = (node.client(username="default", password="secret") for node in nodes.values())
 
         def words(line):
             line = re.sub(r"(\w\.example):6380", lambda match: f"127.0.0.1:{nodes[match[1]].port}", line)
             line = re.sub(r"--host (\S+)", lambda match: f"--port {nodes[match[1]].port}", line)
-            return shlex.split(line, comments=True)[1:]
+            return shlex.split(line.splitlines()[0], comments=True)[1:]
 
-        start, status, promote, back = map(words, lines)
-        a[1].client().mset({f"key:{number}": number for number in range(3000)})
-        with running(tmp_path, start) as process:
-            wait_for(lambda: "until Ctrl-C" in process.output(), "the copy is complete")
-            assert "s behind" in table(ctl(*status))
-            a[1].client().set("planned", 1)
-            assert stop(process, signal.SIGINT) == 0
-        assert everything(b[1].port) == everything(a[1].port) and not ctl("-p", a[1].port, "status")["consumers"]
+        start, status, switch, follow_back, promote, way_back, service = map(words, lines)
+        at_a.mset({f"key:{number}": number for number in range(3000)})
+        at_a.config_set("requirepass", "secret")
+        with running(tmp_path, start) as first:
+            wait_for(lambda: "until Ctrl-C" in first.output(), "the copy is complete")
+            assert "s behind" in table(ctl(*status)) and at_b.acl_list() == at_a.acl_list()
+            with running(tmp_path, service):
+                assert first.wait(WAIT_SECONDS) == 1
+                at_a.set("planned", 1)
+                ctl(*switch)
+        assert at_b.set("at b", 1) and at_b.dbsize() == 3002
+        with running(tmp_path, follow_back) as process:
+            wait_for(lambda: at_a.get("at b"), "it follows back")
+            assert "resumed" in process.output()
+            ctl("-p", a[1].port, "switchover", "--from", f"127.0.0.1:{b[1].port}")
 
-        a[1].client().set("stray", 1)
-        b[1].client().set("at b", 1)
-        with running(tmp_path, back) as process:
-            wait_for(lambda: "until Ctrl-C" in process.output(), "the copy is complete")
-            assert stop(process, signal.SIGINT) == 0
-        assert everything(b[1].port) == everything(a[1].port) and not a[1].client().exists("stray")
-
-        with running(tmp_path, [*start, "--replace"]) as process:
-            wait_for(lambda: "until Ctrl-C" in process.output(), "the copy is complete")
+        with running(tmp_path, service):
             began = now_ts()
-            catch_up(a[1], b[1])
-            expected = everything(a[1].port)
-            a[1].kill()
+            at_a.set("last", 1)
+            wait_for(lambda: at_b.get("last"), "the standby has caught up")
+            a[1].pause()
             assert began < ts_of(ctl(*promote)["complete_up_to"]) < now_ts()
-        assert everything(b[1].port) == expected and b[1].client().set("after", 1)
+        a[1].resume()
+        assert at_a.set("stray", 1) and at_b.set("after", 1)
+        with running(tmp_path, way_back) as process:
+            wait_for(lambda: "until Ctrl-C" in process.output(), "the copy is complete")
+            assert stop(process, signal.SIGINT) == 0
+        assert set(at_a.keys()) == set(at_b.keys()) and at_a.dbsize() == 3004
+        assert not any(ctl("-p", node.port, "status")["consumers"] for node in nodes.values())
 
 
 def test_tls_narrow_users_and_cold_values(tmp_path, authority):

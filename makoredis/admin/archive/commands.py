@@ -16,9 +16,10 @@ from makoredis.admin.common import arguments
 from makoredis.admin.common.wire import Address, Failed
 from makoredis.admin.ctl.backup_tool import Outcome
 from makoredis.admin.feed import commands as feed_commands
+from makoredis.admin.standby import commands as standby_commands
 from makoredis.admin.standby import promotion
 
-COMMANDS = ("archive", "archive-status", "full-backup", "promote-standby", *feed_commands.COMMANDS)
+COMMANDS = ("archive", "archive-status", "full-backup", *standby_commands.COMMANDS, *feed_commands.COMMANDS)
 _PLACE = arguments.ARCHIVE_FORMS
 
 
@@ -43,8 +44,7 @@ def add_parsers(add: Callable[[str, str], argparse.ArgumentParser], restore_pars
     for parser in (archive, shown, restore_parser):
         parser.add_argument("--key-file", metavar="FILE", help="the key that the archive is encrypted with")
     feed_commands.add_parsers(add)
-    promote = add("promote-standby", "let a standby take writes, and show up to when it has its source's")
-    promote.add_argument("--force", action="store_true", help="also if its copy is incomplete")
+    standby_commands.add_parsers(add)
 
 
 def is_meant(options: argparse.Namespace) -> bool:
@@ -64,8 +64,8 @@ def run(address: Address, options: argparse.Namespace) -> Outcome:
     """Raises: Failed, Refused, OSError."""
     if options.command in feed_commands.COMMANDS:
         return feed_commands.run(address, options)
-    if options.command == "promote-standby":
-        return promotion.run(address, options.timeout, is_forced=options.force)
+    if options.command in standby_commands.COMMANDS:
+        return standby_commands.run(address, options)
     if options.command == "full-backup":
         return overview.full_backup(address, options.name, options.timeout, waits=not options.no_wait)
     if options.command == "restore" and options.at is None:

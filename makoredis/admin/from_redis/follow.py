@@ -11,6 +11,7 @@ import signal
 import sys
 import tempfile
 from contextlib import closing
+from dataclasses import replace
 from pathlib import Path
 from types import FrameType
 
@@ -35,14 +36,18 @@ def main(arguments: list[str]) -> int:
     def run() -> str:
         password, tls = os.environ.get("REDISCLI_AUTH", ""), tls_of(options, "source-")
         source, target = Address(host, port, options.source_user, password, tls), address_of(options)
+        if options.users and not target.logs_in and source.user == target.user:  # it is about to get that password
+            target = replace(target, password=source.password)
+        replaces, verifies = options.replace, options.verify
         with tempfile.TemporaryDirectory(prefix="makoredis-", dir=options.folder) as folder:
-            follower: Follower | following.Following
-            if following.is_meant(source, target):
-                tempfile.tempdir = options.folder
-                follower = following.Following(source, target, Path(folder), options.node_log_max)
-            else:
-                follower = Follower(source, target, Path(folder))
-            return follower.run(replaces=options.replace, verifies=options.verify)
+            if not (options.resume_only or following.is_meant(source, target)):
+                if options.users:
+                    raise Failed(f"--users needs a makoredis as the source, and {source.place} does not respond as one")
+                return Follower(source, target, Path(folder)).run(replaces=replaces, verifies=verifies)
+            tempfile.tempdir = options.folder
+            copy = following.Following(source, target, Path(folder), options.node_log_max, copies_users=options.users)
+            with closing(copy):
+                return copy.run(replaces=replaces, verifies=verifies, only_resumes=options.resume_only)
 
     return carry_out(run, address_text(host, port) if port else host)
 
@@ -57,8 +62,13 @@ def _parser() -> argparse.ArgumentParser:
     parser.add_argument("--source-user", default="default", help="ACL user on the source; password: $REDISCLI_AUTH")
     folder = "directory for the temporary copy of the data (default: the system's)"
     parser.add_argument("--folder", type=directory, help=folder)
-    replace = "overwrite existing keys; from a makoredis, delete all data first unless the standby can resume"
-    parser.add_argument("--replace", action="store_true", help=replace)
+    start = parser.add_mutually_exclusive_group()
+    overwrite = "overwrite existing keys; from a makoredis, delete all data first unless the standby can resume"
+    start.add_argument("--replace", action="store_true", help=overwrite)
+    resume = "never begin a copy, but wait until the target is a standby; for a service that is always restarted"
+    start.add_argument("--resume-only", action="store_true", help=resume)
+    users = "give the standby a makoredis source's users and passwords, and delete its others"
+    parser.add_argument("--users", action="store_true", help=users)
     bound = "how much log each node of a makoredis source keeps for the standby (default: 1gb)"
     parser.add_argument("--node-log-max", type=size, default="1gb", metavar="BYTES", help=bound)
     parser.add_argument("--verify", action="store_true", help="compare all values with the source at the end")

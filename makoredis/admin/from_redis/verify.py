@@ -82,9 +82,9 @@ def _difference(entry: Entry, payload: Reply, deadline_ms: Reply, compared: Call
     for reply in (payload, deadline_ms):
         if isinstance(reply, Error):
             raise Refused(error_text(reply))
-    if not isinstance(payload, bytes) or not isinstance(deadline_ms, int):
-        return "missing"
     now_ms = time.time_ns() // 1_000_000
+    if not isinstance(payload, bytes) or not isinstance(deadline_ms, int):
+        return "" if _has_expired(entry, now_ms) else "missing"
     value, original = (_without_expired_fields(each, now_ms) for each in (restore(payload), entry.value))
     if _content(value) != _content(original):
         return "different value"
@@ -92,6 +92,12 @@ def _difference(entry: Entry, payload: Reply, deadline_ms: Reply, compared: Call
         return "different expiry time"
     ours, theirs = ({field: compared(at) for field, at in field_deadlines(v).items()} for v in (value, original))
     return "" if ours == theirs else "different expiry times of fields"
+
+
+def _has_expired(entry: Entry, now_ms: int) -> bool:
+    """A standby hides such a key."""
+    fields = [at for at in field_deadlines(entry.value).values() if at <= now_ms]
+    return 0 < entry.deadline_ms <= now_ms or 0 < len(fields) == len(entry.value)
 
 
 def _without_expired_fields(value: Value, now_ms: int) -> Value:

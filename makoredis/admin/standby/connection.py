@@ -4,9 +4,9 @@ import secrets
 import socket
 import time
 from collections import deque
-from collections.abc import Callable
+from collections.abc import Callable, Collection, Iterator
 from contextlib import closing, suppress
-from typing import Any, cast
+from typing import Any, TypeVar, cast
 
 from makoredis.admin.archive.archive import report
 from makoredis.admin.archive.nodes import REFUSALS, Link
@@ -18,12 +18,25 @@ REPLY_SECONDS = 5.0
 """Then the next node is tried."""
 RETRY_SECONDS = 0.2
 
+T = TypeVar("T")
 decode_role: Callable[[bytes], Role] = wire_decoder(Role)
 
 
 class Fenced(Failed):
     def __init__(self) -> None:
         super().__init__("the standby was promoted, or another process has taken over")
+
+
+def retried(attempt: Callable[[], T], patience_seconds: float) -> T:
+    """Repeats an attempt while it raises Refused, until the patience is over."""
+    deadline = time.monotonic() + patience_seconds
+    while True:
+        try:
+            return attempt()
+        except Refused:
+            if time.monotonic() >= deadline:
+                raise
+        time.sleep(RETRY_SECONDS)
 
 
 class Standby:
@@ -35,9 +48,32 @@ class Standby:
         self._members = deque([seed])
         self._token = b""
         """With which new connections may write."""
+        self._nodes: dict[str, int] = {}
+        """The ids of the members that have responded, by address."""
         with closing(Wire(seed, patience_seconds)):  # a wrong address or password is not retried
             self.role = decode_role(self._ask(b"GET"))
         self.find_members()
+
+    def refresh(self) -> None:
+        """Reads the role again, and gives up the right to write."""
+        self._token = b""
+        self.role = decode_role(self._ask(b"GET"))
+
+    @property
+    def members(self) -> list[Address]:
+        return list(self._members.copy())
+
+    def member_roles(self, but: Collection[int]) -> Iterator[Role]:
+        """Yields the role as each member that responds has it, except for the nodes with these ids."""
+        self.find_members()
+        for address in self.members:
+            with suppress(Refused, OSError):
+                if self._nodes.get(address.place) not in but:
+                    sock, reply = _open(address, (b"GET",))
+                    sock.close()
+                    if (role := decode_role(reply)).ids[:1] == self.role.ids[:1]:
+                        self._nodes[address.place] = role.node
+                        yield role
 
     @property
     def mark(self) -> Mark:
@@ -65,9 +101,27 @@ class Standby:
         """With a new token, which fences all earlier connections."""
         old = b"" if self.role.mark is None else self.role.mark.token
         mark = None if mark is None else changed(mark, token=secrets.token_hex(8).encode())
-        self._token = b""
-        self._ask(b"SET", old, b"" if mark is None else wire_encode(mark))
-        self.role, self._token = changed(self.role, mark=mark), b"" if mark is None else mark.token
+        token, self._token = b"" if mark is None else mark.token, b""
+        while True:  # it is dropped if it overlaps with another change; then the next attempt is fenced, or succeeds
+            self._ask(b"SET", old, b"" if mark is None else wire_encode(mark))
+            role = decode_role(self._ask(b"GET"))
+            if token == (b"" if role.mark is None else role.mark.token):
+                break
+        self.role, self._token = role, token
+
+    def note_users(self, differences: str) -> None:
+        """Stores how the users differ, for a promotion without the source. The token stays."""
+        mark = self.role.mark
+        if mark is not None and mark.token == self._token and mark.user_differences != differences:
+            noted = changed(mark, user_differences=differences)
+            self._ask(b"SET", mark.token, wire_encode(noted))
+            if self.role.mark is mark:
+                self.role = changed(self.role, mark=noted)
+
+    def forget_source(self) -> None:
+        """Ends the hold from when the source was this cluster's standby. Version 0.4.0 cannot."""
+        with suppress(Failed):
+            self._ask(b"FORGET", self.mark.token)
 
     def connect(self) -> socket.socket:
         return self._first_to_respond((b"ATTACH", self._token) if self._token else (b"GET",))[0]

@@ -14,6 +14,7 @@ from makoredis.admin.from_redis.verify import verify
 from makoredis.admin.loader.load import Existing, Load
 from makoredis.admin.loader.target import Target
 from makoredis.admin.standby.connection import Standby
+from makoredis.admin.standby.users import Users
 from makoredis.admin.standby.writer import Writer
 from makoredis.base.record import changed
 from makoredis.data.config import DataConfig
@@ -21,7 +22,7 @@ from makoredis.data.rdb.file import Entry, FileWriter
 from makoredis.server.transfer.standby import POSITION_KEY, Mark
 
 
-def copy(feed: Feed, standby: Standby, mark: Mark, *, replaces: bool) -> int:
+def copy(feed: Feed, standby: Standby, mark: Mark, users: Users, *, replaces: bool) -> int:
     """Returns the number of keys. The target is unchanged unless it can take them. Raises: Failed, Refused, OSError."""
     with closing(Target(standby.address, standby.patience_seconds)) as target:
         _check_empty(target, replaces=replaces)
@@ -37,11 +38,10 @@ def copy(feed: Feed, standby: Standby, mark: Mark, *, replaces: bool) -> int:
             ]
             load.inspect(_entries(snapshot))
             load.check([*commands, (b"SET", POSITION_KEY, b"")])
-            if load.eviction_warning:
-                raise Failed(load.eviction_warning)
             _check_empty(target, replaces=replaces)  # clients may have written during a long download
             standby.set_mark(changed(mark, is_copying=True))
             target.close()  # the next connection may write
+            users.copy()  # before there is data to protect
             for words in commands:
                 target.ask(*words)
             load.write(request for entry in _entries(snapshot) for request in load.requests_of(entry))
@@ -75,15 +75,17 @@ def _entries(snapshot: Snapshot) -> Iterator[Entry]:
 
 def compare(snapshot: Snapshot, standby: Standby, path: Path) -> int:
     """With a standby that is at the snapshot's moment. Returns the number of keys. Raises: Failed, Refused, OSError."""
+    count = 0
     with path.open("wb") as file:
         writer = FileWriter(file, DataConfig(), True)
         for source in snapshot.definitions.libraries.values():
             writer.library(source)
         for entry in _entries(snapshot):
             writer.put(entry.db, entry.key, entry.value, entry.deadline_ms)
+            count += 1
         writer.finish()
     with closing(Target(standby.address, standby.patience_seconds)) as target:
-        count = verify(target.wire(), path, has_exact_deadlines=True, allows_other_keys=True)
-        if others := sum(database_sizes(target.wire()).values()) - 1 - count:  # one is the position
-            raise Failed(f"the copy has {others:,} keys that the source does not have")
+        verify(target.wire(), path, has_exact_deadlines=True, allows_other_keys=True)
+        if (size := sum(database_sizes(target.wire()).values()) - 1) != count:  # one is the position
+            raise Failed(f"the copy has {size:,} keys, and the source {count:,}")
     return count

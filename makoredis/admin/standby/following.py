@@ -8,7 +8,6 @@ import signal
 import sys
 import time
 from contextlib import closing, suppress
-from dataclasses import replace
 from math import inf
 from pathlib import Path
 from types import FrameType
@@ -21,17 +20,22 @@ from makoredis.admin.common.progress import Progress
 from makoredis.admin.common.wire import Address, Failed, Refused, Wire, plain
 from makoredis.admin.feed.feed import Feed, Lost, Subscription, Unreachable
 from makoredis.admin.standby import copying
-from makoredis.admin.standby.connection import REPLY_SECONDS, Standby, decode_role
-from makoredis.admin.standby.promotion import promote
+from makoredis.admin.standby.catching_up import apply_up_to, later_commands, open_feed, places_of, resume
+from makoredis.admin.standby.connection import REPLY_SECONDS, Fenced, Standby, decode_role
+from makoredis.admin.standby.promotion import promote, user_lines
+from makoredis.admin.standby.users import Users
 from makoredis.admin.standby.writer import Writer
-from makoredis.base.addresses import read_address
-from makoredis.server.transfer.standby import POSITION_KEY, Mark, Role
+from makoredis.server.transfer.standby import Mark, Role, consumer_of
 from resp.replies import Error
 
 PATIENCE_SECONDS = 60.0
 """For either cluster during the full copy and the promotion. In between there is no limit."""
 CATCH_UP_SECONDS = 10.0
 """After Ctrl-C, the source may make no progress for so long."""
+WATCH_SECONDS = 1.0
+"""After the promotion, the source is watched that long for writes. It is also the pace of `--resume-only`."""
+_EXPIRIES = ("DEL", "HDEL", "SELECT")
+"""A source without clients still sends these."""
 _OF_MAKOREDIS = re.compile(rb"LOADING|NOPERM.*'mako\|").match
 """A Redis says first that it does not know the command."""
 
@@ -64,33 +68,40 @@ def _standby_status(source: Address) -> dict[str, Any] | None:
 class Following:
     """From one cluster to another. Methods raise Failed, Refused and OSError."""
 
-    def __init__(self, source: Address, target: Address, folder: Path, log_bytes: int) -> None:
+    def __init__(
+        self, source: Address, target: Address, folder: Path, log_bytes: int, *, copies_users: bool = False
+    ) -> None:
         self._source = source
+        self._log_bytes = log_bytes
         self._folder = folder
         self._standby = standby = Standby(target, PATIENCE_SECONDS)
         mark = standby.role.mark
-        self._consumer = f"standby-{standby.role.ids[0][:8]}" if mark is None else mark.consumer
-        self._subscription = Subscription(self._consumer, log_bytes=log_bytes, hidden=POSITION_KEY)
+        self._consumer = consumer_of(standby.role.ids[0]) if mark is None else mark.consumer
+        self._users = Users(source, standby, follows=copies_users)
         self._feed = self._new_feed()
         self._progress = Progress(sys.stderr, 0)
         self._is_following = False
         """While true, SIGINT asks for the promotion; at any other time it interrupts."""
 
     def _new_feed(self) -> Feed:
-        return Feed(self._source, self._subscription, PATIENCE_SECONDS, report)
+        return open_feed(self._source, self._consumer, self._log_bytes, PATIENCE_SECONDS)
 
-    def run(self, *, replaces: bool, verifies: bool) -> str:
+    def run(self, *, replaces: bool, verifies: bool, only_resumes: bool = False) -> str:
         """Returns what was done, when it was told to stop."""
         for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
             if number != signal.SIGHUP or signal.getsignal(number) is not signal.SIG_IGN:
                 signal.signal(number, self._on_signal)
         try:
+            if only_resumes:
+                self._await_role()
             with closing(self._begin(replaces=replaces)) as writer:
-                self._follow(writer)
+                with self._users.kept_current():
+                    self._follow(writer)
                 verified = self._catch_up(writer, verifies=verifies)
+                self._users.copy()
         except (Stopped, KeyboardInterrupt) as stop:
             mark = self._standby.role.mark
-            if mark is None or mark.is_copying:
+            if (mark is None or mark.is_copying) and not only_resumes:
                 raise Failed("interrupted before the copy was complete; run the command again") from None
             text = "the standby is not promoted, and the same command resumes"
             if isinstance(stop, KeyboardInterrupt):
@@ -98,15 +109,36 @@ class Following:
             return f"stopped; {text}"
         except Lost as lost:
             raise Failed(f"{lost.reason}; --replace deletes the standby's data and copies the source again") from None
+        except Fenced:
+            self._retire_if_promoted()
+            raise
         finally:
             self._progress.end()
-            self._feed.close()
         for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
             signal.signal(number, signal.SIG_IGN)
         ts = promote(self._standby)
+        self._warn_of_writers()
         self._feed.retire()
         copied = f"every write that was acknowledged before Ctrl-C was copied, up to {moment_text(ts)}{verified}"
-        return f"{writer.writes:,} writes of {self._source.place} replicated; {copied}; the standby is promoted"
+        text = f"{writer.writes:,} writes of {self._source.place} replicated; {copied}; the standby is promoted"
+        return "\n".join([text, *user_lines(self._users.differences)])
+
+    def close(self) -> None:
+        self._feed.close()
+        self._users.close()
+
+    def _retire_if_promoted(self) -> None:
+        role = _role_of(self._standby.seed)
+        if role is not None and role.mark is None:
+            self._feed.retire()
+
+    def _warn_of_writers(self) -> None:
+        time.sleep(WATCH_SECONDS)
+        with suppress(Failed, Refused):
+            if count := sum(command[0] not in _EXPIRIES for command in later_commands(self._feed)):
+                lost = f"{count:,} writes since Ctrl-C were not copied, and both clusters take writes now"
+                remedy = "stop its clients; `makoctl switchover` would have made it refuse them"
+                report("warning", f"{self._source.place} is still written to: {lost}; {remedy}")
 
     def _on_signal(self, number: int, frame: FrameType | None) -> None:
         if number != signal.SIGINT:
@@ -117,14 +149,41 @@ class Following:
 
     # -- the start
 
+    def _await_role(self) -> None:
+        """Waits until the target is a standby with a complete copy, and no switchover is under way."""
+        standby, is_told = self._standby, False
+        while True:
+            mark = standby.role.mark
+            if mark is not None and not (mark.is_copying or mark.is_switching or self._is_source_our_standby()):
+                self._consumer = mark.consumer
+                self._feed = self._new_feed()
+                return
+            if not is_told:
+                print(f"waiting until {standby.seed.place} is a standby that can resume", flush=True)
+            is_told = True
+            time.sleep(WATCH_SECONDS)
+            standby.refresh()
+
+    def _is_source_our_standby(self) -> bool:
+        status = _standby_status(self._source)
+        return status is not None and bool(status["source_history"].endswith(tuple(self._standby.role.ids)))
+
     def _begin(self, *, replaces: bool) -> Writer:
         mark, name = self._standby.role.mark, self._source.place
+        if self._is_source_our_standby():
+            remedy = "promote it first" if mark is None else "repeat `makoctl switchover`, which is not finished"
+            raise Failed(f"{name} is a standby of {self._standby.seed.place}; {remedy}")
+        if mark is not None and mark.is_switching and not replaces:
+            remedy = "repeat it, or cancel it with `makoctl promote-standby`"
+            raise Failed(f"{self._standby.seed.place} is the source of an unfinished switchover; {remedy}")
+        self._users.check()
         if mark is not None:
             self._standby.set_mark(mark)
-        if mark is not None and not mark.is_copying:
+        if mark is not None and not (mark.is_copying or mark.is_switching):
             writer = self._new_writer()
             try:
-                self._resume(writer)
+                self._feed.patience_seconds = inf
+                resume(self._feed, self._source, writer)
             except Lost as lost:
                 writer.close()
                 if not replaces:
@@ -141,6 +200,8 @@ class Following:
         return writer
 
     def _announce(self, text: str) -> None:
+        self._standby.forget_source()
+        self._users.update()
         self._is_following, self._feed.patience_seconds = True, inf
         print(f"{text} until Ctrl-C, which promotes the standby", flush=True)
 
@@ -148,17 +209,6 @@ class Following:
         writer = Writer(self._standby, inf)
         writer.take_over()
         return writer
-
-    def _resume(self, writer: Writer) -> None:
-        if not writer.position:
-            raise Lost("the standby has no position")
-        places = map(read_address, writer.places)
-        self._feed.add_members(replace(self._source, host=host, port=port) for host, port in places)
-        self._feed.patience_seconds = inf
-        try:
-            self._feed.start(writer.position)
-        except ValueError as error:
-            raise Lost(str(error)) from None
 
     def _copy(self, *, replaces: bool) -> int:
         standby, feed, name = self._standby, self._feed, self._source.place
@@ -168,11 +218,9 @@ class Following:
             raise Failed(f"{name} and {standby.seed.place} are the same cluster")
         if of_source is not None and of_source["is_copying"]:
             raise Failed(f"{name} is a standby without a complete copy")
-        if of_source is not None and of_source["source_history"].endswith(ids):
-            raise Failed(f"{name} is a standby of {standby.seed.place}; promote it first")
         mark = Mark(b"", name, history, self._consumer, standby.role.databases - 1, True)
         try:
-            return copying.copy(feed, standby, mark, replaces=replaces)
+            return copying.copy(feed, standby, mark, self._users, replaces=replaces)
         except BaseException:
             if standby.role.mark is None or standby.role.mark.is_copying:
                 feed.retire()
@@ -186,7 +234,7 @@ class Following:
             if time.monotonic() >= members_due:
                 members_due = time.monotonic() + MEMBERS_SECONDS
                 self._standby.find_members()
-                writer.places = [each.place for each in self._feed.members() if each.port]
+                writer.places = places_of(self._feed)
             writer.apply(self._feed.poll())
             self._progress.show(0, f"{writer.writes:,} writes, complete up to {moment_text(self._feed.ts)}")
 
@@ -196,27 +244,16 @@ class Following:
         self._feed.patience_seconds = CATCH_UP_SECONDS
         try:
             if not verifies:
-                self._apply_up_to(writer, self._feed.present_ts())
+                apply_up_to(self._feed, writer, self._feed.present_ts())
                 return ""
             with closing(Feed(self._source, Subscription(), CATCH_UP_SECONDS, report)) as second:
                 second.add_members(self._feed.members())
                 second.start(None)
                 with second.snapshot() as snapshot:
-                    self._apply_up_to(writer, second.ts)
+                    apply_up_to(self._feed, writer, second.ts)
                     count = copying.compare(snapshot, self._standby, self._folder / "keys.rdb")
                 second.retire()
             return f"; {count:,} keys verified"
         except Unreachable as error:
             remedy = "if the source is lost, run `makoctl promote-standby`"
             raise Failed(f"{self._source.place}: {error}; the standby is not promoted; {remedy}") from None
-
-    def _apply_up_to(self, writer: Writer, ts: int) -> None:
-        feed, deadline = self._feed, time.monotonic() + CATCH_UP_SECONDS
-        while feed.ts < ts:
-            before = feed.ts
-            writer.apply(feed.poll(until_ts=ts))
-            if feed.ts > before:
-                deadline = time.monotonic() + CATCH_UP_SECONDS
-            elif time.monotonic() > deadline:
-                raise Unreachable("some shard has no majority")
-        writer.commit([], feed.position)

@@ -3,12 +3,13 @@
 from contextlib import closing
 
 from makoredis.admin.archive.moments import moment_text
-from makoredis.admin.common.wire import Address, Failed
+from makoredis.admin.common.wire import Address, Failed, Refused, error_text
 from makoredis.admin.ctl.backup_tool import Outcome
 from makoredis.admin.loader.target import Target
 from makoredis.admin.standby.connection import Standby
 from makoredis.admin.standby.writer import Writer
 from makoredis.server.transfer.standby import POSITION_KEY, ts_of
+from resp.replies import Error, Reply
 
 
 def run(address: Address, patience_seconds: float, *, is_forced: bool) -> Outcome:
@@ -17,13 +18,25 @@ def run(address: Address, patience_seconds: float, *, is_forced: bool) -> Outcom
     mark = standby.role.mark
     if mark is None:
         raise Failed(f"{address.place} is not a standby")
-    if not is_forced and (mark.is_copying or not _send(standby, mark.database, b"EXISTS")):
+    if mark.is_switching:
+        promote(standby)
+        text = f"the switchover to {mark.source} is cancelled; this cluster takes writes again, and has lost none"
+        return {"source": mark.source, "complete_up_to": None, "user_differences": None, "text": text}
+    if not is_forced and (mark.is_copying or not stored_position(standby, mark.database)):
         raise Failed(f"the standby has no complete copy of {mark.source}; --force promotes it with what it has")
     ts = promote(standby)
     has = f"every transaction of {mark.source} up to {moment_text(ts)}" if ts else "an incomplete copy"
     retire = f"if the source returns, keep clients from it, and run `makoctl each MAKO ARCHIVE FORGET {mark.consumer}`"
-    text = f"promoted, with {has}\n{retire} there"
-    return {"source": mark.source, "complete_up_to": moment_text(ts) if ts else None, "text": text}
+    return {
+        "source": mark.source,
+        "complete_up_to": moment_text(ts) if ts else None,
+        "user_differences": mark.user_differences or None,
+        "text": "\n".join([f"promoted, with {has}", f"{retire} there", *user_lines(mark.user_differences)]),
+    }
+
+
+def user_lines(differences: str) -> list[str]:
+    return [f"warning: its users differed from the source's when last compared: {differences}"] if differences else []
 
 
 def promote(standby: Standby) -> int:
@@ -33,13 +46,25 @@ def promote(standby: Standby) -> int:
     with closing(Writer(standby, standby.patience_seconds)) as writer:
         writer.take_over()
     standby.set_mark(None)
-    _send(standby, mark.database, b"DEL")
+    delete_position(standby, mark.database)
     return 0 if mark.is_copying else ts_of(writer.position.encode())
 
 
-def _send(standby: Standby, database: int, name: bytes) -> bool:
+def stored_position(standby: Standby, database: int) -> str:
+    """Returns an empty text if there is none. Raises: Failed, Refused."""
+    value = _send(standby, database, b"GET")
+    if isinstance(value, Error):
+        raise Refused(f"{standby.seed.place}: {error_text(value)}")
+    return value.decode("latin-1").partition(" ")[0] if isinstance(value, bytes) else ""
+
+
+def delete_position(standby: Standby, database: int) -> None:
+    _send(standby, database, b"DEL")
+
+
+def _send(standby: Standby, database: int, name: bytes) -> Reply:
     with closing(Target(standby.address, standby.patience_seconds)) as target:
-        return target.send([(database, (name, POSITION_KEY))]) == [1]
+        return target.send([(database, (name, POSITION_KEY))])[0]
 
 
 def status_lines(status: Outcome) -> list[str]:
@@ -48,6 +73,8 @@ def status_lines(status: Outcome) -> list[str]:
     if shown is None:
         return []
     state = "copying" if shown["is_copying"] else "no complete copy"
+    if shown.get("is_switching"):
+        state = "the switchover is not finished; repeat `makoctl switchover`, or cancel it with `promote-standby` here"
     if shown["complete_ts"]:
         state = f"{shown['lag_ms'] / 1000:,.1f} s behind, complete up to {moment_text(shown['complete_ts'])}"
-    return [f"standby of {shown['source']}: {state}"]
+    return [f"standby of {shown['source']}: {state}", *user_lines(shown.get("user_differences") or "")]

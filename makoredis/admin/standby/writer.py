@@ -148,7 +148,7 @@ class Writer:
     def _connection(self) -> Wire:
         if self._wire is None:
             self._wire = Wire(self._standby.address, self._timeout_seconds)
-            self._wire.ask_all([(b"MAKO", b"RESTORE")])
+            self._wire.ask_all([(b"MAKO", b"RESTORE", b"OVERCOMMIT")])
         self._wire.set_timeout(self._timeout_seconds)
         return self._wire
 
@@ -175,7 +175,7 @@ class Writer:
             return False
         for words, reply in zip(block, executed):
             if isinstance(reply, Error):
-                self._give_up(f"{words[0].decode()} {shown(b''.join(words[1:2]))}: {error_text(reply)}")
+                self.give_up(f"{words[0].decode()} {shown(b''.join(words[1:2]))}: {error_text(reply)}")
         self._stored = value
         return True
 
@@ -198,8 +198,8 @@ class Writer:
         remedy = f"{errors[0]}; run `makoctl rebalance --only SHARD` there" if errors else "they are being migrated"
         return f"the keys of this transaction have to be in one shard: {remedy}"
 
-    def _give_up(self, reason: str) -> None:
-        """The rest of the transaction has taken effect. Without its position, the copy counts as incomplete."""
+    def give_up(self, reason: str) -> None:
+        """Deletes the position of a copy that is wrong, so that it counts as incomplete. Raises: Failed."""
         self._repeat(lambda: bool(_check(self._connection().ask_all([self._select, (b"DEL", POSITION_KEY)]))))
         raise Failed(f"the standby differs from its source now: {reason}; follow again with --replace")
 

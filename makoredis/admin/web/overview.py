@@ -75,6 +75,8 @@ class Layout:
     """The nodes that are at `maxmemory` and can evict nothing."""
     repairs: list[str] = field(default_factory=list)
     """A sentence on each node that is damaged or being repaired."""
+    standby_of: str = ""
+    standby_problem: str = ""
 
     def voters_wanted(self, shard: int) -> int:
         if shard and self.replication_factor and not self.is_standalone:
@@ -101,6 +103,7 @@ def overview(layout: Layout, states: States) -> Facts:
         "is_balancing": layout.is_balancing,
         "feature_level": layout.feature_level,
         "upgrade_reminder": layout.upgrade_reminder,
+        "standby_of": layout.standby_of,
         "verdict": verdict,
         "reasons": reasons or ["all nodes are up, and every shard has a leader and all its replicas"],
         "nodes": nodes,
@@ -251,7 +254,9 @@ def _defects(layout: Layout, nodes: list[Facts], shards: list[Facts], states: St
     yield from layout.repairs
     if ids := [node["id"] for node in nodes if node["is_disk_full"]]:
         yield f"the disk is full on {_names('node', ids)}"
-    if layout.out_of_memory:
+    if layout.standby_problem:
+        yield layout.standby_problem
+    if layout.out_of_memory and not layout.standby_of:
         yield f"writes are refused, because the data is at maxmemory on {_names('node', layout.out_of_memory)}"
     if ids := sorted({node for state in states.values() for node in state.refused_clocks} - states.keys()):
         yield f"the clock is too far ahead on {_names('node', ids)}"

@@ -114,6 +114,8 @@ def layout(server: Server) -> Layout:
         repairs=node.repairs.problems(),
         feature_level=node.levels.active,
         upgrade_reminder=Versions(node).reminder(),
+        standby_of="" if server.standby.mark is None else server.standby.mark.source,
+        standby_problem=server.standby.problem(),
         out_of_memory=server.eviction.pressure.full_nodes(),
     )
 

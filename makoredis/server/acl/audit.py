@@ -214,6 +214,8 @@ def event_of(route: Route, argv: list[bytes]) -> str:
         return ""
     if name == "FUNCTION|LIST":  # `makoredis export` of every release begins with it, and then only reads keys
         return "export" if any(word.upper() == b"WITHCODE" for word in argv[2:]) else ""
+    if name == "MAKO|STANDBY" and argv[2].upper() == b"SET" and argv[4:] == [b""]:
+        return "promotion"
     if name == "FT.CONFIG":
         return "parameters" if argv[1].upper() == b"SET" else ""
     is_read = name in _READS and (name != "ACL|LOG" or argv[-1].upper() != b"RESET")

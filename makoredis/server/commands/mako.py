@@ -40,6 +40,7 @@ from makoredis.consensus.core import ChangeRefused, Status
 from makoredis.consensus.types import Configuration
 from makoredis.placement.model import SETTABLE, Placement
 from makoredis.placement.planner import check_removal, even_leaders, healing, outlook, plan
+from makoredis.server.commands.replication import users_to_compare
 from makoredis.server.info.cluster import reaches, warnings
 from makoredis.server.info.placement import PlacementView, leavers
 from makoredis.server.info.shards import member_status, shards_status
@@ -59,6 +60,8 @@ _PROGRESS = b"PROGRESS"
 
 @session_command("MAKO|STATUS", "Returns the members of the cluster, their roles and their replication lag.")
 def mako_status(server: "Server", session: Session, *options: bytes) -> Reply:
+    if len(options) == 1 and options[0].upper() == b"USERS":
+        return users_to_compare(server, session)
     if options and (len(options) > 1 or options[0].upper() != b"LOCAL"):
         raise SYNTAX_ERROR
     main = server.node.main_group()

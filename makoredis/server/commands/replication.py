@@ -6,15 +6,18 @@ import msgspec
 
 from makoredis.base.errors import ClientError, printable
 from makoredis.base.levels import STANDBY as STANDBY_LEVEL
-from makoredis.base.record import wire_encode
+from makoredis.base.levels import SWITCHOVER
+from makoredis.base.record import changed, wire_encode
 from makoredis.commands.arguments import INT64_MAX, NOT_POSITIVE, SYNTAX_ERROR, int64, ranged, timeout_in_ms
+from makoredis.commands.table import TABLE
+from makoredis.server.acl.control import user_name
 from makoredis.server.info.cluster import is_slave
 from makoredis.server.lookup.routes import NO_REPLY, session_command
 from makoredis.server.request.waits import Waiting
 from makoredis.server.sessions.session import Session, Wait
-from makoredis.server.state.standby import STANDBY
+from makoredis.server.state.standby import NOT_PROMOTED, STANDBY
 from makoredis.server.transfer.full_copy import COPIES_MAX, FullCopies, FullCopy
-from makoredis.server.transfer.standby import FENCED, Role, decode_mark
+from makoredis.server.transfer.standby import FENCED, Role, consumer_of, decode_mark
 from makoredis.storage.disk import Durability
 from resp.replies import OK, Reply
 
@@ -55,6 +58,8 @@ def _wait(server: "Server", session: Session, replicas: int, timeout: bytes, *, 
 @session_command("REPLICAOF", "Configures a server as replica of another, or promotes it to a master.")
 def replicaof(server: "Server", session: Session, host: bytes, port: bytes) -> Reply:
     if (host.lower(), port.lower()) == (b"no", b"one"):
+        if server.standby.mark is not None:
+            raise NOT_PROMOTED
         if is_slave(server, session):
             raise ClientError("ERR REPLICAOF NO ONE does not promote a follower: the replicas elect their leader")
         return OK
@@ -122,19 +127,27 @@ def mako_standby(server: "Server", session: Session, action: bytes, *words: byte
     server.node.levels.require(STANDBY_LEVEL, "MAKO STANDBY")
     form = action.upper(), len(words)
     if form == (b"GET", 0):
-        identity = server.node.identity
-        ids = [each for each in (identity.cluster_id, identity.directory_id) if each]
-        return wire_encode(Role(server.standby.mark, ids, server.config.databases))
+        node = server.node
+        ids = [each for each in (node.identity.cluster_id, node.identity.directory_id) if each]
+        members = sorted(map(int, node.metadata.core.status().configuration.members()))
+        facts = server.config.databases, node.levels.active, node.settings.id, members
+        return wire_encode(Role(server.standby.mark, ids, *facts))
     if form == (b"ATTACH", 1):
         server.standby.attach(session, words[0])
         return OK
+    if form == (b"FORGET", 1):  # the source may have been this cluster's standby
+        return int(server.archives.forget(consumer_of(server.standby.checked_mark(words[0]).history)))
     if form == (b"SET", 2):
         return _set_mark(server, session, *words)
-    raise ClientError("ERR syntax error: MAKO STANDBY GET | SET token mark | ATTACH token")
+    raise ClientError("ERR syntax error: MAKO STANDBY GET | SET token mark | ATTACH token | FORGET token")
 
 
 def _set_mark(server: "Server", session: Session, token: bytes, encoded: bytes) -> Reply:
-    """Replaces the mark that has a token. Empty words stand for no mark. A repeat succeeds."""
+    """Replaces the mark that has a token. Empty words stand for no mark. A repeat succeeds.
+
+    A node submits its edits until they are committed, also after a restart. So the metadata leader compares again, and
+    the tool reads the mark back.
+    """
     local, present = server.settings.local, server.standby.mark
     try:
         if encoded and not 0 <= decode_mark(encoded).database < server.config.databases:
@@ -143,4 +156,31 @@ def _set_mark(server: "Server", session: Session, token: bytes, encoded: bytes) 
         raise ClientError("ERR invalid standby mark") from None
     if token != (b"" if present is None else present.token) and encoded != local.standby_mark():
         raise ClientError(FENCED)
-    return server.settings.replicate(session, local.edits({STANDBY: [encoded] if encoded else None}), OK)
+    edits = local.edits({STANDBY: [encoded] if encoded else None})
+    if server.node.is_replicated and server.node.levels.active >= SWITCHOVER:
+        edits = [changed(edit, seen_version=local.committed.version) for edit in edits]
+    return server.settings.replicate(session, edits, OK)
+
+
+def users_to_compare(server: "Server", session: Session) -> Reply:
+    """MAKO STATUS USERS returns the caller's name, whether password hashes are shown, and each user's name and rules.
+
+    Only the metadata leader replies, because another node may still have a deleted user. The hashes need the right to
+    ACL LIST; without it, `#` stands for a user's passwords.
+    """
+
+    def permits(name: str) -> bool:
+        return server.acl.permits(session.user, TABLE[name], name.encode().split(b"|"))
+
+    server.node.levels.require(SWITCHOVER, "MAKO STATUS USERS")
+    has_hashes = permits("ACL|LIST")
+    if not (has_hashes or permits("MAKO|ARCHIVE") or permits("MAKO|STANDBY")):
+        raise ClientError("NOPERM MAKO STATUS USERS also needs +acl|list, +mako|archive or +mako|standby")
+    is_current = server.node.metadata.is_settled() and server.settings.answered == server.settings.asked
+    if server.node.is_replicated and not is_current:
+        raise ClientError("TRYAGAIN this node does not lead the metadata group")
+    users: list[Reply] = [
+        [name, *(user.rules() if has_hashes else [*user.flags(), *[b"#"] * bool(user.passwords), *user.permissions()])]
+        for name, user in sorted(server.acl.users.items())
+    ]
+    return [user_name(session), int(has_hashes), users]

@@ -2,7 +2,8 @@
 
 The master is called as the cluster (`cluster` in the configuration file). Nodes that lead no shard are replicas,
 and so are the replica ports of the others. All nodes are sentinels: they elect a leader among themselves, whatever
-their clients think of them.
+their clients think of them. A standby has no master, so a client that lists the nodes of both clusters goes on to the
+source's.
 """
 
 from functools import partial
@@ -18,6 +19,7 @@ from makoredis.server.commands.cluster import node_name
 from makoredis.server.commands.mako import mako_transfer
 from makoredis.server.lookup.routes import NO_REPLY, session_command
 from makoredis.server.sessions.session import Session
+from makoredis.server.state.standby import NOT_PROMOTED
 from makoredis.server.state.topology import alive_nodes, named_master, shown_shard, shows_cluster, summed_terms
 from resp.replies import NULL_ARRAY, Map, Reply, Simple
 
@@ -54,8 +56,11 @@ def sentinel_replicas(server: "Server", session: Session, name: bytes) -> Reply:
     _need_name(server, name)
     leader, addresses = _nodes(server, session)
     host, port = addresses.get(leader, ("?", 0)) if leader is not None else ("?", 0)
+    is_up = leader is not None
+    if server.standby.mark is not None:
+        host, port, is_up = server.standby.link()
     link: Pairs = [
-        (b"master-link-status", b"err" if leader is None else b"ok"),
+        (b"master-link-status", b"ok" if is_up else b"err"),
         (b"master-host", host.encode()),
         (b"master-port", b"%d" % port),
         (b"slave-priority", b"100"),
@@ -93,6 +98,8 @@ def sentinel_failover(server: "Server", session: Session, name: bytes) -> Reply:
     """MAKO TRANSFER of each shard that the master leads or is about to, so that it is no master afterwards."""
     _need_name(server, name)
     leader, addresses = _nodes(server, session)
+    if server.standby.mark is not None:
+        raise NOT_PROMOTED
     if leader is None:
         raise ClientError("INPROG Failover already in progress")
     node, shards = server.node, server.node.shards
@@ -137,15 +144,16 @@ def _need_name(server: "Server", name: bytes) -> None:
 
 def _nodes(server: "Server", session: Session) -> tuple[NodeId | None, dict[NodeId, tuple[str, int]]]:
     """Who leads, if anybody is known to, and where clients like this one reach each node."""
-    me = server.node.settings.id
+    me, is_standby = server.node.settings.id, server.standby.mark is not None
     if shows_cluster(server.node):
         addresses = server.node.client_addresses(has_tls=session.has_tls)
         leader = named_master(server.node)
-        return leader if leader in addresses else None, addresses
+        return leader if leader in addresses and not is_standby else None, addresses
     host, _, port = session.laddress.rpartition(":")  # which is how this client reaches it, unless there is NAT
     local = (host.strip("[]"), int(port)) if port != "0" else server.listeners.bound_address()[:2]
     own = announced(server.node.settings, server.config.table.values)
-    return me, {me: (own.host or local[0], (own.tls_port if session.has_tls else own.port) or local[1])}
+    place = own.host or local[0], (own.tls_port if session.has_tls else own.port) or local[1]
+    return None if is_standby else me, {me: place}
 
 
 def _master(server: "Server", session: Session) -> Map:
@@ -183,7 +191,7 @@ def _replicas(
     for node, (host, port) in addresses.items():
         if node in (leader, *server.node.settings.witnesses):
             continue
-        if node != shown_shard(server.node, node)[1]:
+        if server.standby.mark is not None or node != shown_shard(server.node, node)[1]:
             replicas[node] = host, port
         elif replica_port := server.node.cluster_replica_port(node, has_tls=session.has_tls):
             replicas[node] = host, replica_port

@@ -56,7 +56,8 @@ def exec_(server: "Server", session: Session, *conditions: bytes) -> Reply:
         server.conditions.standby_refusal(session, route) or server.conditions.write_refusal(route, argv)
         for route, argv in writing
     )
-    refused = session.multi_refusal or next(filter(None, refusals), None)
+    waived = server.conditions.out_of_memory_error if session.ignores_maxmemory else None
+    refused = session.multi_refusal or next((each for each in refusals if each not in (None, waived)), None)
     if refused is not None:
         server.transactions.refuse(session, queued, refused)
         return NO_REPLY

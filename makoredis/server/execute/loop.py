@@ -196,6 +196,8 @@ class Execution:
         access, nanos = self.access, list[int]()
         access.select(request.database)
         access.protocol = request.protocol
+        if access.space.config.is_standby:  # only `follow` sends write commands
+            access.is_replica = not any(route.is_write for route in request.routes)
         self._is_rare = (
             request.no_touch
             or request.switches is not None
@@ -409,7 +411,7 @@ class Execution:
         if bounds is None:
             bounds = self._bounds = Bounds(self.handlers.scripting, self.leader(), access, is_shared=self.is_shared)
             self.unnamed, bounds.awaited_shards = bounds.added, self.awaited_shards
-        was_replica, access.is_replica = access.is_replica, not self.is_write
+        was_replica, access.is_replica = access.is_replica, access.is_replica or not self.is_write
         is_void = True
         bounds.begin(request)
         try:

@@ -28,7 +28,7 @@ def replication(server: "Server", session: Session | None = None) -> Lines:
     has_tls = session is not None and session.has_tls
     shard, leader = shown_shard(server.node, server.node.settings.id)
     offset = applied_index(server.node, shard)
-    lines = _follower(server, offset, leader, has_tls) if is_slave(server, session) else _leader(server, shard, has_tls)
+    lines = _follower(server, session, offset, leader) if is_slave(server, session) else _leader(server, shard, has_tls)
     return {
         **lines,
         "master_failover_state": "no-failover",
@@ -59,7 +59,20 @@ def warnings(server: "Server") -> list[str]:
 def is_slave(server: "Server", session: Session | None) -> bool:
     """Whether this node calls itself one. At its replica port, a master is its own slave."""
     is_replica = session is not None and session.is_at_replica_port
-    return shows_cluster(server.node) and (is_replica or shown_leader(server.node) != server.node.settings.id)
+    is_follower = shows_cluster(server.node) and (is_replica or shown_leader(server.node) != server.node.settings.id)
+    return is_follower or _shows_source(server, session)
+
+
+def _shows_source(server: "Server", session: Session | None) -> bool:
+    """A standby's nodes are slaves of its source, except for cluster clients, which compare with CLUSTER NODES."""
+    return server.standby.mark is not None and not (session is not None and session.is_cluster_client)
+
+
+def _link(server: "Server", session: Session | None, leader: NodeId | None) -> tuple[str, int, bool]:
+    """Returns the host and port of a slave's master, and whether the link is up."""
+    if _shows_source(server, session):
+        return server.standby.link()
+    return *_address(server, leader, session is not None and session.has_tls), _has_link(server, leader)
 
 
 def _leader(server: "Server", shard: ShardId, has_tls: bool) -> Lines:
@@ -89,14 +102,14 @@ def _shown_peers(server: "Server", shard: ShardId) -> dict[NodeId, PeerStatus]:
     return replica.core.status().peers if replica is not None and shows_cluster(server.node) else {}
 
 
-def _follower(server: "Server", offset: int, leader: NodeId | None, has_tls: bool) -> Lines:
+def _follower(server: "Server", session: Session | None, offset: int, leader: NodeId | None) -> Lines:
     node = server.node
-    host, port = _address(server, leader, has_tls)
+    host, port, is_up = _link(server, session, leader)
     return {
         "role": "slave",
         "master_host": host,
         "master_port": port,
-        "master_link_status": "up" if _has_link(server, leader) else "down",
+        "master_link_status": "up" if is_up else "down",
         "master_last_io_seconds_ago": int(node.now() - node.inbox.heard_at) if node.inbox.heard_at else -1,
         "master_sync_in_progress": int(node.keepers.is_installing()),
         "slave_read_repl_offset": offset,
@@ -229,8 +242,8 @@ def role_reply(server: "Server", session: Session) -> Reply:
     shard, leader = shown_shard(server.node, server.node.settings.id)
     offset = applied_index(server.node, shard)
     if is_slave(server, session):
-        host, port = _address(server, leader, has_tls)
-        state = b"connected" if _has_link(server, leader) else b"connect"
+        host, port, is_up = _link(server, session, leader)
+        state = b"connected" if is_up else b"connect"
         if server.node.keepers.is_installing():
             state = b"sync"
         return [b"slave", host.encode(), port, state, offset]

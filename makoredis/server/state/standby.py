@@ -10,6 +10,7 @@ STANDBY: Final = b"standby"
 """The key of the shared setting. Its value is an encoded `transfer.standby.Mark`, or None."""
 READ_ONLY: Final = ClientError("READONLY You can't write against a read only replica.")
 COPYING: Final = ClientError("LOADING this standby has no complete copy of its source yet")
+NOT_PROMOTED: Final = ClientError("ERR this is a standby; use `makoctl switchover` or `makoctl promote-standby`")
 
 
 class StandbyRole:

@@ -254,7 +254,7 @@ class Archives:
                 return _in_parts(entries)
             if action == b"FORGET":
                 self._check_may_retire(session, argument.decode())
-                return int(self._forget(argument.decode()))
+                return int(self.forget(argument.decode()))
             if action == b"BACKUP":
                 return self._want_backup(argument.decode())
         except (msgspec.DecodeError, UnicodeDecodeError):
@@ -479,7 +479,7 @@ class Archives:
     def _next_us(self, location: str) -> int:
         return max(self._node.shards.wall_us, self._changed_us(location) + 1)
 
-    def _forget(self, name: str) -> bool:
+    def forget(self, name: str) -> bool:
         """By an archive's id or its location, or a consumer's name."""
         names = [each for each, hold in self._retention.holds.items() if name in (each, hold.location or each)]
         if len(names) > 1:

@@ -9,7 +9,7 @@ from collections.abc import Callable
 from contextlib import suppress
 
 from makoredis.base.errors import ClientError
-from makoredis.base.record import Wire, wire_decoder
+from makoredis.base.record import Wire, field, wire_decoder
 from makoredis.cluster.node import Node
 from makoredis.server.net.reactor import Reactor
 from makoredis.server.sessions.clients import ClientTable
@@ -23,6 +23,8 @@ POSITION_KEY = b"__table__::standby"
 """The feed leaves out keys with this prefix. The value begins with the position's timestamp."""
 TS_DIGITS = 16
 POLL_SECONDS = 0.5
+LAG_MS_MAX = 30_000
+"""A standby that is further behind is degraded, and shows the link to its source as down."""
 FENCED = "ERR this cluster was promoted, or another process follows its source"
 _READ_BYTES = 1 << 16
 
@@ -40,6 +42,10 @@ class Mark(Wire):
     database: int
     """Of `POSITION_KEY`."""
     is_copying: bool
+    is_switching: bool = False
+    """Whether it is the source of a switchover that has not given it a position yet."""
+    user_differences: str = ""
+    """From the source's users, when `follow` last compared them."""
 
 
 class Role(Wire):
@@ -49,9 +55,17 @@ class Role(Wire):
     ids: list[str]
     """The cluster's and the directory's. A history ends with one of them."""
     databases: int
+    level: int = 0
+    node: int = 0
+    members: list[int] = field(default_factory=list)
 
 
 decode_mark: Callable[[bytes], Mark] = wire_decoder(Mark)
+
+
+def consumer_of(history: str) -> str:
+    """Returns the name under which a source keeps its log for the cluster with this history, or this id."""
+    return f"standby-{history.rpartition('/')[2][:8]}"
 
 
 def ts_of(position: object) -> int:
@@ -89,10 +103,33 @@ class Standby:
 
     def attach(self, session: Session, token: bytes) -> None:
         """Lets a session write. Raises: ClientError."""
-        if self.mark is None or self.mark.token != token:
-            raise ClientError(FENCED)
+        self.checked_mark(token)
         role = self._conditions.standby
         role.writers = {session.id, *(role.writers & self._clients.by_id.keys())}
+
+    def checked_mark(self, token: bytes) -> Mark:
+        """Raises: ClientError unless the mark has this token."""
+        if self.mark is None or self.mark.token != token:
+            raise ClientError(FENCED)
+        return self.mark
+
+    def problem(self) -> str:
+        """Returns why a standby is degraded, or nothing."""
+        if self.mark is None:
+            return ""
+        facts, source = self.info(), self.mark.source
+        if self.mark.is_switching:
+            return f"writes are refused, because the switchover to {source} is not finished"
+        if not facts["standby_complete_ms"]:
+            return f"this standby has no complete copy of {source}"
+        behind = f"this standby is {facts['standby_lag_ms'] // 1000:,} s behind {source}; see `makoredis follow`"
+        return behind if facts["standby_lag_ms"] > LAG_MS_MAX else ""
+
+    def link(self) -> tuple[str, int, bool]:
+        """Returns the host and port of a standby's source, and whether its changes arrive."""
+        assert self.mark is not None
+        host, _, port = self.mark.source.rpartition(":")
+        return host.strip("[]"), int(port) if port.isdecimal() else 0, not self.problem()
 
     def info(self) -> dict[str, int]:
         """Fields of INFO. Without a complete copy, the lag counts from 1970."""
@@ -112,6 +149,8 @@ class Standby:
                 (b"source", self.mark.source.encode()),
                 (b"source_history", self.mark.history.encode()),
                 (b"is_copying", int(self.mark.is_copying)),
+                (b"is_switching", int(self.mark.is_switching)),
+                (b"user_differences", self.mark.user_differences.encode() or None),
                 (b"complete_ts", ts or None),
                 (b"lag_ms", max(0, self._node.shards.wall_us - ts) // 1000 if ts else None),
             ]
@@ -120,7 +159,7 @@ class Standby:
     def _complete_ts(self, mark: Mark) -> int:
         shards = self._node.shards
         shard = shards.slots.shard_of(POSITION_KEY)
-        if mark.is_copying:
+        if mark.is_copying or mark.is_switching:
             return 0
         if not shards.holds(shard):
             return self._polled_ts

@@ -160,8 +160,9 @@ function show(state) {
   const main = document.querySelector("main"), zones = byZone(state.nodes);
   main.hidden = false;
   main.className = "";
-  document.title = `${state.verdict} · ${state.cluster}`;
+  document.title = `${state.verdict} · ${state.cluster}${state.standby_of ? " (standby)" : ""}`;
   byId("cluster").textContent = state.cluster;
+  byId("standby").replaceChildren(...state.standby_of ? [badge("moving", `read-only standby of ${state.standby_of}`)] : []);
   byId("viewpoint").textContent = `as seen from node ${state.node} at ${format.clock(state.time)}`;
   showVerdict(state.verdict, state.verdict, state.reasons);
   byId("upgrade").textContent = state.upgrade_reminder;

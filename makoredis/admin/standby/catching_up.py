@@ -1,0 +1,58 @@
+"""What `follow` and a switchover both do with the source's feed: resume it, and apply it up to a timestamp."""
+
+import time
+from collections.abc import Iterator
+
+from makoredis.admin.archive.archive import report
+from makoredis.admin.common.wire import Address
+from makoredis.admin.feed.core_types import Command
+from makoredis.admin.feed.feed import Change, Feed, Lost, Subscription, Unreachable
+from makoredis.admin.standby.writer import Writer
+from makoredis.server.transfer.standby import POSITION_KEY
+
+
+def open_feed(source: Address, consumer: str, log_bytes: int, patience_seconds: float) -> Feed:
+    """Returns a standby's feed, which has every key but the source's own position."""
+    return Feed(source, Subscription(consumer, log_bytes=log_bytes, hidden=POSITION_KEY), patience_seconds, report)
+
+
+def places_of(feed: Feed) -> list[str]:
+    """Returns the addresses of the source's nodes that are stored with a position. A Unix socket is none."""
+    return [each.place for each in feed.members() if each.port]
+
+
+def resume(feed: Feed, source: Address, writer: Writer) -> None:
+    """Starts a feed at the position that a writer has taken over. Raises: Lost, and what the feed raises."""
+    if not writer.position:
+        raise Lost("the standby has no position")
+    feed.add_members(map(source.at, writer.places))
+    try:
+        feed.start(writer.position)
+    except ValueError as error:
+        raise Lost(str(error)) from None
+
+
+def changes_up_to(feed: Feed, ts: int) -> Iterator[list[Change]]:
+    """Polls until the feed has passed a timestamp. Raises: Unreachable if it stands still for its patience."""
+    deadline = time.monotonic() + feed.patience_seconds
+    while feed.ts < ts:
+        before = feed.ts
+        yield feed.poll(until_ts=ts)
+        if feed.ts > before:
+            deadline = time.monotonic() + feed.patience_seconds
+        elif time.monotonic() > deadline:
+            raise Unreachable("some shard has no majority")
+
+
+def apply_up_to(feed: Feed, writer: Writer, ts: int) -> None:
+    """Applies the changes up to exactly that timestamp, and stores the position."""
+    for changes in changes_up_to(feed, ts):
+        writer.apply(changes)
+    writer.commit([], feed.position)
+
+
+def later_commands(feed: Feed) -> Iterator[Command]:
+    """Yields what the source has written behind the feed's position by now, without applying it."""
+    for changes in changes_up_to(feed, feed.present_ts()):
+        for change in changes:
+            yield from change.commands

@@ -1,0 +1,46 @@
+"""makoctl's commands for a standby."""
+
+import argparse
+import os
+from collections.abc import Callable
+
+from makoredis.admin.common import arguments, tls_options
+from makoredis.admin.common.wire import Address
+from makoredis.admin.ctl.backup_tool import Outcome
+from makoredis.admin.standby import promotion
+from makoredis.admin.standby.switchover import Options, Switchover
+
+COMMANDS = ("switchover", "promote-standby")
+
+
+def add_parsers(add: Callable[[str, str], argparse.ArgumentParser]) -> None:
+    switch = add("switchover", "promote the standby at --host without losing a write, and make its source the standby")
+    source, place = "any node of the standby's source", arguments.host_and_port
+    switch.add_argument("--from", dest="source", required=True, type=place, metavar="HOST:PORT", help=source)
+    user = "ACL user on the source; password: $REDISCLI_AUTH (default: the same login as at the standby)"
+    switch.add_argument("--source-user", help=user)
+    tls_options.add_options(switch, "source-")
+    switch.add_argument("--users", action="store_true", help="copy the source's users first")
+    stopped = "nodes of the source that are certainly not running; all others have to respond"
+    switch.add_argument("--stopped", type=_ids, default=[], metavar="ID,ID", help=stopped)
+    bound = "how much log each node keeps until the old source follows (default: 1gb)"
+    switch.add_argument("--node-log-max", type=arguments.size, default="1gb", metavar="BYTES", help=bound)
+    promote = add("promote-standby", "let a standby take writes, and show up to when it has its source's")
+    promote.add_argument("--force", action="store_true", help="also if its copy is incomplete")
+
+
+def _ids(text: str) -> list[int]:
+    if not all(word.isascii() and word.isdigit() for word in text.split(",")):
+        raise argparse.ArgumentTypeError(f"'{text}' is not a list of node ids, such as 2,3")
+    return [int(word) for word in text.split(",")]
+
+
+def run(address: Address, options: argparse.Namespace) -> Outcome:
+    """Raises: Failed, Refused."""
+    if options.command == "promote-standby":
+        return promotion.run(address, options.timeout, is_forced=options.force)
+    user, password = options.source_user or address.user, os.environ.get("REDISCLI_AUTH", address.password)
+    host, port = options.source
+    source = Address(host, port, user, password, tls_options.tls_of(options, "source-") or address.tls)
+    wanted = Options(options.stopped, options.users, options.node_log_max, options.timeout)
+    return Switchover(source, address, wanted).run()

@@ -1,0 +1,220 @@
+"""`makoctl switchover`: a standby and its source exchange their roles (docs/adr/0158).
+
+1. The standby catches up while the source still takes writes. That proves that both sides work.
+2. The source gets a mark, and every one of its nodes confirms that it refuses writes.
+3. The standby applies the rest.
+4. Both have the same data, so the present end of the standby's feed becomes the source's position.
+5. The standby is promoted.
+
+The two marks are all the state, and each is changed by compare-and-set. So a repeat finishes an interrupted run, and
+of two runs at once one is fenced.
+"""
+
+import time
+from collections.abc import Collection
+from contextlib import ExitStack, closing, suppress
+
+from makoredis.admin.archive.moments import moment_text
+from makoredis.admin.common.wire import Address, Failed, Refused
+from makoredis.admin.ctl.backup_tool import Outcome
+from makoredis.admin.feed.feed import Feed
+from makoredis.admin.feed.position import parse_position
+from makoredis.admin.standby import promotion
+from makoredis.admin.standby.catching_up import apply_up_to, later_commands, open_feed, places_of, resume
+from makoredis.admin.standby.connection import RETRY_SECONDS, Fenced, Standby
+from makoredis.admin.standby.users import Users
+from makoredis.admin.standby.writer import Writer
+from makoredis.base.levels import SWITCHOVER
+from makoredis.base.record import changed, record
+from makoredis.server.transfer.standby import Mark, consumer_of
+
+CLOSE_SECONDS = 1.0
+ROUNDS_MAX = 5
+"""The source is fenced once a round of catching up is that short, or after that many rounds."""
+CHECK_SECONDS = 5.0
+"""Before anything is changed, a member of the source is waited for that long."""
+_ANY_LOG_BYTES = 1 << 60
+"""The standby's hold must not lapse because its `follow` had a higher bound than this command."""
+
+
+@record
+class Options:
+    stopped: Collection[int]
+    """The source's members that the operator knows not to be running."""
+    copies_users: bool
+    log_bytes: int
+    """The bound of the log that the promoted cluster keeps for the other one."""
+    patience_seconds: float
+
+
+class Switchover:
+    """One run of the command. Its methods raise Failed and Refused."""
+
+    def __init__(self, source: Address, standby: Address, options: Options) -> None:
+        if not standby.port:
+            raise Failed("name the standby by --host and --port: the source stores that address")
+        self._options = options
+        self._old = Standby(source, options.patience_seconds)
+        self._new = Standby(standby, options.patience_seconds)
+        self._source, self._target = source.place, standby.place
+        self._state = "no role has changed"
+        """What an operator has to know after a failure."""
+
+    def run(self) -> Outcome:
+        deadline = time.monotonic() + self._options.patience_seconds
+        try:
+            while True:
+                try:
+                    return self._attempt()
+                except Fenced:  # a restarted `follow` has taken over
+                    if time.monotonic() > deadline:
+                        raise
+                time.sleep(RETRY_SECONDS)
+                # The source is read first: its token is then older than any that follows a promotion.
+                self._old.refresh()
+                self._new.refresh()
+        except (Failed, Refused) as error:
+            raise Failed(f"{getattr(error, 'reason', error)}; {self._state}") from None
+        except KeyboardInterrupt:
+            raise KeyboardInterrupt(f"interrupted; {self._state}") from None
+
+    def _attempt(self) -> Outcome:
+        old, new, patience = self._old, self._new, self._options.patience_seconds
+        self._check_roles()
+        if new.role.mark is None:
+            return self._finish_again()
+        self._await_members(None, min(CHECK_SECONDS, patience))
+        with ExitStack() as stack:
+            users = stack.enter_context(closing(Users(old.seed, new, follows=self._options.copies_users)))
+            users.check()
+            new.set_mark(new.mark)
+            writer = stack.enter_context(closing(Writer(new, patience)))
+            writer.take_over()
+            feed = stack.enter_context(closing(open_feed(old.seed, new.mark.consumer, _ANY_LOG_BYTES, patience)))
+            resume(feed, old.seed, writer)
+            back = open_feed(new.seed, consumer_of(old.role.ids[0]), self._options.log_bytes, patience)
+            stack.enter_context(closing(back)).add_members(new.members)
+            history = back.check_cluster()
+            users.copy()
+            users.update()
+            self._come_close(feed, writer)
+
+            began = time.monotonic()
+            self._fence(history)
+            self._hand_over(feed, writer, back)
+            self._state = f"{self._source} refuses writes; run the same command again to finish"
+            old.set_mark(changed(old.mark, is_switching=False))
+            users.copy()
+            ts = promotion.promote(new)
+            seconds = time.monotonic() - began
+            self._check_no_late_write(feed)
+            feed.retire()
+        text = f"{self._target} takes writes, after a pause of {seconds:.1f} s; it has all of {self._source}'s"
+        return self._outcome(text, moment_text(ts), users.differences)
+
+    def _check_roles(self) -> None:
+        old, new, source, target = self._old, self._new, self._source, self._target
+        if set(old.role.ids) & set(new.role.ids):
+            raise Failed(f"{source} and {target} are the same cluster")
+        if min(old.role.level, new.role.level) < SWITCHOVER:
+            raise Failed("a switchover needs feature level 5 on both sides: upgrade them, and run `makoctl finalize`")
+        if old.role.mark is not None:
+            if not old.mark.history.endswith(tuple(new.role.ids)):
+                raise Failed(f"{source} is a standby of {old.mark.source}; promote it first")
+            self._state = f"{source} refuses writes"
+        if new.role.mark is None:
+            if old.role.mark is None or old.mark.is_copying:
+                raise Failed(f"{target} is not a standby")
+            if old.mark.is_switching:
+                raise Failed(f"{target} was promoted by another command, so {source} needs `follow --replace`")
+        elif new.mark.is_switching:
+            raise Failed(f"{target} is the source of an unfinished switchover; repeat that one")
+        elif new.mark.is_copying or not (position := promotion.stored_position(new, new.mark.database)):
+            raise Failed(f"{target} has no complete copy of {new.mark.source}")
+        elif not any(each.endswith(tuple(old.role.ids)) for each in (new.mark.history, _history_of(position))):
+            raise Failed(f"{target} is a standby of {new.mark.source}, which is another cluster than {source}")
+
+    def _await_members(self, token: bytes | None, seconds: float) -> None:
+        """Waits until each member of the source has responded, with a mark that has the token if one is given.
+
+        A node that is cut off would go on admitting writes, and forward them when it is back. One that restarts admits
+        nothing before it has the mark.
+        """
+        old, deadline = self._old, time.monotonic() + seconds
+        members, confirmed = set(old.role.members), set(self._options.stopped)
+        while True:
+            for role in old.member_roles(but=confirmed):
+                if token is None or (role.mark is not None and role.mark.token == token):
+                    confirmed.add(role.node)
+                    members.update(role.members)
+            if members <= confirmed:
+                return
+            if time.monotonic() > deadline:
+                ids = ",".join(map(str, sorted(members - confirmed)))
+                remedy = f"bring it back, or make sure that it is not running and pass --stopped {ids}"
+                raise Failed(f"node {ids} of {self._source} does not respond, and might take writes: {remedy}")
+            time.sleep(RETRY_SECONDS)
+
+    def _come_close(self, feed: Feed, writer: Writer) -> None:
+        for _ in range(ROUNDS_MAX):
+            ts, began = feed.present_ts(), time.monotonic()
+            apply_up_to(feed, writer, ts)
+            if time.monotonic() - began < CLOSE_SECONDS:
+                return
+
+    def _fence(self, history: str) -> None:
+        old = self._old
+        cancel = f"`makoctl promote-standby` at {self._source} cancels"
+        self._state = f"{self._source} may refuse writes; run the same command again to finish, or {cancel}"
+        consumer, database = consumer_of(old.role.ids[0]), old.role.databases - 1
+        old.set_mark(Mark(b"", self._target, history, consumer, database, is_copying=False, is_switching=True))
+        self._await_members(old.mark.token, self._options.patience_seconds)
+
+    def _hand_over(self, feed: Feed, writer: Writer, back: Feed) -> None:
+        """Applies the source's last writes, and stores where it resumes. Requests in flight may still add some."""
+        with closing(Writer(self._old, self._options.patience_seconds)) as own:
+            own.take_over()
+            apply_up_to(feed, writer, feed.present_ts())
+            while True:
+                writes = writer.writes
+                back.start(None)
+                own.places = places_of(back)
+                own.commit([], back.position)
+                writer.places = places_of(feed)
+                apply_up_to(feed, writer, feed.present_ts())
+                if writer.writes == writes:
+                    return
+
+    def _check_no_late_write(self, feed: Feed) -> None:
+        """No client has had a reply to such a write, but the two clusters would differ."""
+        self._state = f"{self._target} takes writes, and has every acknowledged one"
+        if any(later_commands(feed)):
+            feed.retire()
+            with closing(Writer(self._old, self._options.patience_seconds)) as own:
+                own.give_up("it has executed a write that was in flight")
+
+    def _finish_again(self) -> Outcome:
+        """An earlier run has promoted the standby, and may have ended before it cleaned up."""
+        old, new = self._old, self._new
+        promotion.delete_position(new, new.role.databases - 1)
+        old.forget_source()
+        return self._outcome(f"{self._target} takes writes already", None, "")
+
+    def _outcome(self, text: str, moment: str | None, differences: str) -> Outcome:
+        old = self._old.seed
+        follow = f"makoredis follow {self._target} --host {old.host} --port {old.port}"
+        lines = [text, f"{self._source} is its standby, and needs no new copy: keep `{follow}` running"]
+        return {
+            "source": self._target,
+            "standby": self._source,
+            "complete_up_to": moment,
+            "user_differences": differences or None,
+            "text": "\n".join([*lines, *promotion.user_lines(differences)]),
+        }
+
+
+def _history_of(position: str) -> str:
+    """It is newer than the mark's if a standalone source has grown into a cluster."""
+    with suppress(ValueError):
+        return parse_position(position)[1].history
+    return ""

@@ -1,0 +1,193 @@
+"""Compares a standby's users with its source's, and with `--users` makes them equal.
+
+Users are not in the change feed. Both metadata leaders are polled for them (MAKO STATUS USERS), with password hashes
+only for a login that may run ACL LIST. A login other than `default` at the standby is never changed, because the tool
+would lock itself out.
+"""
+
+from collections.abc import Iterator
+from contextlib import closing, contextmanager, suppress
+from threading import Event, Thread
+from typing import Any, cast
+
+from makoredis.admin.archive.archive import report
+from makoredis.admin.archive.nodes import REFUSALS, REPLY_SECONDS, Link
+from makoredis.admin.common.wire import Address, Failed, Refused, Wire, shown
+from makoredis.admin.loader import settings
+from makoredis.admin.loader.target import Target
+from makoredis.admin.standby.connection import Fenced, Standby, retried
+from makoredis.base.record import record
+from makoredis.commands.table import TABLE
+from makoredis.server.settings.model import USER, Entries, is_open
+from makoredis.server.users.user import DEFAULT, user_from
+
+POLL_SECONDS = 1.0
+NAMES_MAX = 5
+"""A list of users in a message names no more."""
+_NEEDED = ("ACL|SETUSER", "ACL|DELUSER", "ACL|LIST", "MAKO|STANDBY")
+
+
+@record
+class _Listing:
+    login: bytes
+    has_hashes: bool
+    rules: dict[bytes, list[bytes]]
+
+
+class _Leader:
+    """A connection to whichever node leads a cluster's metadata group."""
+
+    def __init__(self, seed: Address) -> None:
+        self._seed = seed
+        self._members = [seed]
+        self._wire: Wire | None = None
+
+    def close(self) -> None:
+        if self._wire is not None:
+            self._wire.close()
+            self._wire = None
+
+    def listing(self) -> _Listing:
+        """Raises: Refused if no node leads, Failed if the nodes refuse for good."""
+        with suppress(Refused):
+            if self._wire is not None:
+                return _read(self._wire)
+        failures: list[str] = []
+        for address in self._addresses():
+            self.close()
+            try:
+                self._wire = Wire(address, REPLY_SECONDS)
+                return _read(self._wire)
+            except Refused as error:
+                failures.append(str(error))
+        self.close()
+        if refusal := next((text for text in failures if text.startswith(REFUSALS)), None):
+            remedy = "; it needs feature level 5" * refusal.startswith("ERR syntax")
+            raise Failed(f"{self._seed.place} does not list its users: {refusal}{remedy}")
+        raise Refused(f"{self._seed.place}: {failures[0]}")
+
+    def _addresses(self) -> list[Address]:
+        for address in self._members:
+            with suppress(Refused):
+                found = Link(address, report).member_addresses(None)
+                known = [self._seed, *(found if len(found) > 1 else ())]
+                self._members = list({each.place: each for each in known}.values())
+                break
+        return self._members
+
+
+def _read(wire: Wire) -> _Listing:
+    login, has_hashes, users = cast(list[Any], wire.ask(b"MAKO", b"STATUS", b"USERS"))
+    return _Listing(login, bool(has_hashes), {name: rules for name, *rules in users})
+
+
+class Users:
+    """The users of a source and of its standby. Methods raise Failed and Refused."""
+
+    def __init__(self, source: Address, standby: Standby, *, follows: bool) -> None:
+        self.differences = ""
+        """The result of the last comparison; empty if there are none."""
+        self._standby = standby
+        self._follows = follows
+        self._sides = _Leader(source), _Leader(standby.seed)
+        self._failure = ""
+
+    def close(self) -> None:
+        for side in self._sides:
+            side.close()
+
+    def check(self) -> None:
+        """Proves that users can follow, if they are to. It changes nothing."""
+        if not self._follows:
+            return
+        theirs, ours = retried(self._listings, self._standby.patience_seconds)
+        user, seed = user_from(ours.login, ours.rules[ours.login]), self._standby.seed
+        if ours.login == DEFAULT and not (new := user_from(DEFAULT, theirs.rules[DEFAULT])).is_open():
+            user = new
+            if not new.accepts(seed.password.encode()):
+                remedy = "log in there with that password, or as another user"
+                raise Failed(f"--users gives {seed.place} the password of the source's default user; {remedy}")
+        if lacking := [name for name in _NEEDED if user.check(TABLE[name], name.encode().split(b"|"))]:
+            raise Failed(f"--users needs +{' +'.join(lacking).lower()} for {shown(ours.login)} at {seed.place}")
+
+    def update(self) -> None:
+        """Copies the users if they follow, and compares them. A failure is reported once, and changes no result."""
+        try:
+            differences = self._compare()
+        except Fenced:
+            return  # the writer finds that out too
+        except (Failed, Refused) as error:
+            is_told = isinstance(error, Refused) or str(error) == self._failure  # the feed reports missing nodes
+            if not is_told:
+                self._failure = str(error)
+                report("warning", f"users are not {'copied' if self._follows else 'compared'}: {error}")
+            return
+        if differences != self.differences and differences:
+            report("warning", f"the standby's users differ: {differences}" + "; see --users" * (not self._follows))
+        self.differences, self._failure = differences, ""
+        with suppress(Failed, Refused):
+            self._standby.note_users(differences)
+
+    def copy(self) -> None:
+        """Makes the users equal now, if they follow."""
+        if self._follows:
+            retried(self._compare, self._standby.patience_seconds)
+
+    @contextmanager
+    def kept_current(self) -> Iterator[None]:
+        """Runs `update` in a thread, so that a node that hangs does not delay the data."""
+        is_over = Event()
+
+        def poll() -> None:
+            while not is_over.wait(POLL_SECONDS):
+                self.update()
+
+        thread = Thread(target=poll, name="users", daemon=True)
+        thread.start()
+        try:
+            yield
+        finally:
+            is_over.set()
+        thread.join()
+
+    def _listings(self) -> tuple[_Listing, _Listing]:
+        theirs, ours = (side.listing() for side in self._sides)
+        if self._follows and not (theirs.has_hashes and ours.has_hashes):
+            raise Failed(f"--users needs +acl|list at the {'standby' if theirs.has_hashes else 'source'}")
+        return theirs, ours
+
+    def _compare(self) -> str:
+        theirs, ours = self._listings()
+        if self._follows and (names := _differing(theirs, ours)):
+            entries: Entries = {USER + name: theirs.rules.get(name) for name in names}
+            if names != [DEFAULT] or not is_open(theirs.rules[DEFAULT]):  # a standby never loses its password
+                with closing(Target(self._standby.address, REPLY_SECONDS, loads=False)) as target:
+                    settings.apply(settings.commands_of(entries, target), target)
+                ours = self._sides[1].listing()
+        return _described(_differing(theirs, ours), theirs, ours)
+
+
+def _differing(theirs: _Listing, ours: _Listing) -> list[bytes]:
+    def compared(listing: _Listing, name: bytes) -> list[bytes] | None:
+        rules = listing.rules.get(name)
+        if rules is None or (theirs.has_hashes and ours.has_hashes):
+            return rules
+        return [rule for rule in rules if rule[:1] != b"#"] + [b"#"] * any(rule[:1] == b"#" for rule in rules)
+
+    names = (theirs.rules.keys() | ours.rules.keys()) - ({ours.login} - {DEFAULT})
+    return sorted(name for name in names if compared(theirs, name) != compared(ours, name))
+
+
+def _described(names: list[bytes], theirs: _Listing, ours: _Listing) -> str:
+    parts = []
+    if is_open(ours.rules[DEFAULT]) and not is_open(theirs.rules[DEFAULT]):
+        parts, names = ["it needs no password"], [name for name in names if name != DEFAULT]
+    both = ours.rules.keys() & theirs.rules.keys()
+    for text, group in (
+        ("it lacks", [name for name in names if name not in ours.rules]),
+        ("only it has", [name for name in names if name not in theirs.rules]),
+        ("it has other rules or passwords for", [name for name in names if name in both]),
+    ):
+        more = f" and {len(group) - NAMES_MAX:,} more" * (len(group) > NAMES_MAX)
+        parts += [f"{text} {', '.join(map(shown, group[:NAMES_MAX]))}{more}"] * bool(group)
+    return "; ".join(parts)
