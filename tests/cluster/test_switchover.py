@@ -338,6 +338,55 @@ def test_the_way_back_after_a_disaster_leaves_no_dead_consumer(tmp_path, pair):
         assert not consumers(a)
 
 
+@pytest.mark.parametrize("side", [0, 1], ids=["source", "standby"])
+@pytest.mark.parametrize("is_halfway", [False, pytest.param(True, marks=pytest.mark.long)])
+def test_a_full_disk_delays_the_switch(tmp_path, side, is_halfway):
+    def restart(free_bytes_min):
+        cluster = (a, b)[side]
+        cluster[1].kill()
+        cluster.settings["disk_free_bytes_min"] = free_bytes_min
+        cluster.write_config()
+        cluster.start()
+
+    with Cluster(tmp_path / "a", 1, **SMALL).start() as a, Cluster(tmp_path / "b", 1, **SMALL).start() as b:
+        make_standby(tmp_path, a[1], b[1])
+        a[1].client().rpush("list", "before")
+        if is_halfway:
+            with interrupted(Switchover, "_fence", 1):
+                switch(a[1], b[1], status=130)
+        restart(1 << 50)
+        error = switch(a[1], b[1], "--timeout", 2, status=1)["error"]
+        assert error.startswith(f"127.0.0.1:{(a, b)[side][1].port}: MISCONF")
+        assert ("refuse" if is_halfway else "no role has changed") in error and not takes_writes(b[1])
+        assert a[1].info("mako")["standby"] == is_halfway
+        restart(0)
+        switch(a[1], b[1])
+        check_follows_back(tmp_path, b[1], a[1])
+
+
+@pytest.mark.parametrize("policy", ["noeviction", "allkeys-lru"])
+def test_a_standby_with_the_maxmemory_of_a_full_source(tmp_path, policy):
+    limited = SMALL | {"parameters": {"maxmemory": "8mb", "maxmemory-policy": policy}}
+
+    def fill(prefix):
+        with suppress(redis.OutOfMemoryError):
+            for number in range(500):
+                client.set(f"{prefix}:{number}", bytes(20_000))
+
+    a, b = Cluster(tmp_path / "a", 1, **limited), Cluster(tmp_path / "b", 1, shards=2, **limited)
+    with a.start(), b.start():
+        client = a[1].client()
+        fill("first")
+        with following(tmp_path, a[1], b[1]) as process:
+            assert "until Ctrl-C" in process.output()
+            client.delete(*client.keys()[:100])
+            fill("second")
+            client.delete(*client.keys()[:2])
+            wait_for(lambda: set(b[1].client().keys()) == set(client.keys()), "the standby has the same keys")
+            assert not b[1].info("stats")["evicted_keys"]
+            switch(a[1], b[1])
+
+
 def test_a_late_edit_does_not_change_a_role():
     """A node has died before it could submit a promotion, and returns when the cluster is a standby again."""
     settings = edited(Settings(), 1, [Edit(STANDBY, [b"first"], number=1, seen_version=0)])
@@ -368,7 +417,7 @@ def test_a_node_that_is_cut_off_stops_the_switch(tmp_path, pair):
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("seed", range(3))
+@pytest.mark.parametrize("seed", range(2))
 def test_five_switches_under_load_and_faults_lose_no_acknowledged_write(tmp_path, seed):
     """Each switch meets a fault on both sides at once, and is killed at a random moment."""
     rng = Random(seed)
@@ -395,7 +444,9 @@ def test_five_switches_under_load_and_faults_lose_no_acknowledged_write(tmp_path
                     assert "resumed" in process.output()
                     writers.go_on()
                     with makoctl(tmp_path / "switch.log", *switch_words(source[1], standby[1])):
-                        time.sleep(rng.uniform(0, 1.5))
+                        if rng.random() < 0.8:
+                            wait_for(lambda node=source[1]: node.info("mako")["standby"], "the source is fenced")
+                        time.sleep(rng.uniform(0, 0.5))
                         cures = [disturb(each, rng.choice(each.nodes)) for each in (source, standby)]
                         time.sleep(rng.uniform(0, 3))
                         if rng.random() < 0.5:

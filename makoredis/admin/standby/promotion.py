@@ -52,19 +52,28 @@ def promote(standby: Standby) -> int:
 
 def stored_position(standby: Standby, database: int) -> str:
     """Returns an empty text if there is none. Raises: Failed, Refused."""
-    value = _send(standby, database, b"GET")
-    if isinstance(value, Error):
-        raise Refused(f"{standby.seed.place}: {error_text(value)}")
+    value = _checked(standby, _send(standby, database, b"GET"))
     return value.decode("latin-1").partition(" ")[0] if isinstance(value, bytes) else ""
+
+
+def rehearse_position(cluster: Standby) -> None:
+    """Proves that a cluster which is no standby could store a position. Raises: Failed, Refused."""
+    _checked(cluster, _send(cluster, cluster.role.databases - 1, b"SET", b"", b"XX"))
 
 
 def delete_position(standby: Standby, database: int) -> None:
     _send(standby, database, b"DEL")
 
 
-def _send(standby: Standby, database: int, name: bytes) -> Reply:
+def _send(standby: Standby, database: int, name: bytes, *words: bytes) -> Reply:
     with closing(Target(standby.address, standby.patience_seconds)) as target:
-        return target.send([(database, (name, POSITION_KEY))])[0]
+        return target.send([(database, (name, POSITION_KEY, *words))])[0]
+
+
+def _checked(standby: Standby, reply: Reply) -> Reply:
+    if isinstance(reply, Error):
+        raise Refused(f"{standby.seed.place}: {error_text(reply)}")
+    return reply
 
 
 def status_lines(status: Outcome) -> list[str]:

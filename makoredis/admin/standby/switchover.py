@@ -74,7 +74,7 @@ class Switchover:
                 self._old.refresh()
                 self._new.refresh()
         except (Failed, Refused) as error:
-            raise Failed(f"{getattr(error, 'reason', error)}; {self._state}") from None
+            raise Failed(f"{str(getattr(error, 'reason', error)).rstrip('.')}; {self._state}") from None
         except KeyboardInterrupt:
             raise KeyboardInterrupt(f"interrupted; {self._state}") from None
 
@@ -84,6 +84,8 @@ class Switchover:
         if new.role.mark is None:
             return self._finish_again()
         self._await_members(None, min(CHECK_SECONDS, patience))
+        if old.role.mark is None:
+            promotion.rehearse_position(old)
         with ExitStack() as stack:
             users = stack.enter_context(closing(Users(old.seed, new, follows=self._options.copies_users)))
             users.check()

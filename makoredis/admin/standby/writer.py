@@ -135,7 +135,7 @@ class Writer:
                 self._standby.avoid_node()
                 now = time.monotonic()
                 if now >= deadline:
-                    raise
+                    raise Refused(f"{self._standby.seed.place}: {error}") from None
                 if now >= self._report_due:
                     self._report_due = now + REPORT_SECONDS
                     report("warning", f"the standby takes no writes: {error}; retrying")
