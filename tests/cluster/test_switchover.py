@@ -135,7 +135,8 @@ def test_a_forgotten_writer_is_refused_and_the_source_follows_back(tmp_path, pai
     for node in pair:
         node.client().execute_command("ACL", "SETUSER", "switchover", "on", ">word", *RULES["switchover"])
         node.client().acl_log_reset()
-    with Writers([a]) as writers, following(tmp_path, a, b) as process:
+    narrow = ["--source-user", "switchover", "--user", "switchover", "--password", "word"]
+    with Writers([a]) as writers, following(tmp_path, a, b, *narrow, REDISCLI_AUTH="word") as process:
         writers.go_on()
         outcome = ctl(*login(b, "switchover"), "switchover", "--from", f"127.0.0.1:{a.port}")
         assert process.wait(WAIT_SECONDS) == 1
@@ -146,8 +147,10 @@ def test_a_forgotten_writer_is_refused_and_the_source_follows_back(tmp_path, pai
     assert "takes writes already" in switch(a, b)["text"]
     assert "promote it first" in refusal(tmp_path, a, b, "--replace")
     check_follows_back(tmp_path, b, a)
-    switch(b, a)  # without a running `follow`
-    check_follows_back(tmp_path, a, b)
+    switch(b, a)  # without a running `follow`, and as another user than the next one
+    with following(tmp_path, a, b, *narrow, REDISCLI_AUTH="word") as process:
+        check_equal(a, b)
+        assert "resumed" in process.output()
 
 
 @contextmanager
@@ -414,6 +417,11 @@ def test_a_node_that_is_cut_off_stops_the_switch(tmp_path, pair):
         a.start(lonely)
         assert not takes_writes(lonely)
         check_follows_back(tmp_path, b, lonely)
+        with lonely.client().pubsub(ignore_subscribe_messages=True) as sentinel:
+            sentinel.subscribe("+switch-master")
+            switch(b, leader)
+            assert wait_for(sentinel.get_message, "Sentinel clients are told")["data"].split()[1:3] == [b"?", b"0"]
+        wait_for(lambda: not consumers(b), "the hold has ended")
 
 
 @pytest.mark.long

@@ -94,6 +94,8 @@ class Subscription:
     has_messages: bool = False
     hidden: bytes = INTERNAL_KEYS
     """The prefix of keys that are left out."""
+    keeps_user: bool = False
+    """Whether it reads in place of a consumer that may log in as another user."""
 
 
 @record
@@ -308,8 +310,8 @@ class Feed:
         hold = hold_at(self._trail[0][1] if self._trail else None, subscription.log_bytes, self._read_ts)
         lifetime_us = 0 if subscription.consumer else TEMPORARY_US
         hold = changed(hold, is_consumer=True, lifetime_us=lifetime_us, has_pattern=self._wanted is not None)
-        id = f"consumer {self._name}"
-        return self._ask(HoldRequest(self._history, self._name, hold, id, closes_logs, self._needs_facts))
+        request = HoldRequest(self._history, self._name, hold, f"consumer {self._name}", closes_logs, self._needs_facts)
+        return self._ask(changed(request, keeps_user=subscription.keeps_user))
 
     def _ask(self, request: HoldRequest) -> Answers:
         """Empty while the nodes fail in ways that may pass."""

@@ -11,9 +11,10 @@ from makoredis.admin.standby.writer import Writer
 from makoredis.server.transfer.standby import POSITION_KEY
 
 
-def open_feed(source: Address, consumer: str, log_bytes: int, patience_seconds: float) -> Feed:
+def open_feed(source: Address, consumer: str, log_bytes: int, patience_seconds: float, *, keeps_user: bool) -> Feed:
     """Returns a standby's feed, which has every key but the source's own position."""
-    return Feed(source, Subscription(consumer, log_bytes=log_bytes, hidden=POSITION_KEY), patience_seconds, report)
+    subscription = Subscription(consumer, log_bytes=log_bytes, hidden=POSITION_KEY, keeps_user=keeps_user)
+    return Feed(source, subscription, patience_seconds, report)
 
 
 def places_of(feed: Feed) -> list[str]:

@@ -84,7 +84,7 @@ class Following:
         """While true, SIGINT asks for the promotion; at any other time it interrupts."""
 
     def _new_feed(self) -> Feed:
-        return open_feed(self._source, self._consumer, self._log_bytes, PATIENCE_SECONDS)
+        return open_feed(self._source, self._consumer, self._log_bytes, PATIENCE_SECONDS, keeps_user=False)
 
     def run(self, *, replaces: bool, verifies: bool, only_resumes: bool = False) -> str:
         """Returns what was done, when it was told to stop."""

@@ -92,9 +92,9 @@ class Switchover:
             new.set_mark(new.mark)
             writer = stack.enter_context(closing(Writer(new, patience)))
             writer.take_over()
-            feed = stack.enter_context(closing(open_feed(old.seed, new.mark.consumer, _ANY_LOG_BYTES, patience)))
-            resume(feed, old.seed, writer)
-            back = open_feed(new.seed, consumer_of(old.role.ids[0]), self._options.log_bytes, patience)
+            feed = open_feed(old.seed, new.mark.consumer, _ANY_LOG_BYTES, patience, keeps_user=True)
+            resume(stack.enter_context(closing(feed)), old.seed, writer)
+            back = open_feed(new.seed, consumer_of(old.role.ids[0]), self._options.log_bytes, patience, keeps_user=True)
             stack.enter_context(closing(back)).add_members(new.members)
             history = back.check_cluster()
             users.copy()
@@ -107,10 +107,9 @@ class Switchover:
             self._state = f"{self._source} refuses writes; run the same command again to finish"
             old.set_mark(changed(old.mark, is_switching=False))
             users.copy()
-            ts = promotion.promote(new)
+            consumer, ts = new.mark.consumer, promotion.promote(new)
             seconds = time.monotonic() - began
-            self._check_no_late_write(feed)
-            feed.retire()
+            self._clean_up(feed, consumer)
         text = f"{self._target} takes writes, after a pause of {seconds:.1f} s; it has all of {self._source}'s"
         return self._outcome(text, moment_text(ts), users.differences)
 
@@ -187,11 +186,15 @@ class Switchover:
                 if writer.writes == writes:
                     return
 
-    def _check_no_late_write(self, feed: Feed) -> None:
-        """No client has had a reply to such a write, but the two clusters would differ."""
+    def _clean_up(self, feed: Feed, consumer: str) -> None:
+        """Ends the hold. No client has had a reply to a write that is found now, but the two clusters differ."""
         self._state = f"{self._target} takes writes, and has every acknowledged one"
-        if any(later_commands(feed)):
+        has_late_write = any(later_commands(feed))
+        feed.close()
+        if consumer != consumer_of(self._old.mark.history):  # the standby was a standalone node when it got that name
             feed.retire()
+        self._old.forget_source()
+        if has_late_write:
             with closing(Writer(self._old, self._options.patience_seconds)) as own:
                 own.give_up("it has executed a write that was in flight")
 

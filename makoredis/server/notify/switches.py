@@ -1,6 +1,7 @@
 """Changes of the topology that clients watch: Sentinel's `+switch-master`, and a cluster's config epoch."""
 
 from makoredis.base.ids import NodeId
+from makoredis.cluster.directory.shard_set import METADATA
 from makoredis.cluster.node import Node
 from makoredis.server.notify.pubsub import PubSub
 from makoredis.server.state.topology import ConfigEpoch, named_master, shows_cluster
@@ -25,6 +26,9 @@ class Switches:
         if not shows_cluster(self.node):
             return
         self.epoch.tick()
+        if self.node.shards.definitions.local[METADATA].space.config.is_standby:  # its promotion is the next switch
+            self._master, self._addresses = NodeId(0), dict.fromkeys((False, True), ("?", 0))
+            return
         master = named_master(self.node)
         if master is None or master == self._master:
             return

@@ -72,6 +72,8 @@ class HoldRequest(Wire):
     wants_facts: bool = False
     level_max: int = 0
     """The highest feature level that the tool supports. Versions 0.2.0 and 0.3.0 send none."""
+    keeps_user: bool = False
+    """Whether the hold stays its present user's. A new one then belongs to no user, so any may take it over."""
 
 
 class Description(Wire):
@@ -348,6 +350,8 @@ class Archives:
         else:
             name, hold = request.location, changed(hold, location="", full_backup_ts=0)
         self._check_may_replace(session, holds.get(name), hold)
+        if request.keeps_user:
+            hold = changed(hold, user=holds[name].user if name in holds else b"")
         if name not in holds:
             self._make_room(hold)
         holds[name] = changed(hold, placed_us=self._next_us(name))
