@@ -31,6 +31,7 @@ from tests.cluster.test_least_rights import RULES, login
 from tests.cluster.test_operator import with_http
 from tests.cluster.test_standby import catch_up, check_equal, following, refusal, running, stop
 
+LONG = pytest.mark.long
 SMALL = {"disk_ballast_bytes": 0}
 
 
@@ -245,6 +246,21 @@ def test_services_for_both_directions_need_no_attention(tmp_path, pair):
         assert forth.wait(WAIT_SECONDS) == 1 and back.poll() is None
 
 
+def test_following_back_at_once_is_no_late_write(tmp_path, pair):
+    a, b = pair
+    make_standby(tmp_path, a, b)
+    clean_up = Switchover._clean_up
+
+    def follow_back_first(*arguments):
+        check_follows_back(tmp_path, b, a)
+        clean_up(*arguments)
+
+    with patch.object(Switchover, "_clean_up", follow_back_first):
+        assert "after a pause" in switch(a, b)["text"]
+    assert not consumers(a)
+    check_follows_back(tmp_path, b, a)
+
+
 def test_ctrl_c_warns_of_a_source_that_is_still_written_to(tmp_path, pair):
     a, b = pair
     with Writers([a]) as writers, following(tmp_path, a, b) as process:
@@ -341,8 +357,8 @@ def test_the_way_back_after_a_disaster_leaves_no_dead_consumer(tmp_path, pair):
         assert not consumers(a)
 
 
-@pytest.mark.parametrize("side", [0, 1], ids=["source", "standby"])
-@pytest.mark.parametrize("is_halfway", [False, pytest.param(True, marks=pytest.mark.long)])
+@pytest.mark.parametrize("side", [0, pytest.param(1, marks=LONG)], ids=["source", "standby"])
+@pytest.mark.parametrize("is_halfway", [False, pytest.param(True, marks=LONG)])
 def test_a_full_disk_delays_the_switch(tmp_path, side, is_halfway):
     def restart(free_bytes_min):
         cluster = (a, b)[side]
@@ -367,7 +383,7 @@ def test_a_full_disk_delays_the_switch(tmp_path, side, is_halfway):
         check_follows_back(tmp_path, b[1], a[1])
 
 
-@pytest.mark.parametrize("policy", ["noeviction", "allkeys-lru"])
+@pytest.mark.parametrize("policy", [pytest.param("noeviction", marks=LONG), "allkeys-lru"])
 def test_a_standby_with_the_maxmemory_of_a_full_source(tmp_path, policy):
     limited = SMALL | {"parameters": {"maxmemory": "8mb", "maxmemory-policy": policy}}
 
@@ -424,7 +440,7 @@ def test_a_node_that_is_cut_off_stops_the_switch(tmp_path, pair):
         wait_for(lambda: not consumers(b), "the hold has ended")
 
 
-@pytest.mark.long
+@LONG
 @pytest.mark.parametrize("seed", range(2))
 def test_five_switches_under_load_and_faults_lose_no_acknowledged_write(tmp_path, seed):
     """Each switch meets a fault on both sides at once, and is killed at a random moment."""

@@ -52,8 +52,8 @@ def apply_up_to(feed: Feed, writer: Writer, ts: int) -> None:
     writer.commit([], feed.position)
 
 
-def later_commands(feed: Feed) -> Iterator[Command]:
-    """Yields what the source has written behind the feed's position by now, without applying it."""
-    for changes in changes_up_to(feed, feed.present_ts()):
+def commands_up_to(feed: Feed, ts: int) -> Iterator[Command]:
+    """Yields what the source has written behind the feed's position, without applying it."""
+    for changes in changes_up_to(feed, ts):
         for change in changes:
             yield from change.commands

@@ -20,7 +20,7 @@ from makoredis.admin.common.progress import Progress
 from makoredis.admin.common.wire import Address, Failed, Refused, Wire, plain
 from makoredis.admin.feed.feed import Feed, Lost, Subscription, Unreachable
 from makoredis.admin.standby import copying
-from makoredis.admin.standby.catching_up import apply_up_to, later_commands, open_feed, places_of, resume
+from makoredis.admin.standby.catching_up import apply_up_to, commands_up_to, open_feed, places_of, resume
 from makoredis.admin.standby.connection import REPLY_SECONDS, Fenced, Standby, decode_role
 from makoredis.admin.standby.promotion import promote, user_lines
 from makoredis.admin.standby.users import Users
@@ -135,7 +135,8 @@ class Following:
     def _warn_of_writers(self) -> None:
         time.sleep(WATCH_SECONDS)
         with suppress(Failed, Refused):
-            if count := sum(command[0] not in _EXPIRIES for command in later_commands(self._feed)):
+            commands = commands_up_to(self._feed, self._feed.present_ts())
+            if count := sum(command[0] not in _EXPIRIES for command in commands):
                 lost = f"{count:,} writes since Ctrl-C were not copied, and both clusters take writes now"
                 remedy = "stop its clients; `makoctl switchover` would have made it refuse them"
                 report("warning", f"{self._source.place} is still written to: {lost}; {remedy}")

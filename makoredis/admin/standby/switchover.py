@@ -20,7 +20,7 @@ from makoredis.admin.ctl.backup_tool import Outcome
 from makoredis.admin.feed.feed import Feed
 from makoredis.admin.feed.position import parse_position
 from makoredis.admin.standby import promotion
-from makoredis.admin.standby.catching_up import apply_up_to, later_commands, open_feed, places_of, resume
+from makoredis.admin.standby.catching_up import apply_up_to, commands_up_to, open_feed, places_of, resume
 from makoredis.admin.standby.connection import RETRY_SECONDS, Fenced, Standby
 from makoredis.admin.standby.users import Users
 from makoredis.admin.standby.writer import Writer
@@ -189,13 +189,19 @@ class Switchover:
     def _clean_up(self, feed: Feed, consumer: str) -> None:
         """Ends the hold. No client has had a reply to a write that is found now, but the two clusters differ."""
         self._state = f"{self._target} takes writes, and has every acknowledged one"
-        has_late_write = any(later_commands(feed))
+        old, token, ts = self._old, self._old.mark.token, feed.present_ts()
+        old.refresh()
+        if old.role.mark is None:
+            raise Failed(f"{self._source} was promoted too, by another command")
+        # With another token, `follow` has begun to write there.
+        has_late_write = old.mark.token == token and any(commands_up_to(feed, ts))
         feed.close()
-        if consumer != consumer_of(self._old.mark.history):  # the standby was a standalone node when it got that name
+        if consumer != consumer_of(old.mark.history):  # the standby was a standalone node when it got that name
             feed.retire()
-        self._old.forget_source()
+        old.forget_source()
         if has_late_write:
-            with closing(Writer(self._old, self._options.patience_seconds)) as own:
+            old.set_mark(old.mark)
+            with closing(Writer(old, self._options.patience_seconds)) as own:
                 own.give_up("it has executed a write that was in flight")
 
     def _finish_again(self) -> Outcome:

@@ -22,6 +22,8 @@ from makoredis.server.settings.model import USER, Entries, is_open
 from makoredis.server.users.user import DEFAULT, user_from
 
 POLL_SECONDS = 1.0
+REFUSED_SECONDS = 10.0
+"""The pause after a refusal, which only an operator can end."""
 NAMES_MAX = 5
 """A list of users in a message names no more."""
 _NEEDED = ("ACL|SETUSER", "ACL|DELUSER", "ACL|LIST", "MAKO|STANDBY")
@@ -139,7 +141,7 @@ class Users:
         is_over = Event()
 
         def poll() -> None:
-            while not is_over.wait(POLL_SECONDS):
+            while not is_over.wait(REFUSED_SECONDS if self._failure else POLL_SECONDS):
                 self.update()
 
         thread = Thread(target=poll, name="users", daemon=True)
