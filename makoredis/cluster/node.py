@@ -138,7 +138,7 @@ class Node(Host):
         self.full_disk = FullDisk(self.disk, store, durability, console.log)
         self.rng = Random(SystemRandom().getrandbits(64))
         self.jobs = Jobs()
-        self.keepers = Keepers(LogFiles(store.directory.path))
+        self.keepers = Keepers(LogFiles(store.directory.path), self.jobs)
         self._databases = databases
         self._records_databases: ShardCheckpointer | None = None
         self._config = config
@@ -415,6 +415,7 @@ class Node(Host):
 
     def transfer_snapshots(self, shard: ShardId, ready: Ready) -> None:
         self.keepers.of[shard].perform(ready)
+        self.keepers.wake()
 
     def disk_written(self) -> None:
         """Tells the cores what the disk thread has written.
@@ -425,6 +426,7 @@ class Node(Host):
             token.written()
             if not token.is_log:
                 self.shards.stir()
+                self.keepers.wake()
         if self.disk.state is DiskState.FAILED:
             assert self.disk.failure is not None
             raise self.disk.failure
@@ -536,6 +538,7 @@ class Node(Host):
         while self.keepers.is_busy():
             self._drive()
             self.keepers.tick(self.settings.log_bytes_per_checkpoint, self.disk.state, is_refusing=False)
+            self.keepers.hurry()
 
     def set_secret(self, secret: bytes) -> None:
         """What nodes have to say that connect from now on, and what this one says."""

@@ -48,7 +48,6 @@ from makoredis.cluster.net.messages import (
 from makoredis.cluster.net.messages import Listeners as ListenersMessage
 from makoredis.cluster.net.own_address import OwnAddress
 from makoredis.cluster.node import Clients, Node
-from makoredis.cluster.state.snapshots import INSTALL_PAUSE_MS
 from makoredis.data.access import Access
 from makoredis.data.keyspace import Keyspace
 from makoredis.fastpath.pool import Record
@@ -162,7 +161,6 @@ class Server(Stages):
         self.polls = Polls()
         self._last_session_id = node.settings.last_client_id
         self._clients_checked_at = 0.0
-        self._timer_turns = 0
         self._build_shared(config, node)
         self._build_request_path(config, node)
         self._build_background(config, node)
@@ -446,14 +444,12 @@ class Server(Stages):
     def timer_turn(self, *, is_tick: bool) -> None:
         """A turn without input, for a deadline or a tick."""
         self.begin_turn()
-        self._timer_turns += 1
         self.agenda.announce(ALL_STAGES)
         self.node.shards.stir()
         if is_tick:
             self.tick()
-        else:
-            self.node.keepers.step(is_quiet=not self.reactor.has_input)
-        self.reactor.has_input = False
+        elif self.node.keepers.is_short_of_memory:
+            self.node.keepers.wake()
         if self.node.transport is not None:
             self.node.transport.send_due()
         if is_tick or self.indexing.has_more:
@@ -470,8 +466,6 @@ class Server(Stages):
     def tick(self) -> None:
         """Ten times a second, less often while nothing happens."""
         before, calls = set(self.node.shards.replicas.values()), self.routes.call_count()
-        events = calls + self.node.shards.version() + self.stats.turns - self._timer_turns
-        self.node.keepers.rota.note_events(events, self.node.now())
         self.node.tick()
         if self.node.shards.replicas and before.isdisjoint(self.node.shards.replicas.values()):
             self.config_changed()  # a new replica takes its eviction settings from an older one, if there is any
@@ -524,7 +518,6 @@ class Server(Stages):
             self.waits.next_deadline_ms(),
             self.eviction.next_deadline_ms(),
             self.indexing.next_deadline_ms(),
-            self.clock.now_ms + INSTALL_PAUSE_MS if self.node.keepers.has_steps() else None,
         ]
         return min((each for each in deadlines if each is not None), default=None)
 

@@ -37,8 +37,8 @@ from makoredis.storage.layout import (
     unseal,
 )
 
-TRUNCATE_PIECE_ROWS = 4096
-"""How many entries one batch deletes: 4096 keys of 13 bytes, 60 KiB."""
+TRUNCATE_PIECE_ROWS = 512
+"""How many entries one batch deletes: a client's write may have to wait behind it."""
 
 _HEADER = struct.Struct(">IQQB")
 _CHECKSUM_BYTES = 4

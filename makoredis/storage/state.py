@@ -40,9 +40,9 @@ from makoredis.storage.errors import Damaged
 from makoredis.storage.layout import checkpoint_key, describe_key, prefix_end, seal, shard_range, unseal
 
 PIECE_BYTES_MAX = 64 << 10
-CHECKPOINT_BATCH_BYTES = 1 << 20
+CHECKPOINT_BATCH_BYTES = 32 << 10
 """A checkpoint's batches are closed above this, so that they fit between the turns' batches."""
-DELETE_ROWS = 4096
+DELETE_ROWS = 512
 """How many rows one batch of a sweep deletes."""
 
 TOMBSTONE_BYTES = 300

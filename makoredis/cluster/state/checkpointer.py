@@ -1,9 +1,9 @@
 """Checkpoints of one replica. What they are made of, and why it is right: `makoredis.txn.state.replica`.
 
-Keys are captured, a bounded time per tick, while transactions go on; each row says up to which timestamp it goes. Until
-everything up to the highest of them is chosen and decided, something in a row could turn out to be void. Below, that is
-called the watermark; a shard that is down delays it by seconds only (`makoredis.txn.state.stragglers`). If a leader
-takes something back, or a leadership begins or ends, or databases exchange their content meanwhile, all begins anew.
+Keys are captured, in slices of time, while transactions go on; each row says up to which timestamp it goes.
+Until everything up to the highest of them is chosen and decided, something in a row could turn out to be void. Below,
+that is called the watermark; a shard that is down delays it by seconds only (`makoredis.txn.state.stragglers`). If a
+leader takes something back, a leadership begins or ends, or databases are swapped meanwhile, it begins anew.
 
 * A *full* checkpoint writes all keys as a new state beside the one before. The last batch, which makes it valid, waits
   for the watermark. It is a shard's first one, the one after a database was emptied, after a full one that was given
@@ -23,7 +23,6 @@ from collections import deque
 from collections.abc import Iterable, Iterator
 from contextlib import contextmanager, suppress
 from itertools import chain, repeat
-from math import inf
 
 from makoredis.base.errors import Retryable
 from makoredis.base.ids import Index
@@ -31,11 +30,12 @@ from makoredis.base.record import wire_encode
 from makoredis.cluster.directory.shard_set import METADATA
 from makoredis.cluster.group.log_owner import Written, nothing
 from makoredis.cluster.group.replica import ShardReplica
+from makoredis.cluster.jobs import Slice
 from makoredis.cluster.state.budget import UNLIMITED, Budget, key_set_bytes
-from makoredis.cluster.state.cleaner import QUEUE_BYTES_MAX, Cleaner
+from makoredis.cluster.state.cleaner import Cleaner
 from makoredis.cluster.state.cold_rows import ColdReads, ColdRows
+from makoredis.cluster.state.job_writes import JobWrites
 from makoredis.cluster.state.log_retention import KeptLog, LogRetention
-from makoredis.cluster.state.pace import Pace
 from makoredis.cluster.state.page_store import CACHE_BYTES_MAX, PageStore
 from makoredis.cluster.state.row_capture import RowCapture
 from makoredis.consensus.types import SnapshotMetadata
@@ -54,11 +54,10 @@ from makoredis.txn.state.follower import replica_of
 from makoredis.txn.state.replica import Replica
 from makoredis.txn.state.stragglers import first_writes
 
-CAPTURE_SECONDS_PER_TICK = 0.02
-"""How much of a tick capturing may take from serving, for all shards of a node together."""
-CAPTURE_KEYS_BETWEEN_LOOKS = 16
-CAPTURED_BATCHES_MAX = 64
-"""Capturing pauses while so many batches (of 1 MiB) wait for their entries or for the disk."""
+CAPTURED_BYTES_MAX = 64 << 20
+"""Capturing pauses while rows of this size wait for their entries or for the disk."""
+RESTATED_FACTOR = 4
+"""An incremental checkpoint's record is restated with its rows, so these are collected to this multiple of its size."""
 ROW_OVERHEAD_BYTES = 160
 """What the objects of a captured row take beyond what it counts for in a batch."""
 COMMITTED_BYTES = 380
@@ -118,12 +117,12 @@ class _Capture:
             return True
         return self.local.space.exchanged_count != self.exchanged_count
 
-    def capture(self, pace: Pace, batches_max: int) -> None:
+    def capture(self, time_slice: Slice, batches_max: int) -> None:
         """Captures keys until the time is over, so many batches wait, or all are done."""
         with without_undecided(self.local) as self._missing:
             for _ in self._steps:
                 self.batches += self.writer.take_batches()
-                if pace.is_over() or self.is_held(batches_max):
+                if time_slice.is_over() or self.is_held(batches_max):
                     return
         self.is_done = True
         self.close()
@@ -181,7 +180,8 @@ class ShardCheckpointer:
         self._capture: _Capture | None = None
         self.has_more = False
         """Whether the last tick has left work that waits for nothing but time or the disk."""
-        self.writes_max = UNLIMITED
+        self.slice = Slice()
+        """The time that one call of `tick` or `clean` may take."""
         self.cold_reads = ColdReads()
         self.pages = PageStore(store, replica.disk, table, self.cold_reads) if pages is None else pages
         self.has_markers = False
@@ -193,16 +193,13 @@ class ShardCheckpointer:
         """The keys that the checkpoint under way writes; None: all."""
         self._sources: list[tuple[ColdRows, int]] = []
         """The databases' contents when the full checkpoint under way began, each with its id then."""
-        self._writes = 0
-        """Batches of rows that the disk has yet to write."""
+        self._writes = JobWrites(replica.disk)
         self.budget = Budget()
         self.cleaner = Cleaner(replica.disk, store, table)
         self.retention = LogRetention() if retention is None else retention
         self._kept: deque[tuple[int, int]] = deque()
         """Checkpoints whose log is not truncated yet: the index of each, and the bytes since the one before."""
         self.disposal = Disposal()
-        self.pace = Pace(CAPTURE_SECONDS_PER_TICK, CAPTURE_KEYS_BETWEEN_LOOKS)
-        self.cleaning_pace = Pace(CAPTURE_SECONDS_PER_TICK)
 
     def request(self) -> None:
         """Asks for a checkpoint as soon as possible."""
@@ -222,11 +219,6 @@ class ShardCheckpointer:
     def is_clean(self) -> bool:
         """Whether all that has been replaced is freed in memory, and its deletions are handed to the disk."""
         return self.cleaner.is_clean() and not self.disposal.has_work()
-
-    def needs_time(self, log_bytes_max: int) -> bool:
-        """Whether the next tick has keys to capture, or anything to delete."""
-        is_due = self.is_requested or self.replica.log_size.bytes > log_bytes_max
-        return self.has_more or self.is_capturing() or (is_due and not self.is_running) or not self.is_clean()
 
     def changes(self) -> int:
         """Transactions that no checkpoint holds yet."""
@@ -284,11 +276,11 @@ class ShardCheckpointer:
         """The shard's state with its history, whether or not it is led here."""
         return replica_of(self.replica.snapshot.local[self.replica.shard])
 
-    def tick(self, log_bytes_max: int, share: float = 1.0) -> None:
-        """Goes on with the checkpoint under way, or begins one if it is due, for a share of a tick's time for that."""
+    def tick(self, log_bytes_max: int) -> bool:
+        """Goes on with the checkpoint under way, or begins one if it is due. Returns whether it can go on at once."""
         local = self.replica.snapshot.local[self.replica.shard]
         self.has_markers |= local.space.config.cold_values
-        self._free_values(local.space, share)
+        self._free_values(local.space)
         if self._capture is not None and self._capture.is_void(local):
             self._stop(self._capture)
             self.is_requested = True
@@ -298,23 +290,21 @@ class ShardCheckpointer:
             self._save_unlogged(local.waiting_count())
         elif not self.is_running and (self.is_requested or self.replica.log_size.bytes > log_bytes_max):
             self._begin(local)
-        # One checkpoint may follow the other without a pause, so the log is truncated meanwhile too.
-        pace = self.cleaning_pace.start(share)
-        is_cleaning = self.cleaner.clean_up(pace, self.budget.buffer_bytes, is_log_only=self.is_running)
-        if self._capture is not None:
-            self._proceed(self._capture, share)
-        capture = self._capture
-        is_waiting = capture is None or capture.is_done or len(capture.batches) >= self._batches_max()
-        is_writing = capture is not None and (self._writes > 0 or not is_waiting)
-        self.has_more = is_cleaning or is_writing or self.disposal.has_work()
+        goes_on = (self._capture is not None and self._proceed(self._capture)) or self.disposal.has_work()
+        self.has_more = goes_on or self._writes.count > 0 or not self.cleaner.is_clean()
+        return goes_on
 
-    def _free_values(self, space: Keyspace, share: float) -> None:
+    def clean(self) -> bool:
+        """Goes on deleting what checkpoints have replaced. Returns whether it can go on at once."""
+        # One checkpoint may follow the other without a pause, so the log is truncated meanwhile too.
+        return self.cleaner.clean_up(self.slice, self.budget.buffer_bytes, is_log_only=self.is_running)
+
+    def _free_values(self, space: Keyspace) -> None:
         """Goes on freeing large values. Under a memory limit they are freed at once, or eviction would make up for
         memory that is about to be free."""
         for database in space.by_id:
             database.disposal = self.disposal if self.budget.group_bytes == UNLIMITED else None
-        pace = self.cleaning_pace.start(share)
-        while self.disposal.step() and not pace.is_over():
+        while self.disposal.step() and not self.slice.is_over():
             continue
 
     def _save_unlogged(self, waiting_count: int) -> None:
@@ -329,7 +319,7 @@ class ShardCheckpointer:
             return
         self._begin(participant)
         if self._capture is not None:
-            self._capture.capture(Pace(inf).start(), UNLIMITED)
+            self._capture.capture(Slice(), UNLIMITED)
 
     def _forget_changes(self) -> None:
         """The next checkpoint will be a full one, which needs no record of what has changed."""
@@ -388,16 +378,21 @@ class ShardCheckpointer:
         self._saving, self._sources = {}, []
         self.pages.note_rows_changed()
 
-    def _proceed(self, capture: _Capture, share: float) -> None:
-        if capture.batches and self._is_final(capture):
-            self._hand_over(capture)  # before more rows make it wait for the watermark again
+    def _proceed(self, capture: _Capture) -> bool:
+        """Returns whether there are keys that can be captured at once."""
+        is_writable = self._hand_over(capture)  # before more rows make it wait for the watermark again
+        if is_writable and capture.batches and capture.before is not None:
+            return False
         if not capture.is_done and not self._is_held(capture) and self.store.is_open:
-            capture.capture(self.pace.start(share), self._batches_max())
-        is_final = self._is_final(capture)
-        if capture.before is None or is_final:
+            capture.capture(self.slice, self._batches_max())
             self._hand_over(capture)
-        if not (capture.is_done and is_final) or capture.batches:
-            return
+        if not capture.is_done:
+            return self.store.is_open and not self._is_held(capture)
+        if not capture.batches and self._is_final(capture):
+            self._finish(capture)
+        return False
+
+    def _finish(self, capture: _Capture) -> None:
         saved = finish(capture.saved, capture.rows_ts, self.replica.snapshot.knowledge)
         ops = capture.writer.finish(capture.metadata, wire_encode(saved))
         self._capture, self._saved_rows_ts = None, capture.rows_ts
@@ -407,7 +402,7 @@ class ShardCheckpointer:
         self.replica.disk.submit(ops, Written(lambda: self._done(index, is_full=is_full)))
 
     def _batches_max(self) -> int:
-        return min(CAPTURED_BATCHES_MAX, self.budget.buffer_bytes // CHECKPOINT_BATCH_BYTES)
+        return min(CAPTURED_BYTES_MAX, self.budget.buffer_bytes) // CHECKPOINT_BATCH_BYTES
 
     def _is_held(self, capture: _Capture) -> bool:
         return capture.is_held(self._batches_max())
@@ -419,21 +414,26 @@ class ShardCheckpointer:
             return False
         return is_settled(capture.rows_ts, local.ts, local.complete_to, self.replica.snapshot.knowledge)
 
-    def _hand_over(self, capture: _Capture) -> None:
-        """Hands batches to the disk, as much as it can take now. Rows of an incremental one can't be void any more."""
-        disk, before = self.replica.disk, capture.before
-        while capture.batches and disk.queued_bytes <= QUEUE_BYTES_MAX and self._writes < self.writes_max:
+    def _hand_over(self, capture: _Capture) -> bool:
+        """Hands batches to the disk, as many as it may take now. Returns False if they have to wait for more than that.
+
+        Rows of an incremental checkpoint are written only when they cannot be void any more.
+        """
+        before = capture.before
+        if before is not None and capture.batches:
+            is_few = len(capture.batches) * CHECKPOINT_BATCH_BYTES < RESTATED_FACTOR * len(self.table.checkpoint.blob)
+            is_early = is_few and capture.said_ts < capture.rows_ts and not (capture.is_done or self._is_held(capture))
+            if is_early or not self._is_final(capture):
+                return False
+        while capture.batches and self._writes.has_room(self.slice):
             ops = capture.batches.popleft()
             capture.handed_count += 1
             if before is not None and capture.said_ts < capture.rows_ts:
                 said = finish(before, capture.rows_ts, self.replica.snapshot.knowledge)
                 ops = self.table.restate(wire_encode(said)) + ops
                 capture.said_ts = capture.rows_ts
-            self._writes += 1
-            disk.submit(ops, Written(self._batch_written))
-
-    def _batch_written(self) -> None:
-        self._writes -= 1
+            self._writes.submit(ops)
+        return True
 
     def _stop(self, capture: _Capture) -> None:
         """What was captured and not written is of no use. The next checkpoint has to write all keys of this one."""

@@ -3,16 +3,15 @@
 from collections import deque
 from collections.abc import Iterator
 
-from makoredis.cluster.group.log_owner import Disk, Written, nothing
+from makoredis.cluster.group.log_owner import Disk
+from makoredis.cluster.jobs import Slice
 from makoredis.cluster.state.budget import UNLIMITED
-from makoredis.cluster.state.pace import Pace
+from makoredis.cluster.state.job_writes import JobWrites
 from makoredis.storage.engine import Ops, Reader
 from makoredis.storage.errors import Damaged
 from makoredis.storage.state import StateTable
 from makoredis.storage.store import Store
 
-QUEUE_BYTES_MAX = 16 * 1024 * 1024
-"""No more is handed to the disk while so much waits for it, so that checkpoints don't hold up the turns' entries."""
 DELETION_BYTES_FACTOR = 8
 """A queued deletion takes up to so many times the memory that it counts for."""
 
@@ -21,7 +20,7 @@ class Cleaner:
     """Deletes truncated entries and replaced rows, a little at a time."""
 
     def __init__(self, disk: Disk, store: Store, table: StateTable) -> None:
-        self.disk = disk
+        self._writes = JobWrites(disk)
         self.store = store
         self.table = table
         self._cuts: deque[Iterator[Ops]] = deque()
@@ -43,7 +42,7 @@ class Cleaner:
         """Whether all deletions are handed to the disk."""
         return not self._cuts and not self.has_garbage
 
-    def clean_up(self, pace: Pace, buffer_bytes: int = UNLIMITED, *, is_log_only: bool = False) -> bool:
+    def clean_up(self, time_slice: Slice, buffer_bytes: int = UNLIMITED, *, is_log_only: bool = False) -> bool:
         """Goes on as long as there is time and the disk can take it. A store that is closed, because the disk was full,
         is left alone until it is open again.
 
@@ -51,13 +50,12 @@ class Cleaner:
             is_log_only: a checkpoint is writing rows, which would count as garbage.
         Returns: whether it has stopped for lack of time.
         """
-        queue_bytes_max = min(QUEUE_BYTES_MAX, buffer_bytes // DELETION_BYTES_FACTOR)
-        while self.store.is_open and self.disk.queued_bytes <= queue_bytes_max:
+        while self.store.is_open and self._writes.has_room(time_slice, buffer_bytes // DELETION_BYTES_FACTOR):
             ops = self.next_deletion(is_log_only=is_log_only)
             if ops is None:
                 break
-            self.disk.submit(ops, Written(nothing))
-            if pace.is_over():
+            self._writes.submit(ops)
+            if time_slice.is_over():
                 return True
         return False
 

@@ -73,11 +73,19 @@ class Chunks:
             yield piece
         yield ending(self.frame_count, crc)
 
-    def read(self, bytes_max: int) -> tuple[bytes, bool]:
-        """The next bytes, and whether they are the last ones."""
+    def fill(self, bytes_max: int, is_over: Callable[[], bool] = bool) -> bool:
+        """Makes the bytes for the next `read`. Returns False if the time was over first."""
         buffer = self._buffer
         while len(buffer) <= bytes_max and (found := next(self._pieces, None)) is not None:
             buffer += found
+            if is_over():
+                return False
+        return True
+
+    def read(self, bytes_max: int) -> tuple[bytes, bool]:
+        """The next bytes, and whether they are the last ones."""
+        self.fill(bytes_max)
+        buffer = self._buffer
         data = bytes(buffer[:bytes_max])
         del buffer[:bytes_max]
         return data, not buffer

@@ -1,25 +1,28 @@
 """What keeps the logs of a node's groups short: the checkpoints and snapshots of all of them."""
 
+from collections.abc import Callable
 from math import inf
 
 from makoredis.base.ids import ShardId
+from makoredis.cluster.jobs import WAIT, Jobs, Steps
 from makoredis.cluster.state.budget import ALONE_LOG_BYTES, UNLIMITED, Budget, budget_for
-from makoredis.cluster.state.checkpointer import CAPTURE_SECONDS_PER_TICK, ShardCheckpointer
+from makoredis.cluster.state.checkpointer import ShardCheckpointer
 from makoredis.cluster.state.cold_rows import ColdReads
 from makoredis.cluster.state.log_files import LogFiles
 from makoredis.cluster.state.log_retention import LogRetention
-from makoredis.cluster.state.rota import BACKLOG_MAX, Rota
 from makoredis.cluster.state.snapshots import Snapshots
 from makoredis.storage.disk import DiskState
 
-BUSY_WRITES_MAX = 1
-"""Batches of one checkpoint that a busy node queues for the disk: the log's next entry waits behind them."""
+BACKLOG_PER_DEBT = 2
+"""A checkpoint has a debt of 1 when its log has grown by this multiple of the length at which it was due."""
+INSTALL_DEBT = 0.5
+"""The log grows while a snapshot is installed, and may outrun it."""
 
 
 class Keepers:
     """All of one node."""
 
-    def __init__(self, log_files: LogFiles) -> None:
+    def __init__(self, log_files: LogFiles, jobs: Jobs) -> None:
         self.of: dict[ShardId, Snapshots] = {}
         """By group; each has the group's checkpointer."""
         self.has_room = False
@@ -28,17 +31,23 @@ class Keepers:
         self.retention = LogRetention(log_files)
         self._finished_at = 0.0
         self._budget = Budget()
-        self.rota = Rota()
         self.cold_reads = ColdReads()
         self.is_short_of_memory = False
         """Whether writers wait for checkpoints."""
         self._log_bytes_max = UNLIMITED
-        self._may_begin = True
+        self._is_disk_full = self._is_refusing = False
+        self._slice = jobs.slice
+        self._jobs = [
+            jobs.start("checkpoint", self._in_turn(self._capture), self._debt),
+            jobs.start("cleaning", self._in_turn(self._clean), self._debt),
+            jobs.start("snapshot-send", self._in_turn(lambda each: each.sender.tick()), self._sending_debt),
+            jobs.start("snapshot-install", self._in_turn(lambda each: each.receiver.tick()), self._installing_debt),
+        ]
 
     def add(self, checkpointer: ShardCheckpointer) -> None:
         """Those of one group."""
         checkpointer.note_kept_log()
-        checkpointer.cold_reads = self.cold_reads
+        checkpointer.cold_reads, checkpointer.slice = self.cold_reads, self._slice
         checkpointer.has_markers = checkpointer.state().space.config.cold_values
         self.of[checkpointer.replica.shard] = Snapshots(checkpointer)
 
@@ -49,47 +58,55 @@ class Keepers:
         snapshots.checkpointer.pages.close()
 
     def tick(self, log_bytes_max: int, disk: DiskState, *, is_refusing: bool) -> None:
-        """Goes on with what is under way, and begins a checkpoint of each group whose log is longer than that.
+        """Sets the conditions of the jobs, which begin a checkpoint of each group whose log is longer than that.
 
         Args:
             is_refusing: writes are refused because space is short, so a checkpoint begins only with `has_room`.
         """
         self._log_bytes_max = min(log_bytes_max, self._budget.group_bytes)
-        self._may_begin = not (disk is DiskState.FULL or (is_refusing and not self.has_room))
+        self._is_disk_full, self._is_refusing = disk is DiskState.FULL, is_refusing
         self.finished_at()
         for snapshots in self.of.values():
             snapshots.checkpointer.pages.is_disk_full = disk is DiskState.FULL or is_refusing
-            snapshots.tick()
-        self._work(self._active())
 
-    def _active(self) -> list[ShardCheckpointer]:
-        """The checkpointers that may use the disk."""
-        found = [each.checkpointer for each in self.of.values() if not each.receiver.is_installing]
-        return [each for each in found if self._may_begin or each.is_running]
+    def wake(self) -> None:
+        """The disk has written something of theirs, or a core wants something of a snapshot."""
+        for job in self._jobs:
+            job.wake()
 
-    def _backlog(self, checkpointer: ShardCheckpointer) -> float:
-        return inf if self.is_short_of_memory else checkpointer.replica.log_size.bytes / self._log_bytes_max
+    def _in_turn(self, step: Callable[[Snapshots], bool]) -> Steps:
+        """Makes one job of all groups' steps. A step returns whether it can go on at once."""
+        while True:
+            is_waiting = True
+            for shard in list(self.of):
+                if shard in self.of and step(self.of[shard]):
+                    is_waiting = False
+                    yield None
+            if is_waiting:
+                yield WAIT
 
-    def _has_turn(self, checkpointer: ShardCheckpointer) -> bool:
-        if not self.rota.is_busy:
-            return True
-        replica = checkpointer.replica
-        state = replica.core.state
-        return self.rota.may_work(state.configuration, state.node, replica.roster.wall_us, self._backlog(checkpointer))
+    def _may_use_disk(self, snapshots: Snapshots) -> bool:
+        may_begin = not (self._is_disk_full or (self._is_refusing and not self.has_room))
+        return not snapshots.receiver.is_installing and (may_begin or snapshots.checkpointer.is_running)
 
-    def _work(self, checkpointers: list[ShardCheckpointer]) -> None:
-        """Divides one slice of time among those that have work and whose turn it is."""
-        working = [each for each in checkpointers if each.needs_time(self._log_bytes_max) and self._has_turn(each)]
-        share = 1 / max(1, len(working))
-        if working and self.rota.is_busy:
-            seconds = self.rota.slice_seconds(working[0].replica.now(), max(map(self._backlog, working)))
-            share *= seconds / CAPTURE_SECONDS_PER_TICK
-        for each in checkpointers:
-            each.writes_max = BUSY_WRITES_MAX if self.rota.is_busy and self._backlog(each) <= BACKLOG_MAX else UNLIMITED
-            if self._has_turn(each):
-                each.tick(self._log_bytes_max, share)
-        if working:
-            self.rota.note_slice(working[0].replica.now())
+    def _capture(self, snapshots: Snapshots) -> bool:
+        return self._may_use_disk(snapshots) and snapshots.checkpointer.tick(self._log_bytes_max)
+
+    def _clean(self, snapshots: Snapshots) -> bool:
+        return self._may_use_disk(snapshots) and snapshots.checkpointer.clean()
+
+    def _debt(self) -> float:
+        working = [each for each in self.checkpointers() if each.is_running or not each.cleaner.is_clean()]
+        if working and self.is_short_of_memory:
+            return inf
+        log_bytes = max((each.replica.log_size.bytes for each in working), default=0)
+        return (log_bytes / max(1, self._log_bytes_max) - 1) / BACKLOG_PER_DEBT
+
+    def _sending_debt(self) -> float:
+        return max((each.sender.debt() for each in self.of.values()), default=0)
+
+    def _installing_debt(self) -> float:
+        return INSTALL_DEBT if self.is_installing() else 0
 
     def set_budget(self, budget: Budget) -> None:
         """Limits the history of every group. A group without other members keeps no log for them."""
@@ -133,27 +150,11 @@ class Keepers:
         """Whether a snapshot from a leader is being installed."""
         return any(snapshots.receiver.is_installing for snapshots in self.of.values())
 
-    def has_steps(self) -> bool:
-        """Whether there is work for `step`."""
-        return self.is_installing() or bool(self._stepping())
-
-    def _stepping(self) -> list[ShardCheckpointer]:
-        if self.is_short_of_memory:
-            return [each for each in self._active() if each.has_more or each.is_requested or each.is_running]
-        return [each for each in self._active() if each.has_more and self._has_turn(each)]
-
-    def step(self, *, is_quiet: bool) -> None:
-        """Goes on between two ticks. A node that is not busy works for long, but only if it has had no input."""
-        for snapshots in self.of.values():
-            snapshots.receiver.tick()
-        if is_quiet or self.rota.is_busy:
-            self._work(self._stepping())
-
     def hurry(self) -> None:
-        """Begins and continues checkpoints now, whoever needs the time."""
-        for each in self._active():
-            if each.is_requested or each.is_running:
-                each.tick(self._log_bytes_max)
+        """Begins and continues checkpoints now, outside of any slice."""
+        for each in self.of.values():
+            if each.checkpointer.is_requested or each.checkpointer.is_running:
+                self._capture(each)
 
     def has(self, checkpointer: ShardCheckpointer) -> bool:
         """Whether its replica is still here."""

@@ -8,18 +8,16 @@ as another generation of rows and in memory as another keyspace, in short steps.
 disk over, log included; when it is written, the databases in memory are exchanged in place, because everybody holds
 the keyspace. Until then the old state and log count, and a restart finds nothing else.
 
-A snapshot for a learner fills a new replica, which no quorum waits for. It travels at a bounded rate and in chunks
-that take about as long to read as a round trip does, so that requests are served in between.
+Reading and building are jobs (`makoredis.cluster.jobs`), so requests are served in between.
 
 Left out: resuming a transfer after a restart of either side. It begins anew.
 """
 
 import errno
 from collections import Counter
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable
 from contextlib import suppress
 from itertools import chain
-from math import inf
 from os import SEEK_END
 from pathlib import Path
 from typing import BinaryIO
@@ -28,15 +26,16 @@ from makoredis.base import console
 from makoredis.base.errors import StorageError
 from makoredis.base.ids import Index
 from makoredis.cluster.directory.shard_set import METADATA
-from makoredis.cluster.group.log_owner import Written, nothing
+from makoredis.cluster.group.log_owner import Written
 from makoredis.cluster.group.replica import ShardReplica
+from makoredis.cluster.jobs import WAIT, Steps
 from makoredis.cluster.reports import group_name
 from makoredis.cluster.state.checkpointer import ShardCheckpointer
 from makoredis.cluster.state.cold_rows import attach
+from makoredis.cluster.state.job_writes import JobWrites
 from makoredis.cluster.state.loading import ShardLoader
 from makoredis.cluster.state.log_files import LogPart
 from makoredis.cluster.state.log_retention import KeptLog
-from makoredis.cluster.state.pace import Pace
 from makoredis.cluster.state.snapshot_stream import StreamWriter, read_stream
 from makoredis.consensus.core import ChunkRequest, ChunkWrite
 from makoredis.consensus.ready import Ready
@@ -50,24 +49,8 @@ from makoredis.storage.store import Store
 
 TRANSFERS_MAX = 2
 """Snapshots being sent at a time; others wait for their turn."""
-LEARNER_BYTES_PER_SECOND = 16 * 1024 * 1024
-"""It doubles with each further snapshot that a learner needs: the log has outrun the last one, perhaps."""
-LEARNER_CHUNK_BYTES_MIN = 32 * 1024
-BURST_SECONDS = 0.1
-"""How far a transfer may be ahead of its rate before it waits for a tick."""
 DAMAGED_RETRY_SECONDS = 10.0
 """The pause after a snapshot that could not be read. Another replica takes over meanwhile, if one can."""
-INSTALL_SECONDS_PER_TICK = 0.03
-"""How long one step may build on a received state, at most."""
-INSTALL_SHARE = 0.5
-"""A step takes this share of the time since the last one: it delays requests less than they delay each other."""
-INSTALL_PAUSE_MS = 3
-"""Between two steps, at least."""
-INSTALL_QUEUE_BYTES_MAX = 32 * 1024 * 1024
-"""With so much waiting for the disk, building pauses."""
-ROWS_BETWEEN_LOOKS = 8
-"""Few, because a part of a large collection takes milliseconds."""
-
 REPORT_SECONDS = 2.0
 """Between two lines in the log on how far a snapshot is."""
 
@@ -86,10 +69,6 @@ class _Outgoing:
         self.data = b""
         self.is_last = False
         self.to = 0
-        self.bytes_per_second = 0
-        """0: as fast as it goes."""
-        self.supplied_at, self.paid_until = inf, 0.0
-        """When the last chunk left, and when it would have at that rate."""
         self.stream = stream
 
     def read(self, offset: int, bytes_max: int) -> bool:
@@ -114,7 +93,8 @@ class SnapshotSender:
         """Snapshots sent to their last byte, since start."""
         self.sent_bytes = 0
         self._outgoing: dict[int, _Outgoing] = {}
-        self._waiting: list[ChunkRequest] = []
+        self._waiting: dict[int, ChunkRequest] = {}
+        """By transfer, the request that is not served yet."""
         self._attempts: Counter[int] = Counter()
         """By learner, the snapshots that were begun."""
         self._opens_at = 0.0
@@ -123,40 +103,23 @@ class SnapshotSender:
     @property
     def active_count(self) -> int:
         """Transfers under way or waiting."""
-        return len({*self._outgoing, *(request.transfer for request in self._waiting)})
+        return len({*self._outgoing, *self._waiting})
 
     def keys_sent(self, node: int) -> int:
         """Of the snapshot that is on its way to a node."""
         return sum(transfer.stream.key_count for transfer in self._outgoing.values() if transfer.to == node)
 
-    def request(self, request: ChunkRequest) -> None:
-        """The core wants the next bytes of a transfer; perhaps it has to wait for a checkpoint or for others."""
-        try:
-            self._serve(request)
-        except Damaged as error:  # the node goes on: it may have the only copy
-            self.store.note_damage(error)
-            self.checkpoints.request_rewrite()
-            self._opens_at = self.host.now() + DAMAGED_RETRY_SECONDS
-            self.host.core.chunks_unavailable(request.transfer)
+    def debt(self) -> float:
+        """A quorum may need a voter, but none waits for a learner, unless the log has outrun its earlier snapshots."""
+        return max((self._attempts.get(each.to, 2) - 1 for each in self._outgoing.values()), default=0)
 
-    def _serve(self, request: ChunkRequest) -> None:
-        transfer = self._outgoing.get(request.transfer)
-        if transfer is None and request.metadata is not None:
-            self.host.core.chunks_unavailable(request.transfer)
-        elif transfer is None:
-            self._open(request)
-        elif not transfer.bytes_per_second:
-            self._supply(request, transfer, request.bytes_max)
-        elif transfer.paid_until > self.host.now() + BURST_SECONDS:
-            transfer.supplied_at = inf  # waiting earns no larger chunk
-            self._waiting.append(request)
-        else:
-            earned = transfer.bytes_per_second * (self.host.now() - transfer.supplied_at)
-            self._supply(request, transfer, min(request.bytes_max, int(max(LEARNER_CHUNK_BYTES_MIN, earned))))
+    def request(self, request: ChunkRequest) -> None:
+        """The core wants the next bytes of a transfer, which `tick` reads."""
+        self._waiting[request.transfer] = request
 
     def close(self, number: int) -> None:
         """A transfer needs no more bytes."""
-        self._waiting = [request for request in self._waiting if request.transfer != number]
+        self._waiting.pop(number, None)
         transfer = self._outgoing.pop(number, None)
         if transfer is not None:
             transfer.snapshot.close()
@@ -167,27 +130,52 @@ class SnapshotSender:
         for number in list(self._outgoing):
             self.close(number)
 
-    def tick(self) -> None:
-        """Tries again what had to wait."""
-        waiting, self._waiting = self._waiting, []
-        for request in waiting:
-            self.request(request)
+    def tick(self) -> bool:
+        """Reads the chunks that are wanted. Returns whether it can go on at once."""
         if self._attempts:
             learners = self.host.core.state.configuration.learners
             self._attempts = Counter({node: count for node, count in self._attempts.items() if node in learners})
+        waiting, self._waiting = self._waiting, {}
+        return sum(map(self._serve, waiting.values())) > 0
 
-    def _open(self, request: ChunkRequest) -> None:
+    def _serve(self, request: ChunkRequest) -> bool:
+        """A request may have to wait for a checkpoint or for other transfers. Returns whether it only needs time."""
+        self.host.announce()
+        try:
+            return self._read(request)
+        except Damaged as error:  # the node goes on: it may have the only copy
+            self.store.note_damage(error)
+            self.checkpoints.request_rewrite()
+            self._opens_at = self.host.now() + DAMAGED_RETRY_SECONDS
+            self.host.core.chunks_unavailable(request.transfer)
+            return False
+
+    def _read(self, request: ChunkRequest) -> bool:
+        transfer = self._outgoing.get(request.transfer)
+        if transfer is None and request.metadata is None:
+            transfer = self._open(request)
+            if transfer is None:
+                self.request(request)
+                return False
+        # A store that was opened anew, because the disk was full, has lost its frozen views.
+        if transfer is None or not self.store.is_open or transfer.engine is not self.store.engine:
+            self.host.core.chunks_unavailable(request.transfer)
+        elif transfer.stream.chunks.fill(request.bytes_max, self.checkpoints.slice.is_over):
+            self._supply(request, transfer)
+        else:
+            self.request(request)
+            return True
+        return False
+
+    def _open(self, request: ChunkRequest) -> _Outgoing | None:
         is_open = len(self._outgoing) < TRANSFERS_MAX and self.host.now() >= self._opens_at
         transfer = self._freeze(request.index_min) if is_open else None
-        if transfer is None:
-            self._waiting.append(request)
-        else:
+        if transfer is not None:
             self._outgoing[request.transfer] = transfer
             transfer.to = request.to
             if request.to in self.host.core.state.configuration.learners:
-                transfer.bytes_per_second = LEARNER_BYTES_PER_SECOND << min(self._attempts[request.to], 10)
                 self._attempts[request.to] += 1
-            self.request(request)
+        return transfer
 
     def _freeze(self, index_min: Index) -> _Outgoing | None:
         """A frozen view of the last checkpoint; None if that is too old, and a newer one has been asked for, or
@@ -208,16 +196,11 @@ class SnapshotSender:
             self.checkpoints.request()
         return None
 
-    def _supply(self, request: ChunkRequest, transfer: _Outgoing, bytes_max: int) -> None:
-        # A store that was opened anew, because the disk was full, has lost its frozen views.
-        is_readable = self.store.is_open and transfer.engine is self.store.engine
-        if not is_readable or not transfer.read(request.offset, bytes_max):
+    def _supply(self, request: ChunkRequest, transfer: _Outgoing) -> None:
+        if not transfer.read(request.offset, request.bytes_max):
             self.host.core.chunks_unavailable(request.transfer)
             return
         self.sent_bytes += len(transfer.data)
-        if transfer.bytes_per_second:
-            transfer.supplied_at = now = self.host.now()
-            transfer.paid_until = max(transfer.paid_until, now) + len(transfer.data) / transfer.bytes_per_second
         self.host.core.supply_chunk(
             request.transfer, transfer.metadata, transfer.offset, transfer.data, transfer.is_last
         )
@@ -238,10 +221,9 @@ class SnapshotReceiver:
         self._path: Path = store.directory.path / (RECEIVING_FILE + suffix)
         self._path.unlink(missing_ok=True)
         self._file: BinaryIO | None = None
-        self._installation: Iterator[None] | None = None
+        self._installation: Steps | None = None
         """The remaining steps. It has none left while the disk writes the last batch."""
-        self.pace = Pace(INSTALL_SECONDS_PER_TICK, ROWS_BETWEEN_LOOKS)
-        self._stepped_at = inf
+        self._writes = JobWrites(host.disk)
         self._report_due = 0.0
 
     @property
@@ -278,22 +260,20 @@ class SnapshotReceiver:
     def install(self, metadata: SnapshotMetadata) -> None:
         """All has arrived: the new state is built beside the old one, as soon as the store can be read."""
         assert self._file is not None and self._installation is None
-        self._installation, self._stepped_at = self._steps(self._file, metadata), inf
+        self._installation = self._steps(self._file, metadata)
 
-    def tick(self) -> None:
-        """Goes on with an installation."""
-        queue_bytes_max = min(INSTALL_QUEUE_BYTES_MAX, self.checkpoints.budget.buffer_bytes)
-        if self._installation is not None and self.host.disk.queued_bytes <= queue_bytes_max:
-            elapsed = max(0.0, self.host.now() - self._stepped_at)
-            self.pace.seconds = min(INSTALL_SECONDS_PER_TICK, INSTALL_SHARE * elapsed)
-            next(self._installation, None)
-            self._stepped_at = self.host.now()
+    def tick(self) -> bool:
+        """Goes on with an installation. Returns whether it can go on at once."""
+        checkpoints = self.checkpoints
+        if self._installation is None or not self._writes.has_room(checkpoints.slice, checkpoints.budget.buffer_bytes):
+            return False
+        return next(self._installation, WAIT) is not WAIT
 
-    def _steps(self, file: BinaryIO, metadata: SnapshotMetadata) -> Iterator[None]:
+    def _steps(self, file: BinaryIO, metadata: SnapshotMetadata) -> Steps:
         """Builds the new state, with a pause whenever the time is over, and has the disk switch to it."""
         host = self.host
         while not self.store.is_open:  # after a full disk, until it can be opened again
-            yield
+            yield WAIT
         self.checkpoints.stop_for_snapshot()
         size = max(1, file.seek(0, SEEK_END))
         file.seek(0)
@@ -305,22 +285,22 @@ class SnapshotReceiver:
             if host.shard != METADATA and not is_witness:
                 pages = loader.pages = self.checkpoints.used_pages()
                 attach(loader.space, self.store, host.shard, self.checkpoints.cold_reads, writer.generation)
-            self.pace.start()
             for row in rows if pages is None else pages.paged(rows):
                 if isinstance(row, LogPart):
                     self.checkpoints.retention.keep_part(host.shard, row)
                     yield
                     continue
                 for _ in chain(() if row is None else _put(row, loader, writer), [None]):
-                    if self.pace.is_over() or (pages is not None and pages.is_held()):
+                    is_held = pages is not None and pages.is_held()
+                    if is_held or self.checkpoints.slice.is_over():
                         self._hand_over(writer)
                         key_count = sum(database.size for database in loader.space.by_id)
                         self._report(f"installing the snapshot: {100 * file.tell() // size} %, {key_count:,} keys")
-                        yield
-                        self.pace.start()
+                        yield WAIT if is_held else None
         except Damaged:
             self.close()
             self._end()
+            host.announce()
             host.core.snapshot_rejected(metadata)
             return
         self._hand_over(writer)
@@ -330,7 +310,7 @@ class SnapshotReceiver:
 
     def _hand_over(self, writer: CheckpointWriter) -> None:
         for ops in writer.take_batches():
-            self.host.disk.submit(ops, Written(nothing))
+            self._writes.submit(ops)
 
     def _switch_memory(self, loader: ShardLoader, metadata: SnapshotMetadata) -> None:
         """The disk has the new state: so has the memory from now on."""
@@ -380,10 +360,6 @@ class Snapshots:
             self.receiver.write(chunk)
         if ready.install is not None:
             self.receiver.install(ready.install)
-
-    def tick(self) -> None:
-        self.sender.tick()
-        self.receiver.tick()
 
     def close(self) -> None:
         self.sender.close_all()

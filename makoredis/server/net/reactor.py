@@ -118,8 +118,6 @@ class Reactor:
         self.flush_queue: list[Session] = []
         self.visit_seconds: float = VISIT_SECONDS
         """0: every wait goes through trio."""
-        self.has_input = False
-        """Whether a client or a peer has sent anything since the timer's last turn."""
         self._jobs = node.jobs
         self._ready_jobs = node.jobs.ready
         self._has_input = False
@@ -220,7 +218,6 @@ class Reactor:
         is_congested = self.node.is_congested()
         self.node.joint_disk.event_count += len(events)
         for fd, event in events:
-            self.has_input = self.has_input or fd != self.node.disk_fd
             self._has_input = self._has_input or fd != self.node.disk_fd
             session = sessions.get(fd)
             if session is None:

@@ -24,7 +24,6 @@ import trio
 from makoredis.base import console
 from makoredis.base.uptime import uptime_seconds
 from makoredis.cluster.jobs import Slice
-from makoredis.cluster.state.pace import Pace
 from makoredis.server.memory.meter import MemoryMeter, mapped_bytes, resident_bytes
 from makoredis.storage.disk import DiskThread
 from makoredis.storage.engine import LevelDbEngine
@@ -110,13 +109,6 @@ def _sleep(seconds: float) -> None:
     System.current.stall(seconds)
 
 
-class _Pace(Pace):
-    """Time stands still within a turn, so chance says when a tick has done enough background work."""
-
-    def is_over(self) -> bool:
-        return self.seconds != inf and System.current.rng.random() < 0.05
-
-
 class _Slice(Slice):
     """Time stands still within a turn, so the node's random numbers decide after how many steps a slice is over."""
 
@@ -195,7 +187,6 @@ _SUBSTITUTES = [
     (time, _Module(time, **_TIME)),
     *((getattr(time, name), substitute) for name, substitute in _TIME.items()),
     (uptime_seconds, lambda: System.current.uptime_us() / 1e6),
-    (Pace, _Pace),
     (Slice, _Slice),
     (trio, _TRIO),
     (random.SystemRandom, lambda: random.Random(System.current.rng.random())),

@@ -5,9 +5,9 @@ from collections import Counter
 import pytest
 
 from makoredis.base.ids import NodeId
+from makoredis.cluster.group import loader
 from makoredis.cluster.membership.members import notes_of, placement_of
 from makoredis.cluster.net.messages import Consensus
-from makoredis.cluster.state import snapshots
 from makoredis.consensus.messages import AppendRequest, SnapshotChunk, decode_message
 from makoredis.placement.model import Labels
 from tests.sim.cluster.world import MS, Client, World, in_turn, replies
@@ -233,7 +233,7 @@ def record_arrivals(process, kind):
 
 @pytest.mark.parametrize("kind", [SnapshotChunk, AppendRequest])
 def test_a_new_replica_is_filled_in_small_pieces_while_writes_go_on(kind, monkeypatch):
-    monkeypatch.setattr(snapshots, "LEARNER_BYTES_PER_SECOND", 500_000)
+    monkeypatch.setattr(loader, "SNAPSHOT_CHUNK_BYTES", 32 << 10)
     short_log = {"log_bytes_per_checkpoint": 200_000, "log_bytes_keep": 50_000} if kind is SnapshotChunk else {}
     world = Placed(2, 1, **short_log)
     for number in range(100):
@@ -252,8 +252,7 @@ def test_a_new_replica_is_filled_in_small_pieces_while_writes_go_on(kind, monkey
     assert percents == sorted(percents) and any(0 < percent < 99 for percent in percents)
     assert sum(size for _, size in arrivals) > 700_000
     if kind is SnapshotChunk:
-        assert max(size for _, size in arrivals) <= snapshots.LEARNER_CHUNK_BYTES_MIN
-        assert sum(size for _, size in arrivals) < 500_000 * (arrivals[-1][0] - arrivals[0][0] + 0.3)
+        assert max(size for _, size in arrivals) <= 32 << 10
     else:
         assert max(sum(size for at, size in arrivals if 0 <= at - start < 0.015) for start, _ in arrivals) < 100_000
 

@@ -6,24 +6,21 @@ from random import Random
 from typing import Any
 
 from makoredis.cluster.group.replica import ShardReplica
+from makoredis.cluster.jobs import Slice
 from makoredis.cluster.state.checkpointer import ShardCheckpointer
 from makoredis.cluster.state.loading import leftovers
-from makoredis.cluster.state.pace import Pace
 from makoredis.cluster.state.snapshots import Snapshots
 from makoredis.consensus.types import SnapshotMetadata
 from makoredis.storage.state import StateTable
 from tests.sim.rows import Rows
 
 
-class Steps(Pace):
+class Steps(Slice):
     """Pieces per tick as chance has it."""
 
     def __init__(self, rng: Random) -> None:
-        super().__init__(0.0)
+        super().__init__()
         self._rng = rng
-
-    def start(self, share: float = 1.0) -> Pace:
-        return self
 
     def is_over(self) -> bool:
         return self._rng.random() < 0.4
@@ -86,19 +83,20 @@ class Keeper:
         store: Any = Store(rows)
         self.rng = rng
         self.checkpointer = checkpointer = kind(replica, store, table)
-        checkpointer.pace = checkpointer.cleaning_pace = Steps(rng)
+        checkpointer.slice = Steps(rng)
         self.snapshots = Snapshots(checkpointer)
         self.receiver = self.snapshots.receiver
-        self.receiver.pace = checkpointer.pace
         self._done = (0, 0)
 
     def tick(self, chance: float) -> Iterator[str]:
         """Goes on with what is under way, and now and then asks for a checkpoint. Yields what was done since."""
-        self.snapshots.tick()
+        self.snapshots.sender.tick()
+        self.receiver.tick()
         if not self.receiver.is_installing:
             if self.rng.random() < chance:
                 self.checkpointer.request()
             self.checkpointer.tick(1 << 60)
+            self.checkpointer.clean()
         done, self._done = self._done, (self.checkpointer.count, self.receiver.installed_count)
         for name, before, now in zip(("checkpoint", "snapshot installed"), done, self._done, strict=True):
             yield from [name] * (now - before)

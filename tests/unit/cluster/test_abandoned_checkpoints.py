@@ -6,7 +6,7 @@ from random import Random
 
 import pytest
 
-from makoredis.cluster.state.pace import Pace
+from makoredis.cluster.jobs import Slice
 from makoredis.data import sizes
 from makoredis.data.effects import MoveValue
 from makoredis.storage.layout import shard_range
@@ -28,7 +28,7 @@ def table_rows(world, table):
 def check_bookkeeping(world):
     """The table's record of pieces and tombstones is what a start would find, and no piece is left over."""
     world.write_disk()
-    world.checkpointer.cleaner.clean_up(Pace(float("inf")).start())
+    world.checkpointer.cleaner.clean_up(Slice())
     world.write_disk()
     fresh = StateTable(world.engine, SHARD)
     list(fresh.rows(world.engine))

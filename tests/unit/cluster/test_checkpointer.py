@@ -279,6 +279,7 @@ def test_a_log_that_is_chosen_after_a_checkpoint_began_is_cut_by_the_next() -> N
     assert rows(world, b"l") > 0 and world.replica.log_size.bytes > 1000
     for _ in range(100):
         world.checkpointer.tick(1000)
+        world.checkpointer.clean()
         world.write_disk()
     assert rows(world, b"l") == 0 and world.replica.log_size.bytes == 0
     count = world.checkpointer.count

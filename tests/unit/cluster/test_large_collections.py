@@ -6,7 +6,7 @@ from random import Random
 import pytest
 
 from makoredis.base.errors import ClientError
-from makoredis.cluster.state import checkpointer as shard_checkpointer
+from makoredis.cluster.jobs import Slice
 from makoredis.data import disposal, parts, sizes
 from makoredis.data.effects import MoveValue, PutValue
 from makoredis.data.slot_table import SlotTable
@@ -28,8 +28,7 @@ FILL = {
 
 @pytest.fixture(autouse=True)
 def one_step_per_tick(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(shard_checkpointer, "CAPTURE_KEYS_BETWEEN_LOOKS", 1)
-    monkeypatch.setattr(shard_checkpointer, "CAPTURE_SECONDS_PER_TICK", -1.0)
+    monkeypatch.setattr(Slice, "is_over", lambda self: True)
 
 
 @pytest.fixture
@@ -80,7 +79,7 @@ class Shard(World):
         self.release()
         self.checkpoint()
         while not self.checkpointer.cleaner.is_clean():
-            self.checkpointer.tick(1 << 60)
+            self.checkpointer.clean()
             self.write_disk()
         assert not list(self.engine.scan(*shard_range(b"g", SHARD)))
         count = sum(1 for _ in self.engine.scan(*shard_range(b"p", SHARD)))
@@ -315,6 +314,7 @@ def _wander(rng: Random) -> None:
         else:
             world.checkpointer.request()
             for _ in range(rng.randint(1, 12)):
+                world.checkpointer.clean()
                 world.checkpointer.tick(1 << 60)
                 world.write_disk(rng.randint(0, 2))
             world.check_disk()

@@ -7,11 +7,11 @@ import pytest
 
 from makoredis.base.errors import Unreadable
 from makoredis.base.levels import COLD_PARTS
+from makoredis.cluster.jobs import Slice
 from makoredis.cluster.state import page_store, row_capture
 from makoredis.cluster.state.checkpointer import ShardCheckpointer
 from makoredis.cluster.state.cold_rows import ColdReads, attach
 from makoredis.cluster.state.loading import load_replica
-from makoredis.cluster.state.pace import Pace
 from makoredis.cluster.state.page_store import PageStore
 from makoredis.data import cold, parts
 from makoredis.data.access import Access
@@ -55,7 +55,7 @@ class World(unpaged.World):
     def settle(self):
         self.save_and_drop()
         self.checkpointer.tick(1 << 60)
-        self.checkpointer.cleaner.clean_up(Pace(float("inf")).start())
+        self.checkpointer.cleaner.clean_up(Slice())
         self.write_disk()
 
 

@@ -13,7 +13,7 @@ import pytest
 from makoredis.base.errors import ClientError
 from makoredis.base.ids import Index, NodeId, ShardId, Term
 from makoredis.cluster.group.log_size import LogSize
-from makoredis.cluster.state import checkpointer as shard_checkpointer
+from makoredis.cluster.jobs import Slice
 from makoredis.cluster.state.budget import CHANGED_KEY_BYTES, Budget
 from makoredis.cluster.state.checkpointer import ShardCheckpointer
 from makoredis.cluster.state.loading import leftovers, load_replica
@@ -36,8 +36,7 @@ SHARD, OTHER = ShardId(1), ShardId(2)
 
 @pytest.fixture(autouse=True)
 def one_key_per_tick(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(shard_checkpointer, "CAPTURE_KEYS_BETWEEN_LOOKS", 1)
-    monkeypatch.setattr(shard_checkpointer, "CAPTURE_SECONDS_PER_TICK", -1.0)
+    monkeypatch.setattr(Slice, "is_over", lambda self: True)
 
 
 class World:
@@ -152,6 +151,7 @@ class World:
         """A whole checkpoint."""
         self.checkpointer.request()
         while self.checkpointer.is_requested or self.checkpointer.is_running:
+            self.checkpointer.clean()
             self.checkpointer.tick(1 << 60)
             self.write_disk()
         self.write_disk()

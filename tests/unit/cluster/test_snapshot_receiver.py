@@ -8,8 +8,8 @@ from typing import Any
 import pytest
 
 from makoredis.base.ids import Index, NodeId, ShardId, Term
+from makoredis.cluster.jobs import Slice
 from makoredis.cluster.state.checkpointer import ShardCheckpointer
-from makoredis.cluster.state.pace import Pace
 from makoredis.cluster.state.snapshots import SnapshotReceiver
 from makoredis.consensus.core import ChunkWrite
 from makoredis.consensus.types import Configuration, SnapshotMetadata
@@ -96,11 +96,11 @@ def test_garbage_stays_until_the_store_is_open_again(disk: Disk) -> None:
     cleaner = ShardCheckpointer(owner(disk), disk.store, StateTable(disk.store.engine, SHARD)).cleaner
     cleaner.restart()
     disk.fill()
-    cleaner.clean_up(Pace(1.0).start())
+    cleaner.clean_up(Slice())
     assert cleaner.has_garbage
     disk.is_full = False
     disk.store.reopen()
-    cleaner.clean_up(Pace(1.0).start())
+    cleaner.clean_up(Slice())
     assert not cleaner.has_garbage
 
 

@@ -16,9 +16,9 @@ from makoredis.base.errors import ClientError
 from makoredis.base.ids import SLOT_COUNT, NodeId, ShardId
 from makoredis.cluster.group.log_owner import Host, Written
 from makoredis.cluster.group.replica import Roster, ShardReplica
+from makoredis.cluster.jobs import Slice
 from makoredis.cluster.state.checkpointer import ShardCheckpointer
 from makoredis.cluster.state.loading import leftovers, load_replica
-from makoredis.cluster.state.pace import Pace
 from makoredis.commands.registry import WouldBlock, load
 from makoredis.consensus.core import CoreConfig
 from makoredis.consensus.raft import Raft
@@ -139,7 +139,7 @@ class World:
         self.replica.is_volatile = not self.is_durable
         self.replica.applied_index = table.checkpoint.index
         self.checkpointer = ShardCheckpointer(self.replica, FakeStore(engine), table)  # type: ignore[arg-type]
-        self.checkpointer.pace = Pace(-1.0)
+        self.checkpointer.slice.until = -1.0  # one step per call
         core.campaign()
         self.end_turn()
         self.write_disk()
@@ -225,6 +225,7 @@ class World:
         """Captures so many keys, or pieces of a long value."""
         for _ in range(steps):
             if self.is_busy():
+                self.checkpointer.clean()
                 self.checkpointer.tick(NEVER)
                 self.end_turn()
 
@@ -237,7 +238,7 @@ class World:
         self.clean_up()
 
     def clean_up(self) -> None:
-        self.checkpointer.cleaner.clean_up(Pace(float("inf")).start())
+        self.checkpointer.cleaner.clean_up(Slice())
         self.write_disk()
 
 
