@@ -13,7 +13,7 @@ timestamp, so it is included whole or not at all.
 """
 
 import struct
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 
 from makoredis.base.errors import ClientError, StorageError
 from makoredis.base.ids import Index, ShardId
@@ -33,7 +33,7 @@ from makoredis.txn.state.checkpoint import decode_checkpoint, known_facts
 MAGIC = b"makoredis backup\n"
 FORMAT_VERSION = 4
 """In formats 1 (one shard) and 2 (several), the rows and entries of group 0 follow the head (`upgrade.format2`)."""
-ENTRIES_BYTES = 1 << 20
+ENTRIES_BYTES = 64 << 10
 """Read from the log at a time."""
 
 NUMBER = struct.Struct(">Q")
@@ -171,6 +171,11 @@ class FrozenShards:
                 return False
         self._last = last
         return True
+
+    def fill(self, bytes_max: int, is_over: Callable[[], bool]) -> bool:
+        """Prepares the next `read`. Returns False if the time was over first. Raises: ClientError, StorageError."""
+        self._check_store()
+        return self._chunks.fill(bytes_max, is_over)
 
     def read(self, bytes_max: int) -> Piece:
         """The next bytes of the parts. Raises: ClientError, StorageError."""

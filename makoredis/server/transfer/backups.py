@@ -17,6 +17,7 @@ from makoredis.base.errors import ClientError, StorageError
 from makoredis.base.files import replace_file
 from makoredis.base.ids import NodeId, ShardId
 from makoredis.base.record import Wire, wire_decoder, wire_encode
+from makoredis.cluster.jobs import Steps
 from makoredis.cluster.net.messages import BackupRequest, BackupResponse
 from makoredis.cluster.node import Node
 from makoredis.cluster.state.backup import (
@@ -40,8 +41,8 @@ from resp.encode import encode
 from resp.replies import Map, Reply
 
 LAST_BACKUP_FILE = "last-backup"
-READ_BYTES = 256 * 1024
-"""Read and sent within one turn: some milliseconds."""
+READ_BYTES = 512 * 1024
+"""A job reads a piece of this size in steps; it is sent within one turn."""
 BACKUPS_MAX = 4
 """At a time through one node; each keeps disks from giving up what it shows."""
 BEGIN_SECONDS = 3.0
@@ -274,10 +275,17 @@ class Backups:
         name, request = (sender, message.backup), _decode_request(message.encoded)
         if isinstance(request, Close):
             self._release(name)
+        elif isinstance(request, Read):
+            self._node.jobs.start("backup", self._read_piece(name))
         else:
             self._respond(name, request)
 
-    def _respond(self, name: tuple[NodeId, int], request: Freeze | Cover | Read) -> None:
+    def _read_piece(self, name: tuple[NodeId, int]) -> Steps:
+        while not self._respond(name, Read()):
+            yield None
+
+    def _respond(self, name: tuple[NodeId, int], request: Freeze | Cover | Read) -> bool:
+        """Returns False if the response is not ready yet."""
         response: Response | None
         try:
             response = self._perform(name, request)
@@ -288,6 +296,7 @@ class Backups:
         if response is not None:
             self._covering.pop(name, None)
             self._node.shards.tell(name[0], BackupResponse(name[1], wire_encode(response)))
+        return response is not None
 
     def _perform(self, name: tuple[NodeId, int], request: Freeze | Cover | Read) -> Response | None:
         """None: not yet. Raises: ClientError, StorageError."""
@@ -298,7 +307,8 @@ class Backups:
         if name not in self._held:
             raise ClientError(f"TRYAGAIN the connection to node {node.settings.id} broke; start the backup again")
         if isinstance(request, Read):
-            return self._held[name].read(READ_BYTES)
+            is_ready = self._held[name].fill(READ_BYTES, node.jobs.slice.is_over)
+            return self._held[name].read(READ_BYTES) if is_ready else None
         self._covering[name] = request.ts
         return self._held[name].cover(request.ts)
 
