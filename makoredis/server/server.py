@@ -230,7 +230,7 @@ class Server(Stages):
         clock, conditions, clients = self.clock, self.conditions, self.clients
         self.switches = Switches(node, self.pubsub)
         self.expiry = ActiveExpiry(node, self.clock, self.stats, self.conditions, self.latency)
-        self.indexing = Indexing(node, self.clock, self.stats)
+        self.indexing = Indexing(node, self.clock)
         self.saves = Saves(node, config, clock, self.routes, conditions, self.keys_loaded)
         accounts = MemoryAccounts(node, clients, self.tracking, self.scripting.engine.interpreter)
         self.eviction = Eviction(
@@ -452,8 +452,6 @@ class Server(Stages):
             self.node.keepers.wake()
         if self.node.transport is not None:
             self.node.transport.send_due()
-        if is_tick or self.indexing.has_more:
-            self.indexing.run()
         self.waiting.tick()
         self.pause.end_if_over()
         self.reactor.run_resumed()
@@ -517,7 +515,6 @@ class Server(Stages):
             self.waiting.next_deadline_ms(),
             self.waits.next_deadline_ms(),
             self.eviction.next_deadline_ms(),
-            self.indexing.next_deadline_ms(),
         ]
         return min((each for each in deadlines if each is not None), default=None)
 

@@ -4,9 +4,9 @@ from random import Random
 
 import pytest
 
+from makoredis.cluster.jobs import Slice
 from makoredis.commands.registry import load
 from makoredis.data.access import Access
-from makoredis.server.execute import indexing
 from makoredis.server.server import Server
 from tests.unit.server.clients import Client
 
@@ -15,22 +15,18 @@ def create_index(server: Server) -> None:
     assert Client(server).say("FT.CREATE idx SCHEMA n NUMERIC") == b"+OK\r\n"
 
 
-def test_there_are_pauses_while_there_are_requests(server: Server, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(indexing, "SECONDS_AT_ONCE", 0)
+def test_an_index_is_built_in_slices_without_waiting_for_ticks(server: Server, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(Slice, "is_over", lambda self: True)
     access, commands = Access(server.node.spaces()[0], Random(1), now_ms=1000), load()
     for number in range(200):
         commands["HSET"].handler(access, b"%d" % number, b"n", b"1")
     create_index(server)
-    pauses = []
-    for has_request in (True, False, False, True, False):
-        if has_request:
-            server.begin_turn()
-        server.begin_turn()
-        server.indexing.run()
-        due = server.indexing.next_deadline_ms()
-        assert due is not None
-        pauses.append(due - server.now_ms)
-    assert pauses == [indexing.PAUSE_MS, 0, 0, indexing.PAUSE_MS, 0]
+    jobs, slices = server.node.jobs, 0
+    jobs.wake_all()
+    while jobs.ready:
+        jobs.run_slice()
+        slices += 1
+    assert slices > 20 and not server.indexing.run()
 
 
 @pytest.mark.parametrize("has_run", [False, True])
