@@ -655,7 +655,6 @@ class Shards:
         self.definitions.advance()
         for shard in self.replicas:  # also while the snapshot stands still, because a shard is down
             self.slots.follow(shard, self.snapshot.local[shard].space)
-        has_done |= self.mover.proceed(self.coordinator)
         return has_done or self.knowledge.version != version
 
     def _answer_from_log(self, replica: ShardReplica) -> None:

@@ -16,6 +16,7 @@ import trio
 from makoredis.base.ids import NodeId
 from makoredis.base.tls import TlsSocket, common_name
 from makoredis.cluster.group.log_owner import nothing
+from makoredis.cluster.jobs import repeat
 from makoredis.cluster.net.batch_messages import (
     AwaitKeys,
     BatchAnswered,
@@ -240,6 +241,9 @@ class Server(Stages):
         self.backups = Backups(node, config, clock, self.stats, clients, self.settings.local)
         self.reclaimer = Reclaimer(node, clock, self.eviction, self.rates)
         self.archives = Archives(node, self.acl, self.reclaimer.request)
+        # Replies may wait for the snapshot, and a batch of slots waits for its round trips anyway.
+        self._catching_up = node.jobs.start("catch-up", repeat(self._catch_up), lambda: 1)
+        self._moving = node.jobs.start("slot-move", repeat(self._move_slots), lambda: 1)
         self.standby = Standby(node, conditions, clients, self.reactor)
 
     def _add_receivers(self, node: Node) -> None:
@@ -418,7 +422,26 @@ class Server(Stages):
         if self.eviction.client_limit.limit:
             self.eviction.client_limit.enforce()
         if shards.snapshot.is_behind or shards.definitions.is_behind:
-            self.clients.defer(nothing)  # the next turn goes on with it
+            self._catching_up.wake()
+        if shards.mover.is_due:
+            self._moving.wake()
+
+    def _catch_up(self) -> bool:
+        """Applies one more step of what is committed. Returns whether there was one."""
+        shards = self.node.shards
+        if not (shards.snapshot.is_behind or shards.definitions.is_behind):
+            return False
+        shards.stir()
+        self.router.end_turn()
+        return True
+
+    def _move_slots(self) -> bool:
+        """Begins the next batch of each shard that gives slots away."""
+        shards = self.node.shards
+        if shards.mover.proceed(shards.coordinator):
+            shards.stir()
+            self.router.end_turn()
+        return False
 
     def _visit_stages(self) -> None:
         """A stage that still waits for something stays on the agenda."""

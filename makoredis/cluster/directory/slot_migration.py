@@ -77,7 +77,8 @@ class Mover:
         self.submit_own = submit_own
         self._batches: dict[int, MoveTicket] = {}
         """By shard, the one that is under way or waits for its value."""
-        self._is_due = True
+        self.is_due = True
+        """Whether `proceed` may have work. The server then wakes the job that calls it."""
         self.long_values = long_values
         self._senders: dict[int, Sender] = {}
         self._receivers: dict[int, Receiver] = {}
@@ -88,7 +89,7 @@ class Mover:
 
     def tick(self) -> None:
         """Time has passed: goals may have come, or leaderships; and what failed is tried again."""
-        self._is_due = True
+        self.is_due = True
         self._ticks += 1
         self._tick_large_keys()
         for ticket in [each for each in self._batches.values() if not each.is_begun]:
@@ -122,9 +123,9 @@ class Mover:
 
     def proceed(self, coordinator: Coordinator) -> bool:
         """Begins the next batch of each shard that has something to move. Returns whether there was anything."""
-        if not self._is_due:
+        if not self.is_due:
             return False
-        self._is_due = False
+        self.is_due = False
         has_begun = False
         for replica in self.replicas.values():
             participant = replica.participant
@@ -257,7 +258,7 @@ class Mover:
             ticket.sender.note_answer(ticket.copy, answer, result.ts)
             self.wanted_ts = max(self.wanted_ts, result.ts)
         if result.ts and answer != BUSY:
-            self._is_due = True
+            self.is_due = True
 
     def _end(self, ticket: MoveTicket) -> None:
         self._batches.pop(ticket.shard, None)

@@ -114,6 +114,11 @@ class SimulatedShards(Shards):
         """There is no metadata group to say it."""
         return self.world.members(shard)
 
+    def _follow(self) -> bool:
+        """There are no jobs here, so slots move within the turn."""
+        has_done = super()._follow()
+        return self.mover.proceed(self.coordinator) or has_done
+
     def _answer_from_log(self, replica: ShardReplica) -> None:
         own, self.incarnation = self.incarnation, CLIENTS_INCARNATION
         super()._answer_from_log(replica)
