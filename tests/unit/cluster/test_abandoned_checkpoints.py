@@ -11,7 +11,7 @@ from makoredis.data import sizes
 from makoredis.data.effects import MoveValue
 from makoredis.storage.layout import shard_range
 from makoredis.storage.state import StateTable
-from tests.unit.cluster.test_shard_checkpointer import SHARD, filled, one_key_per_tick  # noqa: F401
+from tests.unit.cluster.test_shard_checkpointer import SHARD, filled
 
 KEYS = ("a", "b", "c", "d", "e")
 

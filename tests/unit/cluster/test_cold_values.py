@@ -20,7 +20,7 @@ from makoredis.storage.layout import shard_range
 from makoredis.txn.entries import decode_payload
 from makoredis.txn.state.checkpoint import is_settled
 from tests.unit.cluster import test_shard_checkpointer as plain
-from tests.unit.cluster.test_shard_checkpointer import SHARD, one_key_per_tick  # noqa: F401
+from tests.unit.cluster.test_shard_checkpointer import SHARD
 from tests.unit.cluster.world import COMMANDS, DATABASES, NOW_MS, FakeStore, keys_of, state_of
 
 FAR_MS = NOW_MS + 10**11

@@ -6,7 +6,6 @@ from random import Random
 import pytest
 
 from makoredis.base.errors import ClientError
-from makoredis.cluster.jobs import Slice
 from makoredis.data import disposal, parts, sizes
 from makoredis.data.effects import MoveValue, PutValue
 from makoredis.data.slot_table import SlotTable
@@ -24,11 +23,6 @@ FILL = {
     "zset": lambda at: f"ZADD zset {at * 7 % 1000} m{at}",
     "stream": lambda at: f"XADD stream {at + 1}-0 f v{at}",
 }
-
-
-@pytest.fixture(autouse=True)
-def one_step_per_tick(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(Slice, "is_over", lambda self: True)
 
 
 @pytest.fixture

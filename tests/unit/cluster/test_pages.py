@@ -24,7 +24,7 @@ from makoredis.storage.state import StateTable
 from tests.unit.cluster import test_cold_values as unpaged
 from tests.unit.cluster import test_shard_checkpointer as plain
 from tests.unit.cluster.test_cold_values import call
-from tests.unit.cluster.test_shard_checkpointer import SHARD, one_key_per_tick  # noqa: F401
+from tests.unit.cluster.test_shard_checkpointer import SHARD
 from tests.unit.cluster.world import DATABASES, FakeStore, state_of
 
 

@@ -13,7 +13,6 @@ import pytest
 from makoredis.base.errors import ClientError
 from makoredis.base.ids import Index, NodeId, ShardId, Term
 from makoredis.cluster.group.log_size import LogSize
-from makoredis.cluster.jobs import Slice
 from makoredis.cluster.state.budget import CHANGED_KEY_BYTES, Budget
 from makoredis.cluster.state.checkpointer import ShardCheckpointer
 from makoredis.cluster.state.loading import leftovers, load_replica
@@ -32,11 +31,6 @@ from makoredis.txn.watermark.tracker import Knowledge
 from tests.unit.cluster.world import COMMANDS, DATABASES, NOW_MS, FakeDisk, FakeStore, MemoryEngine, state_of
 
 SHARD, OTHER = ShardId(1), ShardId(2)
-
-
-@pytest.fixture(autouse=True)
-def one_key_per_tick(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(Slice, "is_over", lambda self: True)
 
 
 class World:
@@ -77,6 +71,7 @@ class World:
             ),
         )
         self.checkpointer = ShardCheckpointer(self.driver, FakeStore(self.engine), self.table)  # type: ignore[arg-type]
+        self.checkpointer.slice.until = -1.0  # one key per call
         self.lead()
         self.release()
 

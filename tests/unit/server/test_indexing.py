@@ -16,17 +16,16 @@ def create_index(server: Server) -> None:
 
 
 def test_an_index_is_built_in_slices_without_waiting_for_ticks(server: Server, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(Slice, "is_over", lambda self: True)
+    looks = []
+    monkeypatch.setattr(Slice, "is_over", lambda self: looks.append(1) or True)
     access, commands = Access(server.node.spaces()[0], Random(1), now_ms=1000), load()
     for number in range(200):
         commands["HSET"].handler(access, b"%d" % number, b"n", b"1")
     create_index(server)
-    jobs, slices = server.node.jobs, 0
-    jobs.wake_all()
-    while jobs.ready:
-        jobs.run_slice()
-        slices += 1
-    assert slices > 20 and not server.indexing.run()
+    server.node.jobs.wake_all()
+    while server.reactor.turn():
+        continue
+    assert len(looks) > 40 and not server.indexing.run()
 
 
 @pytest.mark.parametrize("has_run", [False, True])
