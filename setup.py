@@ -30,7 +30,7 @@ from setuptools.command.build_ext import build_ext
 ROOT = Path(__file__).resolve().parent
 HOT = {
     "resp": "replies numbers encode parser",
-    "makoredis/base": "clock marks sockets",
+    "makoredis/base": "clock latencies marks sockets",
     "makoredis/data": "access keyspace key_deadlines config deadlines listpack hyperloglog_sparse slots "
     "slot_table murmur json_text encoding tables sampling sizes moves",
     "makoredis/data/effects": "base bodies/hashes bodies/keys bodies/lists bodies/sets bodies/sorted_sets "
@@ -57,7 +57,7 @@ HOT = {
     "identity/levels net/inbound net/inbox net/outbox net/transport net/long_values state/definitions "
     "watermark/announcer",
     "makoredis/server": "server turn/agenda turn/clock turn/timer lookup/routes lookup/keys state/conditions "
-    "state/monitors state/oversize stats/latencies stats/counters sessions/clients sessions/request sessions/session "
+    "state/monitors state/oversize stats/counters sessions/clients sessions/request sessions/session "
     "sessions/used_shards net/reactor notify/feed notify/source notify/stream scripts/scripting "
     "acl/control settings/admission commands/transactions lookup/reach state/topology",
     "makoredis/server/execute": "bounds definitions handlers leader loop performing snapshot_reads values waiters "

@@ -52,6 +52,49 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.job }}: writes to shard {{ $labels.shard }} do not reach a majority"
+      - alert: MakoredisSlowDisk
+        expr: histogram_quantile(0.99, rate(makoredis_disk_sync_seconds_bucket[10m])) > 0.1
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }}: the p99 of the disk's syncs is {{ $value | humanizeDuration }}"
+          description: Writes wait for these syncs. See docs/troubleshooting.md.
+      - alert: MakoredisSlowPeer
+        # Raise the bound if nodes are on different continents.
+        expr: histogram_quantile(0.9, rate(makoredis_peer_round_trip_seconds_bucket[10m])) > 0.25
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }}: node {{ $labels.node }} takes {{ $value | humanizeDuration }} to respond"
+          description: Run `LATENCY DOCTOR` on that node, and check the network.
+      - alert: MakoredisLongTurns
+        expr: histogram_quantile(0.99, rate(makoredis_turn_seconds_bucket[10m])) > 0.1
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} holds all its clients for {{ $value | humanizeDuration }} at a time"
+          description: "`LATENCY DOCTOR` and `SLOWLOG GET` name the cause."
+      - alert: MakoredisCpuStarved
+        expr: rate(makoredis_cpu_wait_seconds_total[10m]) > 0.25
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} waits for a CPU for {{ $value | humanizePercentage }} of the time"
+          description: Look for other processes on its cores, and for a container's CPU limit.
+      - alert: MakoredisJobsBehind
+        # Jobs take this much time only while the node has no clients, or while they cannot keep up.
+        expr: sum by (job, instance) (rate(makoredis_job_seconds_total[10m])) > 0.4
+        for: 30m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} spends {{ $value | humanizePercentage }} of its time on background jobs"
+          description: The label `name` of makoredis_job_seconds_total has the job.
+      - alert: MakoredisCertificateExpiring
+        expr: makoredis_certificate_expiry_timestamp_seconds - time() < 14 * 86400
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }}: the {{ $labels.certificate }} certificate expires within 14 days"
+          description: Replace the file, and load it with `CONFIG SET tls-cert-file PATH`.
       - alert: MakoredisDiskFilling
         expr: makoredis_disk_free_bytes < 2 * makoredis_disk_free_bytes_min + makoredis_store_disk_bytes
         for: 5m

@@ -46,6 +46,8 @@ STANDBY: Final = 4
 AUDIT: Final = 4
 """The audit log, and users that a certificate names."""
 
+VITALS: Final = 5
+"""Nodes ping each other, and report their sync time, errors and slow commands to the console."""
 VERIFY: Final = 5
 """Replicas compare digests of their data."""
 REPAIR: Final = 5

@@ -145,6 +145,8 @@ class Tls:
 
     def __init__(self) -> None:
         self.contexts: Contexts | None = None
+        self.expiries: dict[str, float] = {}
+        """When the loaded certificates expire, in Unix seconds: `server`, `client`, and `ca` for their issuer."""
 
     def load(self, settings: TlsSettings, *, has_peers: bool) -> None:
         """Reads the files.
@@ -174,6 +176,7 @@ class Tls:
             of_called.check_hostname = False  # nodes are known by their certificates, wherever they are
             contexts = Contexts(of_client, of_caller, of_called)
         self.contexts = contexts
+        self.expiries = _expiries(settings, of_client)
 
     def of_client(self, sock: socket) -> TlsSocket:
         """For a connection that a client has opened. Takes the socket's place. Raises: OSError when it is gone."""
@@ -218,6 +221,19 @@ def _context(protocol: int, settings: TlsSettings, own: tuple[str, str, str]) ->
     if settings.dh_parameters:
         _try(settings.dh_parameters, lambda: context.load_dh_params(settings.dh_parameters))
     return context
+
+
+def _expiries(settings: TlsSettings, context: ssl.SSLContext) -> dict[str, float]:
+    """Only a private function of `ssl` reads a certificate that is no authority's. Without it nothing is reported."""
+    found: dict[str, Any] = {}
+    for name, path in (("server", settings.certificate), ("client", settings.client_certificate)):
+        with suppress(AttributeError, OSError):
+            found[name] = cast(Any, ssl)._ssl._test_decode_cert(path)
+    expiries = {name: float(ssl.cert_time_to_seconds(each["notAfter"])) for name, each in found.items()}
+    issuers = [each for each in context.get_ca_certs() if each["subject"] == found.get("server", {}).get("issuer")]
+    if issuers:
+        expiries["ca"] = max(ssl.cert_time_to_seconds(str(each["notAfter"])) for each in issuers)
+    return expiries
 
 
 def _version(word: str) -> ssl.TLSVersion:

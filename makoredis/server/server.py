@@ -103,6 +103,7 @@ from makoredis.server.settings.local import LocalSettings, has_cold_values
 from makoredis.server.settings.replication import SharedSettings
 from makoredis.server.state.conditions import Conditions
 from makoredis.server.state.monitors import Monitors
+from makoredis.server.stats.causes import Causes
 from makoredis.server.stats.counters import Stats
 from makoredis.server.stats.latency import LatencyMonitor
 from makoredis.server.stats.rates import Rates
@@ -229,6 +230,7 @@ class Server(Stages):
 
     def _build_background(self, config: Config, node: Node) -> None:
         clock, conditions, clients = self.clock, self.conditions, self.clients
+        self.causes = Causes(node, self.latency, self.scheduler.contention, self.reactor.turns)
         self.switches = Switches(node, self.pubsub)
         self.expiry = ActiveExpiry(node, self.clock, self.stats, self.conditions, self.latency)
         self.indexing = Indexing(node, self.clock)
@@ -513,6 +515,7 @@ class Server(Stages):
         self.node.jobs.wake_all()
         self.reactor.run_slice()  # most jobs have no work, and need no turn of their own to find that out
         now = self.node.now()
+        self.causes.tick()
         self.rates.sample(now, calls, self.stats.input_bytes, self.stats.output_bytes)
         if now - self._clients_checked_at >= 1.0:
             self._clients_checked_at = now

@@ -34,6 +34,7 @@ from typing import Final, Generic, TypeVar
 from mypy_extensions import mypyc_attr
 
 from makoredis.base.errors import StorageError
+from makoredis.base.latencies import Histogram
 from makoredis.storage.engine import Batch, Ops, ops_size
 from makoredis.storage.errors import DiskFull
 from makoredis.storage.store import Store
@@ -139,6 +140,8 @@ class DiskThread(Generic[T]):
         self.long_row_bytes = 0
         """About the longest row above `DIRECT_BYTES_MAX`, until somebody sets it to 0."""
         self.write_count = 0
+        self.syncs = Histogram()
+        """How long each sync took, with the write that it belongs to."""
         self.last_write_seconds = 0.0
         self.average_write_seconds = 0.0
         self._worker = threading.Thread(target=self._run, name="disk", daemon=True)
@@ -356,6 +359,8 @@ class DiskThread(Generic[T]):
         self.last_write_seconds = seconds
         self.average_write_seconds += (seconds - self.average_write_seconds) / AVERAGED_WRITES
         self.write_count += 1
+        if self._is_synced:
+            self.syncs.add(seconds)
 
     def _sync_if_due(self, *, now: bool) -> None:
         """In `interval` mode: syncs once an interval while there is something to sync."""
@@ -364,7 +369,9 @@ class DiskThread(Generic[T]):
             return
         if now or time.monotonic() >= since + self._sync_interval_seconds:
             self._unsynced_since = None  # before: what the loop writes during the sync is not part of it
+            started = _seconds()
             self._store.sync()
+            self.syncs.add(_seconds() - started)
 
     def _recover(self) -> None:
         """Opens the store anew with the ballast's space; stays FULL if that is not enough."""

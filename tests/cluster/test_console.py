@@ -74,6 +74,11 @@ def test_the_page_follows_the_cluster_while_nodes_are_killed(tmp_path: Path) -> 
         assert len(texts(".chart canvas")) == 5
         labels = browser.execute_script("return [...drawn]")
         assert all(any(unit in label for label in labels) for unit in ("/s", " ms", " MiB", ":")), labels
+        cluster[2].client().eval("for i = 1, 2e7 do end", 1, "secret-key-1")
+        cluster[1].client().config_set("maxmemory", "1gb")
+        wait_texts("#slow td", lambda found: "EVAL" in found)
+        wait_texts("#node-1 summary", lambda found: found[0].endswith(" of 1 GiB"))
+        assert {"Errors", "Last backup", "Disk sync, p99", "keys"} <= {*texts("dt")}
         assert "secret" not in browser.page_source
 
         cluster[3].kill()

@@ -12,6 +12,7 @@ import yaml
 from prometheus_client.parser import text_string_to_metric_families
 
 from makoredis.admin.ctl import makoctl
+from tests.certificates import Authority
 from tests.cluster.processes import ROOT, Cluster, wait_for
 from tests.cluster.test_health import _get
 from tests.cluster.test_operator import with_http
@@ -21,6 +22,7 @@ RULES = {rule["alert"]: rule["expr"] for rule in yaml.safe_load(ALERTS.read_text
 DASHBOARD = json.loads((ROOT / "conf/deploy/grafana.json").read_text("utf-8"))
 QUERIES = [target["expr"] for panel in DASHBOARD["panels"] for target in panel["targets"]]
 BACKUP = "makoredis_last_backup_timestamp_seconds"
+EXPIRY = "makoredis_certificate_expiry_timestamp_seconds"
 
 needs_promtool = pytest.mark.skipif(not shutil.which("promtool"), reason="needs promtool, from Prometheus")
 
@@ -44,7 +46,9 @@ def scrape(cluster, expected):
 @pytest.fixture(scope="module")
 def scrapes(tmp_path_factory):
     folder = tmp_path_factory.mktemp("monitoring")
-    with with_http(Cluster(folder, shards=2, disk_ballast_bytes=0, disk_free_bytes_min=1 << 20)).start() as cluster:
+    parameters = Authority(folder / "tls").parameters() | {"tls-replication": "yes"}
+    settings = {"disk_ballast_bytes": 0, "disk_free_bytes_min": 1 << 20, "parameters": parameters}
+    with with_http(Cluster(folder, shards=2, **settings)).start() as cluster:
         client = cluster[1].client()
         client.mset({"a": 1, "b": 2})
         client.pipeline(transaction=False).lpop("a").execute(raise_on_error=False)
@@ -58,12 +62,16 @@ def scrapes(tmp_path_factory):
 
 
 def evaluate(folder: Path, samples, expression, expected, hours=2):
-    """Has promtool check a query after the samples have stood still for some hours. Its time begins at 0."""
+    """Has promtool check a query after the samples have stood still for some hours. Its time begins at 0.
+
+    A value that is a function of the labels gives a counter's growth in four minutes.
+    """
     series = []
     for name, labels, value in samples:
         selector = ",".join(f"{label}={json.dumps(text)}" for label, text in labels.items())
         shown = 1 if name == BACKUP and time.time() - value < 3600 else value
-        series.append({"series": f"{name}{{{selector}}}", "values": f"{shown:f}+0x{15 * hours}"})
+        values = f"0+{value(labels):f}" if callable(value) else f"{shown:f}+0"
+        series.append({"series": f"{name}{{{selector}}}", "values": f"{values}x{15 * hours}"})
     results = [{"labels": labels, "value": 1} for labels in expected]
     check = {"expr": expression, "eval_time": f"{hours}h", "exp_samples": results}
     test = {"interval": "4m", "input_series": series, "promql_expr_test": [check]}
@@ -78,6 +86,15 @@ def test_every_query_names_metrics_that_exist(scrapes) -> None:
     for query in (*RULES.values(), *QUERIES, DASHBOARD["templating"]["list"][1]["query"]):
         named = {*re.findall(r"\b(?:up\b|(?:mako)?redis_\w+)", re.sub(r"by \(.*?\)", "", query))}
         assert named and named <= names, query
+
+
+def slower_than(seconds):
+    return lambda labels: 100 * (float(labels["le"]) > seconds)
+
+
+def test_certificates_expire_when_their_files_say(scrapes) -> None:
+    found = {labels["certificate"]: value for name, labels, value in scrapes["healthy"] if name == EXPIRY}
+    assert found == pytest.approx(dict.fromkeys(("server", "ca"), time.time() + 30 * 86400), abs=3600)
 
 
 SHORT = {"UnderReplicated", "NodeNotScraped"}
@@ -95,6 +112,13 @@ CASES = {
     "a stalled archive": ("healthy", {"makoredis_archive_age_seconds": 900}, 2, {"ArchiveStalled"}),
     "a stopped consumer": ("healthy", {"makoredis_feed_lag_seconds": 900}, 2, {"ConsumerLag"}),
     "a standby behind": ("healthy", {"makoredis_standby_lag_seconds": 900}, 2, {"StandbyLag"}),
+    "a slow disk": ("healthy", {"makoredis_disk_sync_seconds_bucket": slower_than(0.3)}, 2, {"SlowDisk"}),
+    "a usual disk": ("healthy", {"makoredis_disk_sync_seconds_bucket": slower_than(0.01)}, 2, set()),
+    "a slow peer": ("healthy", {"makoredis_peer_round_trip_seconds_bucket": slower_than(0.6)}, 2, {"SlowPeer"}),
+    "long turns": ("healthy", {"makoredis_turn_seconds_bucket": slower_than(0.3)}, 2, {"LongTurns"}),
+    "a starved CPU": ("healthy", {"makoredis_cpu_wait_seconds_total": lambda labels: 120}, 2, {"CpuStarved"}),
+    "busy jobs": ("healthy", {"makoredis_job_seconds_total": lambda labels: 30}, 2, {"JobsBehind"}),
+    "an old certificate": ("healthy", {EXPIRY: 86400}, 2, {"CertificateExpiring"}),
     "a wrong clock": ("healthy", {"makoredis_refused_clocks": 1}, 2, {"ClockAhead"}),
 }
 """A scrape, the values that are changed in it, for how many hours it lasts, and the alerts."""

@@ -6,5 +6,5 @@
 * `api` turns requests into Redis commands of a `session`, after `guard` has checked where they come from.
 * The console: on every node the `recorder` keeps samples and `events`, which it reads with `probe`. A `survey` gathers
   the nodes' `reports`; `overview` judges them, also for `/health`, the metrics and MAKO HEALTH;
-  `history` merges them, and `static/` shows the result.
+  `history` merges them, and `static/` shows the result. The recorder also sends the `pings`.
 """

@@ -6,7 +6,7 @@ from math import inf
 from typing import Any
 
 from makoredis.admin.web.reports import EVENTS_MAX, HISTORY_SECONDS, SAMPLE_SECONDS, Event, Report, Sample
-from makoredis.server.stats.latencies import no_latencies, percentile
+from makoredis.base.latencies import no_latencies, percentile
 
 SAME_EVENT_SECONDS = 10.0
 """Equal texts of different nodes within this time are one event."""

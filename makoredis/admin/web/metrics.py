@@ -4,17 +4,19 @@ What Redis has too is named as by redis_exporter, the program that most people w
 alarms made for it show makoredis. The rest begins with `makoredis_`. Nearly all of it is what INFO says.
 """
 
-from collections.abc import Iterator
-from typing import TYPE_CHECKING, cast
+from collections.abc import Iterator, Mapping
+from itertools import accumulate
+from typing import TYPE_CHECKING, Any, cast
 
 from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, HistogramMetricFamily, Metric
 
 from makoredis.admin.web.overview import Facts
+from makoredis.base.latencies import Histogram, Latencies, upper_us
 from makoredis.server.info.cluster import unserved_groups
 from makoredis.server.info.sections import keyspace, section
 from makoredis.server.info.shards import Lines, watermark_lags_us
 from makoredis.server.info.versions import Versions
-from makoredis.server.stats.latencies import Latencies, upper_us
+from makoredis.server.stats.causes import cpu_wait_seconds
 
 if TYPE_CHECKING:
     from makoredis.server.server import Server
@@ -85,6 +87,8 @@ FIELDS = {
 
 LATENCY_BITS = range(3, 26, 2)
 """Which of the counts by powers of two are limits of the histogram: from 8 µs to 9 s."""
+TIME_BITS = range(6, 25)
+"""The same for syncs, turns and round trips: every one from 66 µs to 17 s."""
 
 
 class NodeMetrics:
@@ -123,10 +127,30 @@ class NodeMetrics:
         yield lags
         yield _accounts(sections["memory"])
         yield _instance(sections)
+        yield from self._times()
         yield from self._commands()
         yield from self._databases()
         yield from self._peers()
         yield from self._shards()
+
+    def _times(self) -> Iterator[Metric]:
+        """Yields what explains a client's latency, and the certificates' expiry."""
+        node, causes = self.server.node, self.server.causes
+        yield _times("makoredis_disk_sync_seconds", "Time of a sync and its write", [], {(): node.disk.syncs})
+        yield _times("makoredis_turn_seconds", "Time of a turn of the event loop", [], {(): causes.turns})
+        peers = {} if node.transport is None else node.transport.links
+        trips = {(str(peer),): causes.round_trips[peer] for peer in peers}
+        yield _times("makoredis_peer_round_trip_seconds", "Round trip to a peer's event loop", ["node"], trips)
+        yield _one("makoredis_cpu_wait_seconds_total", cpu_wait_seconds(), "Time that the loop has waited for a CPU")
+        jobs = CounterMetricFamily("makoredis_job_seconds_total", "Time in a background job", labels=["name"])
+        for name, seconds in node.jobs.seconds.items():
+            jobs.add_metric([name], seconds)
+        yield jobs
+        text = "When a loaded TLS certificate expires"
+        expiries = GaugeMetricFamily("makoredis_certificate_expiry_timestamp_seconds", text, labels=["certificate"])
+        for name, at in self.server.config.tls.expiries.items():
+            expiries.add_metric([name], at)
+        yield expiries
 
     def _commands(self) -> Iterator[Metric]:
         calls = CounterMetricFamily("redis_commands_total", "Calls of a command", labels=["cmd"])
@@ -221,6 +245,16 @@ def _buckets(latencies: Latencies) -> list[tuple[str, float]]:
     """How many calls took no longer than each limit. The limits are always the same, as Prometheus wants them."""
     limits: list[tuple[str, float]] = [(f"{upper_us(bits):.0f}", sum(latencies[: bits + 1])) for bits in LATENCY_BITS]
     return [*limits, ("+Inf", sum(latencies))]
+
+
+def _times(name: str, text: str, labels: list[str], series: Mapping[Any, Histogram]) -> Metric:
+    """Returns histograms in seconds; `series` has them by the values of their labels."""
+    family = HistogramMetricFamily(name, text, labels=labels)
+    for values, each in series.items():
+        totals = list(accumulate(each.counts))
+        limits = [(f"{upper_us(bits) / 1e6:.6f}".rstrip("0"), totals[bits]) for bits in TIME_BITS]
+        family.add_metric(values, [*limits, ("+Inf", totals[-1])], each.seconds)
+    return family
 
 
 def _one(name: str, value: float, text: str = "") -> Metric:

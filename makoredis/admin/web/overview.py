@@ -169,6 +169,8 @@ def _node(member: Member, health: str, state: NodeState | None, shards: list[Fac
     for name in ("accounts", "snapshot_lag_us"):
         facts[name] = getattr(state, name, None)
     facts["cold"] = None if state is None or state.cold is None else fields_of(state.cold)
+    vitals = None if state is None else state.vitals
+    facts["vitals"] = vitals and fields_of(vitals) | {"slow_commands": list(map(fields_of, vitals.slow_commands))}
     return facts
 
 

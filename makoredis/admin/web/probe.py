@@ -1,13 +1,26 @@
 """Reads a running node's state for the console. Everything here runs on the node's loop, and wakes no group."""
 
 import time
+from heapq import nlargest
+from itertools import islice
 
 from makoredis.admin.web.events import Observation
 from makoredis.admin.web.overview import Layout, Member, ShardSlots
-from makoredis.admin.web.reports import ColdState, NodeState, ReplicaState, ShardState, SlotMove
+from makoredis.admin.web.reports import (
+    HISTORY_SECONDS,
+    SLOW_COMMANDS_MAX,
+    ColdState,
+    NodeState,
+    ReplicaState,
+    ShardState,
+    SlotMove,
+    SlowCommand,
+    Vitals,
+)
 from makoredis.base.addresses import address_text
 from makoredis.base.ids import ShardId
-from makoredis.base.levels import CLIENT_MEMORY, INTEREST
+from makoredis.base.latencies import Latencies
+from makoredis.base.levels import CLIENT_MEMORY, INTEREST, VITALS
 from makoredis.base.record import record
 from makoredis.cluster.directory.shard_set import METADATA
 from makoredis.cluster.directory.slots import count_slots
@@ -20,13 +33,14 @@ from makoredis.server.info.shards import member_status, watermark_lags_us
 from makoredis.server.info.versions import Versions
 from makoredis.server.lookup.routes import FLUSHES
 from makoredis.server.server import Server
-from makoredis.server.stats.latencies import Latencies
 from makoredis.storage.layout import shard_range
 from makoredis.txn.shard.slot_migration import runs_left
 from makoredis.version import VERSION
 
 _STATE_TABLES = (b"s", b"p", b"w", b"q")
 """Rows, their values, and pages (`storage.layout`)."""
+SLOW_ENTRIES_MAX = 128
+"""The slowest commands are chosen among this many of the slow log's newest entries."""
 
 
 @record
@@ -36,12 +50,25 @@ class Totals:
     commands: int
     retries: int
     latencies: Latencies
+    errors: int
+    syncs: Latencies
 
 
 def totals(server: Server) -> Totals:
     coordinator = server.node.shards.coordinator
     latencies = list(server.clients.latencies)
-    return Totals(server.routes.call_count(), coordinator.attempts - coordinator.begun, latencies)
+    errors, syncs = sum(server.stats.errors.values()), list(server.node.disk.syncs.counts)
+    return Totals(server.routes.call_count(), coordinator.attempts - coordinator.begun, latencies, errors, syncs)
+
+
+def vitals(server: Server, sync_p99_us: int | None, errors_per_second: float) -> Vitals:
+    since = server.clock.now - HISTORY_SECONDS
+    recent = [entry for entry in islice(server.slowlog.entries, SLOW_ENTRIES_MAX) if entry.at > since]
+    slowest = nlargest(SLOW_COMMANDS_MAX, recent, key=lambda entry: entry.duration_us)
+    slow = [SlowCommand(each.at, each.argv[0].upper().decode("latin-1"), each.duration_us) for each in slowest]
+    limit = server.config.maxmemory_bytes
+    counted = server.eviction.counted_bytes() if limit else 0
+    return Vitals(counted, limit, sync_p99_us, errors_per_second, server.backups.last_ms(), slow)
 
 
 def watermark_lag_us(server: Server) -> int:
@@ -120,7 +147,7 @@ def layout(server: Server) -> Layout:
     )
 
 
-def node_state(server: Server, memory_bytes: int, watermark_lag_us: int) -> NodeState:
+def node_state(server: Server, memory_bytes: int, watermark_lag_us: int, vitals: Vitals) -> NodeState:
     node = server.node
     return NodeState(
         node=node.settings.id,
@@ -137,6 +164,7 @@ def node_state(server: Server, memory_bytes: int, watermark_lag_us: int) -> Node
         cold=_cold_state(server),
         accounts=server.eviction.recent_accounts() if node.levels.active >= CLIENT_MEMORY else None,
         snapshot_lag_us=node.shards.freshness.lag_us(node.now()) if node.levels.active >= INTEREST else None,
+        vitals=vitals if node.levels.active >= VITALS else None,
     )
 
 

@@ -1,6 +1,6 @@
 """Keeps a node's last hour for the console. It runs on every node, with or without an HTTP port.
 
-Once a second it reads counters that exist anyway. It sends nothing unless a peer requests a report.
+Once a second it reads counters that exist anyway. It sends pings while the node is in use, and a report on request.
 """
 
 import time
@@ -14,11 +14,13 @@ import trio
 
 from makoredis.admin.web import probe
 from makoredis.admin.web.events import Observer, growth
+from makoredis.admin.web.pings import Pings
 from makoredis.admin.web.readiness import Readiness
 from makoredis.admin.web.reports import EVENTS_MAX, HISTORY_SECONDS, SAMPLE_SECONDS, Event, Report, Sample
 from makoredis.admin.web.survey import Survey
 from makoredis.base import console
 from makoredis.base.ids import NodeId
+from makoredis.base.latencies import percentile
 from makoredis.base.record import wire_encode
 from makoredis.cluster.net.messages import ReportRequest, ReportResponse
 from makoredis.server.memory.meter import resident_bytes
@@ -42,6 +44,9 @@ class Recorder:
         self._final_at = time.monotonic()
         """When everything was last seen to be final."""
         self._memory_bytes = 0
+        self._sync_p99_us: int | None = None
+        self._errors_per_second = 0.0
+        self._pings = Pings(server)
         self._has_failed = False
         self._events["start"].append(Event(time.time(), "start", f"node {server.node.settings.id} started"))
         self.survey = Survey(server, self.report)
@@ -49,7 +54,7 @@ class Recorder:
 
     def receivers(self) -> dict[type, Callable[[NodeId, Any], None]]:
         """Its entries in the table of peer messages."""
-        return {ReportRequest: self._respond, ReportResponse: self.survey.receive}
+        return {ReportRequest: self._respond, ReportResponse: self.survey.receive, **self._pings.receivers()}
 
     def judge_health(self, reply: Callable[[Reply], None]) -> None:
         """MAKO HEALTH."""
@@ -66,7 +71,9 @@ class Recorder:
         """With the samples and events from a time on, in Unix seconds."""
         samples = [sample for sample in self._samples if sample.at >= since]
         events = [event for kind in self._events.values() for event in kind if event.at >= since]
-        return Report(probe.node_state(self._server, self._resident_bytes(), self._watermark_lag_us()), samples, events)
+        vitals = probe.vitals(self._server, self._sync_p99_us, self._errors_per_second)
+        state = probe.node_state(self._server, self._resident_bytes(), self._watermark_lag_us(), vitals)
+        return Report(state, samples, events)
 
     def _respond(self, peer: NodeId, request: ReportRequest) -> None:
         with self._contained():
@@ -89,6 +96,7 @@ class Recorder:
 
     def _look(self, now: float) -> None:
         self.readiness.look()
+        self._pings.send()
         for kind, text in self._observer.observe(probe.observation(self._server)):
             self._events[kind].append(Event(now, kind, text))
         self._lag_us = max(self._lag_us, self._watermark_lag_us())
@@ -108,6 +116,9 @@ class Recorder:
         seconds = max(1.0, time.monotonic() - self._totals_at)
         lag_us, self._lag_us = self._lag_us, 0
         self._totals, self._totals_at = now, time.monotonic()
+        syncs = list(map(growth, before.syncs, now.syncs))
+        self._sync_p99_us = int(percentile(syncs, 99)) if any(syncs) else None
+        self._errors_per_second = growth(before.errors, now.errors) / seconds
         counts = enumerate(map(growth, before.latencies, now.latencies))
         return Sample(
             at=at,

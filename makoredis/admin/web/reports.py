@@ -9,6 +9,7 @@ from makoredis.base.record import Wire, wire_decoder
 
 SAMPLE_SECONDS = 5
 HISTORY_SECONDS = 3600
+SLOW_COMMANDS_MAX = 8
 EVENTS_MAX = 50
 """Per node and kind, so that many elections do not push out a FLUSHALL."""
 
@@ -21,7 +22,7 @@ class Sample(Wire):
     commands_per_second: float
     retries_per_second: float
     latencies: dict[int, int]
-    """The buckets of `server.latencies` that are not empty."""
+    """The buckets of `base.latencies` that are not empty."""
     memory_bytes: int
     watermark_lag_us: int
     """The highest that was seen."""
@@ -81,6 +82,27 @@ class ColdState(Wire):
     cold_read_seconds: float
 
 
+class SlowCommand(Wire):
+    """An entry of the slow log, without its arguments."""
+
+    at: int
+    name: str
+    duration_us: int
+
+
+class Vitals(Wire):
+    """What explains a node's latency and errors. Rates and times are those of its last sample."""
+
+    counted_bytes: int
+    """What counts against `maxmemory`."""
+    maxmemory_bytes: int
+    sync_p99_us: int | None
+    """None if nothing was synced."""
+    errors_per_second: float
+    last_backup_ms: int
+    slow_commands: list[SlowCommand]
+
+
 class NodeState(Wire):
     """A node at present."""
 
@@ -102,6 +124,8 @@ class NodeState(Wire):
     """Bytes of memory; None below the feature level `CLIENT_MEMORY`."""
     snapshot_lag_us: int | None = None
     """None below the feature level `INTEREST`."""
+    vitals: Vitals | None = None
+    """None below the feature level `VITALS`."""
 
 
 class Report(Wire):

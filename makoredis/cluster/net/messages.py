@@ -195,6 +195,21 @@ class RepairVerdict(Wire, tag=156):
     """Whether the node's removal from every group is committed, so that it may discard its store."""
 
 
+class Ping(Wire, tag=72):
+    """Requests a `Pong` with the same fields, to measure the round trip. From the level `VITALS`."""
+
+    incarnation: int
+    sent_us: int
+    """On the monotonic clock of that process."""
+
+
+class Pong(Wire, tag=73):
+    """The response to a `Ping`."""
+
+    incarnation: int
+    sent_us: int
+
+
 class ReportRequest(Wire, tag=70):
     """Somebody has the console of the sender open (`admin.web.survey`)."""
 
@@ -477,6 +492,8 @@ PeerMessage = (
     | Links
     | DamageReport
     | RepairVerdict
+    | Ping
+    | Pong
     | ReportRequest
     | ReportResponse
     | BatchMessage

@@ -288,7 +288,7 @@ class SnapshotReceiver:
             for row in rows if pages is None else pages.paged(rows):
                 if isinstance(row, LogPart):
                     self.checkpoints.retention.keep_part(host.shard, row)
-                    yield
+                    yield None
                     continue
                 for _ in chain(() if row is None else _put(row, loader, writer), [None]):
                     is_held = pages is not None and pages.is_held()

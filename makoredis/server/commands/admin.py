@@ -5,13 +5,13 @@ import time
 from typing import TYPE_CHECKING
 
 from makoredis.base.errors import ClientError, SubcommandError, printable
+from makoredis.base.latencies import histogram
 from makoredis.commands.arguments import INT64_MAX, SYNTAX_ERROR, double, each_option, int64, ranged
 from makoredis.server.info.cluster import role_reply
 from makoredis.server.info.sections import info_text
 from makoredis.server.lookup.routes import NO_REPLY, session_command
 from makoredis.server.memory.meter import STARTUP_BYTES, resident_bytes
 from makoredis.server.sessions.session import Session
-from makoredis.server.stats.latencies import histogram
 from makoredis.version import VERSION
 from resp.replies import OK, Double, Map, Reply, Simple, Verbatim
 

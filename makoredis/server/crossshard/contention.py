@@ -116,6 +116,11 @@ class Contention:
                 line.members = deque([member for member in line.members if member.since_us > latest_us])
         return overdue
 
+    def oldest_wait(self) -> tuple[int, bytes | None] | None:
+        """Returns since when the oldest request in a line waits, and the line's key."""
+        waits = [(line.members[0].since_us, name[0][1]) for name, line in self._lines.items() if line.members]
+        return min(waits) if waits else None
+
     # -- rounds
 
     def take(self) -> list[Group]:

@@ -20,7 +20,6 @@ from makoredis.server.memory.clients import session_bytes
 from makoredis.server.memory.meter import STARTUP_BYTES, resident_bytes
 from makoredis.server.sessions.session import Session
 from makoredis.server.state.topology import covered_shards, shows_cluster
-from makoredis.server.stats.latencies import percentile
 from makoredis.version import MODULES, VERSION, build_kind
 
 if TYPE_CHECKING:

@@ -11,13 +11,13 @@ from pkgutil import iter_modules
 from typing import Any, Final, TypeVar
 
 from makoredis.base.errors import ClientError, printable
+from makoredis.base.latencies import no_latencies, record_latency
 from makoredis.commands.arguments import wrong_arity
 from makoredis.commands.counters import Counters
 from makoredis.commands.registry import COMMANDS, load
 from makoredis.commands.table import TABLE, CommandRow
 from makoredis.data.keyspace import DATABASE_COUNT_DEFAULT
 from makoredis.server.lookup.reach import GUARD, MESSAGE, OTHER_DATABASES, SCRIPT, Reach, kind_of, reach_of
-from makoredis.server.stats.latencies import no_latencies, record_latency
 from resp.replies import Raw, Reply
 
 NO_REPLY: Final = Raw(b"")

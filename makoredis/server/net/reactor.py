@@ -19,6 +19,7 @@ import trio
 
 from makoredis.base import console
 from makoredis.base.errors import Fatal
+from makoredis.base.latencies import Histogram
 from makoredis.base.sockets import receive
 from makoredis.cluster.net.chunked_stream import AHEAD_BYTES
 from makoredis.cluster.net.messages import LONG_BYTES
@@ -123,6 +124,8 @@ class Reactor:
         self._has_input = False
         """Whether a client or a peer has sent anything since the last slice of the jobs."""
         self._turn_seconds = 0.0
+        self.turns = Histogram()
+        """How long each turn with input took, without the slice behind it."""
         self._watched: dict[int, Callable[[int], None]] = {}
         self._of_peers: set[int] = set()
         """Those of them that are known to be no listener or handshake of a client."""
@@ -236,6 +239,7 @@ class Reactor:
                 go_on()
         self._end_turn()
         self._turn_seconds = _monotonic() - began
+        self.turns.add(self._turn_seconds)
 
     def _end_turn(self) -> None:
         self.stages.end_turn()

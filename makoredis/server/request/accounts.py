@@ -70,7 +70,7 @@ class Accounts:
         flags = route.row.flags
         if duration_us >= self.slowlog.threshold_us >= 0 and "skip_slowlog" not in flags:
             self.slowlog.add(int(self.clock.now), duration_us, list(redacted(argv)), session.address, session.name)
-        self.latency.note("fast-command" if "fast" in flags else "command", duration_us // 1000)
+        self.latency.note("fast-command" if "fast" in flags else "command", duration_us // 1000, route.name)
 
     def answered(self, session: Session, route: Route, argv: list[bytes], reply: bytes, nanos: int) -> None:
         """A command is answered that was no request of its own, or several."""

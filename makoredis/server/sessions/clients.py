@@ -5,8 +5,8 @@ from collections.abc import Callable
 import trio
 
 from makoredis.base import console
+from makoredis.base.latencies import no_latencies, record_latency
 from makoredis.server.sessions.session import Session, Wait
-from makoredis.server.stats.latencies import no_latencies, record_latency
 
 
 class ClientTable:

@@ -1,5 +1,6 @@
 """What the server measures.
 
-* `counters`, `rates`, `latencies` (histograms)
-* slow commands: `slowlog`, `latency` (spikes), `redaction` (passwords)
+* `counters`, `rates`
+* slow commands: `slowlog`, `redaction` (passwords)
+* `latency` keeps spikes, and `causes` finds those that are no command's
 """

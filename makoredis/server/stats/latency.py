@@ -1,10 +1,29 @@
-"""LATENCY: spikes above `latency-monitor-threshold`, per event."""
+"""LATENCY: spikes above `latency-monitor-threshold`, per event. docs/troubleshooting.md explains the events."""
 
 from collections import deque
 
 from makoredis.server.turn.clock import TurnClock
 
 SAMPLES_PER_EVENT = 160
+RECENT_SECONDS = 60
+"""LATENCY DOCTOR ranks the events by their spikes within this time."""
+KEY_BYTES_MAX = 128
+_COMMAND = "A command held the node. SLOWLOG GET has its arguments; read a large key in pieces, with HSCAN or a range."
+_ADVICE = {
+    "command": _COMMAND,
+    "fast": _COMMAND,
+    "cpu": "The node waited for a CPU. Look for other processes on its cores, and for a container's CPU limit.",
+    "disk": "The disk was slow to sync. Look for other users of the disk, and for a limit on its IOPS.",
+    "peer": "That node responded slowly. Run LATENCY DOCTOR there; if it finds nothing, check the network.",
+    "lock": "Requests waited for a lock. Spread a hot key's load, or keep its transactions in one shard by a hash tag.",
+}
+"""By the first word of an event."""
+_JOB_ADVICE = "Background work held the node, probably for one large value. Divide that value into several keys."
+
+
+def quoted(key: bytes) -> str:
+    """Returns the start of a key as one line of ASCII."""
+    return repr(key[:KEY_BYTES_MAX])[1:] + "..." * (len(key) > KEY_BYTES_MAX)
 
 
 class LatencyMonitor:
@@ -16,8 +35,10 @@ class LatencyMonitor:
         """0 = off."""
         self._events: dict[str, deque[tuple[int, int]]] = {}
         self._highest: dict[str, int] = {}
+        self._subjects: dict[str, str] = {}
+        """By event, the command or key of its latest spike."""
 
-    def note(self, event: str, milliseconds: int) -> None:
+    def note(self, event: str, milliseconds: int, subject: str = "") -> None:
         """Records something that has held up all clients, if it reaches the threshold. Several spikes in one second
         count as their highest."""
         if not milliseconds >= self.threshold_ms > 0:
@@ -25,9 +46,11 @@ class LatencyMonitor:
         at = int(self._clock.now)
         samples = self._events.setdefault(event, deque(maxlen=SAMPLES_PER_EVENT))
         if samples and samples[-1][0] == at:
-            samples[-1] = (at, max(samples[-1][1], milliseconds))
-        else:
-            samples.append((at, milliseconds))
+            if samples[-1][1] >= milliseconds:
+                return
+            samples.pop()
+        samples.append((at, milliseconds))
+        self._subjects[event] = subject
         self._highest[event] = max(self._highest.get(event, 0), milliseconds)
 
     def latest(self) -> list[tuple[str, tuple[int, int, int]]]:
@@ -41,7 +64,7 @@ class LatencyMonitor:
         """Forgets these events, or all. Returns how many there were."""
         names = self._events.keys() & (events or self._events)
         for name in names:
-            del self._events[name], self._highest[name]
+            del self._events[name], self._highest[name], self._subjects[name]
         return len(names)
 
     def graph(self, event: str) -> str:
@@ -66,5 +89,18 @@ class LatencyMonitor:
                 "Dave, no latency spike was observed during the lifetime of this Redis instance, not in the slightest "
                 "bit. I honestly think you ought to sit down calmly, take a stress pill, and think things over.\n"
             )
-        worst = sorted(self._highest.items(), key=lambda pair: -pair[1])
-        return "".join(f"{name}: {len(self._events[name])} latency spikes (worst {ms} ms).\n" for name, ms in worst)
+        return "".join(map(self._finding, sorted(self._events, key=self._weight, reverse=True)))
+
+    def _weight(self, event: str) -> tuple[int, int]:
+        """A cause that returns every second outranks one long spike, and old spikes come last."""
+        since = self._clock.now - RECENT_SECONDS
+        return sum(ms for at, ms in self._events[event] if at >= since), self._highest[event]
+
+    def _finding(self, event: str) -> str:
+        samples, subject = self._events[event], self._subjects[event]
+        at, ms = samples[-1]
+        return (
+            f"{event}: {len(samples)} latency spikes (worst {self._highest[event]} ms).\n"
+            f"  The latest took {ms} ms, {max(0, int(self._clock.now) - at)} s ago{subject and ': '}{subject}.\n"
+            f"  {_ADVICE.get(event.partition('-')[0], _JOB_ADVICE)}\n"
+        )

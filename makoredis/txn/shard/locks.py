@@ -23,7 +23,7 @@ Name = tuple[int, bytes]
 class _Claim:
     """Who wants what, numbered in order of arrival."""
 
-    __slots__ = ("has_area", "is_brief", "keys", "modes", "number", "owner", "wanted")
+    __slots__ = ("has_area", "is_brief", "keys", "modes", "number", "owner", "since_us", "wanted")
 
     def __init__(self, number: int, owner: Hashable, wanted: Sequence[KeyLock]) -> None:
         self.number = number
@@ -35,6 +35,8 @@ class _Claim:
         """Whether each is exclusive."""
         self.has_area = False
         self.is_brief = False
+        self.since_us = 0
+        """When it began to wait, for LATENCY only."""
 
 
 _NOBODY: Final[dict[_Claim, bool]] = {}
@@ -149,10 +151,10 @@ class LockTable:
             return [name for name in names if self._is_blocked(KeyLock(*name, is_exclusive), is_brief)]
         return [name for name in names if self._is_key_blocked(name[0], name[1], is_exclusive, is_brief)]
 
-    def wait(self, owner: Hashable, wanted: Sequence[KeyLock], *, is_brief: bool = False) -> None:
+    def wait(self, owner: Hashable, wanted: Sequence[KeyLock], *, is_brief: bool = False, now_us: int = 0) -> None:
         """Queues; a later `release` or `grant` returns the owner."""
         claim = self._waiting[owner] = self._claim(owner, wanted)
-        claim.is_brief = is_brief
+        claim.is_brief, claim.since_us = is_brief, now_us
         self._brief_count += is_brief
         for is_exclusive, key in zip(claim.modes, claim.keys):
             if key.waiters is _NOBODY:
@@ -160,6 +162,12 @@ class LockTable:
             was_exclusive = key.waiters.get(claim, False)
             key.waiters[claim] = was_exclusive or is_exclusive
             key.exclusive_waiters += is_exclusive and not was_exclusive
+
+    def oldest_wait(self) -> tuple[int, bytes | None] | None:
+        """Returns since when the first in the queue waits, and for which key; that is None for a run of positions."""
+        for claim in self._waiting.values():
+            return claim.since_us, (self.blocked(claim.wanted) or claim.wanted)[0].key
+        return None
 
     def waiting(self) -> list[Hashable]:
         """Who waits, in order."""

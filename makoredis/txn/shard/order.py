@@ -226,8 +226,12 @@ class Order:
             if locks.try_lock(place, place.locks()):
                 place.has_locks = True
                 return place
-            locks.wait(place, place.locks())
+            locks.wait(place, place.locks(), now_us=place.ts)
         return None
+
+    def oldest_wait(self) -> tuple[int, bytes | None] | None:
+        """Returns the timestamp of the first place that waits for a lock, and the key."""
+        return self._locks.oldest_wait()
 
     def _note_tie(self, place: Place) -> None:
         """Proposals can be equal while a leader does not know of a new shard, and with more shards than the stride."""

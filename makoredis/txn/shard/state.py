@@ -273,7 +273,7 @@ class ShardState:
     ) -> None:
         """Queues for locks. `then` is called with them, and returns whether they are to be released."""
         self._when_granted[owner] = then
-        self.locks.wait(owner, locks, is_brief=is_brief)
+        self.locks.wait(owner, locks, is_brief=is_brief, now_us=self.now_us)
 
     def unlock(self, owner: Hashable) -> None:
         """Gives up locks, or a wait for them. Those that have waited go on."""

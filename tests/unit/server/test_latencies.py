@@ -2,7 +2,7 @@
 
 import pytest
 
-from makoredis.server.stats.latencies import histogram, no_latencies, percentile, record_latency
+from makoredis.base.latencies import histogram, no_latencies, percentile, record_latency
 
 
 def test_counts_add_up_by_powers_of_two() -> None:

@@ -7,6 +7,7 @@ const POLL_MS = 1500;
 const TIMEOUT_MS = 6000;
 const OVERLAP_SECONDS = 30;
 const SLOTS = 16384;
+const SLOW_COMMANDS_MAX = 8;
 
 const byId = id => document.getElementById(id);
 const sum = values => values.reduce((total, value) => total + value, 0);
@@ -27,8 +28,10 @@ function showVerdict(tone, verdict, reasons) {
   byId("reasons").replaceChildren(...reasons.map(reason => element("li", {}, reason)));
 }
 
-function showTotals({ nodes, shards, replication_factor, is_balancing, feature_level, archives, archive_restorable_ms, archive_age_ms, standby, standby_complete_ms, standby_lag_ms }) {
+function showTotals({ time, nodes, shards, replication_factor, is_balancing, feature_level, archives, archive_restorable_ms, archive_age_ms, standby, standby_complete_ms, standby_lag_ms }) {
   const data = shards.filter(shard => shard.id);
+  const vitals = nodes.map(node => node.vitals).filter(Boolean);
+  const backup = Math.max(0, ...vitals.map(each => each.last_backup_ms)) / 1000;
   const facts = {
     "Nodes up": `${nodes.filter(node => node.health === "up").length} of ${nodes.length}`,
     "Shards available": `${data.filter(shard => !shard.outage).length} of ${data.length}`,
@@ -37,6 +40,8 @@ function showTotals({ nodes, shards, replication_factor, is_balancing, feature_l
     "Keys": format.count(sum(data.map(shard => shard.keys))),
     "Commands": format.rate(charts.latest("commands")),
     "Latency, p99": format.milliseconds(charts.latest("p99_ms")),
+    "Errors": format.rate(vitals.length ? sum(vitals.map(each => each.errors_per_second)) : null),
+    "Last backup": backup ? `${format.duration(Math.max(0, time - backup))} ago` : vitals.length ? "none known" : "–",
     "Feature level": `${feature_level}`,
     ...(archives && { "Restorable up to": archive_restorable_ms ? `${format.duration(archive_age_ms / 1000)} ago` : "nothing yet" }),
     ...(standby && { "Standby lag": standby_complete_ms ? format.duration(standby_lag_ms / 1000) : "no complete copy" }),
@@ -67,13 +72,29 @@ function nodeCard(node) {
     fact("Clients", format.count(node.clients)),
     fact("Snapshot lag", format.milliseconds(node.snapshot_lag_us == null ? null : node.snapshot_lag_us / 1000)),
     fact("Uptime", format.duration(node.uptime_seconds)),
-    fact("Memory", format.bytes(node.memory_bytes)),
-    ...Object.entries(node.accounts ?? {}).map(([name, size]) => fact(`· ${name.replace("_", " ")}`, format.bytes(size))),
+    fact("Disk sync, p99", format.milliseconds(node.vitals?.sync_p99_us == null ? null : node.vitals.sync_p99_us / 1000)),
     ...(node.cold ? coldFacts(node.cold) : []),
     fact("Disk free", format.bytes(node.disk_free_bytes)),
     fact("Version", node.version ?? "–"),
     node.machine ? fact("Machine", node.machine) : null);
-  return element("article", { id: `node-${node.id}`, className: `card node ${node.health}` }, title, facts);
+  return element("article", { id: `node-${node.id}`, className: `card node ${node.health}` }, title, facts, memory(node));
+}
+
+/** The nodes whose accounts are unfolded. Each poll builds the cards anew. */
+const unfolded = new Set();
+
+/** One bar against maxmemory, which unfolds to the accounts. */
+function memory({ id, vitals, memory_bytes, accounts }) {
+  if (memory_bytes == null) return null;
+  const limit = vitals?.maxmemory_bytes;
+  const text = limit ? `${format.bytes(vitals.counted_bytes)} of ${format.bytes(limit)}` : `${format.bytes(memory_bytes)} resident`;
+  const bar = limit ? element("meter", { max: limit, high: 0.9 * limit, optimum: 0, value: vitals.counted_bytes })
+    : element("span", { className: "muted" }, vitals && "no maxmemory");
+  const sizes = Object.entries({ resident: memory_bytes, ...accounts });
+  const onclick = () => unfolded.delete(id) || unfolded.add(id);
+  return element("details", { className: "memory", open: unfolded.has(id) },
+    element("summary", { onclick }, element("span", { className: "muted" }, "Memory"), text, bar),
+    element("dl", {}, ...sizes.map(([name, size]) => fact(name.replace("_", " "), format.bytes(size)))));
 }
 
 function coldFacts(cold) {
@@ -156,6 +177,17 @@ function showEvents(events) {
   byId("events").replaceChildren(element("tbody", {}, ...rows));
 }
 
+function showSlowCommands(nodes) {
+  const commands = nodes.flatMap(({ id, vitals }) => (vitals?.slow_commands ?? []).map(each => ({ ...each, id })));
+  const rows = commands.sort((a, b) => b.duration_us - a.duration_us).slice(0, SLOW_COMMANDS_MAX).map(each => element("tr", {},
+    element("td", { className: "muted" }, format.moment(each.at)),
+    element("td", {}, each.name),
+    element("td", {}, `node ${each.id}`),
+    element("td", { className: "number" }, format.milliseconds(each.duration_us / 1000))));
+  const none = element("tr", {}, element("td", { className: "muted" }, "none in the slow log"));
+  byId("slow").replaceChildren(element("tbody", {}, ...(rows.length ? rows : [none])));
+}
+
 function show(state) {
   const main = document.querySelector("main"), zones = byZone(state.nodes);
   main.hidden = false;
@@ -170,6 +202,7 @@ function show(state) {
   showTotals(state);
   showNodes(zones);
   showShards(state.shards, zones.flatMap(([, nodes]) => nodes));
+  showSlowCommands(state.nodes);
   showEvents(state.events);
 }
 

@@ -1,4 +1,4 @@
-"""How long commands took, for LATENCY HISTOGRAM and INFO latencystats.
+"""How long commands, turns and syncs took, for LATENCY HISTOGRAM, INFO latencystats and the metrics.
 
 A distribution is a list of counts by powers of two, the coarsest that says something and the cheapest to keep: it is
 counted for each command, in the loop in which most of a server's time is spent. So percentiles are interpolated.
@@ -53,3 +53,23 @@ def percentile(latencies: Latencies, percent: float) -> float:
         below += count
     return 0.0
 
+
+class Histogram:
+    """Durations of one kind, such as the disk's syncs, for the metrics and for LATENCY."""
+
+    def __init__(self) -> None:
+        self.counts = no_latencies()
+        self.seconds = 0.0
+        """Their sum."""
+        self._longest = 0.0
+
+    def add(self, seconds: float) -> None:
+        record_latency(self.counts, int(seconds * 1e9))
+        self.seconds += seconds
+        if seconds > self._longest:
+            self._longest = seconds
+
+    def take_longest(self) -> float:
+        """Returns the longest duration since the last call, in seconds."""
+        longest, self._longest = self._longest, 0.0
+        return longest
