@@ -3,9 +3,8 @@
 One table per protocol maps `type(reply)` to its encoder; the commonest kinds are tested for first, and the
 others cost one dict look-up. Small integers and the headers of short bulk strings are pre-encoded.
 
-Measured (CPython 3.11, one core of a busy machine): bulk string 0.23 µs, integer 0.15 µs, status 0.14 µs; an array of
-600 strings 24 µs if all are equally long, 41 µs otherwise. hiredis' `pack_command` produces the same bytes in 75 µs: it
-grows its buffer with every element. Formatting each element with `%` takes 110 µs.
+Arrays of strings are joined at once. That is faster than hiredis' `pack_command`, which grows its buffer with every
+element, and than formatting each element with `%`.
 
 Invariants
 
@@ -49,6 +48,9 @@ _ARRAY_HEADERS: Final = tuple(b"*%d\r\n" % count for count in range(1024))
 _INTEGERS: Final = tuple(b":%d\r\n" % value for value in range(10_000))
 _JOIN_COUNT_MIN: Final = 32
 """From this many elements on, an array of strings is joined at once; below, one by one is as fast."""
+_BLOCK_COUNT: Final = 512
+"""Long arrays are joined in blocks of this many elements. `join` takes 80 bytes for each piece, and a block's stay in
+the cache."""
 
 
 def encode(reply: object, protocol: int) -> bytes:
@@ -63,6 +65,8 @@ def encode(reply: object, protocol: int) -> bytes:
         return b"$-1\r\n" if protocol == 2 else b"_\r\n"
     if type(reply) is list:
         return _array(encoder_table(protocol), reply)
+    if type(reply) is Double and protocol == 3:
+        return _double_resp3(reply)
     try:
         encoder = (_RESP2_ENCODERS if protocol == 2 else _RESP3_ENCODERS)[type(reply)]
     except KeyError:
@@ -134,44 +138,62 @@ def _integer(value: int) -> bytes:
 def _array(encoders: EncoderTable, items: Sequence[Any]) -> bytes:
     count = len(items)
     header = _ARRAY_HEADERS[count] if count < 1024 else b"*%d\r\n" % count
-    if count >= _JOIN_COUNT_MIN and type(items[0]) is bytes:
-        body = _join_bulks(items)
-        if body is not None:
-            return header + body
     if type(items) is not list or count >= _JOIN_COUNT_MIN:
-        return header + _each(encoders, items)
+        return _in_blocks(header, encoders, items)
     pieces = [header]
+    _append(pieces, encoders, items)
+    return b"".join(pieces)
+
+
+def _in_blocks(header: bytes, encoders: EncoderTable, items: Sequence[Any]) -> bytes:
+    """Encodes replies one after the other, behind a header."""
+    whole: list[Any] = items if type(items) is list else list(items)
+    blocks = [header]
+    for start in range(0, len(whole), _BLOCK_COUNT):
+        block = whole[start : start + _BLOCK_COUNT]
+        if len(block) < _JOIN_COUNT_MIN or type(block[0]) is not bytes or not _join_bulks(block, blocks):
+            pieces: list[bytes] = []
+            _append(pieces, encoders, block)
+            blocks.append(b"".join(pieces))
+    return b"".join(blocks)
+
+
+def _append(pieces: list[bytes], encoders: EncoderTable, items: list[Any]) -> None:
+    """Appends the pieces of replies. Short nested arrays, such as a stream's entries, are not joined by themselves."""
     for item in items:
         if type(item) is bytes and len(item) < 1024:
             pieces.append(_BULK_HEADERS[len(item)])
             pieces.append(item)
             pieces.append(b"\r\n")
+        elif type(item) is list and len(item) < _JOIN_COUNT_MIN:
+            pieces.append(_ARRAY_HEADERS[len(item)])
+            _append(pieces, encoders, item)
         else:
             pieces.append(encode(item, 2 if encoders is _RESP2_ENCODERS else 3))
-    return b"".join(pieces)
 
 
-def _each(encoders: EncoderTable, items: Iterable[Any]) -> bytes:
-    """Encodes replies one after the other."""
+def _join_bulks(items: list[bytes], blocks: list[bytes]) -> bool:
+    """Appends short strings in one go. Returns False, and appends nothing, if some are not strings or not short."""
     try:
-        return b"".join([encoders[type(item)](item) for item in items])
-    except KeyError as missing:
-        raise TypeError(f"{missing.args[0]} is not a reply") from None
-
-
-def _join_bulks(items: Sequence[Any]) -> bytes | None:
-    """Encodes short strings in one go; None if some are not strings, or not short (the caller goes one by one then)."""
-    length = len(items[0])
-    try:
-        if length == len(items[-1]) and set(map(len, items)) == {length}:
-            separator = _BULK_HEADERS_INNER[length]
-            return separator[2:] + separator.join(items) + b"\r\n"
-        pieces = [b"\r\n"] * (3 * len(items))
-        pieces[0::3] = [_BULK_HEADERS[len(item)] for item in items]
-        pieces[1::3] = items
-        return b"".join(pieces)
+        headers = [_BULK_HEADERS_INNER[len(item)] for item in items]
+        first = headers[0]
+        if first is headers[1] and first is headers[-1] and headers.count(first) == len(headers):
+            body = first.join(items)
+        else:
+            pieces = [b""] * (2 * len(items) - 1)
+            pieces[::2] = items
+            pieces[1::2] = headers[1:]
+            body = b"".join(pieces)
     except (TypeError, IndexError):
-        return None
+        return False
+    blocks.append(first[2:])
+    blocks.append(body)
+    blocks.append(b"\r\n")
+    return True
+
+
+def _pairs(header: bytes, encoders: EncoderTable, pairs: Iterable[Any]) -> bytes:
+    return _in_blocks(header, encoders, list(chain.from_iterable(pairs)))
 
 
 def _simple(reply: Simple) -> bytes:
@@ -237,11 +259,11 @@ def _verbatim_resp3(reply: Verbatim) -> bytes:
 
 
 def _map_resp2(reply: Map) -> bytes:
-    return b"*%d\r\n" % (2 * len(reply.pairs)) + _each(_RESP2_ENCODERS, chain.from_iterable(reply.pairs))
+    return _pairs(b"*%d\r\n" % (2 * len(reply.pairs)), _RESP2_ENCODERS, reply.pairs)
 
 
 def _map_resp3(reply: Map) -> bytes:
-    return b"%%%d\r\n" % len(reply.pairs) + _each(_RESP3_ENCODERS, chain.from_iterable(reply.pairs))
+    return _pairs(b"%%%d\r\n" % len(reply.pairs), _RESP3_ENCODERS, reply.pairs)
 
 
 def _set_resp2(reply: SetReply) -> bytes:
@@ -249,7 +271,7 @@ def _set_resp2(reply: SetReply) -> bytes:
 
 
 def _set_resp3(reply: SetReply) -> bytes:
-    return b"~" + _array(_RESP3_ENCODERS, reply.members)[1:]
+    return _in_blocks(b"~%d\r\n" % len(reply.members), _RESP3_ENCODERS, reply.members)
 
 
 def _push_resp2(reply: Push) -> bytes:
@@ -265,7 +287,7 @@ def _attribute_resp2(reply: Attribute) -> bytes:
 
 
 def _attribute_resp3(reply: Attribute) -> bytes:
-    facts = b"|%d\r\n" % len(reply.pairs) + _each(_RESP3_ENCODERS, chain.from_iterable(reply.pairs))
+    facts = _pairs(b"|%d\r\n" % len(reply.pairs), _RESP3_ENCODERS, reply.pairs)
     return facts + encode(reply.reply, RESP3)
 
 
