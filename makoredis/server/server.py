@@ -104,6 +104,7 @@ from makoredis.server.settings.replication import SharedSettings
 from makoredis.server.state.conditions import Conditions
 from makoredis.server.state.monitors import Monitors
 from makoredis.server.stats.causes import Causes
+from makoredis.server.stats.census import Census
 from makoredis.server.stats.counters import Stats
 from makoredis.server.stats.latency import LatencyMonitor
 from makoredis.server.stats.rates import Rates
@@ -231,6 +232,7 @@ class Server(Stages):
     def _build_background(self, config: Config, node: Node) -> None:
         clock, conditions, clients = self.clock, self.conditions, self.clients
         self.causes = Causes(node, self.latency, self.scheduler.contention, self.reactor.turns)
+        self.census = Census(node, clients, self.waiting)
         self.switches = Switches(node, self.pubsub)
         self.expiry = ActiveExpiry(node, self.clock, self.stats, self.conditions, self.latency)
         self.indexing = Indexing(node, self.clock)

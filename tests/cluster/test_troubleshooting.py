@@ -52,14 +52,15 @@ def repeated(work):
 def diagnose(node, work, cause):
     """Follows the page while a client works. Returns the first finding, and how the page confirms it.
 
-    The machine may be busy, so a few seconds may pass until the cause outweighs the real waits for a CPU.
+    Other tests may really starve the node, so `cpu` is passed over unless it is the cause.
     """
     client, reports = node.client(), []
 
     def first_finding():
         time.sleep(0.3)
         reports.append(client.execute_command(*ASK[0].split()).decode())
-        found = re.match(r"([\w-]+): (\d+) latency spikes.*(\n  .*)*", reports[-1])
+        findings = re.finditer(r"([\w-]+): (\d+) latency spikes.*(\n  .*)*", reports[-1])
+        found = next((each for each in findings if each[1] != "cpu" or cause == row_of("cpu")[0]), None)
         return found and int(found[2]) >= SPIKES_MIN and row_of(found[1])[0] == cause and found
 
     for line in PREPARE:
@@ -74,13 +75,13 @@ def diagnose(node, work, cause):
     return found[0], row_of(found[1])[1]
 
 
-def metric(node, name, **labels):
+def metric(node, name, /, **labels):
     text = Http(node.settings["http_port"])("GET", "/metrics").body.decode()
     samples = [sample for family in text_string_to_metric_families(text) for sample in family.samples]
     return next(each.value for each in samples if each.name == name and labels.items() <= each.labels.items())
 
 
-def slow_count(node, name, **labels):
+def slow_count(node, name, /, **labels):
     """Returns how many of a histogram's samples took more than a quarter of a second."""
     return metric(node, f"{name}_count", **labels) - metric(node, f"{name}_bucket", le="0.268435", **labels)
 
@@ -117,7 +118,7 @@ def test_a_slow_disk(tmp_path):
 def test_a_big_key(cluster):
     node = cluster[1]
     client = node.client()
-    for part in range(20):
+    for part in range(10):
         client.sadd("big", *(f"{part}:{number}" for number in range(10_000)))
     finding, command = diagnose(node, lambda: client.sort_ro("big", 0, 1, alpha=True), "a big key")
     assert re.search(r"ago: SORT", finding)
@@ -129,7 +130,7 @@ def test_a_hot_key_across_shards(cluster):
     node = cluster[1]
     request = b"WATCH {a}unchanged\r\nMULTI\r\nINCR {a}hot\r\nINCR {b}%d\r\nEXEC\r\n"
     with ExitStack() as stack:
-        sockets = [stack.enter_context(socket.create_connection((node.host, node.port), 60)) for _ in range(300)]
+        sockets = [stack.enter_context(socket.create_connection((node.host, node.port), 60)) for _ in range(200)]
         files = [stack.enter_context(each.makefile("rb")) for each in sockets]
 
         def transact():

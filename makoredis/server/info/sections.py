@@ -16,7 +16,6 @@ from makoredis.commands.lua.acceleration import installed_accelerator
 from makoredis.search.catalog import definitions
 from makoredis.server.info.cluster import mako, raft, replication
 from makoredis.server.info.shards import Lines
-from makoredis.server.memory.clients import session_bytes
 from makoredis.server.memory.meter import STARTUP_BYTES, resident_bytes
 from makoredis.server.sessions.session import Session
 from makoredis.server.state.topology import covered_shards, shows_cluster
@@ -74,20 +73,19 @@ def _server(server: "Server") -> Lines:
 
 
 def _clients(server: "Server") -> Lines:
-    sessions = server.by_id.values()
-    waiting = server.waiting
-    blocking_keys, blocking_keys_on_nokey = waiting.key_counts()
+    waiting, figures = server.waiting, server.census.clients()
+    blocking_keys, blocking_keys_on_nokey = figures.blocking_keys
     return {
         "connected_clients": len(server.by_id),
         "cluster_connections": 0,
         "maxclients": server.config.maxclients,
-        "client_recent_max_input_buffer": max((each.parser.held_bytes for each in sessions), default=0),
-        "client_recent_max_output_buffer": max((each.output_bytes() for each in sessions), default=0),
+        "client_recent_max_input_buffer": figures.input_max,
+        "client_recent_max_output_buffer": figures.output_max,
         "blocked_clients": waiting.blocked_count()
         + server.leader.remote_waiter_count()
         + server.pause.count()
         + len(server.waits.waiting),
-        "tracking_clients": sum(each.tracking is not None for each in sessions),
+        "tracking_clients": len(server.tracking.sessions),
         "clients_in_timeout_table": 0,
         "total_blocking_keys": blocking_keys,
         "total_blocking_keys_on_nokey": blocking_keys_on_nokey,
@@ -128,7 +126,7 @@ def _memory(server: "Server") -> Lines:
         "lazyfreed_objects": 0,
         "mem_total_replication_buffers": 0,
         "mem_clients_slaves": 0,
-        "mem_clients_normal": sum(map(session_bytes, server.by_id.values())),
+        "mem_clients_normal": server.census.clients().memory,
         "mem_cluster_links": 0,
         "mem_aof_buffer": server.node.disk.queued_bytes,
         "mem_replication_backlog": 0,
