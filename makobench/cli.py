@@ -23,6 +23,7 @@ from makobench.run import Run, fitted
 from makobench.scale import Scale
 from makobench.servers import REDIS_DURABILITY, Deployment, read_topology, start_makoredis, start_redis
 from makobench.size import SHAPES, Shape, Size, Tasks
+from makobench.steady import Steady
 from makobench.suite import Suite
 from makobench.target import from_urls
 from makobench.workloads import WORKLOADS
@@ -41,6 +42,7 @@ def main(arguments: Sequence[str] | None = None) -> int:
     for number in (signal.SIGTERM, signal.SIGHUP):
         signal.signal(number, signal.default_int_handler)  # so that the servers are stopped
     actions = {"run": _run, "report": _report, "suite": _suite, "compare": _compare, "size": _size, "scale": _scale}
+    actions["steady"] = _steady
     try:
         return 0 if actions[given.action](given) else 1
     except (BenchError, OSError, redis.RedisError) as error:
@@ -163,6 +165,11 @@ def _size(given: Namespace) -> bool:
         for scale in given.scale:
             size = Size(given.makoredis, scale, given.seconds, SHAPES.get(name, Shape()))
             print(size.report() if name is None else Tasks(name, size, given.makoctl).report(), end="\n\n", flush=True)
+    return True
+
+
+def _steady(given: Namespace) -> bool:
+    print(Steady(given.makoredis, given.keys, given.rate, given.seconds, given.rounds).report(given.on, given.during))
     return True
 
 

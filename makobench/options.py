@@ -17,6 +17,7 @@ from makobench.driver import Load
 from makobench.scale import PARTS
 from makobench.servers import REDIS_DURABILITY, installed_makoctl, installed_makoredis
 from makobench.size import SHAPES
+from makobench.steady import DEPLOYMENTS, JOBS
 from makobench.workloads import WORKLOADS
 from makobench.workloads.base import Workload
 
@@ -59,6 +60,7 @@ def parser() -> argparse.ArgumentParser:
     size.add_argument("--makoctl", type=shlex.split, default=installed_makoctl(), metavar="COMMAND", help=text)
 
     _add_scale(commands.add_parser("scale", help="more nodes, more workers, adding and healing a node, Paxos"))
+    _add_steady(commands.add_parser("steady", help="p99 at a low rate during each background job, beside redis-server"))
     _add_compare(commands.add_parser("compare", help="single commands beside redis-server, by redis-benchmark"))
     return top
 
@@ -152,6 +154,17 @@ def _add_scale(parser: argparse.ArgumentParser) -> None:
     add("--seconds", type=_number(float, 0.1), default=2.5, help="of each measurement" + _DEFAULT)
     add("--rate", type=_number(float, 1), default=1000.0, help="txn/s while a node is added or healed" + _DEFAULT)
     add("--out", type=Path, metavar="DIR", help="append the results to DIR/results.jsonl")
+    _add_program(parser)
+
+
+def _add_steady(parser: argparse.ArgumentParser) -> None:
+    add = parser.add_argument
+    add("--on", nargs="+", choices=DEPLOYMENTS, default=list(DEPLOYMENTS), help="these deployments instead of all")
+    add("--during", nargs="+", choices=JOBS, default=JOBS, help="these jobs instead of all")
+    add("--keys", type=_number(int, 1000), default=500_000, help="that the jobs work on" + _DEFAULT)
+    add("--rate", type=_number(float, 1), default=2000.0, help="requests per second" + _DEFAULT)
+    add("--seconds", type=_number(float, 0.1), default=5.0, help="of each measurement" + _DEFAULT)
+    add("--rounds", type=_number(int), default=3, help="a cell is the median of these" + _DEFAULT)
     _add_program(parser)
 
 

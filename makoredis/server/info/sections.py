@@ -12,6 +12,7 @@ from collections.abc import Callable, Iterable
 from typing import TYPE_CHECKING
 
 from makoredis.base.ids import ShardId
+from makoredis.base.latencies import percentile
 from makoredis.commands.lua.acceleration import installed_accelerator
 from makoredis.search.catalog import definitions
 from makoredis.server.info.cluster import mako, raft, replication
