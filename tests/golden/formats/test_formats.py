@@ -110,6 +110,7 @@ def stored_rows(folder: Path) -> Iterator[str]:
     rows = own_log.append_ops([Entry(term, Index(at), EntryKind.NORMAL, b"payload") for at in (1, 2)])
     rows += next(own_log.truncate_prefix_ops(Index(1)))
     rows.append(log.hard_state_op(shard, HardState(term, NodeId(1), Index(2))))
+    rows += [row for batch in writer.take_batches() for row in batch]
     rows += writer.finish(SnapshotMetadata(Index(1), term, Configuration((NodeId(1),))), b"blob")
     for at, (key, row) in enumerate(rows):
         yield f"row_{at:02}_{key.hex()}, {'deleted' if row is None else row[:100].hex()}"
@@ -134,6 +135,7 @@ def cold_rows(folder: Path) -> Iterator[str]:
     space.database(SLOT_TABLE_DB).put(b"2:0", List([b"c"]))
     names = [*((0, key) for key in contents), (SLOT_TABLE_DB, b"2:0")]
     list(RowCapture(space, Journals(), writer, pages).steps(names, lambda db, key: Index(1)))
+    rows += [row for batch in writer.take_batches() for row in batch]
     for at, (key, row) in enumerate(rows + writer.open_batch()):
         yield f"cold_row_{at:02}_{key.hex()}, {'deleted' if row is None else row[:200].hex()}"
 

@@ -11,7 +11,7 @@ KEYS = 1500
 
 @pytest.mark.parametrize("settings", [{}, {"shards": 2}], ids=["one shard", "two shards"])
 def test_an_emptied_node_has_caught_up_when_it_has_the_keys(settings, monkeypatch):
-    monkeypatch.setattr(snapshots, "REPORT_SECONDS", 0.01)
+    monkeypatch.setattr(snapshots, "REPORT_SECONDS", 0.001)
     world = World(log_bytes_keep=4096, **settings)
     world.ask(1, ["MSET", *(word for number in range(KEYS) for word in (f"key{number}", "v" * 500))])
     for node in (1, 2, 3):
