@@ -169,7 +169,8 @@ def _size(given: Namespace) -> bool:
 
 
 def _steady(given: Namespace) -> bool:
-    print(Steady(given.makoredis, given.keys, given.rate, given.seconds, given.rounds).report(given.on, given.during))
+    steady = Steady(given.makoredis, given.makoctl, given.keys, given.rate, given.seconds, given.rounds)
+    print(steady.report(given.on, given.during))
     return True
 
 

@@ -56,8 +56,7 @@ def parser() -> argparse.ArgumentParser:
     size.add_argument("--scale", nargs="+", type=_number(float, 0.0001, 100), default=[1.0], help=text + _DEFAULT)
     size.add_argument("--seconds", type=_number(float, 0.1), default=30.0, help="of writes, for stalls" + _DEFAULT)
     _add_program(size)
-    text = "the command that starts makoctl (default: the one installed with makobench)"
-    size.add_argument("--makoctl", type=shlex.split, default=installed_makoctl(), metavar="COMMAND", help=text)
+    _add_makoctl(size)
 
     _add_scale(commands.add_parser("scale", help="more nodes, more workers, adding and healing a node, Paxos"))
     _add_steady(commands.add_parser("steady", help="p99 at a low rate during each background job, beside redis-server"))
@@ -114,6 +113,11 @@ def _add_program(parser: "argparse._ActionsContainer") -> None:
     parser.add_argument("--makoredis", type=shlex.split, default=installed_makoredis(), metavar="COMMAND", help=text)
 
 
+def _add_makoctl(parser: argparse.ArgumentParser) -> None:
+    text = "the command that starts makoctl (default: the one installed with makobench)"
+    parser.add_argument("--makoctl", type=shlex.split, default=installed_makoctl(), metavar="COMMAND", help=text)
+
+
 def _add_servers(parser: argparse.ArgumentParser) -> None:
     add = (group := parser.add_argument_group("servers (at least one of --url, --topology and --redis)")).add_argument
     either = group.add_mutually_exclusive_group().add_argument
@@ -166,6 +170,7 @@ def _add_steady(parser: argparse.ArgumentParser) -> None:
     add("--seconds", type=_number(float, 0.1), default=5.0, help="of each measurement" + _DEFAULT)
     add("--rounds", type=_number(int), default=3, help="a cell is the median of these" + _DEFAULT)
     _add_program(parser)
+    _add_makoctl(parser)
 
 
 def _add_compare(parser: argparse.ArgumentParser) -> None:

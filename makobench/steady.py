@@ -40,7 +40,10 @@ Start = Callable[[], object]
 class Steady:
     """One run of the benchmark."""
 
-    def __init__(self, program: Sequence[str], keys: int, rate: float, seconds: float, rounds: int) -> None:
+    def __init__(
+        self, program: Sequence[str], makoctl: Sequence[str], keys: int, rate: float, seconds: float, rounds: int
+    ) -> None:
+        self.makoctl = makoctl
         self.program = program
         self.keys = keys
         self.rounds = rounds
@@ -110,7 +113,7 @@ class Steady:
             port, file = str(deployment.target.addresses[0][1]), str(folder / "backup")
             words = ["redis-cli", "-p", port, "--rdb", file]
             if deployment.name != "redis-server":
-                words = [*_makoctl(self.program), "-p", port, "backup", file]
+                words = [*self.makoctl, "-p", port, "backup", file]
             return lambda: _run_tool(words)
         if job == "replica":
             return lambda: deployment.add(deployment.spares[0])
@@ -139,13 +142,6 @@ class Steady:
             seconds = 1 + 2 * (monotonic() - began)
         sleep(max(0.0, deadline - time() - self.load.warmup - 0.2 * self.load.seconds))
         return lambda: None
-
-
-def _makoctl(program: Sequence[str]) -> list[str]:
-    """Returns the command of the makoctl that is installed with a makoredis."""
-    if "-m" in program:
-        return [*program[:-1], "makoredis.admin.makoctl"]
-    return [*program[:-1], str(Path(program[-1]).with_name("makoctl"))]
 
 
 def _run_tool(words: list[str]) -> None:
