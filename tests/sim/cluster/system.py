@@ -113,7 +113,9 @@ class _Slice(Slice):
     """Time stands still within a turn, so the node's random numbers decide after how many steps a slice is over."""
 
     def is_over(self) -> bool:
-        return self.until != inf and System.current.rng.random() < 0.05
+        if 0 < self.until < inf and System.current.rng.random() < 0.05:
+            self.until = 0.0
+        return not self.until
 
 
 _TIME = {
