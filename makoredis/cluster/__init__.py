@@ -1,8 +1,8 @@
 """One node: drives its consensus groups, its disk and its connections to the other nodes.
 
 `node` starts and ticks everything, by its `settings`, after the `start_checks`. `shards` drives the participants and
-the coordinator. Beside these: `tickets` (of requests), `sessions` (reports closed ones to the shards), `full_disk`, and
-`reports` (log lines for operators).
+the coordinator. Beside these: `tickets` (of requests), `sessions` (reports closed ones to the shards), `full_disk`,
+`reports` (log lines for operators), and `jobs`, the scheduler of all background work.
 
 * `group`: one replica of one consensus group
 * `directory`: slot → shard → leader, and changes of that

@@ -96,6 +96,8 @@ class Jobs:
         """Adds a job that is ready. Its name labels its time in the metrics and in LATENCY, and need not be unique."""
         job = Job(self, name, steps, debt)
         self.seconds.setdefault(name, 0.0)
+        if not self.ready:
+            self._paused_until = 0.0  # the request that starts a job is no reason to pause it
         self.ready.append(job)
         return job
 

@@ -64,6 +64,8 @@ from makoredis.server.execute.performing import Performer
 from makoredis.server.execute.range_views import RangeViews
 from makoredis.server.execute.replayable import Replay
 from makoredis.server.execute.snapshot_reads import SnapshotReads
+from makoredis.server.info.causes import Causes
+from makoredis.server.info.census import Census
 from makoredis.server.info.client_info import ClientInfo
 from makoredis.server.lookup.routes import Routes
 from makoredis.server.memory.accounts import MemoryAccounts
@@ -103,8 +105,6 @@ from makoredis.server.settings.local import LocalSettings, has_cold_values
 from makoredis.server.settings.replication import SharedSettings
 from makoredis.server.state.conditions import Conditions
 from makoredis.server.state.monitors import Monitors
-from makoredis.server.stats.causes import Causes
-from makoredis.server.stats.census import Census
 from makoredis.server.stats.counters import Stats
 from makoredis.server.stats.latency import LatencyMonitor
 from makoredis.server.stats.rates import Rates

@@ -12,11 +12,11 @@ from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, Histo
 
 from makoredis.admin.web.overview import Facts
 from makoredis.base.latencies import Histogram, Latencies, upper_us
+from makoredis.server.info.causes import cpu_wait_seconds
 from makoredis.server.info.cluster import unserved_groups
 from makoredis.server.info.sections import keyspace, section
 from makoredis.server.info.shards import Lines, watermark_lags_us
 from makoredis.server.info.versions import Versions
-from makoredis.server.stats.causes import cpu_wait_seconds
 
 if TYPE_CHECKING:
     from makoredis.server.server import Server

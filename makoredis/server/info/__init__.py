@@ -1,4 +1,5 @@
 """What the server reports.
 
 INFO: `sections`, `cluster`, `shards`. MAKO STATUS: `placement`, `versions`. CLIENT LIST: `client_info`.
+The `census` counts what clients hold, and `causes` tells LATENCY what has held them up.
 """

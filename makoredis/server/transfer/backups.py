@@ -41,7 +41,7 @@ from resp.encode import encode
 from resp.replies import Map, Reply
 
 LAST_BACKUP_FILE = "last-backup"
-READ_BYTES = 512 * 1024
+READ_BYTES = 256 * 1024
 """A job reads a piece of this size in steps; it is sent within one turn."""
 BACKUPS_MAX = 4
 """At a time through one node; each keeps disks from giving up what it shows."""
