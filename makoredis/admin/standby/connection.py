@@ -121,7 +121,7 @@ class Standby:
     def forget_source(self) -> None:
         """Ends the hold from when the source was this cluster's standby. Version 0.4.0 cannot."""
         with suppress(Failed):
-            self._ask(b"FORGET", self.mark.token)
+            self._ask(b"FORGET", b"" if self.role.mark is None else self.role.mark.token)
 
     def connect(self) -> socket.socket:
         return self._first_to_respond((b"ATTACH", self._token) if self._token else (b"GET",))[0]

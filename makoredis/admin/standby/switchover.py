@@ -198,6 +198,7 @@ class Switchover:
         feed.close()
         if consumer != consumer_of(old.mark.history):  # the standby was a standalone node when it got that name
             feed.retire()
+        old.refresh()  # `follow` may have ended the hold before the feed's last renewal
         old.forget_source()
         if has_late_write:
             old.set_mark(old.mark)
