@@ -62,6 +62,15 @@ class StorageError(Fatal):
 class Unreadable(StorageError):
     """A value that is only on disk cannot be read. A step that meets it is rolled back with an error reply."""
 
+    code = "ERR"
+    """The first word of that reply."""
+
+
+class TooLarge(Unreadable):
+    """A write would make a value too large to be read back from the disk."""
+
+    code = "OOM"
+
 
 def printable(raw: bytes) -> str:
     """A client's bytes inside an error text, which come out as they are: up to the first zero byte, where C's strings

@@ -56,6 +56,8 @@ HOLD_USERS: Final = 5
 """Nodes store and pass on which user an archive's or a consumer's hold belongs to."""
 SWITCHOVER: Final = 5
 """A standby and its source exchange their roles, and compare their users."""
+EVICTION_RANKS: Final = 5
+"""Leaders tell each other how hot their shards' keys are."""
 
 LEVEL_MAX: Final = 5
 """CONTRIBUTING.md says how to add a level."""

@@ -71,6 +71,7 @@ def _put(
     if value is None or access.is_replica:
         access.apply(effect)  # a replica's value may be a copy
     else:
+        access.database.will_change(value)
         access.note(effect, hash_set_change(effect, value, access.space.config))
     if keep_deadlines and value is not None and access.space.config.is_followed:
         publish_fields(access, key, value, pairs)

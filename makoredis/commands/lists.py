@@ -64,6 +64,7 @@ def push(access: Access, key: bytes, value: Value | None, left: bool, elements: 
     effect = ListPush(access.database.id, key, left, elements)
     config = access.space.config
     if type(value) is List:
+        access.database.will_change(value)
         access.note(effect, list_push_change(effect, value, config))
         length = value.length
     elif value is None:
@@ -108,6 +109,7 @@ def pop(access: Access, key: bytes, value: List, left: bool) -> bytes:
     if is_last:
         access.apply(effect)
     else:
+        access.database.will_change(value)
         access.note(effect, list_pop_change(effect, value, config))
     if config.notify_events:
         access.notify(events.LIST, b"lpop" if left else b"rpop", key)

@@ -26,6 +26,7 @@ def sadd(access: Access, key: bytes, *members: bytes) -> Reply:
         if len(new) > 1:
             new = list(dict.fromkeys(new))
         effect = SetAdd(access.database.id, key, new)
+        access.database.will_change(value)
         access.note(effect, set_add_change(effect, value, access.space.config))
     access.notify(events.SET, b"sadd", key)
     return len(new)

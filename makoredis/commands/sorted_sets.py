@@ -41,6 +41,7 @@ def zadd(access: Access, key: bytes, *rest: bytes) -> Reply:
         old = value.get(member)
         if old != score:
             effect = SortedSetPut(access.database.id, key, [(member, score)])
+            access.database.will_change(value)
             access.note(effect, sorted_set_put_change(effect, value, access.space.config))
             access.notify(events.ZSET, b"zadd", key)
         return 1 if old is None else 0

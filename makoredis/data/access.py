@@ -11,7 +11,7 @@ from random import Random
 from typing import Final
 
 from makoredis.base.clock import HybridClock
-from makoredis.base.errors import ClientError
+from makoredis.base.errors import ClientError, TooLarge
 from makoredis.data import events
 from makoredis.data.effects import Delete, Effect, ExchangeDatabases, HashDelete, Undo
 from makoredis.data.effects.base import Forget
@@ -105,7 +105,7 @@ class Access:
     def get(self, key: bytes) -> Value | None:
         """The value of a key, None when missing or past its deadline (then its deletion becomes an effect)."""
         database = self.database
-        value = database.use(key)
+        value = database.get(key)
         if value is not None or self.notes_absent:
             database.note_use_now(key, self.now_ms)
         if value is not None:
@@ -126,7 +126,7 @@ class Access:
 
     def peek(self, key: bytes) -> Value | None:
         """The same as `get`, but doesn't count as using the key (TTL, TYPE, EXISTS, OBJECT)."""
-        value = self.database.use(key)
+        value = self.database.get(key)
         if value is not None:
             value = self._live(key, value)
         if value is None and self.notes_misses:
@@ -289,20 +289,36 @@ class Access:
     # -- changing
 
     def apply(self, effect: Effect) -> None:
-        """Performs an effect now, as part of this transaction."""
+        """Performs an effect now, as part of this transaction. Raises: TooLarge, and then it has to be rolled back."""
+        is_bounded = self.space.config.value_bytes_max > 0
+        if is_bounded:
+            self.database.settle()
         undo = effect.apply(self.space)
         self.undo.append(undo)
         self.effects.append(effect)
+        if is_bounded:
+            self._check_growth()
         if self.notes_new and isinstance(undo, Forget):
             self.notify(events.NEW, b"new", undo.key)
 
     def note(self, effect: Effect, undo: Undo) -> None:
         """Takes over an effect on an existing key that was just performed on the very value this transaction has read,
-        which saves `apply`'s second look-up of the key."""
+        which saves `apply`'s second look-up of the key. `Database.will_change` comes before such a change."""
         if self.space.has_frozen and hasattr(undo, "noted"):  # it has changed a buffer in place
             undo.noted(self.space)
         self.undo.append(undo)
         self.effects.append(effect)
+        if self.space.config.value_bytes_max > 0:
+            self._check_growth()
+
+    def _check_growth(self) -> None:
+        size, size_max = self.database.grown_bytes(), self.space.config.value_bytes_max
+        self.database.settle()
+        if size > size_max:
+            raise TooLarge(
+                f"this write would make a value take {size / 2**20:,.1f} MB of memory, and maxmemory allows "
+                f"{size_max / 2**20:,.1f} MB for one; remove elements, split the value, or raise maxmemory"
+            )
 
     def delete(self, key: bytes) -> bool:
         """Deletes a key; False if it did not exist."""

@@ -55,6 +55,10 @@ class DataConfig:
     """Whether OBJECT REFCOUNT shows small integers as shared: not while keys are evicted by their last use."""
     cold_values: bool = False
     """Whether values that a checkpoint holds may be dropped from memory, and are not loaded at a start."""
+    drops_values: bool = False
+    """Whether they are dropped now, so that they cost no key."""
+    value_bytes_max: int = 0
+    """With such values, a command may not grow one beyond this unless it is a list or a stream; 0: no limit."""
     query_bytes_max: int = 0
     """How much of such values a search query may hold; 0: all. It implies the feature level `CLIENT_MEMORY`."""
     series_retention_ms: int = 0

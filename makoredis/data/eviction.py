@@ -11,32 +11,19 @@ the very next deadline, which is known here, instead of the nearest of a sample.
 The records of MAKO ONCE are never chosen. Where samples show nothing else, there is nothing to evict.
 """
 
-import sys
 from bisect import bisect_left
-from collections.abc import Iterable
 from enum import Enum
-from itertools import islice
 from random import Random
 
 from makoredis.base.record import record
-from makoredis.data import paging
 from makoredis.data.keyspace import Cold, Content, Database, Keyspace
 from makoredis.data.once import is_record
 from makoredis.data.uses import USE_COUNT_MAX
-from makoredis.data.values import Hash, List, ModuleValue, Set, SortedSet, Stream, Value
 
 POOL_MAX = 16
 """Candidates that are remembered from one choice to the next."""
 SEARCH_KEYS_MAX = 256
 """So many keys are sampled in search of one that is no record of MAKO ONCE."""
-SMALL_OBJECT_BYTES = 78
-"""What a small object takes on average."""
-ENTRY_INDEX_BYTES = 24
-"""What a stream's node keeps for each entry beside its content."""
-_ALIGNMENT = 16
-_TABLE_ENTRY_BYTES = 104
-_SAMPLES = 5
-"""Elements of a collection that stand for all when its size is estimated."""
 
 
 class Order(Enum):
@@ -81,7 +68,6 @@ class Chooser:
         self._rng = rng
         self._pool: list[_Candidate] = []
         self._pool_policy: Policy | None = None
-        self._turn = 0
 
     def choose(self, policy: Policy, samples: int, now_ms: int) -> tuple[int, bytes] | None:
         """Database id and key of what should go first; None if nothing may go."""
@@ -103,12 +89,9 @@ class Chooser:
         return chosen
 
     def _by_chance(self, policy: Policy, databases: list[Database]) -> tuple[int, bytes]:
-        """Databases take turns, as in Redis."""
-        self._turn += 1
-        database = databases[self._turn % len(databases)]
-        if policy.only_volatile:
-            return database.id, database.sample_volatile(self._rng, 1)[0]
-        return database.id, database.key_at(self._rng.randrange(database.size))
+        """Every key has the same chance, whichever database it is in."""
+        database = self._rng.choices(databases, [_size(policy, each) for each in databases])[0]
+        return database.id, (database.sample_volatile if policy.only_volatile else database.sample)(self._rng, 1)[0]
 
     def _sample(self, policy: Policy, databases: list[Database], samples: int, now_ms: int) -> None:
         """Puts a few keys of each database into the pool, of which the best stay."""
@@ -135,13 +118,39 @@ class Chooser:
         return None
 
 
-def has_evictable(policy: Policy, database: Database, rng: Random) -> bool:
-    """Whether a policy lets a key of a database go, as far as a sample shows."""
+def evictable_count(space: Keyspace, policy: Policy, rng: Random) -> int:
+    """About how many keys a policy lets go; 0 if samples show only records of MAKO ONCE."""
+    return sum([_size(policy, each) for each in space.by_id if each.size and _has_evictable(policy, each, rng)])
+
+
+def _size(policy: Policy, database: Database) -> int:
+    return len(database.expires) if policy.only_volatile else database.size
+
+
+def _has_evictable(policy: Policy, database: Database, rng: Random) -> bool:
     if not policy.only_volatile and database.size > len(database.expires):  # a record has a deadline
         return True
     if not database.expires:
         return False
     return any(_evictable_sample(policy, database, rng, count) for count in (1, SEARCH_KEYS_MAX))
+
+
+def rank_of(order: Order, database: Database, key: bytes, now_ms: int) -> int:
+    """A key's last use, its count of uses, or its deadline. The lower the rank, the sooner the key goes."""
+    if order is Order.FREQUENCY:
+        return database.use_count(key, now_ms)
+    return database.expires.get(key) if order is Order.DEADLINE else database.known_use(key)
+
+
+def typical_rank(space: Keyspace, policy: Policy, rng: Random, now_ms: int) -> int | None:
+    """The lower quartile of a sample's ranks, if any key may go. The keys that go next are about as cold."""
+    total, ranks = sum([_size(policy, each) for each in space.by_id]), list[int]()
+    for database in [each for each in space.by_id if _size(policy, each)]:
+        keys = _evictable_sample(policy, database, rng, 1 + POOL_MAX * _size(policy, database) // total)
+        found = [rank_of(policy.order, database, key, now_ms) for key in keys]
+        unknown = database.last_use(keys[found.index(0)], now_ms) if policy.order is Order.USE and 0 in found else 0
+        ranks += [rank or unknown for rank in found]
+    return sorted(ranks)[len(ranks) // 4] if ranks else None
 
 
 def _evictable_sample(policy: Policy, database: Database, rng: Random, count: int) -> list[bytes]:
@@ -169,38 +178,3 @@ def _by_deadline(databases: list[Database]) -> tuple[int, bytes] | None:
         return None
     _, key, id = min(earliest)
     return id, key
-
-
-def footprint(key: bytes, value: Content) -> int:
-    """About how many bytes are free once a key is deleted, judged by a few elements of a collection."""
-    return _object_bytes(key) + (0 if isinstance(value, Cold) else _value_bytes(value))
-
-
-def _object_bytes(text: bytes | bytearray) -> int:
-    return -(-sys.getsizeof(text) // _ALIGNMENT) * _ALIGNMENT
-
-
-def _value_bytes(value: Value) -> int:
-    if isinstance(value, List | Stream) and value.is_paged:
-        return paging.memory_bytes(value)
-    if isinstance(value, bytes | bytearray):
-        return _object_bytes(value)
-    if isinstance(value, Hash):
-        if value.packed_bytes:
-            return 3 * SMALL_OBJECT_BYTES + value.packed_bytes
-        return _elements_bytes((text for pair in value.fields.items() for text in pair), 2 * len(value), True)
-    if isinstance(value, List):
-        return _elements_bytes(value, len(value), False)
-    if isinstance(value, Set):
-        return _elements_bytes(value, len(value), True)
-    if isinstance(value, SortedSet):
-        return _elements_bytes(value, len(value), True) + SMALL_OBJECT_BYTES * len(value)
-    if isinstance(value, ModuleValue):
-        return value.memory_bytes()
-    return sum(int(node.listpack_bytes()) for node in value.nodes) + ENTRY_INDEX_BYTES * len(value)
-
-
-def _elements_bytes(texts: Iterable[bytes], count: int, is_table: bool) -> int:
-    sizes = [_object_bytes(text) for text in islice(texts, 2 * _SAMPLES)]
-    each = sum(sizes) // len(sizes) if sizes else 0
-    return SMALL_OBJECT_BYTES + count * (each + (_TABLE_ENTRY_BYTES // 2 if is_table else 8))

@@ -8,6 +8,8 @@ Invariants:
   does no harm.
 * Only effects change a database (`makoredis.data.effects`); `put` and `remove` are theirs.
 * A slot may have a `Cold` marker in place of a value. `get` is the way to the value, and `stored` shows either.
+* `counts` is the memory of all keys and values (`makoredis.data.sizes`). A value is changed in place only after `edit`
+  or `will_change`. Reads and checkpoints change which pages are in memory, so paged values are added up on demand.
 
 A database is addressed in two ways: clients say its *number* (SELECT 3), effects and the disk say its *id*. SWAPDB only
 exchanges which id two numbers stand for, so it costs the same for any size.
@@ -33,15 +35,24 @@ from makoredis.data.key_deadlines import KeyDeadlines
 from makoredis.data.key_order import KeyOrder
 from makoredis.data.listing import Listing
 from makoredis.data.moves import Moves
+from makoredis.data.sampling import random_place
+from makoredis.data.sizes import STRING_BYTES, can_be_cold, is_droppable, memory_bytes
 from makoredis.data.slot_table import SLOT_TABLE_DB, SlotTable
 from makoredis.data.slots import slot_of
 from makoredis.data.tables import shrink
 from makoredis.data.uses import UseCounts
-from makoredis.data.values import Hash, Value
+from makoredis.data.values import Hash, List, Stream, Value
 from makoredis.data.values.scan_dict import ScanDict
 
 DATABASE_COUNT_DEFAULT: Final = 16
 
+KEY_BYTES: Final = STRING_BYTES + 35
+SLOT_BYTES: Final = 170
+DEADLINE_BYTES: Final = 170
+USE_BYTES: Final = 40
+"""The memory of a key beside its name, of a slot that holds keys, of a deadline, and of the time of a last use."""
+RESIDENT_BYTES_MIN: Final = 64 << 10
+"""Less of a paged value is not worth a write."""
 BLOCK_SLOTS: Final = 128
 SLOT_KEYS_MAX: Final = 1024
 TOUCHED_MAX: Final = 1 << 16
@@ -78,9 +89,6 @@ class ColdSource(Protocol):
     def load(self, key: bytes, marker: Cold) -> Value:
         """For a value that comes back into memory. Raises: Unreadable."""
 
-    def check_fits(self, marker: Cold) -> None:
-        """Raises: Unreadable if the value is too large for this node's memory."""
-
     def scan(self, key: bytes, marker: Cold) -> Value:
         """For one that does not. Raises: Unreadable."""
 
@@ -107,10 +115,18 @@ _REBUILD_STEP: Final = 4
 _DATABASE_SLOTS: Final = (
     "_boxed_now",
     "_deadlines",
+    "_droppable_bytes",
+    "_edited",
+    "_edited_bytes",
+    "_index_bytes",
+    "_indexed_size",
     "_is_blank",
     "_now_ms",
     "_old_deadlines",
+    "_paged",
+    "_pinned_bytes",
     "_size",
+    "_slots_used",
     "_touched_before",
     "_touched_before_since_ms",
     "_touched_since_ms",
@@ -168,6 +184,15 @@ class Database:
         self.cold_count = self.cold_bytes = self.cold_size_max = 0
         """Of the markers in the slots; the last of all that have ever been there."""
         self._size = 0
+        self._slots_used = 0
+        self._pinned_bytes = 0
+        self._droppable_bytes = 0
+        """With `_pinned_bytes`, the names of the keys and all values except `_edited` and `_paged`."""
+        self._edited: Value | None = None
+        self._edited_bytes = 0
+        """What that value took before its latest change."""
+        self._index_bytes = self._indexed_size = 0
+        self._paged: dict[bytes, List | Stream] = {}
         self.block_sizes = [0] * (SLOT_COUNT // BLOCK_SLOTS)
         self.touched: dict[bytes, int] = {}
         """When keys were last used, Unix milliseconds; see `last_use`. Not part of the replicated state."""
@@ -217,16 +242,73 @@ class Database:
             return self._load(key, content)
         return content
 
-    def use(self, key: bytes) -> Value | None:
-        """The same for a command, which is refused if the value does not fit into memory. Effects never are."""
-        if not self.cold_count:
-            return self.get(key)
-        content = value_in(self.slots[slot_of(key)], key)
-        if isinstance(content, Cold):
-            assert self.cold is not None
-            self.cold.check_fits(content)
-            return self._load(key, content)
-        return content
+    def edit(self, key: bytes) -> Value | None:
+        """The same for an effect that is about to change the value in place."""
+        value = self.get(key)
+        if value is not None:
+            self.will_change(value)
+        return value
+
+    def will_change(self, value: Value) -> None:
+        """Takes one of this database's values out of the count, until another one is about to change."""
+        if self._edited is value:
+            self._edited_bytes = memory_bytes(value)
+        else:
+            self.settle()
+            self._edited, self._edited_bytes = value, self._tally(value, -1)
+
+    def settle(self) -> None:
+        """Counts the value again that was changed last."""
+        if self._edited is not None:
+            self._tally(self._edited, 1)
+            self._edited = None
+
+    def grown_bytes(self) -> int:
+        """The memory of the value that was changed last, if that change made it larger and it cannot have pages."""
+        edited = self._edited
+        if edited is None or isinstance(edited, (List, Stream)):
+            return 0
+        size = memory_bytes(edited)
+        return size if size > self._edited_bytes and can_be_cold(edited) else 0
+
+    def will_page(self, key: bytes) -> None:
+        """To be called before a list or stream gets its first page."""
+        value = self.stored(key)
+        if isinstance(value, (List, Stream)) and not value.is_paged:
+            self._uncount(key, value)
+            value.is_paged, self._paged[key] = True, value
+
+    def _tally(self, value: Value, sign: int) -> int:
+        if isinstance(value, (List, Stream)) and value.is_paged:
+            return 0
+        size = memory_bytes(value)
+        if is_droppable(value, size):
+            self._droppable_bytes += size if sign > 0 else -size
+        else:
+            self._pinned_bytes += size if sign > 0 else -size
+        return size
+
+    def count_indexes(self, size: int, document_count: int) -> None:
+        """Takes the memory of the search indexes. They learn of deletions later, so until the next call every deleted
+        key frees its share of that."""
+        self._index_bytes, self._indexed_size = size, max(self._size, document_count, 1)
+
+    def counts(self) -> tuple[int, int]:
+        """The memory of the keys with the values that have to stay, and of the values that `cold-values` may drop."""
+        pinned, droppable, edited = self._pinned_bytes, self._droppable_bytes, self._edited
+        pinned += KEY_BYTES * self._size + SLOT_BYTES * self._slots_used + DEADLINE_BYTES * len(self.expires)
+        pinned += USE_BYTES * min(self._size - self.cold_count, TOUCHED_MAX)
+        if isinstance(self.touched, UseCounts):
+            pinned += USE_BYTES * self._size
+        if self._index_bytes:
+            pinned += self._index_bytes * min(self._size, self._indexed_size) // self._indexed_size
+        if edited is not None and not (isinstance(edited, (List, Stream)) and edited.is_paged):
+            size = memory_bytes(edited)
+            pinned, droppable = (pinned, droppable + size) if is_droppable(edited, size) else (pinned + size, droppable)
+        for value in self._paged.values():
+            size = value.resident_bytes if value.resident_bytes >= RESIDENT_BYTES_MIN else 0
+            pinned, droppable = pinned + memory_bytes(value) - size, droppable + size
+        return pinned, droppable
 
     def _load(self, key: bytes, marker: Cold) -> Value:
         assert self.cold is not None
@@ -259,6 +341,9 @@ class Database:
     def put(self, key: bytes, value: Value) -> Content | None:
         """Stores a value, leaving the deadline as it is. Returns what was there."""
         old = self._store(key, value)
+        if isinstance(value, (List, Stream)) and value.is_paged:
+            self._paged[key] = value
+        self._tally(value, 1)
         if type(value) is Hash and value.deadlines is not None:
             self.schedule_fields(key, value.deadlines.next() or 0)
         return old
@@ -277,10 +362,12 @@ class Database:
         slot = self.slots[number]
         if slot is _NO_KEYS:
             slot = self.slots[number] = {}
+            self._slots_used += 1
         old = value_in(slot, key)
         _put_in(slot, key, value)
         if old is None:
             self._size += 1
+            self._pinned_bytes += len(key)
             block = number // BLOCK_SLOTS
             self.block_sizes[block] = self.block_sizes[block] + 1  # compiled, `+=` would box both numbers
             if isinstance(slot, dict) and len(slot) > SLOT_KEYS_MAX:
@@ -288,7 +375,7 @@ class Database:
             if self.order is not None:
                 self.order.add(key)
         else:
-            self._dispose(old)
+            self._dispose(key, old)
         return old
 
     def remove(self, key: bytes) -> tuple[Content, int] | None:
@@ -304,21 +391,33 @@ class Database:
             return None
         if not slot:
             self.slots[number] = _NO_KEYS  # a dict does not shrink
+            self._slots_used -= 1
         self._size -= 1
+        self._pinned_bytes -= len(key)
         self.block_sizes[number // BLOCK_SLOTS] -= 1
         if self.order is not None:
             self.order.discard(key)
-        self._dispose(value)
+        self._dispose(key, value)
         if self.listing is not None:
             self.listing.note_removed(number, key)
         return value, self.expires.pop(key)
 
-    def _dispose(self, value: Content) -> None:
+    def _dispose(self, key: bytes, value: Content) -> None:
         if isinstance(value, Cold):
             self.cold_count -= 1
             self.cold_bytes -= value.size
-        elif self.disposal is not None and not isinstance(value, (bytes, bytearray)) and len(value) >= LENGTH_MIN:
+            return
+        self._uncount(key, value)
+        if self.disposal is not None and not isinstance(value, (bytes, bytearray)) and len(value) >= LENGTH_MIN:
             self.disposal.add(value)
+
+    def _uncount(self, key: bytes, value: Value) -> None:
+        if value is self._edited:
+            self._edited = None
+        else:
+            self._tally(value, -1)
+        if len(self._paged) > 0:
+            self._paged.pop(key, None)
 
     def set_deadline(self, key: bytes, deadline_ms: int) -> int:
         """Sets (0: clears) the deadline of an existing key. Returns the one it had, 0 for none."""
@@ -436,8 +535,11 @@ class Database:
                 for key in [key for key, used_ms in touched.items() if used_ms < now_ms and self.stored(key) is None]:
                     self.forget_use(key)
                 shrink(touched)
-                if isinstance(touched, UseCounts):
-                    shrink(touched.counts)
+        touched = self.touched
+        if isinstance(touched, UseCounts) and len(touched.counts) > 2 * self._size + TOUCHED_MIN:
+            for key in [key for key in touched.counts if key not in touched and self.stored(key) is None]:
+                touched.discard(key)
+            touched.counts.shrink()
 
     def shrink(self, now_ms: int) -> None:
         """Frees what the tables still hold for deleted keys."""
@@ -476,10 +578,8 @@ class Database:
 
     def use_count(self, key: bytes, now_ms: int) -> int:
         """How often a key is used, from 0 to 255; 0 also if that is not known."""
-        for touched in (self.touched, self._touched_before):
-            if isinstance(touched, UseCounts) and key in touched:
-                return touched.count(key, now_ms) or 0
-        return 0
+        touched = self.touched
+        return touched.count(key, now_ms) or 0 if isinstance(touched, UseCounts) else 0
 
     def last_use(self, key: bytes, now_ms: int) -> int:
         """When a key was last used, Unix milliseconds: exact for the most recently used ones (`TOUCHED_MAX` to twice
@@ -502,19 +602,15 @@ class Database:
                 touched.pop(key, None)
 
     def sample(self, rng: Random, count: int) -> list[bytes]:
-        """Some different keys, at most all: from a place of chance on, like Redis's `dictGetSomeKeys`."""
+        """Some different keys, at most all. Every key has the same chance, however the keys are spread over slots."""
         if self.size <= count:
             return list(self.keys())
-        found: list[bytes] = []
-        number = self.first_slot_used(rng.randrange(SLOT_COUNT))
+        found: dict[bytes, None] = {}
         while len(found) < count:
-            if number == SLOT_COUNT:
-                number = self.first_slot_used(0)
-            slot, missing = self.slots[number], count - len(found)
-            start = rng.randrange(len(slot) - missing + 1) if len(slot) > missing else 0
-            found += islice(iter(slot), start, start + missing)
-            number = self.first_slot_used(number + 1)
-        return found
+            number, position = self._place_of(random_place(rng, self._size))
+            slot = self.slots[number]
+            found[next(islice(slot, position, None)) if isinstance(slot, dict) else slot.random_key(rng)] = None
+        return list(found)
 
     def sample_volatile(self, rng: Random, count: int) -> list[bytes]:
         """Some keys with a deadline, at least one if there is any. The same one may be in it twice."""
@@ -566,16 +662,24 @@ class Database:
 
     def key_at(self, position: int) -> bytes:
         """The key at a position below `size`, when all are counted in slot order."""
+        number, position = self._place_of(position)
+        return next(islice(iter(self.slots[number]), position, None))
+
+    def _place_of(self, position: int) -> tuple[int, int]:
+        """The slot of such a position, and the position within that slot."""
         number = 0
         for size in self.block_sizes:
             if position < size:
                 break
             position -= size
             number += BLOCK_SLOTS
-        while position >= len(self.slots[number]):
-            position -= len(self.slots[number])
+        while True:
+            slot = self.slots[number]
+            size = len(slot) if isinstance(slot, dict) else len(slot)  # noqa: RUF034 - see `value_in`
+            if position < size:
+                return number, position
+            position -= size
             number += 1
-        return next(islice(iter(self.slots[number]), position, None))
 
     def keys(self) -> Iterator[bytes]:
         """All keys in slot order, including those past their deadline."""
@@ -609,7 +713,6 @@ class Keyspace:
         "databases",
         "exchanged_count",
         "expired_count",
-        "flushed_count",
         "has_frozen",
         "libraries",
         "moves",
@@ -632,8 +735,6 @@ class Keyspace:
         self.databases: list[Database] = list(self.by_id)
         """By number, as clients say it."""
         self.config = DataConfig() if config is None else config
-        self.flushed_count = 0
-        """Keys that were removed with their whole database."""
         self.exchanged_count = 0
         """How often databases have exchanged their content, or taken that back; for who reads them bit by bit."""
         self.expired_count = 0
@@ -693,6 +794,15 @@ class Keyspace:
         for number, database in enumerate(self.databases):
             numbers[database.id] = number
         return numbers
+
+    def counts(self) -> tuple[int, int]:
+        """The sum of `Database.counts`."""
+        pinned = droppable = 0
+        for database in self.by_id:
+            if database.size:
+                counts = database.counts()
+                pinned, droppable = pinned + counts[0], droppable + counts[1]
+        return pinned, droppable
 
     def next_due(self) -> int | None:
         """Nothing expires before this, in any database; None when nothing is scheduled."""

@@ -15,14 +15,11 @@ from makoredis.data import parts
 from makoredis.data.encoding_stream import decode_items, encode_node
 from makoredis.data.excerpts import refusal
 from makoredis.data.values import List, Stream, Value
+from makoredis.data.values.list import ELEMENT_BYTES, block_bytes
 from makoredis.data.values.page import Page, PageContent
 from makoredis.data.values.stream import unpack_id
 from makoredis.data.values.stream_node import Node
 
-ELEMENT_BYTES = 48
-"""About what an element takes in memory beside its bytes."""
-PAGE_BYTES = 450
-"""What stays in memory of a page."""
 STEP_PAGES = 8
 SHARED_BYTES_MIN = 512 << 10
 """COPY of a smaller value writes it to the log."""
@@ -59,22 +56,7 @@ def _runs(value: Paged) -> list[Any]:
 
 
 def _memory_bytes(run: list[bytes] | Node) -> int:
-    if isinstance(run, Node):
-        return len(run.data) + ELEMENT_BYTES * run.count
-    return sum(map(len, run)) + ELEMENT_BYTES * len(run)
-
-
-def resident_bytes(value: Paged, enough: float = float("inf")) -> int:
-    """About the memory of what is not in pages. Counting stops at `enough`."""
-    size = 0
-    for run in _runs(value):
-        if type(run) is not Page and (size := size + _memory_bytes(run)) >= enough:
-            break
-    return size
-
-
-def memory_bytes(value: Paged) -> int:
-    return resident_bytes(value) + PAGE_BYTES * len(_runs(value))
+    return run.memory_bytes() if isinstance(run, Node) else block_bytes(run)
 
 
 def stored_bytes(value: Paged) -> int:
@@ -111,7 +93,7 @@ def copy_bytes_max(value: Paged) -> int:
 def release(value: Paged) -> None:
     """Before a lasting copy of a paged value is made, which would keep in memory what is there now."""
     page = _first_page(value)
-    if page is not None and resident_bytes(value, SHARED_BYTES_MIN) >= SHARED_BYTES_MIN:
+    if page is not None and value.resident_bytes >= SHARED_BYTES_MIN:
         page.content.release(value)
 
 

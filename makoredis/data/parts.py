@@ -15,6 +15,7 @@ from typing import Any
 import msgspec
 
 from makoredis.base.record import changed
+from makoredis.data.config import DataConfig
 from makoredis.data.effects import decode_effects
 from makoredis.data.encoding_stream import decode_node, decode_pending, encode_node, encode_outline, encode_pending
 from makoredis.data.encoding_stream import decode_stream as decode_outline
@@ -180,9 +181,9 @@ def load_first(part: bytes) -> Value:
     return _EMPTY[part[:1]](part[1:])
 
 
-def load_all(key: bytes, sequence: Iterator[bytes]) -> Value:
-    """The collection of all its parts."""
-    space = Keyspace(1)
+def load_all(key: bytes, sequence: Iterator[bytes], config: DataConfig | None = None) -> Value:
+    """The collection of all its parts. The configuration decides how its effects fill the nodes of a stream."""
+    space = Keyspace(1, config)
     database = space.by_id[0]
     database.put(key, load_first(next(sequence)))
     for part in sequence:
@@ -205,7 +206,7 @@ def load_next(space: Keyspace, db: int, key: bytes, part: bytes) -> int:
             effect.apply(space)
         return len(effects)
     database = space.database(db)
-    value = database.get(key)
+    value = database.edit(key)
     if letter == _DEADLINES:
         assert isinstance(value, Hash)
         fields, deadlines = _unpack_deadlines(body)

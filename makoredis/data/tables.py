@@ -17,6 +17,14 @@ def shrink(table: dict[bytes, Any]) -> None:
         dict.update(table, entries)
 
 
+def total_length(elements: list[bytes]) -> int:
+    """Compiled, this loop is several times faster than `sum` and `map`."""
+    size = 0
+    for element in elements:
+        size += len(element)
+    return size
+
+
 def is_due(size: int) -> bool:
     """Whether a dict that has just lost an entry should be looked at: each time its size has halved."""
     return size >= SIZE_MIN and not size & (size - 1)

@@ -7,6 +7,8 @@ ones.
 
 from random import Random
 
+from makoredis.data.key_deadlines import KeyDeadlines
+
 INITIAL = 5
 """Of a key that was used once."""
 USE_COUNT_MAX = 255
@@ -15,7 +17,10 @@ _DECAY_MS = 60_000
 
 
 class UseCounts(dict[bytes, int]):
-    """Key → when it was last used, as `Database.touched`, with a counter beside it."""
+    """Key → when it was last used, as `Database.touched`, with a counter beside it.
+
+    The counters of keys that were used more than once outlast the generations, so a scan cannot displace them.
+    """
 
     __slots__ = ("_before", "counts", "rng")
 
@@ -25,23 +30,23 @@ class UseCounts(dict[bytes, int]):
             before: the generation before this one, where counters go on from.
         """
         super().__init__()
-        self.counts: dict[bytes, int] = {}
+        self.counts: KeyDeadlines = KeyDeadlines() if before is None else before.counts
+        """Each counter other than `INITIAL` in the low byte, and above it the time of the last use."""
         self.rng = rng
         self._before = before
 
     def __setitem__(self, key: bytes, now_ms: int) -> None:
         count = self.count(key, now_ms)
-        if count is None and self._before is not None:
-            count = self._before.count(key, now_ms)
         if count is None:
-            count = INITIAL
-        elif count < USE_COUNT_MAX and self.rng.random() * (max(count - INITIAL, 0) * _LOG_FACTOR + 1) < 1:
+            super().__setitem__(key, now_ms)
+            return
+        if count < USE_COUNT_MAX and self.rng.random() * (max(count - INITIAL, 0) * _LOG_FACTOR + 1) < 1:
             count += 1
         self.put(key, now_ms, count)
 
     def put(self, key: bytes, now_ms: int, count: int) -> None:
         """Notes a use, and what the counter is then."""
-        self.counts[key] = count
+        self.counts.swap(key, now_ms << 8 | count)
         super().__setitem__(key, now_ms)
 
     def update(self, uses: dict[bytes, int]) -> None:  # type: ignore[override]
@@ -52,12 +57,15 @@ class UseCounts(dict[bytes, int]):
     def discard(self, key: bytes) -> None:
         """Forgets a key."""
         self.pop(key, None)
-        self.counts.pop(key, None)
+        self.counts.pop(key)
 
     def count(self, key: bytes, now_ms: int) -> int | None:
         """The counter of a key as it is now; None if its last use is not known."""
-        used = self.get(key)
-        return None if used is None else max(self.counts[key] - (now_ms - used) // _DECAY_MS, 0)
+        if counted := self.counts.get(key):
+            used, count = counted >> 8, counted & USE_COUNT_MAX
+        else:
+            used, count = self.get(key, -1 if self._before is None else self._before.get(key, -1)), INITIAL
+        return None if used < 0 else max(count - (now_ms - used) // _DECAY_MS, 0)
 
     def renewed(self) -> "UseCounts":
         """An empty one for the next generation."""

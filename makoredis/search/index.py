@@ -22,6 +22,7 @@ Mask: TypeAlias = NDArray[np.bool_]
 Floats: TypeAlias = NDArray[np.float64]
 Places: TypeAlias = NDArray[np.intp]
 
+_DOCUMENT_BYTES: Final = 100
 _WORN_MIN: Final = 1024
 """So many dead places are never too many."""
 
@@ -103,6 +104,11 @@ class SearchIndex:
 
     def __len__(self) -> int:
         return len(self.places)
+
+    def memory_bytes(self) -> int:
+        """What it counts against `maxmemory`. Dead places are left out, because they go only all at once."""
+        size = sum([column.memory_bytes() for column in self.columns]) + self.texts.memory_bytes()
+        return _DOCUMENT_BYTES * len(self.places) + size * len(self.places) // max(1, len(self.keys))
 
     def put(self, document: Document) -> None:
         """Takes a document, in the place of an earlier one of that key."""

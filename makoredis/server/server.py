@@ -423,6 +423,8 @@ class Server(Stages):
             self.router.end_turn()
         if agenda.stages:
             self._visit_stages()
+        if self.conditions.is_out_of_memory:
+            self.eviction.run()  # a deletion in this turn ends the refusal now
         if self.eviction.client_limit.limit:
             self.eviction.client_limit.enforce()
         if shards.snapshot.is_behind or shards.definitions.is_behind:

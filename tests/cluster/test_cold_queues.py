@@ -163,17 +163,30 @@ def test_a_dump_has_the_pages(configured, tmp_path):  # noqa: F811
     assert [fields[1] for _, fields in values[b"stream"].range(0, 1 << 100)] == [*map(value_of, range(300))]
 
 
-def test_another_type_that_does_not_fit_is_refused_and_not_read_again(new_server):
-    client = new_server(durability="interval", parameters=COLD).start().client()
-    with pytest.raises(redis.ResponseError, match=r"this hash needs about \d+ MB of memory.*raise maxmemory"):
+def test_another_type_stops_growing_and_can_always_be_read_and_emptied(new_server):
+    server = new_server(durability="interval", parameters=COLD).start()
+    client = server.client()
+    with pytest.raises(redis.OutOfMemoryError, match=r"would make a value take 12\.\d MB.*raise maxmemory"):
         for number in range(COUNT):
             client.hset("hash", number, value_of(number))
-    reads = client.info("memory")["cold_reads"]
-    with pytest.raises(redis.ResponseError, match="raise maxmemory"):
-        client.hget("hash", 0)
-    assert client.set("other", "v") and client.info("memory")["cold_reads"] == reads < 10
-    client.config_set("maxmemory", 4 * LIMIT)
-    assert client.hget("hash", 0) == value_of(0)
+    assert client.hlen("hash") == number and client.set("other", "v")
+    for refused in (
+        lambda: client.eval("redis.call('DEL', 'other') redis.call('HSET', 'hash', 'x', ARGV[1])", 0, value_of(0)),
+        lambda: client.pipeline().delete("other").hset("hash", "x", value_of(0)).execute(),
+    ):
+        with pytest.raises(redis.OutOfMemoryError):
+            refused()
+        assert client.exists("other") and not client.hexists("hash", "x")
+    client.mset({f"key:{each}": 1 for each in range(10_000)})
+    client.config_set("maxmemory", LIMIT // 2)
+    client.save()
+    server.kill()
+    client = server.start().client()
+    client.config_set("maxmemory", LIMIT // 2)
+    for each in range(0, number, 4):
+        assert client.hget("hash", each) == value_of(each) and client.hdel("hash", *range(each, each + 4))
+        assert client.set("other", value_of(each))
+    assert not client.exists("hash") and client.info("memory")["cold_reads"] < 10, "it has stayed in memory"
 
 
 @pytest.mark.long

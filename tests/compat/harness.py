@@ -47,6 +47,7 @@ from resp.encode import encode
 from resp.numbers import format_double
 from resp.replies import Error
 from tests.compat import versions
+from tests.recount import check_counts
 
 # -- requests -------------------------------------------------------------------------------------------------------
 
@@ -345,8 +346,11 @@ class InProcessSide:
             for effect in decode_effects(wire_encode(access.effects)):
                 effect.apply(replica)
         assert state_of(replica) == state_of(self.space), "the effects do not build the leader's state"
+        check_counts(self.space)
+        assert replica.counts()[1] == self.space.counts()[1], "replicas count their values differently"
         for access in reversed(self.transactions):
             access.rollback()
+        check_counts(self.space)
         assert state_of(self.space) == state_of(Keyspace()), "the inverses do not restore the empty keyspace"
         assert all(database.size == 0 for database in self.space.by_id)
 

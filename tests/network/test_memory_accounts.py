@@ -133,7 +133,8 @@ def test_the_accounts_add_up_to_the_anonymous_memory(new_server, count, key_size
     empty, empty_anonymous = total(), anonymous_bytes(server.pid)
     fill(client, count, size, key_size)
     assert total() == pytest.approx(anonymous_bytes(server.pid), rel=0.2)
-    assert total() - empty == pytest.approx(anonymous_bytes(server.pid) - empty_anonymous, rel=0.2)
+    grown, log = anonymous_bytes(server.pid) - empty_anonymous, client.info("memory")["mem_account_log"]
+    assert 0.8 * grown < total() - empty < 1.2 * grown + log / 2, "the log's account includes names that keys share"
 
 
 @pytest.mark.parametrize("kind", ["makoredis", pytest.param("redis", marks=pytest.mark.redis)])

@@ -10,7 +10,7 @@ from makoredis.admin.loader.sizes import Sizes
 from makoredis.admin.loader.target import ORDINARY_REMEDY, Target, as_dict
 from makoredis.base.ids import SLOT_COUNT
 from makoredis.base.record import record
-from makoredis.server.memory.meter import STARTUP_BYTES
+from makoredis.server.memory.policy import STARTUP_BYTES, value_bytes_max
 
 INFO_SECONDS = 3.0
 HEADROOM = 1.1
@@ -120,6 +120,11 @@ class Capacity:
         needs = f"would need about {size_text(kept + added)} of memory"
         if 0 < node.number("total_system_memory") < kept + added:
             return f"{needs}, and its machine has {size_text(node.number('total_system_memory'))}; add nodes or shards"
+        if limit and node.info.get("cold_values") == "yes" and sizes.unpaged_bytes_max > value_bytes_max(limit):
+            return (
+                f"has a maxmemory of {size_text(limit)}, and one value takes {size_text(sizes.unpaged_bytes_max)}; "
+                f"raise maxmemory to {int(sizes.unpaged_bytes_max * HEADROOM * 4 / 3) // (1 << 20) + 1}mb"
+            )
         safe = int(kept + added * HEADROOM + min(added, WORKING_BYTES) + COPIES * min(added, sizes.largest_bytes))
         if not limit or safe <= limit:
             return ""

@@ -38,7 +38,6 @@ from makoredis.cluster.state.budget import budget_for
 from makoredis.server.config.config import Config
 from makoredis.server.config.places import Places
 from makoredis.server.info.cluster import warnings
-from makoredis.server.memory.imports import LateImports
 from makoredis.server.memory.meter import release_free_pages, use_one_arena
 from makoredis.server.net.admission import room_for_clients
 from makoredis.server.net.listeners import Listeners
@@ -187,7 +186,6 @@ def _start(
     def loaded(server: Server) -> None:
         if before_clients is not None:
             before_clients(server)
-        LateImports(server.memory).install()
         gc.freeze()  # what was loaded stays
         release_free_pages()
 

@@ -124,6 +124,8 @@ class Sender:
         return None
 
     def _begin_pass(self, copy: Copy, value: Paged) -> None:
+        if _writable_pages(self._replica) is not None:
+            self._replica.snapshot.local[self._replica.shard].space.by_id[copy.db].will_page(copy.key)
         can_page_out = page_out(self._replica, value, staging.STEP_BYTES // 2)
         copy.begin_pass(value)
         if not copy.is_nearly_done():
@@ -170,7 +172,7 @@ class Sender:
 def page_out(replica: ShardReplica, value: Paged, kept_bytes: int) -> bool:
     """As far as the disk keeps up, unless no more than `kept_bytes` are in memory. False if it takes no pages."""
     pages = _writable_pages(replica)
-    if pages is not None and paging.resident_bytes(value, kept_bytes + 1) > kept_bytes:
+    if pages is not None and value.resident_bytes > kept_bytes:
         while not pages.is_held() and pages.page_out(value):
             continue
     return pages is not None

@@ -451,12 +451,16 @@ class EvictRequest(Wire, tag=105):
     """The sender has counted the evictions up to here."""
     is_for_disk: bool = False
     """Whether the bytes are those of rows, for a follower whose disk is filling. From the level `CLIENT_MEMORY`."""
+    rank_max: int = 0
+    """Keys of a higher rank stay, because another shard has colder ones; 0: none. From the level `EVICTION_RANKS`."""
 
 
 class FullShards(Wire, tag=106):
     """The shards of the sender while it is above `maxmemory` and cannot evict; none when that is over."""
 
     shards: list[int]
+    ranks: list[tuple[int, int]] = []  # noqa: RUF012
+    """The shards that it leads, each with the rank of its coldest keys. From the level `EVICTION_RANKS`."""
 
 
 ShardPeerMessage = (

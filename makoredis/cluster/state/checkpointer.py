@@ -368,7 +368,7 @@ class ShardCheckpointer:
         for database in space.by_id:
             rows = database.cold
             if not isinstance(rows, ColdRows):  # it was emptied
-                rows = ColdRows(self.store, self.replica.shard, self.cold_reads, 0, database.id)
+                rows = ColdRows(self.store, self.replica.shard, self.cold_reads, 0, database.id, space.config)
             database.cold, rows.loaded = rows, set()
             self._sources.append((rows, database.id))
 

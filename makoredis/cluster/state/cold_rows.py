@@ -13,9 +13,11 @@ from time import perf_counter
 from makoredis.base.errors import StorageError, Unreadable
 from makoredis.base.ids import ShardId, Slot
 from makoredis.data import parts
-from makoredis.data.cold import memory_bytes, restore_form
+from makoredis.data.cold import restore_form
+from makoredis.data.config import DataConfig
 from makoredis.data.encoding import decode_apart
 from makoredis.data.keyspace import Cold, Keyspace
+from makoredis.data.sizes import memory_bytes
 from makoredis.data.slots import slot_of
 from makoredis.data.values import TYPE_NAMES, Value
 from makoredis.storage.errors import Damaged
@@ -38,11 +40,11 @@ class ColdReads:
 
     Attributes:
         count, seconds: since the start.
-        loaded_bytes: about the memory of the values that came back, until somebody sets it to 0.
-        slow_seconds: the same for the time of the loop's reads that waited for the disk.
+        loaded_bytes: about the memory of the values that came back, since the start.
+        slow_seconds: the time of the loop's reads that waited for the disk, until somebody sets it to 0.
         loaded: the keys and sizes of the last of them, until somebody clears it.
         is_eager: `cold-values always`.
-        value_bytes_max: commands on a value that takes more memory are refused.
+        value_bytes_max: no more of a list or stream is brought into memory at once.
     """
 
     def __init__(self) -> None:
@@ -96,7 +98,10 @@ class _InThread(LoopReader):
 class ColdRows:
     """Where the markers of one database's content lead. It moves with that content, through SWAPDB or into an undo."""
 
-    def __init__(self, store: Store, shard: ShardId, reads: ColdReads, generation: int, db: int) -> None:
+    def __init__(
+        self, store: Store, shard: ShardId, reads: ColdReads, generation: int, db: int, config: DataConfig | None = None
+    ) -> None:
+        self._config = config
         self._in_loop, self._in_thread = LoopReader(store, reads), _InThread(store, reads)
         self._shard = shard
         self._reads = reads
@@ -117,18 +122,6 @@ class ColdRows:
         self.note_loaded(key, value, seconds)
         return value
 
-    def fits(self, marker: Cold) -> bool:
-        return marker.memory_bytes <= self._reads.value_bytes_max
-
-    def check_fits(self, marker: Cold) -> None:
-        """Raises: Unreadable."""
-        if not self.fits(marker):
-            raise Unreadable(
-                f"this {TYPE_NAMES[marker.kind].decode()} needs about {marker.memory_bytes / 2**20:,.0f} MB of memory, "
-                f"and maxmemory leaves {self._reads.value_bytes_max / 2**20:,.0f} MB for one value; raise maxmemory, "
-                "or delete the key. Only lists and streams can be larger than memory"
-            )
-
     def scan(self, key: bytes, marker: Cold) -> Value:
         """For the loop. Raises: Unreadable."""
         started = perf_counter()
@@ -141,7 +134,7 @@ class ColdRows:
         reads = self._reads
         reads.count += 1
         reads.seconds += seconds
-        size = len(value) if type(value) is bytes else memory_bytes(value)
+        size = memory_bytes(value)
         reads.loaded_bytes += size
         reads.loaded.append((self, key, size))
         if self.loaded is not None:
@@ -151,7 +144,7 @@ class ColdRows:
         """Raises: Unreadable."""
         for attempt in range(1, ATTEMPTS + 1):
             try:
-                value = decode_stored(key, *self.row(key, marker.size, is_in_thread=is_in_thread))
+                value = decode_stored(key, *self.row(key, marker.size, is_in_thread=is_in_thread), self._config)
                 break
             except Unreadable:
                 if attempt == ATTEMPTS:
@@ -178,19 +171,19 @@ class ColdRows:
         raise AssertionError("there is a place")
 
 
-def decode_stored(key: bytes, tag: int, body: bytes | Iterator[bytes]) -> Value:
+def decode_stored(key: bytes, tag: int, body: bytes | Iterator[bytes], config: DataConfig | None = None) -> Value:
     """The value of a row."""
     if isinstance(body, bytes):
         return decode_apart(tag, body)
     if tag != FIRST_PART:
         return decode_apart(tag, b"".join(body))
-    return parts.load_all(key, body)
+    return parts.load_all(key, body, config)
 
 
 def attach(space: Keyspace, store: Store, shard: ShardId, reads: ColdReads, generation: int) -> None:
     """Tells a keyspace, before it is loaded, of which generation its rows are."""
     for database in space.by_id:
-        database.cold = ColdRows(store, shard, reads, generation, database.id)
+        database.cold = ColdRows(store, shard, reads, generation, database.id, space.config)
 
 
 def _checked(pieces: Iterator[bytes]) -> Iterator[bytes]:

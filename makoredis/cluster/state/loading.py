@@ -7,9 +7,10 @@ from typing import Final, cast
 from makoredis.base.errors import Fatal
 from makoredis.cluster.state.page_store import PageStore
 from makoredis.data import parts, sizes
-from makoredis.data.cold import VALUE_BYTES_MIN, marker_for, marker_of_row, marker_of_summary
+from makoredis.data.cold import marker_for, marker_of_row, marker_of_summary
 from makoredis.data.encoding import decode_apart
 from makoredis.data.keyspace import Database, Keyspace
+from makoredis.data.sizes import VALUE_BYTES_MIN
 from makoredis.data.slot_table import SLOT_TABLE_DB, SLOT_TABLE_KEY, SlotTable
 from makoredis.storage.engine import Engine, Ops, Reader
 from makoredis.storage.pages import REFERENCE
@@ -83,7 +84,7 @@ class ShardLoader:
         if self._decoded is not None:
             (database, key), self._decoded = self._decoded, None
             value = database.get(key)
-            marker = None if value is None else marker_for(value, VALUE_BYTES_MIN)
+            marker = None if value is None else marker_for(value)
             if marker is not None:
                 database.put_cold(key, marker)
 
@@ -97,6 +98,7 @@ class ShardLoader:
             self._decoded = (database, key) if self.space.config.cold_values and database.cold is not None else None
         elif part.startswith(REFERENCE):
             assert self.pages is not None
+            database.will_page(key)
             self.pages.attach(database.get(key), part)
             self._journals.drop(db, key)
         else:

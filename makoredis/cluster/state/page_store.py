@@ -22,6 +22,7 @@ from makoredis.data import paging, parts
 from makoredis.data.config import DataConfig
 from makoredis.data.encoding_stream import decode_items
 from makoredis.data.values import List, Stream, Value
+from makoredis.data.values.list import ELEMENT_BYTES
 from makoredis.data.values.page import Page
 from makoredis.storage import pages
 from makoredis.storage.engine import Getter
@@ -122,8 +123,7 @@ class PageStore:
         """Whether a value is kept in pages."""
         if not isinstance(value, List | Stream):
             return False
-        least = self._limits().value_bytes
-        return value.is_paged or paging.resident_bytes(value, least) >= least
+        return value.is_paged or value.resident_bytes >= self._limits().value_bytes
 
     def has_room(self) -> bool:
         return self._store.is_open and not self.is_disk_full and not self._is_closed
@@ -214,7 +214,7 @@ class PageStore:
             return found[0]
         part = self.part(content)
         items = decode_items(part, is_stream=content.is_stream)
-        size = len(part) * (1 + content.is_stream) + paging.ELEMENT_BYTES * len(items)
+        size = len(part) * (1 + content.is_stream) + ELEMENT_BYTES * len(items)
         cache[content.number] = (items, size)
         self._cache_bytes += size
         while self._cache_bytes > self.cache_bytes_max and cache:

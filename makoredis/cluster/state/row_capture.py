@@ -5,7 +5,7 @@ from collections.abc import Callable, Iterable, Iterator
 from makoredis.base.ids import Index, Slot
 from makoredis.cluster.state.cold_rows import ColdRows
 from makoredis.cluster.state.page_store import PageStore
-from makoredis.data import paging, parts, sizes
+from makoredis.data import parts, sizes
 from makoredis.data.cold import summary_of
 from makoredis.data.encoding import encode_apart, weight
 from makoredis.data.keyspace import Cold, Content, Database, Keyspace
@@ -83,7 +83,8 @@ class RowCapture:
         """In steps, so that little is left for the moment of the row. It does not keep up with writers."""
         value = self._space.database(db).stored(key)
         if isinstance(value, List | Stream) and pages.suits(value):
-            left = paging.resident_bytes(value)
+            self._space.database(db).will_page(key)
+            left = value.resident_bytes
             while left > 0 and (size := pages.page_out(value)):
                 left -= size
                 yield
@@ -100,6 +101,7 @@ class RowCapture:
         self._writer.summaries.pop((db, slot, key), None)  # if an earlier capture of the key had nothing to write
         if isinstance(value, List | Stream) and pages.suits(value):
             self._journals.drop(db, key)
+            database.will_page(key)
             return _sequence((db, slot, key, index, deadline), pages.parts_of(value))
         rows = self._unpaged_rows(value, (db, slot, key, index, deadline))
         is_short = isinstance(rows, list) and len(rows[0][-1]) < APART_BYTES_MIN

@@ -165,6 +165,7 @@ def _insert(
     replies: list[Boolean | ClientError] = []
     added: list[tuple[int, int]] = []
     changes: list[tuple[list[int], bool]] = []
+    access.database.will_change(value)
     for item in items:
         hashes = value.hashes(item)
         if value.holds(hashes):

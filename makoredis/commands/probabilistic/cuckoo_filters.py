@@ -158,6 +158,7 @@ def _insert(
     db = access.database.id
     sub_filters_max = access.space.config.filters.cf_max_expansions
     access.space.begins_long(value.next_bytes() // BYTES_PER_ELEMENT)
+    access.database.will_change(value)
     undo = RestoreCuckoo.of(db, key, value)
     added, added_items = [], []
     replies = []

@@ -70,6 +70,7 @@ def _count(access: Access, key: bytes, amounts: list[tuple[bytes, int | None]]) 
     value = existing(access, key, TopK, _MISSING)
     replies: list[bytes | Error | None] = []
     puts, changes = [], []
+    access.database.will_change(value)
     for item, amount in amounts:
         if amount is None:
             replies.append(_BAD_INCREMENT)

@@ -134,6 +134,9 @@ class SearchEngine:
             waiting[0].read(access, count)
         return len(waiting) > 1 or bool(waiting and waiting[0].waiting)
 
+    def indexes(self) -> "list[SearchIndex]":
+        return [kept.index for kept in self._indexes.values()]
+
     def retain(self, definitions: Iterable[Definition]) -> None:
         """Forgets all other indexes."""
         names = {definition.name for definition in definitions}
@@ -189,6 +192,14 @@ def engine_of(space: Keyspace) -> SearchEngine:
     engine = space.search
     assert isinstance(engine, SearchEngine)
     return engine
+
+
+def count_indexes(space: Keyspace) -> None:
+    """Tells the searched database how much memory its indexes take."""
+    indexes = space.search.indexes() if isinstance(space.search, SearchEngine) else []
+    size, document_count = sum([each.memory_bytes() for each in indexes]), max(map(len, indexes), default=0)
+    for number, database in enumerate(space.databases):
+        database.count_indexes(0 if number else size, document_count)
 
 
 def index_of(access: Access, definition: Definition) -> "SearchIndex":

@@ -21,7 +21,6 @@ class FlushDatabase(Wire, tag=70):
         old.make_room()
         database = space.by_id[self.db]
         database.exchange(old)
-        space.flushed_count += old.size
         if database.disposal is not None:
             database.disposal.add(old)
         return _PutBackDatabase(old)

@@ -13,7 +13,7 @@ from makoredis.data.effects.base import Forget, Undo
 from makoredis.data.json_text import Json, decode, encode
 from makoredis.data.keyspace import Keyspace
 from makoredis.data.values import Document
-from makoredis.data.values.document import TEXT_BYTES_PER_ELEMENT
+from makoredis.data.values.document import MEMBER_BYTES, TEXT_BYTES_PER_ELEMENT, measure
 
 Place = tuple[str | int, ...]
 
@@ -34,7 +34,7 @@ def value_at(root: Json, place: Place) -> Json:
 
 
 def _document(space: Keyspace, db: int, key: bytes) -> Document:
-    document = space.by_id[db].get(key)
+    document = space.by_id[db].edit(key)
     assert isinstance(document, Document)
     return document
 
@@ -43,28 +43,36 @@ def _document(space: Keyspace, db: int, key: bytes) -> Document:
 class _Restore:
     """Inverse of a change within a document, on the very objects that were changed."""
 
+    db: int
     document: Document
-    text_bytes: int
+    sizes: tuple[int, int]
     steps: _Steps
 
     def apply(self, space: Keyspace) -> None:
+        space.by_id[self.db].will_change(self.document)
         for step in reversed(self.steps):
             step()
-        self.document.text_bytes = self.text_bytes
+        self.document.text_bytes, self.document.tree_bytes = self.sizes
 
 
 class _Change:
     """Changes a document, and notes how each step is taken back."""
 
-    __slots__ = ("document", "steps", "text_bytes")
+    __slots__ = ("document", "sizes", "steps")
 
     def __init__(self, document: Document) -> None:
         self.document = document
-        self.text_bytes = document.text_bytes
+        self.sizes = document.text_bytes, document.tree_bytes
         self.steps: _Steps = []
 
-    def undo(self) -> Undo:
-        return _Restore(self.document, self.text_bytes, self.steps)
+    def undo(self, db: int) -> Undo:
+        return _Restore(db, self.document, self.sizes, self.steps)
+
+    def _count(self, value: Json, sign: int) -> None:
+        """Adds a value to the document's sizes, or with a sign of -1 takes it off."""
+        text_bytes, tree_bytes = measure(value)
+        self.document.text_bytes += sign * text_bytes
+        self.document.tree_bytes += sign * tree_bytes
 
     def put(self, place: Place, value: Json) -> None:
         """Replaces what is at a place, or adds a member there."""
@@ -74,7 +82,7 @@ class _Change:
         else:
             self.steps.append(partial(setattr, document, "root", document.root))
             document.root = value
-            document.text_bytes = len(encode(value))
+            document.text_bytes, document.tree_bytes = measure(value)
 
     def put_in(self, parent: Json, last: str | int, value: Json) -> None:
         """The same, within an object or array."""
@@ -82,12 +90,13 @@ class _Change:
         if type(parent) is dict and last not in parent:
             self.steps.append(partial(parent.pop, last))
             self.document.text_bytes += _name_bytes(last, parent)
+            self.document.tree_bytes += MEMBER_BYTES
         else:
             old = parent[last]
             self.steps.append(partial(parent.__setitem__, last, old))
-            self.document.text_bytes -= len(encode(old))
+            self._count(old, -1)
         parent[last] = value
-        self.document.text_bytes += len(encode(value))
+        self._count(value, 1)
 
     def splice(self, array: list[Json], start: int, removed: int, elements: list[Json]) -> None:
         """Replaces elements of an array by others."""
@@ -96,7 +105,9 @@ class _Change:
         self.steps.append(partial(array.__setitem__, slice(start, start + len(elements)), old))
         commas = max(len(array), 1)
         array[start : start + removed] = elements
-        self.document.text_bytes += _elements_bytes(elements) - _elements_bytes(old) + max(len(array), 1) - commas
+        self._count(elements, 1)
+        self._count(old, -1)
+        self.document.text_bytes += max(len(array), 1) - commas + max(len(old), 1) - max(len(elements), 1)
 
     def remove_elements(self, array: list[Json], indexes: list[int]) -> None:
         """Removes elements, however many, in one go over the array."""
@@ -116,7 +127,9 @@ class _Change:
             self.steps.append(partial(_refill, members, before))
             *others, last = before
             _refill(members, [last if each[0] == name else each for each in others])
-        self.document.text_bytes -= len(encode(old)) + _name_bytes(name, members)
+        self._count(old, -1)
+        self.document.text_bytes -= _name_bytes(name, members)
+        self.document.tree_bytes -= MEMBER_BYTES
 
     def merge(self, members: dict[str, Json], patch: dict[str, Json]) -> None:
         """Merges a patch into an object, as in RFC 7396: null removes a member."""
@@ -133,11 +146,6 @@ class _Change:
 def _name_bytes(name: str | int, others: dict[str, Json]) -> int:
     """What a member has beside its value: the name, a colon, and a comma if it is not alone."""
     return len(encode(name)) + 1 + bool(others)
-
-
-def _elements_bytes(elements: list[Json]) -> int:
-    """Of elements, without commas."""
-    return len(encode(elements)) - 1 - max(len(elements), 1)
 
 
 def _without_nulls(patch: Json) -> Json:
@@ -168,7 +176,7 @@ class JsonSet(Wire, tag=90):
     def put(self, space: Keyspace, values: list[Json]) -> Undo:
         """`apply` for whoever has decoded the text already."""
         database = space.by_id[self.db]
-        document = database.get(self.key)
+        document = database.edit(self.key)
         if document is None:
             assert self.places == [()]
             database.put(self.key, Document(values[0]))
@@ -179,7 +187,7 @@ class JsonSet(Wire, tag=90):
             values += decode(self.text)  # each place has its own
         for place, value in zip(self.places, values):
             change.put(place, value)
-        return change.undo()
+        return change.undo(self.db)
 
 
 class JsonRemove(Wire, tag=91):
@@ -201,7 +209,7 @@ class JsonRemove(Wire, tag=91):
                 continue
             for name in steps:
                 change.remove_member(parent, name)  # type: ignore[arg-type]
-        return change.undo()
+        return change.undo(self.db)
 
 
 class JsonSplice(Wire, tag=92):
@@ -218,7 +226,7 @@ class JsonSplice(Wire, tag=92):
         change = _Change(_document(space, self.db, self.key))
         for place, start, removed in self.arrays:
             change.splice(value_at(change.document.root, place), start, removed, decode(self.text))
-        return change.undo()
+        return change.undo(self.db)
 
 
 class JsonAppend(Wire, tag=93):
@@ -233,7 +241,7 @@ class JsonAppend(Wire, tag=93):
         change = _Change(_document(space, self.db, self.key))
         for place in self.places:
             change.put(place, value_at(change.document.root, place) + self.text)
-        return change.undo()
+        return change.undo(self.db)
 
 
 class JsonMerge(Wire, tag=94):
@@ -251,4 +259,4 @@ class JsonMerge(Wire, tag=94):
             change.merge(old, patch)
         else:
             change.put(self.place, _without_nulls(patch))
-        return change.undo()
+        return change.undo(self.db)

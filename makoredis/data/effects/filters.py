@@ -36,7 +36,7 @@ class BloomAdd(Wire, tag=96):
     """Their hashes."""
 
     def apply(self, space: Keyspace) -> Undo:
-        value = space.by_id[self.db].get(self.key)
+        value = space.by_id[self.db].edit(self.key)
         assert isinstance(value, BloomFilter)
         return TakeBackItems(self.db, self.key, [value.add(item) for item in self.items]).noted(space)
 
@@ -62,7 +62,7 @@ class TakeBackItems(Wire):
         return self
 
     def apply(self, space: Keyspace) -> None:
-        value = space.by_id[self.db].get(self.key)
+        value = space.by_id[self.db].edit(self.key)
         assert isinstance(value, BloomFilter)
         for places, has_grown in reversed(self.changes):
             value.take_back(places, has_grown)
@@ -77,7 +77,7 @@ class FilterWrite(Wire, tag=97):
     data: bytes
 
     def apply(self, space: Keyspace) -> Undo:
-        value = space.by_id[self.db].get(self.key)
+        value = space.by_id[self.db].edit(self.key)
         assert isinstance(value, BloomFilter | CuckooFilter)
         found = find(value.arrays, self.offset)
         assert found is not None
@@ -180,6 +180,6 @@ class RestoreCuckoo(Wire):
 
 
 def _cuckoo_filter(space: Keyspace, db: int, key: bytes) -> CuckooFilter:
-    value = space.by_id[db].get(key)
+    value = space.by_id[db].edit(key)
     assert isinstance(value, CuckooFilter)
     return value

@@ -34,7 +34,7 @@ class CountMinAdd(Wire, tag=103):
     amounts: list[tuple[bytes, int]]
 
     def apply(self, space: Keyspace) -> Undo:
-        value = space.by_id[self.db].get(self.key)
+        value = space.by_id[self.db].edit(self.key)
         assert isinstance(value, CountMinSketch)
         changes = [(amount, value.add(item, amount)[1]) for item, amount in self.amounts]
         return TakeBackCounts(self.db, self.key, changes).noted(space)
@@ -57,7 +57,7 @@ class TakeBackCounts(Wire):
         return self
 
     def apply(self, space: Keyspace) -> None:
-        value = space.by_id[self.db].get(self.key)
+        value = space.by_id[self.db].edit(self.key)
         assert isinstance(value, CountMinSketch)
         for amount, old in reversed(self.changes):
             value.take_back(amount, old)
@@ -88,7 +88,7 @@ class TopKPut(Wire, tag=105):
     """Each with its highest count, and the buckets that change."""
 
     def apply(self, space: Keyspace) -> Undo:
-        value = space.by_id[self.db].get(self.key)
+        value = space.by_id[self.db].edit(self.key)
         assert isinstance(value, TopK)
         return TakeBackPuts(self.db, self.key, [value.put(*each) for each in self.items])
 
@@ -101,7 +101,7 @@ class TakeBackPuts(Wire):
     changes: list[Change]
 
     def apply(self, space: Keyspace) -> None:
-        value = space.by_id[self.db].get(self.key)
+        value = space.by_id[self.db].edit(self.key)
         assert isinstance(value, TopK)
         for change in reversed(self.changes):
             value.take_back(change)
@@ -115,7 +115,7 @@ class TDigestAdd(Wire, tag=106):
     values: list[float]
 
     def apply(self, space: Keyspace) -> Undo:
-        value = space.by_id[self.db].get(self.key)
+        value = space.by_id[self.db].edit(self.key)
         assert isinstance(value, TDigest)
         return TakeBackValues(self.db, self.key, value.add(self.values, repeat(1.0)))
 
@@ -128,6 +128,6 @@ class TakeBackValues(Wire):
     state: State
 
     def apply(self, space: Keyspace) -> None:
-        value = space.by_id[self.db].get(self.key)
+        value = space.by_id[self.db].edit(self.key)
         assert isinstance(value, TDigest)
         value.restore(self.state)

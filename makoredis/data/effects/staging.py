@@ -64,7 +64,7 @@ class _Splice:
     runs: list[Any]
 
     def apply(self, space: Keyspace) -> Undo:
-        value = space.database(SLOT_TABLE_DB).get(self.key)
+        value = space.database(SLOT_TABLE_DB).edit(self.key)
         assert isinstance(value, List | Stream)
         kept = len(value) - self.count
         removed = value.splice(self.at, self.count, self.runs)
@@ -90,7 +90,7 @@ class _TakeGroups:
     other: Stream
 
     def apply(self, space: Keyspace) -> Undo:
-        stream = space.database(SLOT_TABLE_DB).get(self.key)
+        stream = space.database(SLOT_TABLE_DB).edit(self.key)
         assert isinstance(stream, Stream)
         undo = _TakeGroups(self.key, stream.without_entries())
         stream.take_groups(self.other)

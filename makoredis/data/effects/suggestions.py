@@ -17,7 +17,7 @@ class SuggestionPut(Wire, tag=120):
 
     def apply(self, space: Keyspace) -> Undo:
         database = space.by_id[self.db]
-        value = database.get(self.key)
+        value = database.edit(self.key)
         if value is None:
             value = Suggestions()
             value.put(self.text, (self.score, self.payload))
@@ -39,7 +39,7 @@ class SuggestionRemove(Wire, tag=121):
 
     def apply(self, space: Keyspace) -> Undo:
         database = space.by_id[self.db]
-        value = database.get(self.key)
+        value = database.edit(self.key)
         assert isinstance(value, Suggestions)
         if len(value) == 1:
             return remove_key(database, self.key)

@@ -11,7 +11,7 @@ from makoredis.data.values.time_series import Rule, Settings, TimeSeries
 
 
 def _series(space: Keyspace, db: int, key: bytes) -> TimeSeries:
-    value = space.by_id[db].get(key)
+    value = space.by_id[db].edit(key)
     assert isinstance(value, TimeSeries)
     return value
 
@@ -25,7 +25,7 @@ class TimeSeriesSet(Wire, tag=110):
 
     def apply(self, space: Keyspace) -> Undo:
         database = space.by_id[self.db]
-        value = database.get(self.key)
+        value = database.edit(self.key)
         if value is None:
             database.put(self.key, TimeSeries(self.key, self.settings))
             return Forget(self.db, self.key)

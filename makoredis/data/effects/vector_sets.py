@@ -17,7 +17,7 @@ class VectorSetPut(Wire, tag=115):
 
     def apply(self, space: Keyspace) -> Undo:
         database = space.by_id[self.db]
-        value = database.get(self.key)
+        value = database.edit(self.key)
         if value is None:
             value = VectorSet(self.form)
             value.put(self.element, self.vector)
@@ -39,7 +39,7 @@ class VectorSetRemove(Wire, tag=116):
 
     def apply(self, space: Keyspace) -> Undo:
         database = space.by_id[self.db]
-        value = database.get(self.key)
+        value = database.edit(self.key)
         assert isinstance(value, VectorSet)
         if len(value) == 1:
             return remove_key(database, self.key)
@@ -55,7 +55,7 @@ class VectorSetDescribe(Wire, tag=117):
     attributes: bytes
 
     def apply(self, space: Keyspace) -> Undo:
-        value = space.by_id[self.db].get(self.key)
+        value = space.by_id[self.db].edit(self.key)
         assert isinstance(value, VectorSet)
         return VectorSetDescribe(self.db, self.key, self.element, value.describe(self.element, self.attributes))
 
@@ -71,6 +71,6 @@ class _RestoreElement(Wire):
     attributes: bytes
 
     def apply(self, space: Keyspace) -> None:
-        value = space.by_id[self.db].get(self.key)
+        value = space.by_id[self.db].edit(self.key)
         assert isinstance(value, VectorSet)
         value.restore(self.element, self.row, self.vector, self.attributes)

@@ -16,6 +16,8 @@ TEXT_BYTES_PER_ELEMENT: Final = 100
 """So much text takes at most as long to read, write or search as an element of a collection."""
 _OBJECT_BYTES, _ARRAY_BYTES, _OTHER_BYTES = 184, 56, 30
 """What an object, an array, and any other value take on average beside their text."""
+MEMBER_BYTES: Final = 20
+"""What a member of an object takes beside its name and its value."""
 _VERSION_OF_NODES: Final = 0
 _VERSION_OF_CBOR: Final = 4
 _VERSION_WITH_INDEX: Final = 2
@@ -28,16 +30,17 @@ class Document(ModuleValue):
     Attributes:
         root: the whole value.
         text_bytes: how long its text is. Effects keep it up to date.
+        tree_bytes: the memory of its objects beside that text (`measure`). Effects keep it too.
     """
 
-    __slots__ = ("_views", "root", "text_bytes")
+    __slots__ = ("_views", "root", "text_bytes", "tree_bytes")
 
     name = b"ReJSON-RL"
     version = 3
 
     def __init__(self, root: Json = None) -> None:
         self.root = root
-        self.text_bytes = len(encode(root))
+        self.text_bytes, self.tree_bytes = measure(root)
         self._views: WeakSet[FrozenJson] | None = None
 
     def __len__(self) -> int:
@@ -45,6 +48,9 @@ class Document(ModuleValue):
 
     def memory_bytes(self) -> int:
         return memory_bytes(self.root)
+
+    def counted_bytes(self) -> int:
+        return self.text_bytes + self.tree_bytes
 
     def save(self, writer: "ModuleWriter") -> None:
         writer.string(encode(self.root))
@@ -75,6 +81,20 @@ class Document(ModuleValue):
             return cls(read_cbor(text) if version == _VERSION_OF_CBOR else parse(text))
         except ValueError as error:
             raise reader.reader.fail(f"a JSON document that is none: {error}") from None
+
+
+def measure(value: Json) -> tuple[int, int]:
+    """The length of a value's text, and the memory of its objects beside that.
+
+    The second figure is a sum over the tree. It is counted in the text, because a walk would take ten times as long.
+    """
+    text = encode(value)
+    unescaped = text.replace(b"\\\\", b"").replace(b'\\"', b"") if b"\\" in text else text
+    count = b'"'.join(unescaped.split(b'"')[::2]).count  # each string is one quote now
+    objects, arrays, members = count(b"{"), count(b"["), count(b":")
+    values = 1 + count(b",") + objects + arrays - count(b"{}") - count(b"[]")
+    strings = count(b'"') - members
+    return len(text), 28 * values + 32 * strings + 130 * objects + 44 * arrays + MEMBER_BYTES * members
 
 
 def memory_bytes(value: Json) -> int:

@@ -51,6 +51,13 @@ def _packed(fields: dict[bytes, bytes]) -> bytes | None:
     return b"".join(entries)
 
 
+def _payload_bytes(fields: dict[bytes, bytes]) -> int:
+    size = 0
+    for field, value in fields.items():
+        size += len(field) + len(value)
+    return size
+
+
 def _value_bytes(packed: bytes, at: i64) -> i64:
     return i64(packed[at + 1]) << 8 | i64(packed[at + 2])
 
@@ -76,9 +83,10 @@ def _find(packed: bytes, field: bytes) -> i64:
 
 
 class _Indexes:
-    """The fields once more, for `Hash.indexed` and for `Hash.scan`."""
+    """The fields once more, for `Hash.indexed` and for `Hash.scan`, and the count of a hash that is not packed."""
 
     def __init__(self) -> None:
+        self.payload_bytes = 0
         self.order: FieldIndex | None = None
         self.places: ScanDict[bool] | None = None
 
@@ -148,6 +156,13 @@ class Hash:
     def packed_bytes(self) -> int:
         """0 if it is not packed."""
         return len(self._packed)
+
+    @property
+    def payload_bytes(self) -> int:
+        """The total length of its fields and values."""
+        if self._table is None or self._indexes is None:
+            return len(self._packed) - _HEAD_BYTES * int(self._count)
+        return self._indexes.payload_bytes
 
     def containers(self) -> list[object]:
         """The large objects that it may hold; `gc.get_referents` does not see them."""
@@ -235,6 +250,8 @@ class Hash:
         packed = _packed(fields)
         self._packed, self._table = packed or b"", fields if packed is None else None
         self._count = 0 if packed is None else len(fields)
+        if packed is None:
+            self._own_indexes().payload_bytes = _payload_bytes(fields)
 
     def put(self, field: bytes, value: bytes) -> bytes | None:
         """Sets a field. Returns the value it had, None if it is new."""
@@ -243,6 +260,8 @@ class Hash:
         if table is not None:
             old = table.get(field)
             table[field] = value
+            if self._indexes is not None:
+                self._indexes.payload_bytes += len(value) + (len(field) if old is None else -len(old))
         else:
             old = self._put_packed(field, value)
         if old is None:
@@ -260,6 +279,7 @@ class Hash:
             table = self.fields
             table[field] = value
             self._table, self._packed = table, b""
+            self._own_indexes().payload_bytes = _payload_bytes(table)
         elif at < 0:
             self._packed = packed + _entry(field, value)
             self._count += 1
@@ -288,6 +308,7 @@ class Hash:
 
     def extend(self, fields: dict[bytes, bytes]) -> None:
         """Adds new fields to a large hash that is being loaded."""
+        self._own_indexes().payload_bytes = self.payload_bytes + _payload_bytes(fields)
         table = self.fields
         table.update(fields)
         self._table, self._packed, self._encoding = table, b"", _UNKNOWN
@@ -308,6 +329,8 @@ class Hash:
         if table is not None and is_due(len(table)):
             shrink(table)
         indexes = self._indexes
+        if indexes is not None:
+            indexes.payload_bytes -= len(field) + len(value)
         if indexes is not None and indexes.order is not None:
             indexes.order.remove(field)
         if indexes is not None and indexes.places is not None:

@@ -12,6 +12,7 @@ by its elements first, so that a failed read changes nothing.
 Invariants:
 * No block is empty, unless the list is (then there is one empty block).
 * `length` is the number of elements over all blocks.
+* `resident_bytes` is the sum of `block_bytes` over all blocks.
 * `_ends[i]` is the number of elements in the blocks 1 to 1 + i; None when blocks came, went or changed in the middle.
 * `packed_bytes` is what they would take in a listpack; `_QUICKLIST` once Redis would have made it one, `_UNKNOWN` while
   nobody has asked.
@@ -24,9 +25,12 @@ from typing import Any, Final
 
 from makoredis.data.config import DataConfig
 from makoredis.data.listpack import HEADER_BYTES, entries_bytes, exceeds_limit
+from makoredis.data.tables import total_length
 from makoredis.data.values.frozen import FrozenBlocks
 from makoredis.data.values.page import Page
 
+ELEMENT_BYTES: Final = 48
+"""What an element takes in memory beside its bytes."""
 _BLOCK_MAX: Final = 512
 _REBUILD_FROM: Final = 64
 """Reinserting more elements than this rebuilds the list instead of looking for each place."""
@@ -48,12 +52,13 @@ Block = list[bytes] | Page
 class List:
     """A list. Indexes count from 0 and are in range; commands see to negative ones."""
 
-    __slots__ = ("_ends", "blocks", "frozen", "is_paged", "length", "packed_bytes")
+    __slots__ = ("_ends", "blocks", "frozen", "is_paged", "length", "packed_bytes", "resident_bytes")
 
     def __init__(self, elements: Iterable[bytes] = ()) -> None:
         flat = list(elements)
         self.blocks: list[Block] = _split(flat)
         self.length = len(flat)
+        self.resident_bytes = block_bytes(flat)
         self.packed_bytes = _UNKNOWN if flat else HEADER_BYTES
         self._ends: list[int] | None = None
         self.frozen: FrozenBlocks[Block] | None = None
@@ -133,6 +138,7 @@ class List:
         other = List()
         other.blocks = [copy_of(block) for block in self.blocks]
         other.length, other.packed_bytes, other.is_paged = self.length, self.packed_bytes, self.is_paged
+        other.resident_bytes = self.resident_bytes
         return other
 
     def encoding(self, config: DataConfig) -> bytes:
@@ -157,7 +163,7 @@ class List:
 
     # -- changes, for effects only
 
-    def push(self, left: bool, elements: Sequence[bytes], config: DataConfig) -> None:
+    def push(self, left: bool, elements: list[bytes], config: DataConfig) -> None:
         """Pushes elements one after the other to one end."""
         if self.packed_bytes == _UNKNOWN:
             self._pack(config)
@@ -170,6 +176,7 @@ class List:
         if self.packed_bytes != _QUICKLIST:
             self._grow(elements, config)
         self.length += len(elements)
+        self.resident_bytes += block_bytes(elements)
         if len(elements) == 1:
             if len(block) >= _BLOCK_MAX:
                 blocks.insert(0 if left else len(blocks), [elements[0]])
@@ -199,6 +206,7 @@ class List:
             del self.blocks[at]
             self._ends = None
         length = self.length = self.length - 1
+        self.resident_bytes -= ELEMENT_BYTES + len(element)
         if self.packed_bytes >= 0 or not length & (length - 1):
             self._shrink((element,), config)
         return element
@@ -236,12 +244,14 @@ class List:
         if missing:
             removed.insert(whole if left else 0, rest)
         self.length -= count
+        self.resident_bytes -= _blocks_bytes(removed)
         return removed
 
     def attach(self, left: bool, blocks: list[Block], packed_bytes: int) -> None:
         """Takes back `cut`, before which the list had these `packed_bytes`."""
         at = 0 if left else len(self.blocks)
         self.blocks[at:at] = blocks
+        self.resident_bytes += _blocks_bytes(blocks)
         self.length += sum([_length(block) for block in blocks])
         self.packed_bytes, self._ends = packed_bytes, None
 
@@ -251,6 +261,7 @@ class List:
         block = self._edit(number)
         old = block[offset]
         block[offset] = element
+        self.resident_bytes += len(element) - len(old)
         if self.packed_bytes >= 0:
             self.packed_bytes -= entries_bytes((old,))
             self.length -= 1
@@ -270,6 +281,7 @@ class List:
         if self.packed_bytes != _QUICKLIST:
             self._grow((element,), config)
         block.insert(offset, element)
+        self.resident_bytes += ELEMENT_BYTES + len(element)
         self.length += 1
         self._ends = None
         if len(block) > 2 * _BLOCK_MAX:
@@ -289,6 +301,7 @@ class List:
         self.blocks = [block for block in self.blocks if _length(block) > 0]
         self._ends = None
         self.length -= len(removed)
+        self.resident_bytes -= block_bytes(removed)
         self._shrink(removed, config)
         return removed
 
@@ -321,7 +334,7 @@ class List:
         flat.extend(old)
         self.blocks = _split(flat)
         self._ends = None
-        self.length = len(flat)
+        self.length, self.resident_bytes = len(flat), block_bytes(flat)
         if self.packed_bytes >= 0:
             self.packed_bytes += entries_bytes(element for _, element in places)
 
@@ -330,6 +343,7 @@ class List:
         if not self.length:
             self.blocks.clear()
         self.blocks += _split(elements)
+        self.resident_bytes += block_bytes(elements)
         self.length += len(elements)
         self.packed_bytes, self._ends = _UNKNOWN, None
 
@@ -343,6 +357,7 @@ class List:
 
     def put_pages(self, start: int, stop: int, blocks: list[Block]) -> None:
         """Replaces some blocks by others with the same elements."""
+        self.resident_bytes += _blocks_bytes(blocks) - _blocks_bytes(self.blocks[start:stop])
         self.blocks[start:stop] = blocks
         self._ends, self.is_paged = None, True
 
@@ -354,6 +369,7 @@ class List:
         if not self.length:
             self.blocks.clear()
         self.blocks[first:stop] = blocks
+        self.resident_bytes += _blocks_bytes(blocks) - _blocks_bytes(removed)
         self.length += sum([_length(block) for block in blocks]) - count
         if not self.length:
             self.blocks.append([])
@@ -382,6 +398,7 @@ class List:
             return block
         elements: list[bytes] = block.content.take()
         self.blocks[number] = elements
+        self.resident_bytes += block_bytes(elements)
         return elements
 
     def _edit(self, number: int) -> list[bytes]:
@@ -448,6 +465,15 @@ class List:
 def elements_of(block: Block) -> list[bytes]:
     """Not to be changed. Raises: Unreadable."""
     return block if isinstance(block, list) else block.content.read()
+
+
+def block_bytes(block: Block) -> int:
+    """The memory of a block's elements. Those of a page are on disk."""
+    return total_length(block) + ELEMENT_BYTES * len(block) if isinstance(block, list) else 0
+
+
+def _blocks_bytes(blocks: list[Block]) -> int:
+    return sum([block_bytes(block) for block in blocks])
 
 
 def copy_of(block: Block) -> Block:

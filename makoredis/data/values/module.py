@@ -9,6 +9,8 @@ if TYPE_CHECKING:
 
 BYTES_PER_ELEMENT: Final = 256
 """A collection's element takes as long to encode as so many bytes take to be copied, where memory is slow."""
+_OBJECTS_BYTES: Final = 300
+"""What Python's objects take beside the figure of the module."""
 TABLE_BYTES_MAX = 2 * 1024**3
 """Of a value that is a table of a size that a client chooses. Making one takes a second, and writing it several."""
 
@@ -33,6 +35,10 @@ class ModuleValue(ABC):
     @abstractmethod
     def memory_bytes(self) -> int:
         """About how much memory it takes."""
+
+    def counted_bytes(self) -> int:
+        """What it counts against `maxmemory`. The time for this does not grow with its elements."""
+        return _OBJECTS_BYTES + self.memory_bytes()
 
     @abstractmethod
     def save(self, writer: "ModuleWriter") -> None:

@@ -10,6 +10,8 @@ It costs 0.15 µs per access more than a plain dict; collections of up to a hund
 
 from bisect import bisect_right
 from collections.abc import Iterator
+from itertools import islice
+from random import Random
 from sys import byteorder
 from types import BuiltinFunctionType
 from typing import Any, Final, Generic, TypeVar
@@ -17,6 +19,7 @@ from zlib import crc32
 
 from mypy_extensions import i64
 
+from makoredis.data.sampling import random_place
 from makoredis.data.tables import is_due, shrink
 
 V = TypeVar("V")
@@ -99,6 +102,13 @@ class ScanDict(Generic[V]):
         """All pairs, in no order that means anything."""
         for bucket in self._buckets:
             yield from bucket.items()
+
+    def random_key(self, rng: Random) -> bytes:
+        """One of its keys, each with the same chance. It must not be empty."""
+        while True:
+            bucket, at = self._buckets[random_place(rng, len(self._buckets))], random_place(rng, BUCKET_MAX + 1)
+            if at < len(bucket):
+                return next(islice(bucket, at, None))
 
     def get(self, key: bytes) -> V | None:
         """The value of a key, None if it is not there."""

@@ -5,7 +5,7 @@ from typing import Final
 
 from makoredis.data.config import DataConfig
 from makoredis.data.listpack import is_int64
-from makoredis.data.tables import is_due, shrink
+from makoredis.data.tables import is_due, shrink, total_length
 from makoredis.data.values.frozen import FrozenItems
 
 _UNKNOWN: Final = 0
@@ -22,11 +22,12 @@ class Set:
     scans safe (see `scan`).
     """
 
-    __slots__ = ("_encoding", "frozen", "members", "positions")
+    __slots__ = ("_encoding", "frozen", "members", "payload_bytes", "positions")
 
     def __init__(self, members: Iterable[bytes] = ()) -> None:
         self.members: list[bytes] = list(members)
         self.positions: dict[bytes, int] = {member: at for at, member in enumerate(self.members)}
+        self.payload_bytes = total_length(self.members)
         self._encoding = _UNKNOWN
         self.frozen: FrozenItems | None = None
         """The members as a checkpoint reads them."""
@@ -101,12 +102,14 @@ class Set:
             return False
         self.positions[member] = len(self.members)
         self.members.append(member)
+        self.payload_bytes += len(member)
         return True
 
     def extend(self, members: list[bytes]) -> None:
         """Adds new members to a large set that is being loaded."""
         self.positions.update(zip(members, range(len(self.members), len(self.members) + len(members))))
         self.members += members
+        self.payload_bytes += total_length(members)
 
     def discard(self, member: bytes) -> int:
         """Removes a member. Returns the place it had, which now the last member has; -1 if it was not there."""
@@ -114,6 +117,7 @@ class Set:
         if at < 0:
             return at
         members = self.members
+        self.payload_bytes -= len(member)
         if self.frozen is not None:
             self.frozen.save(at)
             self.frozen.save(len(members) - 1)
@@ -128,6 +132,7 @@ class Set:
     def put_back(self, member: bytes, at: int) -> None:
         """Takes back `discard`, so that all places are as before."""
         members = self.members
+        self.payload_bytes += len(member)
         if at == len(members):
             members.append(member)
         else:

@@ -10,6 +10,7 @@ from collections.abc import Iterable, Iterator
 from typing import Final
 
 from makoredis.data.config import DataConfig
+from makoredis.data.tables import total_length
 from makoredis.data.values.ranking import Ranking
 from makoredis.data.values.scan_dict import ScanDict
 
@@ -25,7 +26,7 @@ class SortedSet:
     a listpack, also when it shrinks again. None: not looked at since it was decoded.
     """
 
-    __slots__ = ("_by_member", "_members", "_ranking", "_scores", "is_skiplist")
+    __slots__ = ("_by_member", "_members", "_ranking", "_scores", "is_skiplist", "payload_bytes")
 
     def __init__(self, scores: dict[bytes, float] | None = None) -> None:
         pairs = sorted([(score, member) for member, score in scores.items()]) if scores else []
@@ -34,6 +35,7 @@ class SortedSet:
         self._by_member: ScanDict[float] | None = None
         self._ranking: Ranking | None = None
         self.is_skiplist: bool | None = None
+        self.payload_bytes = total_length(self._members)
         if len(pairs) > FLAT_MAX:
             self._grow()
 
@@ -41,7 +43,7 @@ class SortedSet:
     def in_order(members: list[bytes], scores: list[float]) -> "SortedSet":
         """A sorted set that takes over its members and their scores, already in order."""
         made = SortedSet()
-        made._members, made._scores = members, scores
+        made._members, made._scores, made.payload_bytes = members, scores, total_length(members)
         if len(members) > FLAT_MAX:
             made._grow()
         return made
@@ -56,6 +58,7 @@ class SortedSet:
 
     def extend(self, members: list[bytes], scores: list[float]) -> None:
         """Adds the next members, in order, to one that is being loaded."""
+        self.payload_bytes += total_length(members)
         if self._by_member is None or self._ranking is None:
             self._members += members
             self._scores += scores
@@ -86,10 +89,12 @@ class SortedSet:
         old = by_member.swap(member, score)
         ranking = self._ranking
         assert ranking is not None
-        if old is not None:
-            if old == score:
-                by_member.swap(member, old)
-                return old
+        if old is None:
+            self.payload_bytes += len(member)
+        elif old == score:
+            by_member.swap(member, old)
+            return old
+        else:
             ranking.remove(old, member)
         ranking.add(score, member)
         return old
@@ -104,6 +109,8 @@ class SortedSet:
                 return old
             del members[at]
             del scores[at]
+        else:
+            self.payload_bytes += len(member)
         at = bisect_left(scores, score)
         if at < len(scores) and scores[at] == score:
             at = bisect_left(members, member, at, bisect_right(scores, score, at))
@@ -127,11 +134,13 @@ class SortedSet:
                 return None
             at = self._members.index(member)
             del self._members[at]
+            self.payload_bytes -= len(member)
             return self._scores.pop(at)
         old = by_member.pop(member)
         if old is not None:
             assert self._ranking is not None
             self._ranking.remove(old, member)
+            self.payload_bytes -= len(member)
         return old
 
     def remove_range(self, start: int, stop: int) -> list[tuple[bytes, float]]:
@@ -139,6 +148,7 @@ class SortedSet:
         by_member = self._by_member
         if by_member is None:
             removed = list(zip(self._members[start:stop], self._scores[start:stop]))
+            self.payload_bytes -= total_length(self._members[start:stop])
             del self._members[start:stop]
             del self._scores[start:stop]
             return removed
@@ -147,6 +157,7 @@ class SortedSet:
         removed = ranking.remove_range(start, stop)
         for member, _ in removed:
             by_member.pop(member)
+            self.payload_bytes -= len(member)
         return removed
 
     # -- by member

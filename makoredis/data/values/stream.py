@@ -13,6 +13,7 @@ Invariants:
 * `nodes` is ordered by the id that each node was begun with; a node holds at least one entry.
 * Ids ascend within a node and over the nodes; all are at most `last_id`.
 * `length` is the number of entries over all nodes.
+* `resident_bytes` is `runs_bytes(nodes)`.
 
 Cost: appending is O(1), seeking O(log n), removing costs O(entries per node); removing a whole node also moves the
 pointers to the later ones. Unlike other collections, a stream may be empty.
@@ -70,6 +71,11 @@ def copy_of(run: Run) -> Run:
     return run.copy() if isinstance(run, Node) else run
 
 
+def runs_bytes(runs: list[Any]) -> int:
+    """The memory of the nodes among some runs. Those of a page are on disk."""
+    return sum([run.memory_bytes() for run in runs if isinstance(run, Node)])
+
+
 def _may_go(run: Run, removed: int, excess: int, below: StreamId, limit: int) -> bool:
     after = removed + run.count
     return not (limit and after > limit) and (after <= excess or run.last_id < below)
@@ -98,11 +104,15 @@ class Stream:
         groups: consumer groups by name.
     """
 
-    __slots__ = ("entries_added", "frozen", "groups", "is_paged", "last_id", "length", "max_deleted_id", "nodes")
+    __slots__ = (
+        "entries_added", "frozen", "groups", "is_paged", "last_id", "length", "max_deleted_id", "nodes",
+        "resident_bytes",
+    )  # fmt: skip
 
     def __init__(self) -> None:
         self.nodes: list[Run] = []
         self.length = 0
+        self.resident_bytes = 0
         self.last_id: StreamId = 0
         self.max_deleted_id: StreamId = 0
         self.entries_added = 0
@@ -274,7 +284,9 @@ class Stream:
             node = Node(id, fields[::2])
             self.nodes.append(node)
         assert node is not None
+        before = 0 if is_new else node.memory_bytes()
         self.edit(node).append(id, fields)
+        self.resident_bytes += node.memory_bytes() - before
         self.length += 1
         self.entries_added += 1
         self.last_id = id
@@ -300,9 +312,16 @@ class Stream:
         if isinstance(run, Node):
             return run
         nodes = run.content.take()
-        self.nodes[position : position + 1] = nodes
+        self.replace(position, position + 1, nodes)
         node: Node = nodes[_position(nodes, id)]
         return node
+
+    def replace(self, start: int, stop: int, runs: list[Any]) -> list[Run]:
+        """Puts some runs in the place of others, and returns those. The caller keeps `length`."""
+        removed = self.nodes[start:stop]
+        self.nodes[start:stop] = runs
+        self.resident_bytes += runs_bytes(runs) - runs_bytes(removed)
+        return removed
 
     def add_node(self, node: Node) -> None:
         """Puts a node in (or back); its entries count."""
@@ -310,12 +329,13 @@ class Stream:
         if position >= 0 and self.nodes[position].last_id > node.key:  # it belongs into a page
             self.open(node.key)
             position = _position(self.nodes, node.key)
-        self.nodes.insert(position + 1, node)
+        self.replace(position + 1, position + 1, [node])
         self.length += node.count
 
     def drop_node(self, node: Node) -> None:
         """Takes a node out that is in memory, with what entries it still has."""
-        del self.nodes[_position(self.nodes, node.key)]
+        position = _position(self.nodes, node.key)
+        self.replace(position, position + 1, [])
         self.length -= node.count
 
     def add_pages(self, pages: list[Page]) -> None:
@@ -325,16 +345,14 @@ class Stream:
 
     def put_pages(self, start: int, stop: int, pages: list[Page]) -> None:
         """Replaces some nodes by the pages that have them."""
-        runs: list[Run] = [*pages]
-        self.nodes[start:stop] = runs
+        self.replace(start, stop, pages)
         self.is_paged = True
 
     def splice(self, start: int, count: int, runs: list[Any]) -> list[Run]:
         """Replaces the nodes with `count` entries of a staged stream by some runs. Returns them."""
         first = self._split_at(start)
         stop = self._split_at(start + count)
-        removed = self.nodes[first:stop]
-        self.nodes[first:stop] = runs
+        removed = self.replace(first, stop, runs)
         self.length += sum([run.count for run in runs]) - count
         return removed
 
@@ -350,7 +368,7 @@ class Stream:
                 position += 1
             else:
                 assert isinstance(run, Page)
-                self.nodes[position : position + 1] = run.content.take()
+                self.replace(position, position + 1, run.content.take())
         return position
 
     def without_entries(self) -> "Stream":
@@ -367,4 +385,4 @@ class Stream:
     def take_entries(self, other: "Stream") -> None:
         """Copies of its nodes; pages are shared."""
         self.nodes = [copy_of(run) for run in other.nodes]
-        self.length, self.is_paged = other.length, other.is_paged
+        self.length, self.is_paged, self.resident_bytes = other.length, other.is_paged, other.resident_bytes

@@ -22,6 +22,9 @@ Index = tuple[list[int], list[int], list[int]]
 SEQUENCE_BITS: Final = 64
 SEQUENCE_MAX = 2**64 - 1
 
+_NODE_BYTES: Final = 700
+_ENTRY_BYTES: Final = 25
+"""What a node and an entry take in memory beside `Node.data`."""
 _TRAILER_BYTES: Final = 2
 """The small integer that ends the master entry, and each entry of up to 127 elements."""
 _SIZE_BITS: Final = 31
@@ -71,6 +74,10 @@ class Node:
     def listpack_bytes(self) -> int:
         """The size of the listpack that Redis would have."""
         return self.body_bytes + integer_bytes(self.count) + integer_bytes(self.deleted)
+
+    def memory_bytes(self) -> int:
+        """Removing entries does not change this figure."""
+        return _NODE_BYTES + len(self.data) + _ENTRY_BYTES * (self.count + self.deleted)
 
     # -- reading
 

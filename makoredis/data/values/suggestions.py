@@ -55,13 +55,15 @@ def fold(text: bytes) -> str:
 class Suggestions(ModuleValue):
     """By text, a score and a payload."""
 
-    __slots__ = ("_ordered", "entries")
+    __slots__ = ("_ordered", "entries", "payload_bytes")
 
     name = b"trietype0"
     version = 1
 
     def __init__(self) -> None:
         self.entries: dict[bytes, Entry] = {}
+        self.payload_bytes = 0
+        """The length of all payloads, and twice that of all texts."""
         self._ordered: list[tuple[str, bytes]] | None = None
         """Folded texts and texts, in order; None: nobody has asked."""
 
@@ -71,12 +73,14 @@ class Suggestions(ModuleValue):
         if old is None and self._ordered is not None:
             insort(self._ordered, (fold(text), text))
         self.entries[text] = entry
+        self.payload_bytes += len(entry[1]) + (2 * len(text) if old is None else -len(old[1]))
         return old
 
     def remove(self, text: bytes) -> Entry:
         """Removes a text that is there. Returns: what there was of it."""
         if self._ordered is not None:
             del self._ordered[bisect_left(self._ordered, (fold(text), text))]
+        self.payload_bytes -= 2 * len(text) + len(self.entries[text][1])
         return self.entries.pop(text)
 
     # -- asking
@@ -155,7 +159,11 @@ class Suggestions(ModuleValue):
 
     def memory_bytes(self) -> int:
         """About 200 bytes for each text, and its length."""
-        return 100 + sum([200 + 2 * len(text) + len(entry[1]) for text, entry in self.entries.items()])
+        return 100 + 200 * len(self) + self.payload_bytes
+
+    def counted_bytes(self) -> int:
+        """This includes the ordered list, which the first query builds."""
+        return 400 + 280 * len(self) + self.payload_bytes
 
     # -- writing
 
@@ -174,7 +182,7 @@ class Suggestions(ModuleValue):
         found = cls()
         for _ in range(reader.unsigned()):
             text, score = reader.string()[:-1], single(reader.double())
-            found.entries[text] = score, reader.string()[:-1] if version else b""
+            found.put(text, (score, reader.string()[:-1] if version else b""))
         return found
 
 

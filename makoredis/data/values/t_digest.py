@@ -121,6 +121,9 @@ class TDigest(ModuleValue):
         """What RedisBloom takes."""
         return 80 + _NODE_BYTES * self.capacity
 
+    def counted_bytes(self) -> int:
+        return 350 + 56 * len(self.means)
+
     # -- writing
 
     def save(self, writer: "ModuleWriter") -> None:

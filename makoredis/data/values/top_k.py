@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, Final, Self
 
 from makoredis.base.record import record
 from makoredis.data.murmur import ROWS_MAX, hash32, places_in_rows
+from makoredis.data.tables import total_length
 from makoredis.data.values.module import BYTES_PER_ELEMENT, ModuleValue
 
 if TYPE_CHECKING:
@@ -196,6 +197,9 @@ class TopK(ModuleValue):
     def memory_bytes(self) -> int:
         """What RedisBloom takes, but for the items."""
         return 2088 + self.byte_count(self.k, self.width, self.depth)
+
+    def counted_bytes(self) -> int:
+        return 600 + self.byte_count(self.k, self.width, self.depth) + 32 * self.k + total_length(self.slot_items)
 
     # -- writing
 

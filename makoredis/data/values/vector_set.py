@@ -17,7 +17,6 @@ elements, but finds only one of them, unless it is asked for the TRUTH.
 from array import array
 from collections.abc import Iterator
 from enum import IntEnum
-from itertools import islice
 from struct import Struct
 from typing import TYPE_CHECKING, ClassVar, Final
 
@@ -93,7 +92,7 @@ class VectorSet(ModuleValue):
     name: ClassVar = b"vectorset"
     version: ClassVar = 0
 
-    __slots__ = ("attributes", "form", "names", "norms", "reaches", "rows", "vectors")
+    __slots__ = ("attributes", "form", "names", "norms", "payload_bytes", "reaches", "rows", "vectors")
 
     def __init__(self, form: VectorForm | None = None) -> None:
         self.form = VectorForm() if form is None else form
@@ -105,15 +104,17 @@ class VectorSet(ModuleValue):
         self.reaches = array("f")
         self.attributes: dict[bytes, bytes] = {}
         """JSON, of those elements that have any; never empty."""
+        self.payload_bytes = 0
+        """The length of all names and attributes."""
 
     def __len__(self) -> int:
         return len(self.names)
 
     def memory_bytes(self) -> int:
-        names = sum(map(len, islice(self.names, 5))) * len(self) // min(len(self) or 1, 5)
-        attributes = sum(map(len, islice(self.attributes.values(), 5)))
-        attributes = attributes * len(self.attributes) // min(len(self.attributes) or 1, 5)
-        return len(self.vectors) + _ROW_BYTES * len(self) + names + attributes
+        return len(self.vectors) + _ROW_BYTES * len(self) + self.payload_bytes
+
+    def counted_bytes(self) -> int:
+        return 2000 + len(self.vectors) + 130 * len(self) + 80 * len(self.attributes) + self.payload_bytes
 
     # -- reading
 
@@ -130,6 +131,7 @@ class VectorSet(ModuleValue):
         if row is None:
             self.rows[element] = len(self.names)
             self.names.append(element)
+            self.payload_bytes += len(element)
             self.vectors += vector.quantized
             self.norms.append(vector.norm)
             self.reaches.append(vector.reach)
@@ -156,7 +158,8 @@ class VectorSet(ModuleValue):
         del self.vectors[last * len(vector.quantized) :]
         for column in (self.names, self.norms, self.reaches):
             column.pop()
-        return row, vector, self.attributes.pop(element, b"")
+        self.payload_bytes -= len(element)
+        return row, vector, self.describe(element, b"")
 
     def restore(self, element: bytes, row: int, vector: Vector, attributes: bytes) -> None:
         """Takes back `remove`."""
@@ -175,6 +178,7 @@ class VectorSet(ModuleValue):
         old = self.attributes.pop(element, b"")
         if attributes:
             self.attributes[element] = attributes
+        self.payload_bytes += len(attributes) - len(old)
         return old
 
     # -- Redis's format
@@ -229,6 +233,7 @@ class VectorSet(ModuleValue):
             if len(quantized) != size:
                 raise reader.reader.fail("a vector of another size")
             value.names.append(element)
+            value.payload_bytes += len(element) + len(attributes)
             value.vectors += quantized
             value.norms.append(norm)
             value.reaches.append(reach)

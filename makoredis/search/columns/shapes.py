@@ -16,6 +16,10 @@ _SHAPE_BYTES: Final = 500
 _MARGIN: Final = 1e-9
 
 
+def _bytes_of(solid: Solid) -> int:
+    return _SHAPE_BYTES + sum(int(ring.nbytes) for ring in solid.rings)
+
+
 class Shapes:
     """Places and shapes side by side, with a ball around each that says which may be near another.
 
@@ -29,20 +33,23 @@ class Shapes:
         self._balls = array("d")
         """Centre and radius."""
         self._solids: list[Solid] = []
+        self._bytes = 0
 
     def put(self, place: int, values: Sequence[Solid]) -> None:
         for solid in values:
             self._places.append(place)
             self._balls.extend((*solid.centre, solid.radius))
             self._solids.append(solid)
+            self._bytes += _bytes_of(solid)
 
     def renumber(self, places: Places) -> None:
         self._places, stays = renumbered(self._places, places)
         self._balls = array("d", np.frombuffer(self._balls).reshape(-1, 4)[stays].tobytes())
         self._solids = [solid for solid, is_kept in zip(self._solids, stays) if is_kept]
+        self._bytes = sum(map(_bytes_of, self._solids))
 
     def memory_bytes(self) -> int:
-        return sum(_SHAPE_BYTES + sum(ring.nbytes for ring in solid.rings) for solid in self._solids)
+        return self._bytes
 
     def related(self, relation: str, solid: Solid) -> Places:
         """Where there is a shape that is WITHIN another, CONTAINS, INTERSECTS or is DISJOINT from it."""

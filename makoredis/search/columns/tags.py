@@ -22,6 +22,7 @@ class Tags:
 
     def __init__(self, attribute: Attribute) -> None:
         self.places: dict[str, array[int]] = {}
+        self._bytes = 0
         self._separator = attribute.separator.decode(errors="surrogateescape")
         self._is_case_sensitive = attribute.is_case_sensitive
         self._has_empty = attribute.has_empty
@@ -35,7 +36,9 @@ class Tags:
             places = self.places.get(tag)
             if places is None:
                 places = self.places[tag] = array("q")
+                self._bytes += _TAG_BYTES + len(tag)
             places.append(place)
+            self._bytes += 8
 
     def _tags(self, values: Sequence[str]) -> Iterable[str]:
         """Each tag once."""
@@ -53,9 +56,10 @@ class Tags:
                 self.places[tag] = moved
             else:
                 del self.places[tag]
+        self._bytes = sum(_TAG_BYTES + len(tag) + 8 * len(places) for tag, places in self.places.items())
 
     def memory_bytes(self) -> int:
-        return sum(_TAG_BYTES + len(tag) + 8 * len(places) for tag, places in self.places.items())
+        return self._bytes
 
     def having(self, tag: str) -> Places:
         """Where there is a tag."""

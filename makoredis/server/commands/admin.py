@@ -179,7 +179,7 @@ _MUCH_MEMORY_BYTES = 5 << 20
 
 @session_command("MEMORY|DOCTOR", "Outputs a memory problems report.")
 def memory_doctor(server: "Server", session: Session) -> Reply:
-    limit, used = server.config.maxmemory_bytes, server.memory.used()
+    limit, used = server.config.maxmemory_bytes, server.eviction.data_bytes()[0]
     if limit and used > limit:
         text = f"{used} bytes are used, maxmemory allows {limit}: writes are refused until keys are deleted."
     elif used < _MUCH_MEMORY_BYTES:

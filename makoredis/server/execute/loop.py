@@ -180,7 +180,7 @@ class Execution:
         try:
             return self._call(request, at, nanos)
         except Unreadable as damage:
-            error = reply_of(ClientError(f"ERR {damage}"), request.own_notes().errors)
+            error = reply_of(ClientError(f"{damage.code} {damage}"), request.own_notes().errors)
         except (Fatal, ServerStops):
             raise
         except Exception:  # noqa: BLE001 - a command ends here: what it ran into must not end the node
@@ -247,7 +247,7 @@ class Execution:
         except LongRange as long:
             return self._stream(request, long, nanos)
         except Unreadable as damage:
-            error = ClientError(f"ERR {damage}")
+            error = ClientError(f"{damage.code} {damage}")
         except (Fatal, ServerStops, Undeclared):
             raise
         except ClientError as refusal:

@@ -116,8 +116,8 @@ class Performer:
             console.log("error", str(damage))
             if type(operation) is Fetch and self.node.levels.active >= COLD_VALUES:
                 access.rollback()
-                return wire_encode(Surveyed([], error=to_wire_text(f"ERR {damage}")))
-            error = self.handlers.stats.error_reply(ClientError(f"ERR {damage}"))
+                return wire_encode(Surveyed([], error=to_wire_text(f"{damage.code} {damage}")))
+            error = self.handlers.stats.error_reply(ClientError(f"{damage.code} {damage}"))
         except Fatal:
             raise
         except ServerStops:
@@ -286,7 +286,7 @@ def look(handlers: Handlers, access: Access, operation: Look) -> Looked:
     except ClientError as error:
         looked = Looked([], 0, to_wire_text(as_sent(error, operation.words).text))
     except Unreadable as damage:
-        looked = Looked([], 0, to_wire_text(f"ERR {damage}"))
+        looked = Looked([], 0, to_wire_text(f"{damage.code} {damage}"))
     return changed(looked, micros=int((perf_counter() - started) * 1e6))
 
 

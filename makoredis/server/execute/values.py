@@ -69,7 +69,7 @@ def fetch(shards: Shards, access: Access, keys: list[tuple[int, bytes]], known_t
     found: list[Fetched] = []
     for number, key in keys:
         database = access.space.databases[number]
-        value = database.use(key)
+        value = database.get(key)
         if value is None:
             continue
         since = None if participant is None else difference(participant, number, key, value, known_ts)

@@ -94,8 +94,9 @@ def _clients(server: "Server") -> Lines:
 
 
 def _memory(server: "Server") -> Lines:
-    used, resident = server.memory.used(), resident_bytes()
-    peak = server.memory.peak
+    accounts, counted = server.eviction.by_account(), server.eviction.counted_bytes()
+    used, resident = max(server.memory.used(), counted), resident_bytes()
+    peak = server.memory.peak = max(server.memory.peak, used)
     dataset = used - STARTUP_BYTES
     total = os.sysconf("SC_PAGE_SIZE") * os.sysconf("SC_PHYS_PAGES")
     limit = server.config.maxmemory_bytes
@@ -117,7 +118,8 @@ def _memory(server: "Server") -> Lines:
         "maxmemory": limit,
         "maxmemory_human": human_bytes(limit),
         "maxmemory_policy": server.config.table["maxmemory-policy"],
-        **{f"mem_account_{name}": size for name, size in server.eviction.by_account().items()},
+        **{f"mem_account_{name}": size for name, size in accounts.items()},
+        "mem_unaccounted": max(0, used + accounts["interpreter"] - sum(accounts.values())),
         "maxmemory_writes_refused": int(server.conditions.is_out_of_memory),
         **_cold_values(server),
         "mem_fragmentation_ratio": f"{resident / used:.2f}",
@@ -131,7 +133,7 @@ def _memory(server: "Server") -> Lines:
         "mem_cluster_links": 0,
         "mem_aof_buffer": server.node.disk.queued_bytes,
         "mem_replication_backlog": 0,
-        "mem_not_counted_for_evict": max(0, used - server.eviction.counted_bytes()),
+        "mem_not_counted_for_evict": used - counted,
         "mem_fragmentation_bytes": resident - used,
         "allocator_allocated": used,
         "allocator_active": used,

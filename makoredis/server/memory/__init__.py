@@ -1,7 +1,8 @@
-"""Bounds memory.
+"""Bounds memory (docs/adr/0150).
 
-`meter` measures it (without late `imports`), `accounts` divides it, and `clients` limits what connections hold.
-`eviction` keeps the data below `maxmemory` by deleting `victims`, with other nodes' help (`pressure`), and within the
-`disk_budget`. Before that, `cold_values` drops values that are on disk, and `prefetch` brings them back.
+The keyspace counts the data, `accounts` counts everything else, and `clients` limits what connections hold. From these
+counts, `policy` decides what has to go. `eviction` carries that out: it deletes `victims`, with other nodes' help
+(`pressure`) and within the `disk_budget`, or has `cold_values` drop values, which `prefetch` brings back.
 `expiry` deletes keys past their deadline, and `reclaimer` returns what was freed to the system.
+`meter` reads the allocator for INFO, and decides nothing.
 """

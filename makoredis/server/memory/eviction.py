@@ -1,113 +1,64 @@
-"""Keeping memory below `maxmemory`: evicting keys, and refusing writes when nothing may be evicted.
+"""Keeps a node below `maxmemory`: before each turn it gives the counts to `policy`, and carries out the decision.
 
-With `cold-values`, both wait until no value can be dropped from memory (`cold_values`).
+The limit is per node, and a turn's writes may exceed it until the next turn. The excess is divided among the node's
+shards by their evictable bytes, but a shard whose keys are much hotter than another's gives up none. A leader deletes
+keys in its shard's log, as any transaction does, so a node asks the leaders of the shards that it follows (`pressure`).
 
-Before the requests of each turn are run, as many keys are deleted as are needed to be below the limit again, in one
-transaction, by the leader; replicas learn of it from the log. What a turn adds may go beyond the limit until the next.
-
-Reading the allocator is slow: glibc counts its free pieces, which takes 50 ms in a heap with 100,000 of them. So it is
-read in a fiftieth of the time at most, and `Usage` estimates what happens in between. Keys are evicted on that
-estimate; writes are refused only on a reading. What was deleted stays in memory for as long as the deletion
-could be undone: until then it counts as free, or far too much would go.
-
-Only the data counts: the other `accounts` have limits of their own (`mem_not_counted_for_evict`).
-While a snapshot is installed the node has a shard's data twice, so it neither evicts nor begins to refuse writes until
-that is over. Cold keys free little, so none is evicted for an excess that all of them could not make up.
-
-The limit is per node. What is to be freed is divided among the node's shards by their evictable bytes. It evicts from
-those that it leads, and asks the leaders of the others (`pressure`), which deduct what they have evicted since. What is
-still too much after a while is divided again. Leaders delete keys in their shards' logs, as any transaction does, and
-none that a transaction has locked.
+Each share refers to the timestamp that the node has applied, and the leader deducts what it has evicted since. So the
+same share may be asked for in every turn, and by every replica, and is freed once.
 """
 
 import time
-from collections import deque
 from dataclasses import asdict
 from functools import partial
-from math import inf
-from random import Random
 
 from makoredis.base.ids import NodeId, ShardId
-from makoredis.base.levels import CLIENT_MEMORY
+from makoredis.base.levels import CLIENT_MEMORY, EVICTION_RANKS
 from makoredis.cluster.net.messages import EvictRequest
 from makoredis.cluster.node import Node
 from makoredis.cluster.state.budget import BUFFER_SHARE, UNLIMITED
-from makoredis.data.eviction import POLICIES, Order, Policy
-from makoredis.data.usage import Reading, Usage
-from makoredis.search.catalog import definitions
+from makoredis.commands.search.engine import count_indexes
+from makoredis.data.eviction import POLICIES, Order, Policy, evictable_count, typical_rank
+from makoredis.data.keyspace import Keyspace
 from makoredis.server.config.config import Config
 from makoredis.server.memory.accounts import MemoryAccounts
 from makoredis.server.memory.clients import ClientLimit
 from makoredis.server.memory.cold_values import ColdValues
 from makoredis.server.memory.disk_budget import DiskBudget
-from makoredis.server.memory.meter import STARTUP_BYTES, MemoryMeter, TimeShare
-from makoredis.server.memory.pressure import Pressure
-from makoredis.server.memory.victims import (
-    Victims,
-    evictable_count,
-    mean_key_bytes,
-    replaced_bytes,
-    sampled_bytes,
+from makoredis.server.memory.meter import MemoryMeter, TimeShare
+from makoredis.server.memory.policy import (
+    LITTLE_SHARE,
+    STARTUP_BYTES,
+    Counts,
+    decide,
+    rank_max,
     shares_of,
+    value_bytes_max,
 )
+from makoredis.server.memory.pressure import Pressure
+from makoredis.server.memory.victims import Victims
 from makoredis.server.sessions.clients import ClientTable
 from makoredis.server.state.conditions import Conditions
 from makoredis.server.stats.latency import LatencyMonitor
 from makoredis.server.turn.clock import TurnClock
 from makoredis.server.turn.timer import Timer
-from makoredis.storage.disk import Durability, copies_bytes_max
+from makoredis.storage.disk import Durability
 
-MEASURING_SHARE = 50
-"""Of the time, one in so many parts at most is spent on measuring."""
-REPORTING_SHARE = 500
-NOISE_BYTES = 256 << 10
-"""A reading may be off by this, for the objects of requests under way, and by half of the estimate of history."""
-GROWTH_FACTOR = 4
-CHANGE_BYTES_MAX = 1024
-"""A write is expected to add so many times its bytes on the disk at most, and this much."""
-LARGE_READ_SHARE = 64
-"""After a turn has read one part in so many of the limit from the disk, there is something to drop again."""
-WRITTEN_SHARE, WRITTEN_BYTES_MIN = 16, 1 << 20
-"""With cold values a reading is also due after so much of the limit was written: changes may have become larger."""
-SKIP_SECONDS, SKIP_SHARE = 0.01, 64
-"""While values can go cold, turns skip the work for so long, or until so much of the limit is read or written."""
-QUERY_SHARE = 4
-PASSING_SHARE = 4
-"""With cold values, an entry above 1/N of the limit has the keys judged by a sample while it passes."""
-SAMPLE_ERROR_FACTOR = 2
-UNEXPLAINED_SECONDS = 3.0
-FLUSHED_SECONDS = 1.0
-"""For so long after a flush of most keys, an excess counts only if a sample of the keys can explain it."""
-KEPT_SHARE = 0.4
-"""With cold values, keys that take less of the limit are evicted only for an excess that has lasted so long."""
-SLACK_SHARE = 1024
-"""Once memory is above the limit, so much of the limit is freed besides, so that not every turn has to evict."""
-BEHIND_SHARE = 16
-BEHIND_CHANGES = 40
-"""One part in so many above the limit, a turn evicts for as long as after so many requests: one may add many keys."""
-EXPECTED_SECONDS = 0.2
-"""So long other leaders are waited for: deleting, having it chosen, and showing it here."""
+SKIP_SECONDS = 0.01
+"""With cold values, counting the buffers takes time. A node that has room does so this often, or after enough I/O."""
+BEHIND_SHARE, BEHIND_CHANGES = 16, 40
+"""When usage exceeds the limit by 1/16, a turn gets at least 40 times the eviction time."""
+URGENT_SHARE = 4
+"""When usage exceeds the limit by a quarter, hot shards give up keys too: the coldest one may have no leader."""
 RELIEF_SECONDS = 0.002
-"""How long a leader evicts for a follower in one turn."""
-DISK_SECONDS = 0.01
-"""The same for its own disk, at each of `disk_budget`'s looks."""
-GO_ON_MS = 1
-"""After so long the next keys are evicted when nothing else happens."""
-_TENACITY_LINEAR_MAX = 10
-_TENACITY_LINEAR_SECONDS = 50e-6
-_TENACITY_GROWTH = 1.15
-_TENACITY_MAX = 100
+"""How long a leader evicts in one turn for a follower, or for its disk."""
 
 
 def time_limit_seconds(tenacity: int) -> float:
-    """How long evicting may take at once, by `maxmemory-eviction-tenacity`: 0.5 ms by default, as in Redis."""
-    if tenacity <= _TENACITY_LINEAR_MAX:
-        return tenacity * _TENACITY_LINEAR_SECONDS
-    if tenacity >= _TENACITY_MAX:
-        return float("inf")
-    return float(
-        _TENACITY_LINEAR_MAX * _TENACITY_LINEAR_SECONDS * _TENACITY_GROWTH ** (tenacity - _TENACITY_LINEAR_MAX)
-    )
+    """How long evicting may take at once, by `maxmemory-eviction-tenacity`. The formula is Redis's."""
+    if tenacity <= 10:
+        return tenacity * 50e-6
+    return 500e-6 * 1.15 ** (tenacity - 10) if tenacity < 100 else float("inf")
 
 
 class Eviction:
@@ -141,17 +92,6 @@ class Eviction:
         self.disk = DiskBudget(node, conditions)
         self.accounts = accounts
         self.client_limit = ClientLimit(clients)
-        self._loaded_bytes = 0
-        """Of the values that were read from the disk, since the start."""
-        self._written = (0, 0)
-        """The data's version, and the bytes on the disk when it last changed: a follower logs before it applies."""
-        self._submitted_bytes = 0
-        """To the disk, as of the last reading."""
-        self._helps: bool | None = None
-        """Whether evicting can end the present excess; judged once in a tick."""
-        self._full_since = inf
-        self._beside_bytes = 0
-        """History and storage, as of the last reading."""
         self._clients = clients
         self.limit = 0
         """Bytes; 0: none."""
@@ -163,33 +103,21 @@ class Eviction:
         self._samples = 5
         self._seconds_max = 0.0
         self._of_shards: dict[ShardId, Victims] = {}
-        """Of those that were led here when keys were evicted last."""
-        self._means: dict[tuple[ShardId, bool], int] = {}
-        """What a shard's keys take in memory, and on the disk; sampled once in a tick."""
-        self._expected: deque[tuple[float, int]] = deque()
-        """What other leaders are to free, and until when; monotonic seconds, bytes."""
-        self._expected_bytes = 0
-        self._usage = Usage(Reading(0, 0, 0, 0, 0))
-        self._version_run = 0
-        """Of the data, before the previous turn: Redis has time to evict before each command."""
-        self._time = TimeShare(MEASURING_SHARE)
-        self._relief_time = TimeShare(MEASURING_SHARE)
-        """For readings that may end a refusal. Those on the way to the limit have used up the other."""
-        self._report_time = TimeShare(REPORTING_SHARE)
+        """Of the shards that are led here."""
+        self._version_run = self._version_ranked = 0
+        """The data's version before the previous turn, and when the shards were last ranked."""
+        self._report_time = TimeShare(500)
         self._reported: dict[str, int] = {}
         self._goes_on = False
-        self._is_installing = False
-        self._flushed_count, self._flushed_until = 0, 0.0
-        self._bytes_since_flush = 0
-        """The last reading within the limit, or an empty node's if there was none since the flush."""
         self._skips_until, self._skips_below_bytes = 0.0, 0
 
     def configure(self) -> None:
         """Takes over what CONFIG SET has changed; what follows from it happens before the next turn."""
-        table = self.config.table
-        limit_before, self.limit = self.limit, self.config.maxmemory_bytes
-        self._policy = POLICIES[table["maxmemory-policy"]]
-        self.cold.configure(table["cold-values"])
+        table, self.limit = self.config.table, self.config.maxmemory_bytes
+        policy_before, self._policy = self._policy, POLICIES[table["maxmemory-policy"]]
+        if self._policy is not policy_before:
+            self.pressure.forget_ranks()
+        self.cold.configure(table["cold-values"], self.limit)
         self._samples = table.integer("maxmemory-samples")
         self._seconds_max = time_limit_seconds(table.integer("maxmemory-eviction-tenacity"))
         ranks = self.limit > 0 and self._policy is not None and self._policy.order in (Order.USE, Order.FREQUENCY)
@@ -197,269 +125,145 @@ class Eviction:
             for database in space.by_id:
                 database.ranks_uses = ranks
         self.client_limit.configure(table["maxmemory-clients"], self.limit)
-        self._limit_queries()
-        self._time.reset()
-        self._helps, self._skips_until = None, 0.0
-        self._goes_on = self.limit > 0
-        if not self.limit:
-            self._within_limit()
+        self._limit_commands()
+        self._goes_on, self._skips_until, self._version_ranked = self.limit > 0, 0.0, -1
+        if self.limit:
+            self.timer.wake_at(self.clock.now_ms)
+        else:
+            self._note_excess(False)
             self.pressure.set_full(False)
             self.disk.release()
-            return
-        if self.limit != limit_before:
-            self._start_over()
-        self.timer.wake_at(self.clock.now_ms)
 
-    def _limit_queries(self) -> None:
-        is_bounded = self.cold.is_on and self.node.levels.active >= CLIENT_MEMORY
-        self.config.data.query_bytes_max = self.limit // QUERY_SHARE if is_bounded else 0
-
-    def _start_over(self) -> None:
-        self._usage, self.node.keepers.cold_reads.loaded_bytes = Usage(self._read()), 0
+    def _limit_commands(self) -> None:
+        """With cold values, a search query may hold a quarter of the limit, and one value may take three quarters."""
+        data, node = self.config.data, self.node
+        data.query_bytes_max = self.limit // 4 if self.cold.is_on and node.levels.active >= CLIENT_MEMORY else 0
+        data.drops_values = self.cold.is_on and node.durability is not Durability.MEMORY
+        is_bounded = data.drops_values and self.limit > 0 and not data.is_standby
+        data.value_bytes_max = value_bytes_max(self.limit) if is_bounded else 0
 
     def next_deadline_ms(self) -> int | None:
         """When there is more to be evicted, even if no client asks for anything; Unix milliseconds."""
-        return self.clock.now_ms + GO_ON_MS if self._goes_on else None
+        return self.clock.now_ms + 1 if self._goes_on else None
 
     def exceeding_seconds(self) -> float:
         """How long memory has been above the limit by now; 0 if it is not."""
         return time.monotonic() - self.exceeded_since if self.exceeded_since else 0.0
 
-    def run(self) -> bool:
-        """Before each turn, while there is a limit: measures if it is time, and evicts what has to go.
+    def version(self) -> int:
+        """How many requests have changed the data here."""
+        return self.node.shards.version()
 
-        Returns: whether a key was evicted.
-        """
-        now, node = time.perf_counter(), self.node
-        moved_bytes = node.disk.submitted_bytes + node.keepers.cold_reads.loaded_bytes
-        if now < self._skips_until and moved_bytes < self._skips_below_bytes and node.full_disk.refusal is None:
-            return False
-        self._goes_on = False
-        count_before = self.evicted_count
-        was_installing, self._is_installing = self._is_installing, self.node.keepers.is_installing()
-        if was_installing and not self._is_installing:
-            self._start_over()
-        self._note_loaded()
-        written = self.node.disk.submitted_bytes - self._submitted_bytes if self.cold.is_on else 0
-        if self._time.is_due() or written > max(self.limit // WRITTEN_SHARE, WRITTEN_BYTES_MIN):
-            self._measure(self._time)
-        version = self.version()
-        changes, self._version_run = version - self._version_run, version
-        is_last_resort = not self.cold.is_on or self._drop_values(version)
-        if self._is_installing:
-            return False
-        if is_last_resort and self._usage.estimate(version) > self.limit and self._can_evict():
-            is_behind = self._usage.bytes > self.limit + self.limit // BEHIND_SHARE
-            self._evict(now + self._seconds_max * max(changes, BEHIND_CHANGES if is_behind else 1))
-            self.latency.note("eviction-cycle", int(1000 * (time.perf_counter() - now)))
-        if self._usage.estimate(self.version()) <= self.limit:
-            self._within_limit()
-        self._keep_disk_budget()
-        self.pressure.ask()
-        self._refuse_if(is_full=is_last_resort and not self._can_evict() and self._is_measured_above())
-        has_room = not (is_last_resort or self._goes_on or self.disk.is_tight or node.durability is Durability.MEMORY)
-        self._skips_until = now + SKIP_SECONDS if has_room and not node.keepers.is_short_of_memory else 0.0
-        self._skips_below_bytes = node.disk.submitted_bytes + self.limit // SKIP_SHARE
-        return self.evicted_count > count_before
+    # -- counting
 
-    def _refuse_if(self, *, is_full: bool) -> None:
-        """A cache refuses no write for a recent excess that its keys do not explain: that may be copies of writes."""
-        now = self.node.now()
-        self._full_since = min(self._full_since, now) if is_full else inf
-        may_pass = self._helps is False and self.limit > STARTUP_BYTES and now < self._full_since + UNEXPLAINED_SECONDS
-        self.pressure.set_full(is_full and not may_pass)
-
-    def _note_loaded(self) -> None:
-        reads = self.node.keepers.cold_reads
-        if size := reads.loaded_bytes:
-            reads.loaded_bytes = 0
-            self._loaded_bytes += size
-            self._usage.note_eviction(-size, 0)
-            if size >= self.limit // LARGE_READ_SHARE:
-                self.cold.is_exhausted = False
-
-    def _drop_values(self, version: int) -> bool:
-        """Returns whether that cannot free any more memory."""
-        freed = self.cold.relieve(self._usage.estimate(version) + self._beside_bytes, self.limit)
-        if freed:
-            self._usage.note_eviction(freed, 0)
-        self._goes_on = self.cold.has_more or self.conditions.holds_writes
-        if not self.cold.is_exhausted or self.conditions.is_out_of_memory:
-            return self.cold.is_exhausted
-        used = self._usage.estimate(version)
-        return used <= self.limit or used - self._passing_bytes(used) > self.limit
-
-    def _passing_bytes(self, data_bytes: int) -> int:
-        """How much of what counts as data may be copies of a long entry on its way."""
-        most = self.accounts.passing_bytes_max(self.limit // PASSING_SHARE) if self.limit and self.cold.is_on else 0
-        if most:
-            spaces = self.node.spaces()
-            data_bytes -= STARTUP_BYTES + sum(sampled_bytes(space, Random(0)) for space in spaces)
-        return max(0, min(most, data_bytes))
-
-    def _can_evict(self) -> bool:
-        """Whether this node holds a key that the policy lets go, whoever leads its shard, and whether that helps."""
-        if self._policy is None or self.config.data.is_standby:
-            return False
-        if not any(self._evictable_counts(self._policy).values()):
-            return False
-        excess = self._usage.bytes - self.limit
-        if excess <= 0 or not self.cold.is_on:
-            return True
-        if self._helps is None:
-            has_indexes = any(True for _ in definitions(self.node.definitions().catalog))  # their size is not known
-            is_all_in_memory = not self.cold.counts()[1]
-            self._helps = has_indexes or is_all_in_memory or excess <= SAMPLE_ERROR_FACTOR * self._sampled_bytes()
-        return self._helps
-
-    def _evictable_counts(self, policy: Policy) -> dict[ShardId, int]:
-        """By shard. A replica that has left its group never sees an eviction."""
-        snapshot = self.node.shards.snapshot
-        present = [ShardId(shard) for shard in snapshot.local if shard not in snapshot.absent]
-        return {shard: evictable_count(snapshot.local[shard].space, policy, self.node.rng) for shard in present}
+    def data_bytes(self) -> tuple[int, int]:
+        """The accounts of the keys, and of the values that may be dropped."""
+        keys, values = STARTUP_BYTES, 0
+        for space in self.node.spaces():
+            pinned, droppable = space.counts()
+            keys, values = keys + pinned, values + droppable
+        return (keys, values) if self.config.data.drops_values else (keys + values, 0)
 
     def counted_bytes(self) -> int:
-        """What counts against the limit. Without a limit this reads the allocator."""
-        return max(0, self._usage.bytes if self.limit else self._read().low)
+        """What counts against the limit."""
+        if not self.limit:  # else each tick does it
+            self._count_indexes()
+        return sum(self.data_bytes())
+
+    def _count_indexes(self) -> None:
+        for space in self.node.spaces():
+            count_indexes(space)
 
     def by_account(self) -> dict[str, int]:
         """The process's memory, by account. The interpreter's is the program itself, which `used_memory` leaves out."""
-        buffers, memory = self.accounts.buffers(), self.memory
-        replaced = sum(map(replaced_bytes, self.node.shards.snapshot.local.values()))
-        data = max(0, memory.used() - buffers.total() - replaced)
-        passing = self._passing_bytes(data)
-        data -= passing
-        values = min(data, self.cold.droppable_bytes())
-        return {
-            "values": values,
-            "keys": data - values,
-            **asdict(buffers),
-            "log": buffers.log + replaced,
-            "in_flight": buffers.in_flight + passing,
-            "interpreter": memory.interpreter_bytes + memory.static_bytes - STARTUP_BYTES,
-        }
+        self._count_indexes()
+        keys, values = self.data_bytes()
+        interpreter = self.memory.interpreter_bytes + self.memory.static_bytes - STARTUP_BYTES
+        return {"values": values, "keys": keys, **asdict(self.accounts.buffers()), "interpreter": interpreter}
 
     def recent_accounts(self) -> dict[str, int]:
-        """The same for health checks and the console, which must not keep a node with a large heap busy."""
+        """The same for health checks and the console, which must not keep a node with many clients busy."""
         if self._report_time.is_due():
             started = time.thread_time()
             self._reported = self.by_account()
             self._report_time.spend(time.thread_time() - started)
         return self._reported
 
-    def version(self) -> int:
-        """How many requests have changed the data here."""
-        return self.node.shards.version()
+    # -- before each turn
 
-    def _within_limit(self) -> None:
-        self.exceeded_seconds += self.exceeding_seconds()
-        self.exceeded_since = 0.0
-
-    def _is_measured_above(self) -> bool:
-        """Whether a reading says that the limit is passed. Where nothing can be evicted, what is written until the next
-        reading would stay: so near the limit that is taken now, on time that is still to be saved."""
-        if self._usage.may_have_crossed(self.limit, self.version()):
-            if self._time.may_borrow():
-                self._measure(self._time)
-            elif self._usage.bytes > self.limit and self._relief_time.is_due():
-                self._measure(self._relief_time)
-        return self._usage.bytes > self.limit
-
-    def _measure(self, share: TimeShare) -> None:
-        started = time.thread_time()
-        self._usage.follow(self._read())
-        share.spend(time.thread_time() - started)
-
-    def _read(self) -> Reading:
-        """The heap without the other accounts, and what is about to be freed."""
-        node = self.node
-        self.accounts.release_arguments()
-        # Other threads fill and free the storage's buffers meanwhile. The queue only gets shorter.
-        copies = copies_bytes_max(node.disk.queued_bytes)
-        table_buffer, buffers = self.accounts.table_buffer_bytes(), self.accounts.buffers()
-        used = self.memory.used() - self._freeing_bytes() - (buffers.total() - buffers.storage)
-        least, most = sorted((buffers.storage, self.accounts.storage_bytes()))
-        copies += max(table_buffer, self.accounts.table_buffer_bytes())
-        self._beside_bytes, self._submitted_bytes = node.memory_beside_data(), node.disk.submitted_bytes
-        low, high = used - most - copies, used - least
-        version, key_count = self.version(), sum(database.size for space in node.spaces() for database in space.by_id)
-        high = self._without_flushed(high, key_count)
-        if not self.memory.sees_frees:
-            high = min(high, STARTUP_BYTES + self._sampled_bytes())
-        low = min(low, high)
-        if version != self._written[0]:
-            self._written = (version, node.disk.submitted_bytes)
-        explained = GROWTH_FACTOR * self._written[1] + CHANGE_BYTES_MAX * version + self._loaded_bytes
-        noise = NOISE_BYTES + buffers.log // 2
-        return Reading(low, high, noise, version, key_count, explained, node.now(), self.accounts.is_working())
-
-    def _without_flushed(self, used: int, key_count: int) -> int:
-        """The most that a reading counts for. An undo, a checkpoint or `Disposal` keeps flushed keys for a moment."""
-        count, now = sum(space.flushed_count for space in self.node.spaces()), self.node.now()
-        if count - self._flushed_count > key_count:
-            self._flushed_until, self._bytes_since_flush = now + FLUSHED_SECONDS, STARTUP_BYTES
-        self._flushed_count = count
-        if now >= self._flushed_until or not 0 < self.limit < used:
-            self._bytes_since_flush = used
-            return used
-        return min(used, self._bytes_since_flush + SAMPLE_ERROR_FACTOR * self._sampled_bytes())
-
-    def _sampled_bytes(self) -> int:
-        return sum(sampled_bytes(space, self.node.rng) for space in self.node.spaces())
-
-    def _freeing_bytes(self) -> int:
-        """What is deleted and still in memory, and what other leaders are expected to delete."""
-        while self._expected and self._expected[0][0] < time.monotonic():
-            self._expected_bytes -= self._expected.popleft()[1]
-        shards = self.node.shards
-        replaced = sum(map(replaced_bytes, shards.snapshot.local.values()))
-        return replaced + self._expected_bytes
-
-    def _evict(self, until: float) -> None:
-        """Deletes keys until enough is free, nothing is left that may go, or the time is over."""
-        policy = self._policy
-        assert policy is not None
-        if not self.exceeded_since:
-            self.exceeded_since = time.monotonic()
-        missing = self._usage.estimate(self.version()) - self.limit + self.limit // SLACK_SHARE
-        if self.cold.is_on and self.exceeding_seconds() < UNEXPLAINED_SECONDS:
-            missing = min(missing, self._sampled_bytes() - int(KEPT_SHARE * (self.limit - STARTUP_BYTES)))
-        if missing <= 0:
-            self._goes_on = True
-            return
-        leads_any = self._divide(policy, missing, until, is_for_disk=False)
-        self._goes_on = leads_any and self._usage.estimate(self.version()) > self.limit
-
-    def _keep_disk_budget(self) -> None:
-        policy = self._policy
-        if policy is None or not self.cold.is_on or self.node.durability is Durability.MEMORY:
+    def run(self) -> bool:
+        """Drops and evicts what has to go, while there is a limit. Returns whether a key was evicted."""
+        node, cold, now = self.node, self.cold, time.perf_counter()
+        moved_bytes = node.disk.submitted_bytes + node.keepers.cold_reads.loaded_bytes
+        if now < self._skips_until and moved_bytes < self._skips_below_bytes and node.full_disk.refusal is None:
+            return False
+        version, count_before = self.version(), self.evicted_count
+        changes, self._version_run, self._goes_on = version - self._version_run, version, False
+        keys, values = self.data_bytes()
+        drops_values, policy = self.config.data.drops_values, self._policy
+        if keys <= self.limit and not (drops_values or self.exceeded_since or self.conditions.is_out_of_memory):
+            return False
+        if policy is None or not drops_values:
             self.disk.release()
-        elif self.disk.look() and self.disk.capacity:
-            missing = self.cold.counts()[2] + self._usage.bytes - self.disk.capacity
-            if missing > 0 and self._divide(policy, missing, time.perf_counter() + DISK_SECONDS, is_for_disk=True):
-                self._goes_on = True
+        capacity = self.disk.capacity if policy is not None and drops_values and self.disk.look() else 0
+        counts = cold.counts_with(keys, values, has_disk_limit=capacity > 0) if drops_values else Counts(keys)
+        evictable = self._evictable() if keys > self.limit or capacity else {}
+        decision = decide(counts, self.limit, capacity, can_evict=bool(evictable))
+        if drops_values:
+            cold.relieve(decision.drop_bytes, holds_writes=decision.holds_writes)
+        if decision.evict_bytes:
+            is_behind = decision.evict_bytes * BEHIND_SHARE > self.limit
+            seconds = self._seconds_max * max(changes, BEHIND_CHANGES if is_behind else 1)
+            self._divide(evictable, decision.evict_bytes, seconds, is_for_disk=False)
+            self.latency.note("eviction-cycle", int(1000 * (time.perf_counter() - now)))
+        elif decision.evict_disk_bytes:
+            self._divide(evictable, decision.evict_disk_bytes, 5 * RELIEF_SECONDS, is_for_disk=True)
+        self._note_excess(keys > self.limit and self.data_bytes()[0] > self.limit)
+        if self.exceeded_since and node.shards.snapshot.waiting_count():
+            node.shards.freshness.hurry(node.now())  # a follower sees deletions only when idle shards have followed
+        self.pressure.set_full(decision.refuses_writes)
+        self._goes_on = self.evicted_count > count_before or cold.has_more or self.conditions.holds_writes
+        has_room = drops_values and not (self._goes_on or self.exceeded_since or self.disk.is_tight)
+        self._skips_until = now + SKIP_SECONDS if has_room else 0.0
+        self._skips_below_bytes = moved_bytes + min(self.limit // LITTLE_SHARE, self.limit - keys)
+        return self.evicted_count > count_before
 
-    def _divide(self, policy: Policy, missing: int, until: float, *, is_for_disk: bool) -> bool:
-        """Has each shard free its share. Returns whether one of them is led here."""
-        counts = self._evictable_counts(policy) if self.conditions.may_evict() else {}
-        keys = {shard: (count, self._mean_key_bytes(shard, is_for_disk)) for shard, count in counts.items() if count}
-        shares, leads_any = shares_of(missing, keys, self.node.rng), False
-        for shard in keys:
-            share, victims = shares.get(shard, 0), self._victims(shard)
-            leads_any |= victims is not None
-            if share and victims is not None:
-                self._evict_from(victims, policy, share, until, is_for_disk=is_for_disk)
-            elif share and is_for_disk:
-                self.pressure.want_disk_space(shard, share)
-            elif share:
-                self._leave_to_leader(shard, share)
-        return leads_any
+    def _note_excess(self, is_exceeded: bool) -> None:
+        if not is_exceeded:
+            self.exceeded_seconds += self.exceeding_seconds()
+        self.exceeded_since = (self.exceeded_since or time.monotonic()) if is_exceeded else 0.0
 
-    def _mean_key_bytes(self, shard: ShardId, is_for_disk: bool) -> int:
-        if (shard, is_for_disk) not in self._means:
-            space = self.node.shards.snapshot.local[shard].space
-            self._means[shard, is_for_disk] = mean_key_bytes(space, self.node.rng, is_for_disk=is_for_disk)
-        return self._means[shard, is_for_disk]
+    def _evictable(self) -> dict[ShardId, int]:
+        """How many keys the policy lets go in each shard that has any, whoever leads it."""
+        policy, snapshot, data = self._policy, self.node.shards.snapshot, self.config.data
+        if policy is None or data.is_standby or (data.drops_values and self.limit <= STARTUP_BYTES):
+            return {}  # no number of cold keys could make up for such a limit
+        present = {ShardId(shard): each.space for shard, each in snapshot.local.items() if shard not in snapshot.absent}
+        counts = {shard: evictable_count(space, policy, self.node.rng) for shard, space in present.items()}
+        return {shard: count for shard, count in counts.items() if count}
+
+    def _divide(self, evictable: dict[ShardId, int], missing: int, seconds: float, *, is_for_disk: bool) -> None:
+        """Has each shard free its share."""
+        if self._policy is None or not self.conditions.may_evict():
+            return
+        local, ranks = self.node.shards.snapshot.local, self.pressure.ranks
+        known, highest = [ranks[shard] for shard in evictable if shard in ranks], 0
+        if len(evictable) > 1 and known and (is_for_disk or missing * URGENT_SHARE < self.limit):
+            highest = rank_max(self._policy.order, min(known), self.clock.now_ms)
+        shards = [shard for shard in evictable if not highest or ranks.get(shard, 0) <= max(highest, min(known))]
+        led = {shard: victims for shard in shards if (victims := self._victims(shard)) is not None}
+        # The followed shards do not show their leaders' latest evictions, so the led ones must not either.
+        lagging = led if len(led) < len(shards) else {}
+        ahead = {shard: each.freed_since(local[shard].ts, is_for_disk=is_for_disk) for shard, each in lagging.items()}
+        means = {shard: _mean_key_bytes(local[shard].space, is_for_disk) for shard in shards}
+        keys = {shard: (evictable[shard] + ahead.get(shard, 0) // mean, mean) for shard, mean in means.items()}
+        chance = hash((local[shards[0]].ts, 0)) % 1000 / 1000  # the same while the same shares are asked for
+        for shard, share in shares_of(missing + sum(ahead.values()), keys, chance).items():
+            request = EvictRequest(shard, share, local[shard].ts, is_for_disk, highest)
+            if shard in led:
+                self._evict(led[shard], request, min(missing, share - ahead.get(shard, 0)), seconds / len(led))
+            else:
+                self.pressure.ask(request)
 
     def _victims(self, shard: ShardId) -> Victims | None:
         """Those of a shard, if this node may delete its keys now."""
@@ -470,47 +274,64 @@ class Eviction:
         if not (replica.has_lease() or replica.is_leaseless()):
             return None
         replica.announce()
-        victims = self._of_shards.get(shard)
-        if victims is None or victims.participant is not participant:
-            victims = self._of_shards[shard] = Victims(participant)
-        return victims
+        if shard not in self._of_shards or self._of_shards[shard].participant is not participant:
+            self._follow_leaderships()
+        return self._of_shards[shard]
 
-    def _evict_from(self, victims: Victims, policy: Policy, size: int, until: float, is_for_disk: bool = False) -> int:
-        """Returns the bytes that were freed."""
-        version = self.version()
-        now_ms = self.clock.now_ms
-        count, freed, stored = victims.evict(policy, self._samples, now_ms, size, until, is_for_disk=is_for_disk)
-        if count:
-            self.evicted_count += count
-            self._usage.note_eviction(freed, self.version() - version)
-        return stored if is_for_disk else freed
+    def _follow_leaderships(self) -> None:
+        known, self._of_shards = self._of_shards, {}
+        for shard, replica in self.node.shards.replicas.items():
+            if replica.participant is not None:
+                is_same = shard in known and known[shard].participant is replica.participant
+                self._of_shards[shard] = known[shard] if is_same else Victims(replica.participant)
 
-    def _leave_to_leader(self, shard: ShardId, size: int) -> None:
-        self.pressure.want(shard, size)
-        self._expected.append((time.monotonic() + EXPECTED_SECONDS, size))
-        self._expected_bytes += size
-        self._usage.note_eviction(size, 0)
+    def _evict(self, victims: Victims, request: EvictRequest, size: int, seconds: float) -> int:
+        """Returns how many keys have gone."""
+        assert self._policy is not None
+        now_ms, until = self.clock.now_ms, time.perf_counter() + seconds
+        count = victims.evict(
+            self._policy, self._samples, now_ms, size, request.rank_max, until, is_for_disk=request.is_for_disk
+        )
+        self.evicted_count += count
+        return count
 
     def relieve(self, sender: NodeId, request: EvictRequest) -> None:
         """Evicts for a follower, over as many turns as it takes."""
-        victims, policy = self._victims(ShardId(request.shard)), self._policy
-        if victims is None or policy is None or not self.conditions.may_evict():
+        victims = self._victims(ShardId(request.shard))
+        if victims is None or self._policy is None or not self.conditions.may_evict():
             return
-        size = victims.still_wanted(request.bytes_wanted, request.ts, is_for_disk=request.is_for_disk)
-        until = time.perf_counter() + RELIEF_SECONDS
-        if size > 0 and 0 < self._evict_from(victims, policy, size, until, is_for_disk=request.is_for_disk) < size:
+        size = request.bytes_wanted - victims.freed_since(request.ts, is_for_disk=request.is_for_disk)
+        if victims.remembers(request.ts) and self._evict(victims, request, size, RELIEF_SECONDS):
             self._clients.defer(partial(self.relieve, sender, request))
 
     def tick(self) -> None:
-        """Lets go of the shards that are not led here any more."""
-        replicas = self.node.shards.replicas
-        for shard, victims in list(self._of_shards.items()):
-            if shard not in replicas or replicas[shard].participant is not victims.participant:
-                del self._of_shards[shard]
-        self._helps = None
-        self._means.clear()
-        self._limit_queries()
+        """Updates what changes slowly."""
+        self._follow_leaderships()
+        self._limit_commands()
+        if self.limit:
+            self._count_indexes()
+            self._rank_shards()
         if self.disk.capacity:
             self.disk.look()  # the tick may have found space short, and parked writers go on in this turn
         self.pressure.tick()
         self.node.long_values.keep_at_most(self.limit // BUFFER_SHARE if self.limit else UNLIMITED)
+
+    def _rank_shards(self) -> None:
+        """Only a leader knows how its keys are used, so it tells the other nodes."""
+        shards, policy, version = self.node.shards, self._policy, self.version()
+        if policy is None or policy.order is Order.CHANCE or len(shards.slots.shards) < 2:
+            return
+        if version != self._version_ranked:
+            self._version_ranked, rng, now_ms = version, self.node.rng, self.clock.now_ms
+            led = {int(shard): each.participant.space for shard, each in self._of_shards.items()}
+            found = {shard: typical_rank(space, policy, rng, now_ms) for shard, space in led.items()}
+            ranks = [(shard, rank) for shard, rank in found.items() if rank is not None]
+            self.pressure.set_ranks(ranks, is_announced=self.node.levels.active >= EVICTION_RANKS)
+
+
+def _mean_key_bytes(space: Keyspace, is_for_disk: bool) -> int:
+    """About what evicting one key frees, and at least 1."""
+    size, droppable = space.counts()
+    if is_for_disk or not space.config.drops_values:
+        size += droppable + sum(each.cold_bytes for each in space.by_id if is_for_disk)
+    return max(1, size // max(1, sum([each.size for each in space.by_id])))

@@ -1,9 +1,8 @@
 """How much memory the process has allocated.
 
-Redis counts every allocation; CPython doesn't, and the resident size of the process hardly shrinks when keys are
-deleted, so a `maxmemory` measured by it would refuse writes for ever. But the allocators know what is in use: malloc,
-and CPython's own for objects up to 512 bytes. The interpreter and the code, some 50 MB, are no data: what they take
-before anything is loaded is left out, so that a `maxmemory` that was chosen for Redis means about the same here.
+The figure is INFO's `used_memory`, and decides nothing. The resident size hardly shrinks when keys are deleted, but
+the allocators know what is in use: malloc, and CPython's own for objects up to 512 bytes. The interpreter and the code,
+some 50 MB, are left out, so that the figure can be compared with Redis's.
 
 With another allocator in `LD_PRELOAD`, glibc's counters stand still. So the meter tries at its start which counter
 follows an allocation: glibc's, then jemalloc's. If none does, it warns and uses the anonymous resident memory.
@@ -18,14 +17,13 @@ from collections.abc import Callable
 from pathlib import Path
 
 from makoredis.base import console
+from makoredis.server.memory.policy import STARTUP_BYTES as STARTUP_BYTES
 
 PAGE_BYTES = resource.getpagesize()
 BLOCK_BYTES = 78
 """Average size of CPython's small blocks, for a build that does not report their sum."""
 SAVED_SECONDS_MAX = 0.02
 """Unspent time for measuring is saved up to this, so that all is exact as long as there is little to do."""
-STARTUP_BYTES = 1 << 20
-"""What an empty server says it uses: about what an empty redis-server does."""
 PROBE_BLOCKS, PROBE_BLOCK_BYTES = 16, 64 << 10
 """Too large for an allocator's thread cache, and too small to raise glibc's threshold for mmap."""
 PROBE_ATTEMPTS = 3
@@ -124,10 +122,8 @@ class MemoryMeter:
             console.log(
                 "warning",
                 "the memory allocator does not report its use, so used_memory is the resident size, which hardly falls "
-                "when keys are deleted, and maxmemory goes by a sample of the keys; use glibc's allocator or jemalloc",
+                "when keys are deleted; use glibc's allocator or jemalloc",
             )
-        self.sees_frees = self._heap_bytes is not None
-        """Whether `used` falls when memory is freed."""
         self.peak = STARTUP_BYTES
         self.interpreter_bytes = self._allocated()
         self.static_bytes = max(0, anonymous_bytes() - self.interpreter_bytes)
@@ -168,10 +164,6 @@ class TimeShare:
         earned, self._looked_at = (now - self._looked_at) / self._share, now
         self._saved_seconds = min(self._saved_seconds + earned, max(SAVED_SECONDS_MAX, self._last_seconds))
         return self._saved_seconds >= self._last_seconds
-
-    def may_borrow(self) -> bool:
-        """Whether an urgent one may run on time that is still to be saved."""
-        return self._saved_seconds > -SAVED_SECONDS_MAX
 
     def spend(self, seconds: float) -> None:
         self._last_seconds = seconds

@@ -270,8 +270,6 @@ class Prefetch:
             marker, rows = database.stored(key), database.cold
             if not isinstance(marker, Cold) or marker.size < bytes_min or not isinstance(rows, ColdRows):
                 continue
-            if not rows.fits(marker):
-                continue
             if key not in rows.reading:
                 rows.reading.add(key)
                 self._threads.submit(partial(self._read, database, rows, key, marker))

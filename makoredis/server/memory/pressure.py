@@ -2,10 +2,12 @@
 
 * While it may evict, it asks the leaders of the shards that it follows to free their share.
 * While it may not, it names its shards to all peers, and every node refuses commands that add data to those.
+* With several shards, it tells all peers how hot the keys of the shards that it leads are.
 """
 
 from makoredis.base.ids import NodeId, ShardId
-from makoredis.base.levels import CLIENT_MEMORY
+from makoredis.base.levels import CLIENT_MEMORY, EVICTION_RANKS
+from makoredis.base.record import changed
 from makoredis.cluster.net.messages import EvictRequest, FullShards
 from makoredis.cluster.node import Node
 from makoredis.server.state.conditions import Conditions
@@ -20,33 +22,30 @@ class Pressure:
     def __init__(self, node: Node, conditions: Conditions) -> None:
         self._node = node
         self._conditions = conditions
-        self._wanted: dict[ShardId, EvictRequest] = {}
-        self._asked_at = 0.0
+        self.ranks: dict[int, int] = {}
+        """By shard, the rank of the keys that its leader would evict next."""
+        self._asked_at: dict[ShardId, float] = {}
         self._own: list[int] = []
         self._of_peers: dict[NodeId, list[int]] = {}
 
-    def want(self, shard: ShardId, size: int) -> None:
-        """Has a followed shard's leader free so many bytes more."""
-        earlier = self._wanted.get(shard)
-        if earlier is None or earlier.is_for_disk:
-            earlier = EvictRequest(shard, 0, self._node.shards.snapshot.local[shard].complete_to)
-        self._wanted[shard] = EvictRequest(shard, earlier.bytes_wanted + size, earlier.ts)
+    def ask(self, request: EvictRequest) -> None:
+        """Has a followed shard's leader evict, unless it was asked a moment ago."""
+        shards, shard, level = self._node.shards, ShardId(request.shard), self._node.levels.active
+        leader, _ = shards.leaders.of(shard)
+        if leader in (0, shards.node) or (request.is_for_disk and level < CLIENT_MEMORY):
+            return
+        if shards.turn_began >= self._asked_at.get(shard, 0.0) + ASK_SECONDS:
+            self._asked_at[shard] = shards.turn_began
+            shards.send(NodeId(leader), request if level >= EVICTION_RANKS else changed(request, rank_max=0))
 
-    def want_disk_space(self, shard: ShardId, size: int) -> None:
-        """The same for rows. The size is all that is wanted, so the request may be repeated."""
-        if self._node.levels.active >= CLIENT_MEMORY and shard not in self._wanted:
-            self._wanted[shard] = EvictRequest(shard, size, self._node.shards.snapshot.local[shard].ts, True)
+    def set_ranks(self, ranks: list[tuple[int, int]], *, is_announced: bool) -> None:
+        """Takes the `typical_rank` of each shard that is led here."""
+        self.ranks.update(ranks)
+        for peer in self._node.shards.peers() if is_announced and ranks else ():
+            self._node.shards.send(peer, FullShards(self._own, ranks))
 
-    def ask(self) -> None:
-        """Sends the requests that are due."""
-        shards = self._node.shards
-        if self._wanted and shards.turn_began >= self._asked_at + ASK_SECONDS:
-            self._asked_at = shards.turn_began
-            for shard, request in self._wanted.items():
-                leader, _ = shards.leaders.of(shard)
-                if leader not in (0, shards.node):
-                    shards.send(NodeId(leader), request)
-            self._wanted.clear()
+    def forget_ranks(self) -> None:
+        self.ranks.clear()
 
     def set_full(self, is_full: bool) -> None:
         """Whether this node is above its limit and has nothing to evict, so that it refuses writes that add data."""
@@ -87,5 +86,7 @@ class Pressure:
         self._node.shards.send(peer, FullShards(self._own))
 
     def peer_message(self, sender: NodeId, message: FullShards) -> None:
-        self._of_peers[sender] = message.shards
-        self._refresh()
+        self.ranks.update(message.ranks)
+        if self._of_peers.get(sender, []) != message.shards:
+            self._of_peers[sender] = message.shards
+            self._refresh()

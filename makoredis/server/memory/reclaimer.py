@@ -15,7 +15,6 @@ any, so it then begins only if that space is there, or the ballast provides it.
 """
 
 import errno
-import time
 from collections import deque
 from collections.abc import Callable, Iterator
 from threading import Thread
@@ -44,9 +43,7 @@ BUSY_COMMANDS = 1000
 RATE_LOOKS = 3
 """The present load is the highest rate of so many looks."""
 SETTLING_LOOKS = 5
-"""The data is measured for so many looks after a change: deleted values stay until every shard has passed them."""
-MEASURING_SHARE = 500
-"""While the data changes, one part in so many of the time is spent on measuring it at most."""
+"""After so many looks without a change, the free pages of the heap are released."""
 MAPPED_BYTES_MAX = 32 << 20
 FREE_PAGES_SHARE = 16
 """Above `maxmemory`, free pages are released whenever the process has grown by 1/N of it."""
@@ -75,7 +72,7 @@ class Reclaimer:
         self.eviction = eviction
         self.rates = rates
         self.collect_garbage: Callable[[], None] = nothing
-        """Set by whoever owns the process. It is called only under a memory limit, where garbage counts as keys."""
+        """Set by whoever owns the process. It is called only under a memory limit."""
         self._states: set[int] = set()
         """The identities of the shards' states at the last look."""
         self._is_garbage_due = False
@@ -99,7 +96,6 @@ class Reclaimer:
         self._written_bytes = 0
         self._version = -1
         self._quiet_looks = 0
-        self._measure_due = 0.0
         self._yields_until: float | None = None
         """Of the reclaim that is due or under way."""
 
@@ -219,14 +215,12 @@ class Reclaimer:
         self._looked_at, self._written_bytes, self._version = now, written, version
         node.keepers.expire_history(self.clock.wall_us)
         self._look_for_garbage()
+        self.eviction.accounts.release_arguments()
         if not self._may_use_store():
             return
         if self._quiet_looks == SETTLING_LOOKS:
             _start(release_free_pages)  # growing tables and buffers have left a tenth of the heap free
-        if 0 < self._quiet_looks <= SETTLING_LOOKS or (not self._quiet_looks and now >= self._measure_due):
-            self._measure(now)
-        elif not self._quiet_looks and not self._is_requested:
-            return  # the sizes would be compared with data of another time
+        self._count()
         if self._steps is not None:
             return
         share = 0 if self._is_short() else (self._data_bytes + self._cold_bytes) // 2
@@ -248,11 +242,8 @@ class Reclaimer:
             self.collect_garbage()
         self._is_garbage_due, self._states = not self._states <= states, states
 
-    def _measure(self, now: float) -> None:
-        started = time.thread_time()
-        self._data_bytes = max(0, self.eviction.counted_bytes())
-        self._cold_bytes = self.eviction.cold.counts()[2]
-        self._measure_due = now + MEASURING_SHARE * (time.thread_time() - started)
+    def _count(self) -> None:
+        self._data_bytes, self._cold_bytes = self.eviction.counted_bytes(), self.eviction.cold.counts()[2]
 
     def _resident_bytes(self) -> int:
         return resident_bytes() - (mapped_bytes() if self._has_cold else 0)
@@ -280,7 +271,7 @@ class Reclaimer:
             yield from self._compact()
         yield from _run(release_free_pages, *([] if self._has_cold else [self._release_tables]))
         # What was deleted meanwhile may not be freed yet: compare with the larger amount, so that it counts as excess.
-        self._measure(node.now())
+        self._count()
         data_bytes = max(before, self._data_bytes)
         self._memory = _Excess(self._resident_bytes() - data_bytes)
         if compacts and node.store.engine is engine:  # else it has met a full disk, and is still due

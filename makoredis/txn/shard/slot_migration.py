@@ -208,7 +208,7 @@ def _stage(access: Access, step: Stage) -> bytes:
             return LOST
         value, bytes_max = space.database(SLOT_TABLE_DB).get(step.name), UNWRITTEN_STEPS * staging.STEP_BYTES
         assert isinstance(value, paging.Paged)
-        if space.config.cold_values and paging.resident_bytes(value, bytes_max) >= bytes_max:
+        if space.config.cold_values and value.resident_bytes >= bytes_max:
             return BUSY
     try:
         for effect in [*step.effects, StageValue(stamp_key(step.name), encode_value(wire_encode(step.stamp)))]:

@@ -19,6 +19,7 @@ from makoredis.cluster.state.log_retention import Hold
 from makoredis.server.config.config import Config
 from makoredis.server.config.parameters import Hooks
 from makoredis.server.server import Server
+from tests.recount import check_counts
 from tests.sim.cluster.disk import SimulatedDisk
 from tests.sim.cluster.sockets import READABLE, Idle, PeerSocket
 from tests.sim.cluster.system import System
@@ -113,6 +114,8 @@ class Process:
         """The simulation is over."""
         if self.is_up:
             System.current, self.is_up = self, False
+            for space in self.node.spaces() if self.error is None else ():
+                check_counts(space)
             self._release()
         shutil.rmtree(self.folder)
 

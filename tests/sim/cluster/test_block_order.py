@@ -184,7 +184,7 @@ def test_an_eviction_is_logged_in_its_turn() -> None:
     world.run(20)
     server, log = world.node(node).server, world.leader().group().core.state.log
     before, eviction = log.last_index, server.eviction
-    world.node(node).deliver(lambda: eviction._evict_from(eviction._victims(1), eviction._policy, 1, 0.0))
+    world.node(node).deliver(lambda: eviction._divide({1: 1}, 1, 0.0, is_for_disk=False))
     world.run(3)
     assert eviction.evicted_count == 1 and log.last_index == before + 1
 

@@ -3,16 +3,18 @@
 from functools import partial
 from typing import Any
 
-from makoredis.data.eviction import footprint
-from makoredis.server.memory.eviction import NOISE_BYTES
-from makoredis.server.memory.victims import KEY_TABLES_BYTES, replaced_bytes
+import pytest
+
+from makoredis.server.memory.policy import STARTUP_BYTES
 from tests.sim.cluster.spread import SpreadWorld
 from tests.sim.cluster.world import World, in_turn
 
 VALUE = "x" * 50_000
-KEY_BYTES = footprint(b"{0}:00", VALUE.encode()) + KEY_TABLES_BYTES
-KEYS_MAX = 40 + NOISE_BYTES // KEY_BYTES
-"""With a limit of 40: a reading that differs by less than the noise is ignored."""
+KEY_BYTES = len(VALUE) + 200
+
+
+def room_for(keys: float) -> int:
+    return STARTUP_BYTES + int(keys * KEY_BYTES)
 
 
 def key_count(process: Any) -> int:
@@ -20,22 +22,12 @@ def key_count(process: Any) -> int:
 
 
 def placed() -> World:
-    world = World(size=5, shards=3, replication_factor=3, labels=in_turn(5, zone="abcde"))
-    for process in world.up():
-        process.server.memory.used = partial(heap_bytes, process)
-    return world
-
-
-def heap_bytes(process: Any) -> int:
-    """The keys, and what a leader has deleted while that can be rolled back."""
-    led = [each.participant for each in process.node.shards.replicas.values() if each.participant is not None]
-    buffers = process.server.eviction.accounts.buffers()
-    return key_count(process) * KEY_BYTES + sum(map(replaced_bytes, led)) + buffers.total()
+    return World(size=5, shards=3, replication_factor=3, labels=in_turn(5, zone="abcde"))
 
 
 def limit(world: World, process: Any, keys: float) -> None:
     """As in that node's file."""
-    process.deliver(lambda: process.server.set_parameters([("maxmemory", str(int(keys * KEY_BYTES)))]))
+    process.deliver(lambda: process.server.set_parameters([("maxmemory", str(room_for(keys)))]))
     world.run(500)
 
 
@@ -56,41 +48,48 @@ def test_a_full_follower_gets_relief_from_the_leader() -> None:
     leader, followers = world.leader(1), [each for each in world.holders(1) if each is not world.leader(1)]
     fill(world, 1, 60)
     for follower in followers:
-        follower.deliver(lambda p=follower: p.server.set_parameters([("maxmemory", str(40 * KEY_BYTES))]))
+        follower.deliver(lambda p=follower: p.server.set_parameters([("maxmemory", str(room_for(40)))]))
     world.run(3000)
-    assert 37 <= world.ask(1, "DBSIZE") <= KEYS_MAX, "what two followers want is evicted once"
+    assert 39 <= world.ask(1, "DBSIZE") <= 40, "what two followers want is evicted once"
     fill(world, 1, 80)
     world.run(1000)
-    assert 35 <= world.ask(1, "DBSIZE") <= KEYS_MAX
+    assert 39 <= world.ask(1, "DBSIZE") <= 40
     assert [each.id for each in world.up() if each.server.eviction.evicted_count] == [leader.id]
 
 
 def test_one_limit_keeps_every_node_within_it() -> None:
     world = placed()
-    assert world.ask(1, f"CONFIG SET maxmemory-policy allkeys-random maxmemory {40 * KEY_BYTES}") == "OK"
+    assert world.ask(1, f"CONFIG SET maxmemory-policy allkeys-random maxmemory {room_for(40)}") == "OK"
     for shard in (1, 2, 3):
         fill(world, shard, 50)
     world.run(2000)
-    assert 30 <= max(map(key_count, world.up())) <= KEYS_MAX
+    assert 36 <= max(map(key_count, world.up())) <= 40
 
 
 def test_a_shard_of_small_keys_gives_up_no_larger_part_than_the_others() -> None:
     world = SpreadWorld()
-    for process in world.up():
-        process.server.memory.used = partial(large_bytes, process)
     counters = [f"{tag_of(world, 2)}:{number}" for number in range(50)]
     world.ask(1, *[f"INCR {key}" for key in counters])
-    assert world.ask(1, f"CONFIG SET maxmemory-policy allkeys-lru maxmemory {40 * KEY_BYTES}") == "OK"
-    for _ in range(2):
-        fill(world, 1, 55)
-        world.run(500)
+    assert world.ask(1, f"CONFIG SET maxmemory-policy allkeys-random maxmemory {room_for(40)}") == "OK"
+    fill(world, 1, 80)
+    world.run(500)
     left = world.ask(1, ["EXISTS", *counters])
-    assert world.ask(1, "DBSIZE") - left <= KEYS_MAX and 5 <= left < 50, "the other shard has turned over twice"
+    assert 38 <= world.ask(1, "DBSIZE") - left <= 40 and 8 <= left < 35, "the other shard has turned over once"
 
 
-def large_bytes(process: Any) -> int:
-    """The keys of shard 2 take next to nothing."""
-    return heap_bytes(process) - process.node.shards.snapshot.local[2].space.by_id[0].size * KEY_BYTES
+@pytest.mark.parametrize("policy", ["allkeys-lru", "allkeys-lfu", "volatile-ttl"])
+@pytest.mark.parametrize("spread", [True, False], ids=["three leaders", "one node"])
+def test_hot_keys_stay_while_another_shard_has_idle_ones(policy: str, spread: bool) -> None:
+    world = SpreadWorld() if spread else World(size=1, shards=3)
+    hot, tag = [f"hot:{number}" for number in range(30)], tag_of(world, 1)
+    assert world.ask(1, f"CONFIG SET maxmemory-policy {policy} maxmemory {room_for(30)}") == "OK"
+    world.ask(1, *[f"SET {key} {VALUE[:20_000]} EX 100000" for key in hot])
+    world.ask(1, *[["TOUCH", *hot]] * 60)
+    world.run(200)
+    for number in range(70):
+        assert world.ask(1, ["TOUCH", *hot], f"SET {tag}:{number} {VALUE} EX 1000") == "OK"
+    world.run(500)
+    assert world.ask(1, ["EXISTS", *hot]) == len(hot) and 15 <= world.ask(1, "DBSIZE") - len(hot) <= 18
 
 
 def check_scripts(ask, full, free) -> None:

@@ -35,6 +35,7 @@ def cold_start(monkeypatch):
 
     monkeypatch.setattr(plain, "load_replica", load)
     monkeypatch.setattr("makoredis.cluster.state.loading.VALUE_BYTES_MIN", 0)
+    monkeypatch.setattr(sizes, "VALUE_BYTES_MIN", 0)
     monkeypatch.setattr(sizes, "LARGE_LENGTH", 4)
 
 
@@ -43,7 +44,7 @@ class World(plain.World):
         for database in self.local.space.by_id:
             for key in self.checkpointer.droppable(database, list(keys_of(database))):
                 value = database.stored(key)
-                if not isinstance(value, Cold) and (marker := cold.marker_for(value, 0)):
+                if not isinstance(value, Cold) and (marker := cold.marker_for(value, is_eager=True)):
                     database.put_cold(key, marker)
 
     def save_and_drop(self):

@@ -5,7 +5,7 @@ from random import Random
 
 import pytest
 
-from makoredis.base.errors import Unreadable
+from makoredis.base.errors import TooLarge, Unreadable
 from makoredis.base.levels import COLD_PARTS
 from makoredis.cluster.jobs import Slice
 from makoredis.cluster.state import page_store, row_capture
@@ -13,7 +13,7 @@ from makoredis.cluster.state.checkpointer import ShardCheckpointer
 from makoredis.cluster.state.cold_rows import ColdReads, attach
 from makoredis.cluster.state.loading import load_replica
 from makoredis.cluster.state.page_store import PageStore
-from makoredis.data import cold, parts
+from makoredis.data import parts
 from makoredis.data.access import Access
 from makoredis.data.config import DataConfig
 from makoredis.data.encoding import encode_value
@@ -259,13 +259,12 @@ def test_the_earlier_level_writes_none_of_it_and_its_rows_are_read_later(monkeyp
     assert world.rows(b"q")
 
 
-def test_a_value_that_does_not_fit_is_refused_without_a_read():
+def test_a_value_that_does_not_fit_is_read_and_shrinks():
     world = World()
     world.do("SADD k " + " ".join(f"{number:040}" for number in range(3000)))
-    memory_bytes = cold.memory_bytes(world.local.space.by_id[0].get(b"k"))
     world.settle()
     world.start()
-    world.reads.value_bytes_max = memory_bytes // 2
-    with pytest.raises(Unreadable, match="raise maxmemory"):
+    world.reads.value_bytes_max = world.local.space.config.value_bytes_max = 10_000
+    assert world.cold_count() == 1 and world.call("SCARD k") == 3000 and world.call(f"SREM k {0:040}") == 1
+    with pytest.raises(TooLarge, match="raise maxmemory"):
         world.call("SADD k x")
-    assert world.reads.count == 0 and world.call("DUMP k") and world.cold_count() == 1 and world.call("DEL k") == 1

@@ -18,6 +18,7 @@ from makoredis.data.effects import decode_effects
 from makoredis.data.encoding import decode_value, encode_value
 from makoredis.data.keyspace import Keyspace
 from makoredis.data.values import Document, Hash, List, Set, TimeSeries
+from tests.recount import check_counts
 
 COMMANDS = load()
 
@@ -194,6 +195,7 @@ def _check(requests: list[list[bytes]]) -> None:
         for effect in decode_effects(wire_encode(access.effects)):
             effect.apply(replica)
         assert _state(replica) == _state(space)
+        check_counts(space)
     database = space.databases[0]
     for key in list(database.keys()):
         value = database.get(key)
@@ -202,6 +204,7 @@ def _check(requests: list[list[bytes]]) -> None:
     for before, access in reversed(history):
         access.rollback()
         assert _state(space) == before
+        check_counts(space)
 
 
 run_quickly = settings(max_examples=40, deadline=None, suppress_health_check=[HealthCheck.too_slow])

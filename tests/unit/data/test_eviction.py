@@ -8,10 +8,9 @@ import pytest
 
 from makoredis.data.access import Access
 from makoredis.data.effects import Delete, FlushDatabase
-from makoredis.data.eviction import POLICIES, Chooser, footprint
+from makoredis.data.eviction import POLICIES, Chooser
 from makoredis.data.keyspace import TOUCHED_MAX, Database, Keyspace
 from makoredis.data.uses import UseCounts
-from makoredis.data.values import Hash, List, Set, SortedSet
 
 SAMPLES = 5
 DAY_MS = 86_400_000
@@ -167,17 +166,30 @@ def test_counters_outlast_a_generation() -> None:
     assert database.use_count(b"key:0", 0) >= 200
 
 
-@pytest.mark.parametrize(
-    ("value", "low", "high"),
-    [
-        (b"x", 90, 200),
-        (bytearray(100_000), 100_000, 101_000),
-        (List([b"x" * 50] * 1000), 60_000, 200_000),
-        (Hash({b"%d" % number: b"x" for number in range(1000)}), 150_000, 400_000),
-        (Set(b"%d" % number for number in range(1000)), 75_000, 300_000),
-        (SortedSet({b"%d" % number: 1.0 for number in range(1000)}), 75_000, 400_000),
-    ],
-    ids=["string", "large", "list", "hash", "set", "sorted set"],
-)
-def test_footprint(value: bytes | bytearray | List | Hash | Set | SortedSet, low: int, high: int) -> None:
-    assert low < footprint(b"key", value) < high
+def test_hot_keys_outlast_a_scan_of_any_length() -> None:
+    space = keyspace(100)
+    database = space.by_id[0]
+    database.count_uses(Random(1))
+    for number in range(2000):
+        database.note_use_now(b"key:%d" % (number % 100), 1)
+    for number in range(3 * TOUCHED_MAX):
+        database.put(b"scan:%d" % number, b"x")
+        database.note_use_now(b"scan:%d" % number, 2)
+    assert not database.known_use(b"key:0"), "its generation is gone"
+    assert min(database.use_count(b"key:%d" % number, 2) for number in range(100)) > database.use_count(b"scan:0", 2)
+
+
+@pytest.mark.parametrize("policy", ["allkeys-lru", "allkeys-lfu", "allkeys-random"])
+@pytest.mark.parametrize("hot_database", [0, 1])
+def test_keys_without_a_tag_are_no_likelier_to_go(policy: str, hot_database: int) -> None:
+    space = Keyspace()
+    for database in space.by_id:
+        database.count_uses(Random(1))
+    for number in range(6000):
+        space.by_id[0].put(b"{idle}:%d" % number, b"x")
+        space.by_id[0].note_use_now(b"{idle}:%d" % number, 1)
+    for number in range(1000):
+        space.by_id[hot_database].put(b"hot:%d" % (number % 200), b"x")
+        space.by_id[hot_database].note_use_now(b"hot:%d" % (number % 200), 2)
+    hot_count = sum(key.startswith(b"hot") for key in evict(space, policy, 3100, now_ms=3))
+    assert 75 < hot_count < 125 if policy == "allkeys-random" else hot_count == 0

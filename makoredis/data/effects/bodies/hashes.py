@@ -17,7 +17,7 @@ A larger one is a hash table for Redis, without any order that lasts."""
 
 
 def _hash_at(space: Keyspace, db: int, key: bytes) -> Hash:
-    value = space.by_id[db].get(key)
+    value = space.by_id[db].edit(key)
     assert isinstance(value, Hash)
     return value
 
@@ -25,7 +25,7 @@ def _hash_at(space: Keyspace, db: int, key: bytes) -> Hash:
 @applies(HashSet)
 def hash_set(effect: HashSet, space: Keyspace) -> Undo:
     database = space.by_id[effect.db]
-    value = database.get(effect.key)
+    value = database.edit(effect.key)
     pairs = effect.pairs
     if value is None:
         value = Hash()
@@ -53,7 +53,7 @@ def hash_set_change(effect: HashSet, value: Hash, config: DataConfig) -> Undo:
 @applies(HashDelete)
 def hash_delete(effect: HashDelete, space: Keyspace) -> Undo:
     database = space.by_id[effect.db]
-    value = database.get(effect.key)
+    value = database.edit(effect.key)
     assert isinstance(value, Hash)
     if len(effect.fields) == len(value):
         return remove_key(database, effect.key)
@@ -72,7 +72,7 @@ def hash_delete(effect: HashDelete, space: Keyspace) -> Undo:
 @applies(HashExpire)
 def hash_expire(effect: HashExpire, space: Keyspace) -> Undo:
     database = space.by_id[effect.db]
-    value = database.get(effect.key)
+    value = database.edit(effect.key)
     assert isinstance(value, Hash)
     deadline = effect.deadline_ms
     old = [(field, value.set_deadline(field, deadline)) for field in effect.fields]

@@ -10,7 +10,7 @@ from makoredis.data.values.list import Block
 
 
 def _list_at(space: Keyspace, db: int, key: bytes) -> List:
-    value = space.by_id[db].get(key)
+    value = space.by_id[db].edit(key)
     assert isinstance(value, List)
     return value
 
@@ -18,11 +18,11 @@ def _list_at(space: Keyspace, db: int, key: bytes) -> List:
 @applies(ListPush)
 def list_push(effect: ListPush, space: Keyspace) -> Undo:
     database = space.by_id[effect.db]
-    value = database.get(effect.key)
+    value = database.edit(effect.key)
     if value is None:
         value = List()
-        database.put(effect.key, value)
         value.push(effect.left, effect.elements, space.config)
+        database.put(effect.key, value)
         return Forget(effect.db, effect.key)
     assert isinstance(value, List)
     return list_push_change(effect, value, space.config)
@@ -38,7 +38,7 @@ def list_push_change(effect: ListPush, value: List, config: DataConfig) -> Undo:
 @applies(ListPop)
 def list_pop(effect: ListPop, space: Keyspace) -> Undo:
     database = space.by_id[effect.db]
-    value = database.get(effect.key)
+    value = database.edit(effect.key)
     assert isinstance(value, List)
     if effect.count == value.length:
         return remove_key(database, effect.key)

@@ -11,7 +11,7 @@ from makoredis.data.values import Set
 @applies(SetAdd)
 def set_add(effect: SetAdd, space: Keyspace) -> Undo:
     database = space.by_id[effect.db]
-    value = database.get(effect.key)
+    value = database.edit(effect.key)
     if value is None:
         value = Set(effect.members)
         value.convert(effect.members, space.config)
@@ -33,7 +33,7 @@ def set_add_change(effect: SetAdd, value: Set, config: DataConfig) -> Undo:
 @applies(SetRemove)
 def set_remove(effect: SetRemove, space: Keyspace) -> Undo:
     database = space.by_id[effect.db]
-    value = database.get(effect.key)
+    value = database.edit(effect.key)
     assert isinstance(value, Set)
     if len(effect.members) == len(value.members):
         return remove_key(database, effect.key)
@@ -51,7 +51,7 @@ class _TakeOut:
         self.members = members
 
     def apply(self, space: Keyspace) -> None:
-        value = space.by_id[self.db].get(self.key)
+        value = space.by_id[self.db].edit(self.key)
         assert isinstance(value, Set)
         for member in reversed(self.members):
             value.discard(member)
@@ -67,7 +67,7 @@ class _PutBackMembers:
         self.places = places
 
     def apply(self, space: Keyspace) -> None:
-        value = space.by_id[self.db].get(self.key)
+        value = space.by_id[self.db].edit(self.key)
         assert isinstance(value, Set)
         for member, at in zip(reversed(self.members), reversed(self.places)):
             value.put_back(member, at)

@@ -13,7 +13,7 @@ from makoredis.data.values import SortedSet
 @applies(SortedSetPut)
 def sorted_set_put(effect: SortedSetPut, space: Keyspace) -> Undo:
     database = space.by_id[effect.db]
-    value = database.get(effect.key)
+    value = database.edit(effect.key)
     if value is None:
         value = SortedSet(dict(effect.members))
         value.settle_encoding(space.config)
@@ -38,7 +38,7 @@ def sorted_set_put_change(effect: SortedSetPut, value: SortedSet, config: DataCo
 @applies(SortedSetRemove)
 def sorted_set_remove(effect: SortedSetRemove, space: Keyspace) -> Undo:
     database = space.by_id[effect.db]
-    value = database.get(effect.key)
+    value = database.edit(effect.key)
     assert isinstance(value, SortedSet)
     if len(effect.members) == len(value):
         return remove_key(database, effect.key)
@@ -50,7 +50,7 @@ def sorted_set_remove(effect: SortedSetRemove, space: Keyspace) -> Undo:
 @applies(SortedSetRemoveRange)
 def sorted_set_remove_range(effect: SortedSetRemoveRange, space: Keyspace) -> Undo:
     database = space.by_id[effect.db]
-    value = database.get(effect.key)
+    value = database.edit(effect.key)
     assert isinstance(value, SortedSet)
     if effect.stop - effect.start == len(value):
         return remove_key(database, effect.key)
@@ -68,7 +68,7 @@ class _RestoreScores:
         self.was_listpack = was_listpack
 
     def apply(self, space: Keyspace) -> None:
-        value = space.by_id[self.db].get(self.key)
+        value = space.by_id[self.db].edit(self.key)
         assert isinstance(value, SortedSet)
         for member, score in reversed(self.scores):
             if score is None:

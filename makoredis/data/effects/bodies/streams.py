@@ -23,7 +23,7 @@ from makoredis.data.values.stream_node import Index, Node
 
 
 def _stream_at(space: Keyspace, db: int, key: bytes) -> Stream:
-    value = space.by_id[db].get(key)
+    value = space.by_id[db].edit(key)
     assert isinstance(value, Stream)
     return value
 
@@ -35,11 +35,12 @@ def _group_at(space: Keyspace, db: int, key: bytes, group: bytes) -> Group:
 @applies(StreamAdd)
 def stream_add(effect: StreamAdd, space: Keyspace) -> Undo:
     database = space.by_id[effect.db]
-    stream = database.get(effect.key)
+    stream = database.edit(effect.key)
     config = space.config
     if stream is None:
         stream = Stream()
         database.put(effect.key, stream)
+        database.will_change(stream)
         undo: Undo = Forget(effect.db, effect.key)
     else:
         assert isinstance(stream, Stream)
@@ -70,7 +71,9 @@ class _Unappend:
         if node.count == 1 and not node.deleted:
             stream.drop_node(node)
         else:
+            before = node.memory_bytes()
             stream.edit(node).unappend(self.node_last_id, self.node_body_bytes)
+            stream.resident_bytes += node.memory_bytes() - before
             stream.length -= 1
         stream.last_id = self.last_id
         stream.entries_added -= 1
@@ -89,8 +92,7 @@ def stream_trim(effect: StreamTrim, space: Keyspace) -> Undo:
             break
         else:
             stream.open(run.key)
-    dropped = nodes[:whole]
-    del nodes[:whole]
+    dropped = stream.replace(0, whole, []) if whole else []
     stream.length -= effect.count
     cut = stream.edit(stream.open(nodes[0].key)).remove(0, left) if left else None
     return _PutBackOldest(effect.db, effect.key, dropped, cut)
@@ -110,7 +112,7 @@ class _PutBackOldest:
         if self.cut is not None:
             stream.edit(stream.open(stream.nodes[0].key)).put_back(0, self.cut)
             stream.length += len(self.cut[0])
-        stream.nodes[:0] = self.nodes
+        stream.replace(0, 0, self.nodes)
         stream.length += sum([node.count for node in self.nodes])
 
 
@@ -158,7 +160,7 @@ class _PutBackEntries:
 @applies(StreamPutInfo)
 def stream_put_info(effect: StreamPutInfo, space: Keyspace) -> Undo:
     database = space.by_id[effect.db]
-    stream = database.get(effect.key)
+    stream = database.edit(effect.key)
     if stream is None:
         stream = Stream()
         database.put(effect.key, stream)

@@ -28,7 +28,7 @@ def set_string(effect: SetString, space: Keyspace) -> Undo:
 @applies(SetRange)
 def set_range(effect: SetRange, space: Keyspace) -> Undo:
     database = space.by_id[effect.db]
-    old = database.get(effect.key)
+    old = database.edit(effect.key)
     end = effect.offset + len(effect.data)
     if old is None:
         space.begins_long(end // BYTES_PER_ELEMENT)
@@ -41,6 +41,7 @@ def set_range(effect: SetRange, space: Keyspace) -> Undo:
         space.begins_long(len(old) // BYTES_PER_ELEMENT)
         changed = bytearray(old)
         database.put(effect.key, changed)
+        database.will_change(changed)
         undo: Undo = PutBack(effect.db, effect.key, old, database.expires.get(effect.key, 0))
     else:
         changed = old
@@ -66,7 +67,7 @@ class _RestoreRange:
         self.length = length
 
     def apply(self, space: Keyspace) -> None:
-        value = space.by_id[self.db].get(self.key)
+        value = space.by_id[self.db].edit(self.key)
         assert isinstance(value, bytearray)
         value[self.offset : self.offset + len(self.data)] = self.data
         del value[self.length :]
@@ -75,7 +76,7 @@ class _RestoreRange:
 @applies(SpliceString)
 def splice_string(effect: SpliceString, space: Keyspace) -> Undo:
     database = space.by_id[effect.db]
-    old = database.get(effect.key)
+    old = database.edit(effect.key)
     assert isinstance(old, bytes | bytearray)
     end = effect.offset + effect.removed
     if isinstance(old, bytes):

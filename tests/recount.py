@@ -1,0 +1,43 @@
+"""Counts a keyspace's memory from its elements, to check the counts that effects keep."""
+
+from makoredis.data.keyspace import Cold, Database
+from makoredis.data.values import Document, Hash, List, Set, SortedSet, Stream
+from makoredis.data.values.document import measure
+from makoredis.data.values.list import block_bytes
+from makoredis.data.values.stream import runs_bytes
+from makoredis.data.values.suggestions import Suggestions
+from makoredis.data.values.vector_set import VectorSet
+
+
+def check_value(value):
+    if isinstance(value, Hash):
+        assert value.payload_bytes == sum(map(len, value.flat()))
+    elif isinstance(value, Set | SortedSet):
+        assert value.payload_bytes == sum(map(len, value))
+    elif isinstance(value, List):
+        assert value.resident_bytes == sum(map(block_bytes, value.blocks))
+    elif isinstance(value, Stream):
+        assert value.resident_bytes == runs_bytes(value.nodes)
+    elif isinstance(value, Document):
+        assert (value.text_bytes, value.tree_bytes) == measure(value.root)
+    elif isinstance(value, Suggestions):
+        assert value.payload_bytes == sum(2 * len(text) + len(entry[1]) for text, entry in value.entries.items())
+    elif isinstance(value, VectorSet):
+        assert value.payload_bytes == sum(map(len, [*value.names, *value.attributes.values()]))
+
+
+def check_counts(space):
+    """Every database counts what a new one with the same keys would."""
+    for database in space.by_id:
+        if not database.size:
+            assert database.counts() == (0, 0)
+            continue
+        fresh = Database(database.id)
+        fresh.touched = database.touched
+        for key in database.keys():  # noqa: SIM118
+            value = database.stored(key)
+            check_value(value)
+            (fresh.put_cold if isinstance(value, Cold) else fresh.put)(key, value)
+            fresh.set_deadline(key, database.expires.get(key))
+        fresh._index_bytes, fresh._indexed_size = database._index_bytes, database._indexed_size
+        assert database.counts() == fresh.counts(), "the memory count differs from a recount"
