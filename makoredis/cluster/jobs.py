@@ -89,6 +89,7 @@ class Jobs:
         self.seconds: dict[str, float] = {}
         """By name, the time that jobs have had since the start."""
         self._longest: dict[str, float] = {}
+        self._ratio = RATIO_MIN
         self._paused_until = 0.0
         self._quiet_slices = 0
 
@@ -118,7 +119,7 @@ class Jobs:
             turn_seconds: the length of the turn before this slice.
         """
         weight = (1 + min(DEBT_MAX, max([0.0, *(job.debt() for job in self.ready)]))) ** 2
-        ratio = RATIO_MIN * weight
+        ratio = self._ratio = RATIO_MIN * weight
         self._quiet_slices = 0 if has_input else self._quiet_slices + 1
         began = now = time.monotonic()
         self.slice.until = began + min(SLICE_SECONDS_MAX, max(SLICE_SECONDS, ratio * turn_seconds))
@@ -133,6 +134,10 @@ class Jobs:
                 break
         self.slice.until = self.slice.writes_max = inf
         self._paused_until = now + min(SLICE_SECONDS_MAX, now - began) / ratio - turn_seconds
+
+    def charge(self, seconds: float) -> None:
+        """Counts the end of a slice's turn, which writes and sends what the jobs have done, towards their share."""
+        self._paused_until += seconds + min(SLICE_SECONDS_MAX, seconds) / self._ratio
 
     def _run(self, job: Job) -> bool:
         """Runs a job until it waits or ends. Returns True if the slice was over before that."""

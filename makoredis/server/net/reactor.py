@@ -202,7 +202,9 @@ class Reactor:
         if len(self._ready_jobs) > 0 and not self._pause_seconds():
             self.stages.begin_turn()
             self.run_slice()
+            ended: float = _monotonic()
             self._end_turn()
+            self._jobs.charge(_monotonic() - ended)
         return True
 
     def _pause_seconds(self) -> float:

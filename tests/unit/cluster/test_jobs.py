@@ -40,6 +40,15 @@ def test_the_share_grows_with_the_debt_however_long_turns_are(clock, turn_second
     assert share_beside_clients(clock, jobs, turn_seconds) == pytest.approx(share, rel=0.25)
 
 
+def test_what_the_end_of_their_turn_takes_lengthens_the_pause(clock):
+    jobs = Jobs()
+    jobs.start("expiry", busy(clock))
+    jobs.run_slice()
+    clock.now += 0.001
+    jobs.charge(0.001)
+    assert jobs.pause_seconds() == pytest.approx(4 * (SLICE_SECONDS + 0.001), rel=0.05)
+
+
 def test_many_jobs_divide_one_share_and_one_slice(clock):
     jobs = Jobs()
     for name in "abcd":
