@@ -232,7 +232,6 @@ class Server(Stages):
     def _build_background(self, config: Config, node: Node) -> None:
         clock, conditions, clients = self.clock, self.conditions, self.clients
         self.causes = Causes(node, self.latency, self.scheduler.contention, self.reactor.turns)
-        self.census = Census(node, clients, self.waiting)
         self.switches = Switches(node, self.pubsub)
         self.expiry = ActiveExpiry(node, self.clock, self.stats, self.conditions, self.latency)
         self.indexing = Indexing(node, self.clock)
@@ -241,6 +240,7 @@ class Server(Stages):
         self.eviction = Eviction(
             node, config, clock, self.timer, conditions, self.latency, self.memory, clients, accounts
         )
+        self.census = Census(node, clients, self.waiting, self.eviction, self.scripting.engine.interpreter)
         self.prefetch = Prefetch(node, conditions, self.router, self.reactor)
         self.backups = Backups(node, config, clock, self.stats, clients, self.settings.local)
         self.reclaimer = Reclaimer(node, clock, self.eviction, self.rates)

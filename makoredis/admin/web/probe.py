@@ -162,7 +162,7 @@ def node_state(server: Server, memory_bytes: int, watermark_lag_us: int, vitals:
         refused_clocks=sorted(node.clocks.ahead),
         shards=[_shard_state(server, shard, core.status()) for shard, core in node.cores().items()],
         cold=_cold_state(server),
-        accounts=server.eviction.recent_accounts() if node.levels.active >= CLIENT_MEMORY else None,
+        accounts=server.census.accounts() if node.levels.active >= CLIENT_MEMORY else None,
         snapshot_lag_us=node.shards.freshness.lag_us(node.now()) if node.levels.active >= INTEREST else None,
         vitals=vitals if node.levels.active >= VITALS else None,
     )

@@ -1,28 +1,73 @@
-"""The figures of INFO that need a pass over all clients.
+"""The figures of INFO that take longer with more clients or data.
 
-Some client libraries send INFO on every new connection, so it must not take longer with each one. With few clients the
-pass runs at once. With more a job repeats it, and INFO has its last result.
+Some client libraries send INFO on every new connection, and monitoring asks all the time. So a job measures these
+figures, and INFO, the metrics and the console have its last results. `INFO memory` and `INFO mako` measure anew.
 """
 
 from collections import deque
-from collections.abc import Iterator
-from dataclasses import dataclass
+from collections.abc import Callable, Iterator
+from dataclasses import asdict, dataclass
+from math import inf
+from time import thread_time
+from typing import Any, Generic, TypeVar
 
 from makoredis.cluster.jobs import WAIT, Steps
 from makoredis.cluster.node import Node
-from makoredis.server.memory.clients import session_bytes
+from makoredis.commands.lua.interpreter import Interpreter
+from makoredis.server.memory.clients import held_bytes, session_bytes
+from makoredis.server.memory.eviction import Eviction
 from makoredis.server.request.waiting import Waiting
 from makoredis.server.sessions.clients import ClientTable
 
 AT_ONCE_MAX = 64
-"""A pass over this many clients takes about a fifth of a millisecond."""
+"""With up to this many clients, their figures are counted for each request."""
+PAUSE_SECONDS_MIN = 1.0
+TIME_SHARE = 500
+"""A measurement is repeated after this multiple of its CPU time, so a large heap is walked less often."""
 CLIENTS_PER_SECOND = 2000
-"""The job pauses for a second after a pass, and longer with more clients than this: it takes under 1 % of the time."""
+"""With more clients than this, the pause between two passes over them grows in proportion."""
+WANTED_SECONDS = 300.0
+"""A measurement is repeated for this long after the last request for it."""
+
+T = TypeVar("T")
+
+
+class Reading(Generic[T]):
+    """A measurement that cannot be divided into steps."""
+
+    def __init__(self, measure: Callable[[], T], now: Callable[[], float]) -> None:
+        self._measure = measure
+        self._now = now
+        self._value: T
+        self._due = self._wanted_until = -inf
+
+    def get(self) -> T:
+        """Returns the last result. Only the first request after a long time measures."""
+        if self._now() > self._wanted_until:
+            self._refresh()
+        self._wanted_until = self._now() + WANTED_SECONDS
+        return self._value
+
+    def forget(self) -> None:
+        """Has the next request measure."""
+        self._wanted_until = -inf
+
+    def keep_current(self) -> None:
+        if self._due <= self._now() <= self._wanted_until:
+            try:
+                self._refresh()
+            except OSError:  # no descriptor is free: the next request measures, and gets the error
+                self.forget()
+
+    def _refresh(self) -> None:
+        started = thread_time()
+        self._value = self._measure()
+        self._due = self._now() + max(PAUSE_SECONDS_MIN, TIME_SHARE * (thread_time() - started))
 
 
 @dataclass(slots=True)
 class ClientFigures:
-    """The result of one pass. Sizes are in bytes."""
+    """The result of one pass over the clients. Sizes are in bytes."""
 
     input_max: int = 0
     output_max: int = 0
@@ -32,33 +77,68 @@ class ClientFigures:
 
 
 class Census:
-    """Counts what this node's clients hold."""
+    """Keeps one node's costly figures current."""
 
-    def __init__(self, node: Node, clients: ClientTable, waiting: Waiting) -> None:
-        self._now = node.now
+    def __init__(
+        self, node: Node, clients: ClientTable, waiting: Waiting, eviction: Eviction, interpreter: Interpreter
+    ) -> None:
+        self._now = now = node.now
         self._sessions = clients.by_id
         self._waiting = waiting
-        self._last = ClientFigures()
+        self._eviction = eviction
+        self._clients = ClientFigures()
+        self._is_exact = False
+        self._uncounted = Reading(lambda: eviction.memory.used() - eviction.counted_bytes(), now)
+        self._buffers = Reading(self._measure_buffers, now)
+        self.script_bytes = Reading(interpreter.memory_bytes, now)
+        self.disk_bytes = Reading(node.store.disk_bytes, now)
+        self._by_section: dict[str, list[Reading[Any]]] = {
+            "memory": [self.script_bytes, self._uncounted, self._buffers],
+            "mako": [self.disk_bytes],
+        }
         node.jobs.start("census", self._steps())
+
+    def forget(self, section: str) -> None:
+        """Has a section of INFO that is requested by its name measured anew."""
+        for reading in self._by_section.get(section, ()):
+            reading.forget()
+        self._is_exact |= section == "memory"
+
+    def used_bytes(self) -> int:
+        """Returns the present count of the data, plus what else the allocator had in use at the last reading."""
+        return self._eviction.counted_bytes() + max(0, self._uncounted.get())
+
+    def accounts(self) -> dict[str, int]:
+        return self._eviction.by_account(self._buffers.get())
+
+    def _measure_buffers(self) -> dict[str, int]:
+        """Only a pass at once finds the messages that many subscribers share."""
+        is_at_once, self._is_exact = self._is_exact or len(self._sessions) <= AT_ONCE_MAX, False
+        client_bytes = held_bytes(self._sessions.values()) if is_at_once else self._clients.memory
+        return asdict(self._eviction.accounts.buffers(client_bytes))
 
     def clients(self) -> ClientFigures:
         if len(self._sessions) <= AT_ONCE_MAX:
-            deque(self._count(), maxlen=0)
-        return self._last
+            deque(self._count_clients(), maxlen=0)
+        return self._clients
 
     def _steps(self) -> Steps:
         due = 0.0
         while True:
             if len(self._sessions) > AT_ONCE_MAX and self._now() >= due:
-                yield from self._count()
-                due = self._now() + max(1.0, len(self._sessions) / CLIENTS_PER_SECOND)
+                yield from self._count_clients()
+                due = self._now() + max(PAUSE_SECONDS_MIN, len(self._sessions) / CLIENTS_PER_SECOND)
+            for readings in self._by_section.values():
+                for reading in readings:
+                    reading.keep_current()
+                    yield None
             yield WAIT
 
-    def _count(self) -> Iterator[None]:
+    def _count_clients(self) -> Iterator[None]:
         figures = ClientFigures(blocking_keys=self._waiting.key_counts())
         for session in list(self._sessions.values()):
             figures.input_max = max(figures.input_max, session.parser.held_bytes)
             figures.output_max = max(figures.output_max, session.output_bytes())
             figures.memory += session_bytes(session)
             yield
-        self._last = figures
+        self._clients = figures

@@ -167,7 +167,7 @@ def mako(server: "Server") -> Lines:
     snapshots = node.keepers.of.values()
     receivers, senders = [each.receiver for each in snapshots], [each.sender for each in snapshots]
     transport = node.transport
-    store_bytes, journal_bytes = node.store.disk_bytes()
+    store_bytes, journal_bytes = server.census.disk_bytes.get()
     table_bytes = node.store.engine.approximate_size(*table_range(b"l")) if node.store.is_open else 0
     return {
         "consensus_role": "leader" if main.is_leader else "follower",

@@ -94,8 +94,8 @@ def _clients(server: "Server") -> Lines:
 
 
 def _memory(server: "Server") -> Lines:
-    accounts, counted = server.eviction.by_account(), server.eviction.counted_bytes()
-    used, resident = max(server.memory.used(), counted), resident_bytes()
+    accounts, counted = server.census.accounts(), server.eviction.counted_bytes()
+    used, resident = server.census.used_bytes(), resident_bytes()
     peak = server.memory.peak = max(server.memory.peak, used)
     dataset = used - STARTUP_BYTES
     total = os.sysconf("SC_PAGE_SIZE") * os.sysconf("SC_PHYS_PAGES")
@@ -167,7 +167,7 @@ def _cold_values(server: "Server") -> Lines:
 def _script_memory(server: "Server") -> Lines:
     """One interpreter runs scripts and functions, and keeps their text too."""
     engine = server.scripting.engine
-    used = engine.interpreter.memory_bytes()
+    used = server.census.script_bytes.get()
     return {
         "used_memory_vm_eval": used,
         "used_memory_lua": used,
@@ -420,6 +420,8 @@ def info_text(server: "Server", names: list[str], session: Session) -> str:
     """The text of INFO for these sections; none = the default ones. Unknown sections are left out."""
     wanted = {section for name in names or ["default"] for section in _GROUPS.get(name, [name])}
     parts = []
+    for name in names:
+        server.census.forget(name)
     for section, (title, lines) in _SECTIONS.items():
         if section in wanted:
             if section == "replication":

@@ -16,7 +16,6 @@ The keyspace counts the first two, and the holders count the others. No account 
 from makoredis.base.record import record
 from makoredis.cluster.node import Node
 from makoredis.commands.lua.interpreter import Interpreter
-from makoredis.server.memory.clients import held_bytes
 from makoredis.server.notify.tracking import TrackingTable
 from makoredis.server.sessions.clients import ClientTable
 
@@ -52,13 +51,14 @@ class MemoryAccounts:
             if len(session.last_command) > 2 and session.blocked is None:
                 session.last_command = session.last_command[:2]
 
-    def buffers(self) -> Buffers:
+    def buffers(self, client_bytes: int) -> Buffers:
+        """Takes what the sessions hold, which the census counts."""
         node = self._node
         tracked = TRACKED_KEY_BYTES * len(self._tracking.keys) + TRACKED_ITEM_BYTES * self._tracking.item_count
         return Buffers(
             log=node.keepers.history_bytes() + self._kept_reply_bytes(),
             storage=node.disk.queued_bytes + (node.store.engine.memory_bytes() if node.store.is_open else 0),
-            clients=held_bytes(self._clients.by_id.values()) + tracked,
+            clients=client_bytes + tracked,
             in_flight=node.long_values.transport_bytes(),
             scripts=self._interpreter.allocated_bytes(),
         )

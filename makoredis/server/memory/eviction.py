@@ -9,7 +9,6 @@ same share may be asked for in every turn, and by every replica, and is freed on
 """
 
 import time
-from dataclasses import asdict
 from functools import partial
 
 from makoredis.base.ids import NodeId, ShardId
@@ -25,7 +24,7 @@ from makoredis.server.memory.accounts import MemoryAccounts
 from makoredis.server.memory.clients import ClientLimit
 from makoredis.server.memory.cold_values import ColdValues
 from makoredis.server.memory.disk_budget import DiskBudget
-from makoredis.server.memory.meter import MemoryMeter, TimeShare
+from makoredis.server.memory.meter import MemoryMeter
 from makoredis.server.memory.policy import (
     LITTLE_SHARE,
     STARTUP_BYTES,
@@ -106,8 +105,6 @@ class Eviction:
         """Of the shards that are led here."""
         self._version_run = self._version_ranked = 0
         """The data's version before the previous turn, and when the shards were last ranked."""
-        self._report_time = TimeShare(500)
-        self._reported: dict[str, int] = {}
         self._goes_on = False
         self._skips_until, self._skips_below_bytes = 0.0, 0
 
@@ -174,20 +171,12 @@ class Eviction:
         for space in self.node.spaces():
             count_indexes(space)
 
-    def by_account(self) -> dict[str, int]:
+    def by_account(self, buffers: dict[str, int]) -> dict[str, int]:
         """The process's memory, by account. The interpreter's is the program itself, which `used_memory` leaves out."""
         self._count_indexes()
         keys, values = self.data_bytes()
         interpreter = self.memory.interpreter_bytes + self.memory.static_bytes - STARTUP_BYTES
-        return {"values": values, "keys": keys, **asdict(self.accounts.buffers()), "interpreter": interpreter}
-
-    def recent_accounts(self) -> dict[str, int]:
-        """The same for health checks and the console, which must not keep a node with many clients busy."""
-        if self._report_time.is_due():
-            started = time.thread_time()
-            self._reported = self.by_account()
-            self._report_time.spend(time.thread_time() - started)
-        return self._reported
+        return {"values": values, "keys": keys, **buffers, "interpreter": interpreter}
 
     # -- before each turn
 

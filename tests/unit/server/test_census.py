@@ -1,0 +1,51 @@
+"""INFO does no work per client, and walks no heap; a job does both."""
+
+import re
+
+from makoredis.server.info import census
+from makoredis.server.info.sections import info_text
+from tests.unit.server.clients import Client
+
+
+def field(server, name, *sections):
+    text = info_text(server, list(sections), next(iter(server.by_id.values())))
+    return int(re.search(rf"^{name}:(\d+)", text, re.MULTILINE)[1])
+
+
+def run_jobs(server):
+    server.node.jobs.wake_all()
+    while server.node.jobs.ready:
+        server.node.jobs.run_slice()
+
+
+def test_info_visits_no_client_when_there_are_many(server, monkeypatch):
+    clients = [Client(server) for _ in range(census.AT_ONCE_MAX + 1)]
+    run_jobs(server)
+    monkeypatch.setattr(census, "session_bytes", None)
+    monkeypatch.setattr(census, "held_bytes", None)
+    assert field(server, "connected_clients") == len(clients)
+    assert field(server, "mem_clients_normal") == field(server, "mem_account_clients") >= 4096 * len(clients)
+
+
+def test_used_memory_follows_the_data_without_a_walk_of_the_heap(server, monkeypatch):
+    client, walks, used = Client(server), [], server.memory.used
+    monkeypatch.setattr(census, "PAUSE_SECONDS_MIN", 1000.0)
+    before = field(server, "used_memory")
+    monkeypatch.setattr(server.memory, "used", lambda: walks.append(1) or used())
+    client.say("SETRANGE key 5000000 x")
+    assert field(server, "used_memory") > before + 5_000_000 and not walks
+    assert field(server, "used_memory", "memory") > before + 4_000_000 and walks
+
+
+def test_a_reading_is_repeated_only_while_it_is_wanted():
+    now, results = [0.0], iter(range(10))
+    reading = census.Reading(lambda: next(results), lambda: now[0])
+    reading.keep_current()
+    assert reading.get() == 0
+    now[0] = 10
+    assert reading.get() == 0
+    reading.keep_current()
+    assert reading.get() == 1
+    now[0] += census.WANTED_SECONDS + 1
+    reading.keep_current()
+    assert reading.get() == 2
