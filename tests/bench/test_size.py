@@ -18,11 +18,12 @@ def test_both_servers_are_filled_killed_and_compared():
     assert re.search(r"^\| restart after kill -9, s +\| +[\d.]+ \| +[\d.]+ ", done.stdout, re.MULTILINE)
 
 
+SINGLE = ("node", "cold")
 TINY = ("--scale", 0.0001, "--seconds", 0.3, *PROGRAM)
 TASKS = ["load", "writes", "restart after kill -9", "backup", "replace a replica", "add a shard", "verify", "restore"]
 
 
-@pytest.mark.parametrize("name", ["replicas", "cold", pytest.param("node", marks=pytest.mark.long)])
+@pytest.mark.parametrize("name", ["replicas", *(pytest.param(name, marks=pytest.mark.long) for name in SINGLE)])
 def test_a_deployment_goes_through_all_tasks(name):
     makoctl = shlex.join([sys.executable, "-m", "makoredis.admin.makoctl"])
     done = makobench("size", "--deployment", name, "--makoctl", makoctl, *TINY)
