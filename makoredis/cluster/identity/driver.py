@@ -1,6 +1,6 @@
 """Takes a node from an empty directory to a member, and as metadata leader records the others (docs/adr/0110).
 
-    EMPTY ── a majority of the first members is empty, and no member has data ──▶ FOUNDING ──┐
+    EMPTY ── a majority of the first members is empty, and the rest is silent ───▶ FOUNDING ──┐
       ├───── the cluster knows this node by another directory ──▶ REPLACING ─────────────────┤
       └──────────────────────────────────────────────────────────────────────────────────────┴─ recorded ──▶ MEMBER
 
@@ -37,13 +37,16 @@ from makoredis.cluster.net.messages import (
     Standing,
 )
 from makoredis.cluster.net.outbox import Outbox
-from makoredis.cluster.net.transport import SHORT_SECONDS, Transport
+from makoredis.cluster.net.transport import BACKOFF_SECONDS_MAX, Transport
 from makoredis.consensus.quorum import has_quorum
 from makoredis.consensus.types import Configuration
 from makoredis.storage.store import Store
 
 FOUNDING_SECONDS = 1.5
 """An empty majority waits so long for the other first members, any of which may have data."""
+QUIET_SECONDS = BACKOFF_SECONDS_MAX + 1.0
+"""It also waits until nothing has answered or called for a missing member for this long, which is more than the pause
+between two calls. Whatever is there may be that member, also if it refuses or hangs up."""
 REPORT_SECONDS = 5.0
 """An empty node that has waited so long says what for."""
 BUSY_SECONDS = 1.0
@@ -150,6 +153,11 @@ class NodeIdentity:
             )
         if self.cluster_id or self._has_met_data or not self._settings.members:
             return "this node is empty and does not vote until a majority of the cluster has admitted it"
+        if awaited := self._awaited():
+            return (
+                f"this node is empty and founds no cluster, because node {awaited[0]} may have data: something runs at "
+                "its address, but no connection lasts; compare the two nodes' logs, clocks, masterauth and TLS settings"
+            )
         return "this node is empty and waits for the other first members"
 
     def is_busy(self) -> bool:
@@ -233,7 +241,6 @@ class NodeIdentity:
 
     def refused(self, node: NodeId, refusal: Refusal) -> None:
         """Raises: Fatal for a lost node. Several that return together could serve their old data as a majority."""
-        self._quorum_since = None  # that node may have data, and may still hear this one's predecessor
         if refusal.is_lost:
             raise Fatal(
                 f"node {node} reports that the cluster has declared this node lost; move its directory away to let it "
@@ -350,11 +357,13 @@ class NodeIdentity:
             return False
         if self._quorum_since is None:
             self._quorum_since = now
-        missing = first.members() - empty
-        # A member that listens and says nothing may be busy.
-        links = [link for node, link in transport.links.items() if node in missing]
-        is_awaited = any(link.state in ("up", "on trial") and now - link.up_at > SHORT_SECONDS for link in links)
-        return not missing or (now - self._quorum_since >= FOUNDING_SECONDS and not is_awaited)
+        return first.members() <= empty or (now - self._quorum_since >= FOUNDING_SECONDS and not self._awaited())
+
+    def _awaited(self) -> list[NodeId]:
+        """Returns the first members that are not accepted as callers, and at whose address something runs."""
+        transport, present = self._transport, {self._settings.id, *(hello.node for hello in self.callers())}
+        missing = sorted(self._latest().members().difference(present))
+        return [node for node in missing if transport and transport.now() < transport.last_sign(node) + QUIET_SECONDS]
 
     def _campaign_first(self) -> None:
         """A new group does not wait for an election timeout: its shards have waited for the metadata group already."""

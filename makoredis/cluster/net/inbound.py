@@ -226,13 +226,14 @@ class Callers:
         """Takes a connection once the caller has shown who it is."""
         self.greetings.make_room(STRANGERS_MAX)
         try:
-            wrapped = tls.of_caller(sock)
+            host, wrapped = sock.getpeername()[0], tls.of_caller(sock)
         except OSError:
             sock.close()  # it has gone, and dials again
             return
 
         def failed(why: str) -> None:
             wrapped.close()
+            self.transport.note_call(0, host)
             self.transport.say(f"refused a peer: TLS handshake failed: {why or CLOSED}")
 
         self.greetings.begin(wrapped, lambda: self._take(wrapped), failed)
@@ -284,6 +285,8 @@ class Callers:
     def _greet_caller(self, caller: _Caller) -> None:
         """A connection that was taken without TLS begins with it."""
         if self.tls is None:
+            with suppress(OSError):
+                self.transport.note_call(0, caller.sock.getpeername()[0])
             self.transport.say("refused a peer: it uses TLS and this node does not; check tls-cluster")
             self._hang_up(caller)
             return
@@ -332,6 +335,7 @@ class Callers:
         if caller.node is not None:
             raise _BadPeer(f"node {caller.node} says hello twice")
         node = NodeId(hello.node)
+        self.transport.note_call(node)
         cluster_ids = (hello.credentials.cluster_id, self.identity.credentials_for(node).cluster_id)
         if all(cluster_ids) and cluster_ids[0] != cluster_ids[1] and hello.cluster == self.transport.hello.cluster:
             self._screen(caller, hello)  # whatever else differs follows from that

@@ -17,6 +17,7 @@ from collections import deque
 from collections.abc import Callable, Hashable, Iterator
 from contextlib import suppress
 from itertools import count
+from math import inf
 from typing import Final
 
 from makoredis.base.addresses import address_text, family_of
@@ -99,6 +100,10 @@ class _Link:
         """Those that were sent last."""
         self.response = b""
         """What the peer has sent back on this connection."""
+        self.host = ""
+        """The IP address that was dialled last."""
+        self.sign_at = -inf
+        """When anything last took a call to its address, or called as this node, whether or not that was accepted."""
         self.failures = 0
         """Calls in a row that reached nobody, or were refused."""
 
@@ -374,6 +379,19 @@ class Transport:
     def connected(self) -> list[NodeId]:
         return [node for node, link in self.links.items() if link.state == "up"]
 
+    def last_sign(self, node: NodeId) -> float:
+        """Returns when anything last answered at a node's address, or called from there, even if it was refused."""
+        link = self.links.get(node)
+        if link is None:
+            return -inf
+        return link.sign_at if link.state in ("down", "dialling") else self.now()
+
+    def note_call(self, node: int, host: str = "") -> None:
+        """Notes a call, accepted or not, by the node that it names. A caller without a name is known by its host."""
+        for link in self.links.values():
+            if link.node == node or (host and link.host == host):
+                link.sign_at = self.now()
+
     def is_alive(self, node: NodeId) -> bool:
         """Whether a peer is connected and has been heard lately: the machine of a hung process keeps its connection."""
         return self.is_up(node) and self.callers.silent_seconds(node) < SILENT_SECONDS_MAX
@@ -506,7 +524,7 @@ class Transport:
         host = lookup.address
         if not host and not lookup.failure:
             return  # the next tick looks again
-        link.lookup = None
+        link.lookup, link.host = None, host
         if not host:
             self.say(f"cannot resolve the address of node {link.node}: {name}: {lookup.failure}")
             self._down(link, lookup.failure)
@@ -605,6 +623,7 @@ class Transport:
 
     def _down(self, link: _Link, reason: str, *, is_failure: bool = True) -> None:
         was_up = link.state == "up"
+        link.sign_at = self.last_sign(link.node) if link.node in self.links else link.sign_at
         was_short = self.now() - link.up_at < SHORT_SECONDS
         if was_up and not was_short:
             link.backoff = BACKOFF_SECONDS_MIN
