@@ -28,6 +28,7 @@ from makoredis.commands.table import TABLE
 from makoredis.consensus.types import EntryKind
 from makoredis.server.acl.control import AccessControl, user_name
 from makoredis.server.sessions.session import Session
+from makoredis.server.settings.readers import without_secrets
 from makoredis.storage.disk import Durability
 from makoredis.storage.errors import Damaged
 from makoredis.storage.layout import log_key
@@ -419,6 +420,8 @@ class Archives:
         if request.after_term not in (0, records[0][1]):
             raise ClientError(DIVERGED)
         payloads = [(at, payload) for at, (_, _, kind, payload) in enumerate(records, after + 1) if kind == _NORMAL]
+        if shard == METADATA:
+            payloads = [(at, without_secrets(payload)) for at, payload in payloads]
         last = after + len(records)
         return Entries(payloads, last, records[-1][0], file is not None or last < log.last_index, version)
 
