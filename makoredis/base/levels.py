@@ -50,6 +50,8 @@ VITALS: Final = 5
 """Nodes ping each other, and report their sync time, errors and slow commands to the console."""
 VERIFY: Final = 5
 """Replicas compare digests of their data."""
+READ_FLOOR: Final = 5
+"""WAIT has other nodes promise that their READONLY clients see a write."""
 REPAIR: Final = 5
 """A damaged node reports to its peers, and the placement records its repair."""
 HOLD_USERS: Final = 5

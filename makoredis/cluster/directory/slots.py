@@ -77,6 +77,14 @@ class SlotMap:
             elif shard in self.shards:
                 self.table = self.table.assign(first, last, shard)
 
+    def follow_redirection(self, shard: int, runs: Iterable[Run]) -> None:
+        """Takes a shard's word on where some runs went, but only for the positions that this map has at that shard.
+
+        The shard may have older news of the others. So each position follows its own chain of moves, which ends.
+        """
+        for first, last, target in runs:
+            self.learn([(run[0], run[1], target) for run in self.table.runs_of(shard, first, last)])
+
     # -- looking
 
     def shard_of(self, key: bytes) -> ShardId:

@@ -14,6 +14,7 @@ from makoredis.cluster.membership.members import Directory
 from makoredis.cluster.net.batch_messages import BatchMessage
 from makoredis.cluster.net.chunked_stream import LONG_BEGINS
 from makoredis.cluster.net.feed_messages import FeedMessage
+from makoredis.cluster.net.verify_messages import VerifyMessage
 from makoredis.cluster.state.log_retention import Hold
 from makoredis.consensus.messages import AppendRequest, encode_message
 from makoredis.consensus.types import Entry
@@ -337,6 +338,13 @@ class ReplicaCount(Wire, tag=43):
     """Whether the leader's own disk has it, whatever happens."""
 
 
+class ReadFloor(Wire, tag=173):
+    """Asks a node to show its READONLY clients nothing older than a timestamp; or confirms that it does so."""
+
+    ts: int
+    is_confirmed: bool = False
+
+
 class ShardSummary(Wire):
     """A shard as its leader has it (`cluster.directory.summaries`)."""
 
@@ -474,6 +482,7 @@ ShardPeerMessage = (
     | LastPromise
     | AskReplicas
     | ReplicaCount
+    | ReadFloor
     | CloseSessions
     | SessionsClosed
     | ShardSetNews
@@ -502,6 +511,7 @@ PeerMessage = (
     | ReportResponse
     | BatchMessage
     | FeedMessage
+    | VerifyMessage
     | Followed
     | ReleaseRequest
     | Released

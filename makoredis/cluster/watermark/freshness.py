@@ -6,13 +6,16 @@ or listeners does two things about that (docs/protocol.md, "Who waits is told at
 * It registers its `Interest` with its peers, whose leaders then hold back no entry and no commit index for it.
 * When a commit waits for other shards, it asks these to follow. One such round is in flight, so rounds cover more as
   the load rises. The periodic round only makes up for lost messages.
+
+WAIT does not wait for any snapshot, which would depend on all shards. It raises each node's *read floor*: until its
+snapshot is there, a node has the leaders answer its READONLY clients.
 """
 
 from math import inf
 from typing import TYPE_CHECKING, Final
 
 from makoredis.base.ids import NodeId, ShardId
-from makoredis.cluster.net.messages import Interest
+from makoredis.cluster.net.messages import Interest, ReadFloor
 from makoredis.cluster.watermark.recency import Recency
 
 if TYPE_CHECKING:
@@ -44,6 +47,8 @@ class Freshness:
         self._interested = interested
         self._readers_until = 0.0
         self._renew_at = 0.0
+        self._floors: dict[NodeId, int] = {}
+        """The read floor that each peer has confirmed."""
         self._recency = Recency()
         self._wanted_ts = 0
         self._followed_at = 0.0
@@ -79,6 +84,31 @@ class Freshness:
 
     def register(self, sender: NodeId, message: Interest) -> None:
         self._interested[sender] = self.shards.turn_began + message.milliseconds / 1000
+
+    def raise_floors(self, ts: int) -> None:
+        """Raises the read floor of this node, and asks the peers that have not confirmed it."""
+        snapshot = self.shards.snapshot
+        snapshot.read_floor_ts = max(snapshot.read_floor_ts, ts)
+        for peer in self.shards.peers():
+            if self._floors.get(peer, 0) < ts:
+                self.shards.send(peer, ReadFloor(ts))
+
+    def take_floor(self, sender: NodeId, message: ReadFloor) -> None:
+        snapshot = self.shards.snapshot
+        if message.is_confirmed:
+            self._floors[sender] = max(self._floors.get(sender, 0), message.ts)
+        else:
+            snapshot.read_floor_ts = max(snapshot.read_floor_ts, message.ts)
+            self.shards.send(sender, ReadFloor(message.ts, is_confirmed=True))
+
+    def fresh_count(self, ts: int) -> float:
+        """Returns how many replicas beside its leader have such a read floor, in each shard that has a leader."""
+        shards, counts = self.shards, [inf]
+        for shard in shards.slots.shards:
+            if leader := shards.leaders.reachable(shard)[0]:
+                others = shards.members_of(shard).members() - {NodeId(leader)}
+                counts.append(sum(node == shards.node or self._floors.get(node, 0) >= ts for node in others))
+        return min(counts)
 
     def tick(self, now: float) -> None:
         """One heartbeat has passed."""

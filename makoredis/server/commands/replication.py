@@ -5,6 +5,7 @@ from typing import TYPE_CHECKING
 import msgspec
 
 from makoredis.base.errors import ClientError, printable
+from makoredis.base.levels import READ_FLOOR
 from makoredis.base.levels import STANDBY as STANDBY_LEVEL
 from makoredis.base.levels import SWITCHOVER
 from makoredis.base.record import changed, wire_encode
@@ -48,7 +49,9 @@ def _wait(server: "Server", session: Session, replicas: int, timeout: bytes, *, 
     waiting = Waiting(session, replicas, deadline, disks, needs_sync)
     # What a client has been told is on the disks of a majority.
     waiting.known = server.waits.majority(needs_sync=needs_sync)
-    if is_within or (replicas <= waiting.known and not (needs_sync and disks)):
+    if disks is None and replicas > 0 and server.node.levels.active >= READ_FLOOR:
+        waiting.read_ts = session.seen_ts
+    if is_within or (replicas <= waiting.known and not (needs_sync and disks) and not waiting.read_ts):
         return server.waits.reply(waiting, waiting.known)
     server.waits.park(session, waiting)
     return NO_REPLY

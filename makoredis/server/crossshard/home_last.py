@@ -142,9 +142,9 @@ class HomeLast:
     def finished(self, loan: Loan, result: Finished) -> None:
         """A loan is over. If its guests have run, their gates answer them."""
         guests = self._take_guests(loan)
-        for moved in result.results.values() if result.verdict is Verdict.MOVED else ():
+        for shard, moved in result.results.items() if result.verdict is Verdict.MOVED else ():
             rare_branch("loan: a lender's key has moved")
-            self.shards.slots.learn(decode_moved(moved))
+            self.shards.slots.follow_redirection(shard, decode_moved(moved))
         self._hand_on([] if result.is_contended else guests, guests if result.is_contended else [])
 
     def _take_guests(self, loan: Loan) -> list[Guest]:

@@ -76,7 +76,7 @@ class Member:
         self.setbacks = 0
         """How many of its groups came to nothing."""
         self.since_us = 0
-        """When it first had to run alone, which is when its time limit began; 0: it has not had to."""
+        """When its time limit began. After a run that lacked keys it is 0, until it has to run alone."""
         self.verdict = Verdict.DONE
         self.ts = 0
 

@@ -78,21 +78,21 @@ class Scheduler:
         elif not place(member, self.shards.slots.table):
             return False
         session.state = State.SCHEDULED
-        self._start(member)
+        self._start(member, self.coordinator.now_us - int(1e6 * (self.shards.turn_began - session.since)))
         return True
 
     def coordinate(self, ticket: Hashable, parts: Mapping[int, Part], author: int, *, is_read_only: bool) -> None:
         """Begins a transaction of operations on whole shards. It shares nothing, and its sender takes the verdict."""
         self.coordinator.begin(ticket, parts, is_read_only=is_read_only, author=author)
 
-    def _start(self, member: Member) -> None:
-        """Starts a request, or starts it again with more keys."""
+    def _start(self, member: Member, since_us: int = 0) -> None:
+        """Starts a request, or starts it again with more keys. `since_us` is when its time limit began, if it has."""
         if not member.is_live():
             return
         if member.needs is not None and not self.fetching.needs_shards(member):
             self._ran(member)
             return
-        member.may_join, member.setbacks, member.since_us = member.can_share(), 0, 0
+        member.may_join, member.setbacks, member.since_us = member.can_share(), 0, since_us
         self.contention.add(member)
 
     def has_work(self) -> bool:
@@ -215,8 +215,8 @@ class Scheduler:
             self._declined(group, result)
             return
         if verdict is Verdict.MOVED:
-            for moved in result.results.values():
-                self.shards.slots.learn(decode_moved(moved))
+            for shard, moved in result.results.items():
+                self.shards.slots.follow_redirection(shard, decode_moved(moved))
         elif verdict is Verdict.DONE and division is not None:
             if not division.take_votes(result.results):
                 self._fetch_instead(group)  # only a read can fail here

@@ -21,6 +21,7 @@ from makoredis.server.execute.limits import REQUEST_BYTES_MAX
 from makoredis.server.execute.wire import message_of
 from makoredis.server.lookup.keys import divide, lacks_leader
 from makoredis.server.request.fast_path import FastPath
+from makoredis.server.request.stalls import StallLog
 from makoredis.server.sessions.clients import ClientTable
 from makoredis.server.sessions.request import Request
 from makoredis.server.sessions.session import Errand, Session, State, Wait
@@ -48,6 +49,7 @@ class Requests:
         self.ended: list[Session] = []
         """Those whose requests have got their result outside a leader and the scheduler. The router takes them."""
         self.forwarded_count = 0
+        self.stalls = StallLog(node.shards)
         self._leaders_version = -1
         self._may_wait = False
         """False: no request has begun since the last tick, which found none."""
@@ -73,11 +75,11 @@ class Requests:
 
     # -- beginning
 
-    def begin(self, session: Session) -> None:
+    def begin(self, session: Session, *, is_again: bool = False) -> None:
         """Numbers a session's request, and has the session wait for it."""
         now = self.shards.turn_began
         session.sequence += 1
-        session.attempt, session.since, session.batch = 0, now, None
+        session.attempt, session.since, session.batch = 0, session.since if is_again else now, None
         self._may_wait = True
         self.clients.hold(session, now)
 
@@ -224,6 +226,8 @@ class Requests:
         now, shards, strays = self.node.now(), self.shards, list[Session]()
         sessions = self.in_flight()
         self._may_wait = bool(sessions)
+        self.stalls.look(sessions, now)
+        led_at = self._all_led_at(now) if sessions else now
         for session in sessions:
             state = session.state
             if state is State.SCHEDULED:
@@ -236,14 +240,29 @@ class Requests:
                     self.give_up(session)
                 else:
                     strays.append(session)
-            elif state is not State.UNSENT and shards.leaders.is_there(session.leader):
-                session.since = now  # however long it takes, it will answer
-                self._retry_if_moved(session)
-            elif session.since <= now - self.config.request_timeout_seconds:
-                self.give_up(session)
-            elif not (session.has_ended and self._drop_if_abandoned(session)):
-                self._retry_if_moved(session)
+            else:
+                is_taken = state is not State.UNSENT and shards.leaders.is_there(session.leader)
+                if is_taken:
+                    session.since = now if state is State.PARKED else max(session.since, led_at)
+                if session.since <= now - self.config.request_timeout_seconds:
+                    self.give_up(session)
+                elif is_taken or not (session.has_ended and self._drop_if_abandoned(session)):
+                    self._retry_if_moved(session)
         return strays
+
+    def _all_led_at(self, now: float) -> float:
+        """Returns when the leaders of all shards were last heard. Up to then no time counts against a request.
+
+        A request that a leader has taken may run for long. But its reply may also wait for any other shard.
+        """
+        shards, transport, at = self.shards, self.node.transport, now
+        for shard in shards.slots.shards:
+            leader = shards.leaders.reachable(shard)[0]
+            if not leader:
+                return 0.0
+            if leader != shards.node and transport is not None:
+                at = min(at, now - transport.callers.silent_seconds(NodeId(leader)))
+        return at
 
     def peer_connected(self, node: int) -> None:
         """What was said to a node, or by it, may be lost."""

@@ -8,7 +8,7 @@ logged that its keys are elsewhere.
 Every request ends in `Router.finish`.
 """
 
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Mapping
 from functools import partial
 from typing import Final
 
@@ -109,9 +109,13 @@ class Router:
 
     # -- routing
 
-    def start(self, session: Session) -> None:
-        """Starts the request that a session has been given. Its reply follows when it is final."""
-        self.requests.begin(session)
+    def start(self, session: Session, *, is_again: bool = False) -> None:
+        """Starts the request that a session has been given. Its reply follows when it is final.
+
+        Args:
+            is_again: whether it has taken another way before. Then its time limit goes on.
+        """
+        self.requests.begin(session, is_again=is_again)
         is_rare = session.is_special or session.is_cluster_client or self._redirects_all or session.needs_caller
         kinds = session.kinds
         if (kinds & SCRIPT or len(session.watches) > 0) and not session.mode and not self.slots.table.sole_shard:
@@ -201,7 +205,7 @@ class Router:
         if session.step_end(0) == len(session.routes):
             return False
         session.hand_back(session.step_end(0) if session.mode == FETCHED else self._one_shard_count(session))
-        self.start(session)
+        self.start(session, is_again=True)
         return True
 
     def _one_shard_count(self, request: Request) -> int:
@@ -369,7 +373,7 @@ class Router:
         if session.routes[0].kind == WATCH and not self.slots.table.shard_of_all(session.commands[0][1:]):
             self._watch_again(session)
         elif session.stop != Stop.SPLIT or not self._cut_to_one_shard(session):
-            self.start(session)
+            self.start(session, is_again=True)
 
     def _watch_again(self, session: Session) -> None:
         """The keys of a WATCH have moved apart, so it has to ask shard by shard (`transactions`)."""
@@ -487,9 +491,9 @@ class Router:
             return
         errand = session.errand
         if isinstance(result, Finished) and result.verdict is not Verdict.DONE:
-            self._settle(session, result.verdict, result.results.values())
+            self._settle(session, result.verdict, result.results)
         elif isinstance(result, Reply) and is_moved(result.results):
-            self._send_on(session, [result.results])
+            self._send_on(session, {session.shard: result.results})
         elif errand is None:
             assert isinstance(result, Reply)
             session.take_encoded(result.results)
@@ -505,9 +509,9 @@ class Router:
             member.session.take_from(member.request)
             self.finish(member.session, member.ts)
         elif member.is_live():
-            self._settle(member.session, member.verdict, ())
+            self._settle(member.session, member.verdict, {})
 
-    def _settle(self, session: Session, verdict: Verdict, results: Iterable[bytes]) -> None:
+    def _settle(self, session: Session, verdict: Verdict, results: Mapping[int, bytes]) -> None:
         """A transaction over several shards has not committed, as far as is known."""
         if verdict is Verdict.MOVED:
             self._send_on(session, results)
@@ -518,13 +522,13 @@ class Router:
         not_done = Error(f"CLUSTERDOWN {reason}; the command was not executed".encode())
         self.requests.fail(session, UNKNOWN_OUTCOME if verdict is Verdict.UNKNOWN else not_done)
 
-    def _send_on(self, session: Session, results: Iterable[bytes]) -> None:
+    def _send_on(self, session: Session, results: Mapping[int, bytes]) -> None:
         """Some keys are in another shard, and nothing was done."""
         errand = session.errand
         session.state, session.errand, session.part, session.batch = State.IDLE, None, None, None
         session.stop = Stop.NONE
-        for each in results:
-            self.slots.learn(decode_moved(each))
+        for shard, moved in results.items():
+            self.slots.follow_redirection(shard, decode_moved(moved))
         again: Callable[[], None] = partial(self._start_again, session) if errand is None else errand.again
         session.redirections += 1
         if session.redirections <= REDIRECTIONS_MAX:
@@ -538,11 +542,12 @@ class Router:
 
     def tick(self) -> None:
         later, self._later = self._later, []
+        self.requests.stalls.look([session for session, _ in later], self.node.now())
         for session, again in later:
             if session.closed_reason is None:
                 again()
         for session in self.requests.tick():
-            self._send_on(session, ())
+            self._send_on(session, {})
         self.scheduler.tick()
         self.requests.fast_path.tick()
         self.leader.tick()

@@ -2,6 +2,8 @@
 
 A client hears of its own write only when it is on the disks of a majority. So there is nothing to wait for with less
 than a majority in mind; more than that is what WAIT tells.
+
+As in Redis, a replica counts for WAIT only when its READONLY clients see the write (`cluster.watermark.freshness`).
 """
 
 from dataclasses import dataclass
@@ -38,6 +40,9 @@ class Waiting:
     """The number of what leaders are asked (`cluster.watermark.replicated`)."""
     known: int = 0
     """So many have it in any case."""
+    read_ts: int = 0
+    """The timestamp that the replicas' readers have to see; 0 if that does not count."""
+    asked_at: float = 0.0
 
 
 class Waits:
@@ -96,11 +101,13 @@ class Waits:
         for waiting in self.waiting[:]:
             session = waiting.session
             count = self._count(waiting)
+            if waiting.read_ts:
+                count = self._count_fresh(waiting, count)
             is_over = bool(waiting.deadline_ms) and waiting.deadline_ms <= now_ms
             if session.closed_reason is not None:
                 self._forget(waiting)
             elif is_over or (count >= waiting.replicas and (not waiting.disks or self.is_on_disk(waiting))):
-                self._finish(waiting, self.reply(waiting, count))
+                self._finish(waiting, self.reply(waiting, max(waiting.known, count)))
 
     def unblock(self, session: Session, *, with_error: bool) -> bool:
         """CLIENT UNBLOCK. False: the session does not wait for replicas."""
@@ -121,6 +128,13 @@ class Waits:
         if waiting.needs_sync:
             self.node.wake()  # followers that are silent do not say what they have synced
         return max(waiting.known, self.replicated.count(waiting.question))
+
+    def _count_fresh(self, waiting: Waiting, count: int) -> int:
+        freshness, now = self.node.shards.freshness, self.node.now()
+        if now >= waiting.asked_at + self.node.settings.tick_seconds:
+            waiting.asked_at = now
+            freshness.raise_floors(waiting.read_ts)
+        return int(min(count, freshness.fresh_count(waiting.read_ts)))
 
     def _forget(self, waiting: Waiting) -> None:
         self.waiting.remove(waiting)

@@ -161,6 +161,15 @@ class Attempt:
             return shard in self.results
         return shard in (self.proposals if self.phase is Phase.PREPARING and self.way is Way.QUEUE else self.votes)
 
+    def describe(self) -> str:
+        """Returns what it waits for, as a phrase for the log."""
+        if self.phase is Phase.PAUSING:
+            return "a shard has refused its transaction, which is retried"
+        shards, what = self.missing(), "a lock" if self.phase is Phase.LOCKING or self.withheld else "a response"
+        if len(shards) == 0:
+            shards, what = sorted({shard for shard, _, _ in self.awaited or self.dependencies}), "the watermark"
+        return f"a transaction waits for {what} of shard {', '.join([str(shard) for shard in shards])}"
+
     def missing(self) -> list[int]:
         """The other shards, in ascending order."""
         return [shard for shard, _ in self.epochs if not self.has_answered(shard)]

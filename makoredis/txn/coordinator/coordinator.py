@@ -242,6 +242,10 @@ class Coordinator:
         while self.authors and next(iter(self.authors.values()))[1] <= ts:
             self.authors.popitem(last=False)
 
+    def describe_oldest(self) -> str:
+        """Returns what the oldest attempt waits for, as a phrase for the log; empty if there is none."""
+        return next((attempt.describe() for attempt in self._by_id.values()), "")
+
     def has_output(self) -> bool:
         """Whether `take_output` would have something."""
         return bool(self._messages or self._finished or self.wanted)
