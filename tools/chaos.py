@@ -156,6 +156,7 @@ def run(
         operations = check_appends(cluster, appenders)
         for keeper in keepers:
             keeper.check_replica()
+        cluster.verify()
         answers = sum(client.done for client in clients)
         return f"{count} faults, {operations} transactions, {answers} answers, {heard}: all is well"
 

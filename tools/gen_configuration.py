@@ -154,6 +154,7 @@ MEANINGS = {
     "proto-max-bulk-len": "Maximum length of an argument, and of a string built by APPEND, SETRANGE and similar "
     "commands.",
     "redis-version": "makoredis only: the Redis version that `INFO`, `HELLO` and scripts report.",
+    "verify-period-seconds": "makoredis only: shards that this node leads compare all keys within this time; 0: never.",
     "request-timeout-ms": "makoredis only: how long a command or pipeline waits when there is no leader.",
     "replica-announce-ip": "Same as `cluster-announce-ip`, which takes precedence.",
     "replica-announce-port": "Same as `cluster-announce-port`, which takes precedence.",

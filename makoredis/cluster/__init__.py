@@ -11,5 +11,6 @@ the coordinator. Beside these: `tickets` (of requests), `sessions` (reports clos
 * `membership`: the nodes of the cluster
 * `identity`: the cluster's id, and each member's data directory
 * `balancer`: runs the planner, which moves replicas and leaders
+* `verify`: replicas compare their data
 * `net`: connections and messages between nodes
 """

@@ -51,6 +51,7 @@ from makoredis.cluster.state.definitions import CommittedDefinitions
 from makoredis.cluster.state.keepers import Keepers
 from makoredis.cluster.state.loading import PROGRESS_SECONDS, Progress
 from makoredis.cluster.state.log_files import LogFiles
+from makoredis.cluster.verify.driver import Verifier
 from makoredis.consensus.progress import LONG_AGO
 from makoredis.consensus.raft import Raft
 from makoredis.consensus.ready import Ready
@@ -149,6 +150,7 @@ class Node(Host):
         self.membership: Membership
         self.balancer: Balancer
         self.repairs: Repairs
+        self.verifier: Verifier
         self.resizer: Resizer
         self.slot_gossip: SlotGossip
         self.identity: NodeIdentity
@@ -183,6 +185,7 @@ class Node(Host):
         self.resizer = Resizer(settings, shards, self.membership, replicas, self._has_caught_up)
         self.resizer.start(progress)
         self.slot_gossip = SlotGossip(shards)
+        self.verifier = Verifier(self)
         self.inbox.add_receivers()
         self.identity = NodeIdentity(self.store, self.membership, self.resizer.hosting, self.outbox, self.rng)
         self.levels = self.identity.levels
@@ -491,6 +494,7 @@ class Node(Host):
         self.membership.tick()
         self._record_databases()
         self.repairs.tick()
+        self.verifier.tick()
         if self.transport is not None:
             self.balancer.tick(self.now(), is_full=self.full_disk.refusal is not None)
             for core in self.cores().values():

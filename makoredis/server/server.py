@@ -324,6 +324,7 @@ class Server(Stages):
         self.standby.configure(self.settings.local.standby_mark())
         self.accounts.configure()
         self.requests.configure()
+        self.node.verifier.period_seconds = self.config.table.integer("verify-period-seconds")
         self.eviction.configure()
         self._has_cold = self._has_cold or self.eviction.cold.is_on  # values stay on disk when it is switched off
         self.prefetch.configure(is_used=self._has_cold, is_eager=self.eviction.cold.is_eager)
@@ -620,6 +621,7 @@ class Server(Stages):
         self.reactor.close_all()
         self.acl.audit.close()
         self.prefetch.close()
+        self.node.verifier.close()
         if self._has_cold:  # a last dump reads the store
             self.saves.close(may_save=self.saves_at_stop)
         self.node.close(saves=self.saves_at_stop)

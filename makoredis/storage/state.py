@@ -258,6 +258,29 @@ class StateTable:
             yield db, slot, user_key, index, expiry, type_tag, stored
         self._is_loaded = True
 
+    def rows_of(self, reader: Getter, key_id: KeyId) -> Iterator[Row]:
+        """Returns one key's row or its parts, with references in place of pages. Raises: Damaged."""
+        db, slot, user_key = key_id
+        key = _KEY.pack(b"s", self.shard, self.checkpoint.generation, db, slot) + user_key
+        value = reader.get(key)
+        if value is None:
+            return
+        index, tag, _, _ = _checked_row(reader, key, value)
+        expiry_ms = _ROW.unpack_from(value)[2]
+        head = (db, Slot(slot), user_key, Index(index), None if expiry_ms == _NO_EXPIRY else expiry_ms)
+        body = b"" if tag == TOMBSTONE else read_row(reader, self.shard, self.checkpoint.generation, key_id)[1]
+        if tag == FIRST_PART and not isinstance(body, bytes):
+            yield from ((*head, NEXT_PART if at else FIRST_PART, part) for at, part in enumerate(body))
+        else:
+            yield (*head, tag, body if isinstance(body, bytes) else b"".join(body))
+
+    def keys_after(self, reader: Reader, after: bytes, count: int) -> tuple[list[tuple[int, bytes]], bytes]:
+        """Returns the databases and keys of some rows behind a position, and the next position. The first is empty."""
+        start = _rows_prefix(b"s", self.shard, self.checkpoint.generation)
+        keys = [key for key, _ in islice(reader.scan(start + after, prefix_end(start)), count)]
+        names = [(_PLACE_IN_KEY.unpack_from(key)[0], key[_KEY.size :]) for key in keys]
+        return names, keys[-1][len(start) :] + b"\0" if keys else after
+
     def _parts(self, reader: Getter, key: bytes, key_id: KeyId) -> Iterator[bytes]:
         """Notes the pages that they list."""
         (sequence, count, _), listed = self._large[key_id], bytearray()

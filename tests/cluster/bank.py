@@ -116,4 +116,5 @@ def run(folder: Path, seconds: float, seed: int, *, uses_once: bool = True, **se
             while time.monotonic() < end and not bank.errors:
                 print(f"{time.strftime('%H:%M:%S')} {bank.disturb()}; {len(bank.transfers)} transfers", flush=True)
         bank.check()
+        cluster.verify()
         return f"{len(bank.transfers)} transfers, {len(bank.repeats)} answered from their records: all is well"

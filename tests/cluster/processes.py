@@ -16,6 +16,7 @@ from typing import Any
 import redis
 import yaml
 
+from makoredis.base.levels import VERIFY
 from tests.cluster.proxy import Proxy
 from tests.forked_process import ForkedProcess, start_forked
 from tools.ports import free_ports
@@ -344,6 +345,17 @@ class Cluster:
 
         contents: list[dict[bytes, bytes]] = wait_for(equal, "all replicas are equal")
         return contents[0]
+
+    def verify(self) -> None:
+        """Checks that the running replicas agree, in memory and on disk, if the feature level can compare them."""
+        with self.running()[0].client(protocol=3, decode_responses=True) as client:
+            status = client.execute_command("MAKO", "STATUS")
+            for shard in status["shards"] if status.get("feature_level", 0) >= VERIFY else ():
+                words = ("MAKO", "VERIFY", shard["id"], time.monotonic_ns(), "STORED")
+                wait_for(lambda words=words: client.execute_command(*words)["is_done"], "a comparison ends", 120)
+                report = client.execute_command(*words)
+                left_out = {each["node"] for each in report["left_out"]} & {node.id for node in self.running()}
+                assert not report["differences"] and not left_out, report
 
     def wait_until_shown(self, read: Callable[[Any], Any], expected: Any) -> None:
         """Waits until every running node, read as a replica, gives the expected value."""

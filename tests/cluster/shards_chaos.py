@@ -229,6 +229,7 @@ def check_end(cluster: Cluster, work: Workload) -> None:
             ANSWER_SECONDS,
         )
         wait_for(lambda node=node: _is_at_rest(node), f"nothing is unfinished on {node}", ANSWER_SECONDS)
+    cluster.verify()
 
 
 def _read(client: object, keys: list[str]) -> list[list[bytes]]:

@@ -23,7 +23,7 @@ from makoredis.admin.archive import commands as archive_commands
 from makoredis.admin.common.arguments import server_of
 from makoredis.admin.common.tls_options import tls_of
 from makoredis.admin.common.wire import Address, Failed, Refused, plain
-from makoredis.admin.ctl import backup_tool, balancing, recovery, resharding
+from makoredis.admin.ctl import backup_tool, balancing, recovery, resharding, verifying
 from makoredis.admin.ctl.options import parse
 from makoredis.admin.loader.restore import wanted_of
 from resp.decode import ReplyError, ReplyParser
@@ -45,7 +45,7 @@ _PLANNED = ("add", "replace", "promote", "spread")
 _ON_FILES = ("backup", "check", "restore", *archive_commands.COMMANDS)
 _RETRIED = (b"TRYAGAIN", b"CLUSTERDOWN")
 _LAGGING = "not caught up"
-_LOOKS = ("STATUS", "HEALTH", "SLOTS", "PLAN")
+_LOOKS = ("STATUS", "HEALTH", "SLOTS", "PLAN", "VERIFY")
 """What MAKO commands change nothing."""
 
 Status = dict[str, Any]
@@ -216,6 +216,8 @@ def run(client: Client, options: argparse.Namespace) -> Any:
         return _finalize(client, options)
     if command == "recover":
         return recovery.run(client, options)
+    if command == "verify":
+        return verifying.run(client, options)
     if command in resharding.COMMANDS:
         return resharding.run(client, options)
     if command in balancing.COMMANDS:
@@ -581,6 +583,7 @@ def main(arguments: list[str] | None = None) -> int:
             return 0  # it has printed its own output
         is_unhealthy = options.command == "health" and result["verdict"] != "healthy"
         is_unhealthy |= options.command == "archive-status" and bool(result.get("damage"))
+        is_unhealthy |= options.command == "verify" and not result["agrees"]
         return _show(result, as_json=options.json) or int(is_unhealthy)
     except (Failure, Failed, Refused) as failure:
         return _fail(str(failure), failure.status if isinstance(failure, Failure) else 1, as_json=options.json)

@@ -11,7 +11,7 @@ from collections.abc import Sequence
 from makoredis.admin.archive import commands as archive_commands
 from makoredis.admin.common import arguments
 from makoredis.admin.common.tls_options import add_options
-from makoredis.admin.ctl import balancing, recovery, resharding
+from makoredis.admin.ctl import balancing, recovery, resharding, verifying
 from makoredis.admin.loader.restore import add_options as add_restore_options
 from makoredis.base.config import DEFAULT_PORT
 from makoredis.base.ids import NODE_ID_MAX
@@ -65,6 +65,7 @@ def _parser() -> argparse.ArgumentParser:
     balancing.add_parsers(commands.add)
     resharding.add_parsers(commands.add)
     recovery.add_parser(commands.add)
+    verifying.add_parser(commands.add, _shard)
     commands.add("finalize", "end a rolling upgrade: enable the new features, and give up the way back")
     commands.add("snapshot", "write a checkpoint on the node at --host and --port")
     each = commands.add("each", "run a Redis command on every node, to change per-node settings such as loglevel")

@@ -74,7 +74,7 @@ class Layout:
     out_of_memory: list[int] = field(default_factory=list)
     """The nodes that are at `maxmemory` and can evict nothing."""
     repairs: list[str] = field(default_factory=list)
-    """A sentence on each node that is damaged or being repaired."""
+    """A sentence on each node that is damaged or being repaired, and on each shard whose copies differ."""
     standby_of: str = ""
     standby_problem: str = ""
 

@@ -138,7 +138,7 @@ def layout(server: Server) -> Layout:
         is_standalone=not node.is_replicated or (len(machines) == 1 and "" not in machines),
         problem=node.identity.problem(),
         refuses_writes=node.identity.refusal is not None,
-        repairs=node.repairs.problems(),
+        repairs=[*node.repairs.problems(), *node.verifier.problems()],
         feature_level=node.levels.active,
         upgrade_reminder=Versions(node).reminder(),
         standby_of="" if server.standby.mark is None else server.standby.mark.source,

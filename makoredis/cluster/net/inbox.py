@@ -59,6 +59,7 @@ class Inbox:
         node = self.node
         self.receivers.update(node.shards.receivers())
         self.receivers.update(node.repairs.receivers())
+        self.receivers.update(node.verifier.receivers())
         self.receivers.update({
             Consensus: self._step,
             Announced: lambda sender, message: node.shards.hear(sender, message, self._came_since()),

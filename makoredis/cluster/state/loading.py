@@ -80,6 +80,13 @@ class ShardLoader:
             if deadline is not None:
                 database.set_deadline(key, deadline)
 
+    def forget(self, db: int, key: bytes) -> None:
+        """Removes a key that was loaded only to be looked at."""
+        self._newer.pop((db, key), None)
+        self._journals.drop(db, key)
+        if db != SLOT_TABLE_DB:
+            self.space.by_id[db].remove(key)
+
     def _drop_decoded(self) -> None:
         if self._decoded is not None:
             (database, key), self._decoded = self._decoded, None

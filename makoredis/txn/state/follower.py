@@ -49,6 +49,8 @@ class Snapshot:
         """What is visible. Never decreases."""
         self.floor_ts = 0
         """Before this, keys may have been in a shard that is removed by now."""
+        self.read_floor_ts = 0
+        """Every session counts as having seen this timestamp, because a WAIT has been answered for it."""
         self.is_behind = False
         """Whether `advance` had more to show than what goes into one step."""
         self.hold: Callable[[int], int] | None = None
@@ -136,7 +138,7 @@ class Snapshot:
 
         It then has to remember `ts`: so its reads are monotonic on all nodes, and it reads its own writes.
         """
-        return self.ts >= session_ts and self.is_whole
+        return self.ts >= session_ts and self.ts >= self.read_floor_ts and self.is_whole
 
     def may_read_key(self, shard: int, db: int, key: bytes) -> bool:
         """Whether a key can be read here. Otherwise its leader, this very node, has to be asked."""

@@ -70,7 +70,7 @@ class Replica:
         self.rows: RowTimes = {}
         """Rows that are newer than `ts`."""
         self.before_apply: Callable[[TransactionRecord], None] | None = None
-        """Sees each transaction just before it takes effect (`probes`)."""
+        """Sees each transaction just before it takes effect (`samples`)."""
         self.reported: list[TransactionRecord] | None = None
         """Collects the transactions of each entry that is chosen, void ones too. Whoever sets it has to empty it."""
 

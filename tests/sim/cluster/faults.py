@@ -21,6 +21,7 @@ from makoredis.base.errors import ClientError, Retryable
 from makoredis.base.ids import NodeId
 from makoredis.cluster.membership.members import notes_of
 from makoredis.consensus.core import ElectionRule
+from tests.sim.cluster import verifying
 from tests.sim.cluster.node import EPOCH_US, Process
 from tests.sim.cluster.own_requests import CLOCKS_DIFFER_MS
 from tests.sim.cluster.restarts import RestartChecker
@@ -179,6 +180,9 @@ class World(Network):
             process.turn_us = self.rng.choice(((10, 300), (100, 2_000), (500, 5_000)))
         self._set_clocks()
         self._draw_archive(Random(f"archive {seed}"))
+        self._comparing = Random(f"comparisons {seed}")
+        if self._comparing.random() < 0.3:
+            self._compare_later()
 
     def _draw_archive(self, rng: Random) -> None:
         """A continuous backup exists from the start, or never, or the nodes learn of it one by one among the faults."""
@@ -187,6 +191,12 @@ class World(Network):
             process.is_archived = self.archive == "always"
             if self.archive == "later":
                 self.clock.after(rng.randint(0, self.milliseconds * MS) + 500 * MS, process.begin_archiving)
+
+    def _compare_later(self) -> None:
+        """Replicas are also compared among the faults, and must never be found to differ."""
+        self.clock.after(self._comparing.randint(200, 1500) * MS, self._compare_later)
+        for process in self.up() if not self.is_over else ():
+            verifying.start_where_led(process, b"%d" % self.clock.now)
 
     def delay_us(self, sender: NodeId, to: NodeId) -> int:
         return self.rng.randint(50, 1_500) + self.slow.get((sender, to), 0)
@@ -201,6 +211,7 @@ class World(Network):
         if process not in self._restarts:
             self._restarts[process] = RestartChecker(process)
         self._restarts[process].look()
+        assert not process.node.verifier.differing, f"the replicas differ: {process.node.verifier.differing}"
 
     def now_ms(self) -> int:
         return (EPOCH_US + self.clock.now) // MS
@@ -222,6 +233,7 @@ class World(Network):
                 self._make_peace()
                 assert not self._left(), self._left()
                 self._check()
+                verifying.check(self)
             except AssertionError as error:
                 raise AssertionError(f"seed {self.seed}: {str(error) or format_exc(limit=-4)}") from error
         for process in self.processes.values():

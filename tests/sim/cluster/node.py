@@ -129,6 +129,7 @@ class Process:
     def _release(self) -> None:
         """Closes the real files, as the kernel would."""
         self._timer.close()
+        self.node.verifier.close()
         self.node.keepers.close()
         self.node.store.directory.close()
 

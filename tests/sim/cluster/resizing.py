@@ -9,7 +9,7 @@ from makoredis.base.ids import NodeId
 from makoredis.storage.layout import key_shard
 from resp.decode import ReplyParser
 from resp.replies import Error
-from tests.sim.cluster import world
+from tests.sim.cluster import verifying, world
 from tests.sim.cluster.faults import draw_settings
 from tests.sim.cluster.node import Process
 from tests.sim.cluster.world import Client
@@ -234,6 +234,7 @@ class ResizingWorld(world.World):
             for key, value in zip(COUNTERS, values):
                 check(self.acknowledged[key] <= value <= self.attempted[key], f"{key!r} ends as {value}")
             check(sum(values[len(COUNTERS) :]) == BALANCE * len(ACCOUNTS), f"the accounts end as {values}")
+        verifying.check(self)
 
 
 class World:

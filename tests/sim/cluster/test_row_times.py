@@ -3,6 +3,8 @@
 A script that waits for its place runs with an old timestamp, and may then write a key that it has not declared.
 """
 
+from unittest.mock import patch
+
 from makoredis.txn.messages import Answer, Commit
 from makoredis.txn.shard import write_times
 from makoredis.txn.shard.participant import Participant
@@ -48,6 +50,16 @@ class Story(SpreadWorld):
         self.until(lambda: self.checkpointer.is_running or self.checkpointer.count > count)
         self.until(lambda: not self.checkpointer.is_capturing())
 
+    def overtake_script_and_capture(self):
+        """Writes other keys while a script waits, until the leader forgets write times. Returns the script's client."""
+        with patch.object(write_times, "WRITES_MAX", 1):
+            client = self.queue_script()
+            for number in range(6):
+                self.send(1, f"SET {{b}}{number} value")
+                self.run(5)
+        self.capture_rows()
+        return client
+
     def let_run(self, client):
         self.held_shard = 0
         self.until(lambda: replies(client))
@@ -80,13 +92,8 @@ def test_a_rollback_does_not_make_a_row_claim_a_waiting_script(monkeypatch):
 
 def test_forgotten_write_times_do_not_make_a_row_claim_a_waiting_script(monkeypatch):
     """It needs no fault before the restart: 200,000 written keys, or a memory limit, make a leader forget."""
-    monkeypatch.setattr(write_times, "WRITES_MAX", 1)
     world = Story(monkeypatch)
-    client = world.queue_script()
-    for number in range(6):
-        world.send(1, f"SET {{b}}{number} value")
-        world.run(5)
-    world.capture_rows()
+    client = world.overtake_script_and_capture()
     world.let_run(client)
     assert replies(client) == [3]
     assert world.list_after_restart() == [b"first", b"second", b"script", b"last"]

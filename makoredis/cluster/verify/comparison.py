@@ -1,0 +1,258 @@
+"""The leader's side of one comparison of a shard's replicas.
+
+The leader takes the digests of a batch of keys as it has them now, pending writes included, and notes the timestamp of
+each. The request travels ahead of all later entries, so each replica can take its own digests at the same timestamps.
+A batch counts only if all that it showed has become final. Otherwise, or if a replica cannot tell, it is repeated.
+
+A replica may have keys that the leader lacks. So each one lists its names, and those are compared too.
+"""
+
+from collections import Counter, deque
+from collections.abc import Callable, Iterator
+from contextlib import suppress
+from itertools import islice
+
+from makoredis.base.errors import Unreadable
+from makoredis.base.ids import NodeId
+from makoredis.base.record import record
+from makoredis.cluster.group.replica import ShardReplica
+from makoredis.cluster.jobs import WAIT, Slice, Steps
+from makoredis.cluster.net.verify_messages import Cursor, DigestRequest, DigestResponse, Name
+from makoredis.cluster.verify.listing import IN_LOG, next_names
+from makoredis.data.digest import MISSING, Terms, key_terms, total
+from makoredis.txn.shard.participant import Participant
+
+BATCH_KEYS = 256
+BATCHES_MAX = 32
+"""This many batches are in flight at most, which bounds the memory on both sides."""
+TERMS_AT_ONCE = 8
+"""A value with more terms ends its batch, and is hashed in steps after the request has left."""
+SILENCE_SECONDS = 3.0
+"""A request counts as lost when its replica has been silent for this long."""
+RETRY_SECONDS = 0.25
+PATIENCE_SECONDS = 30.0
+"""A replica that cannot answer for a batch within this time is left out of the comparison."""
+DIFFERENCES_MAX = 20
+"""This many differing keys are kept. The others are only counted."""
+
+
+@record
+class Difference:
+    """One key on which the replicas disagree."""
+
+    name: Name
+    digests: dict[int, int]
+    """By node, of its memory."""
+    stored: dict[int, int]
+    """By node, of its checkpoint and log."""
+    majority: int | None
+    """The digest that more than half of the voters have in memory, if there is one."""
+
+    def outvoted(self) -> list[int]:
+        """Returns the nodes whose memory or disk differs from the majority."""
+        found = {node for each in (self.digests, self.stored) for node in each if each[node] != self.majority}
+        return [] if self.majority is None else sorted(found)
+
+
+class _Batch:
+    """Some keys, or the next names of one replica, through all attempts."""
+
+    def __init__(self, names: list[Name], since: float, listed: tuple[NodeId, Cursor] | None = None) -> None:
+        self.names = names
+        self.since = since
+        self.listed = listed
+        self.sent_at = since
+        self.ts = 0
+        """The highest timestamp of its keys."""
+        self.voided_count = 0
+        self.digests: list[int] | None = None
+        """The leader's; None if it could not read a value."""
+        self.responses: dict[NodeId, DigestResponse | None] = {}
+
+
+class Comparison:
+    """Runs as a job on the leader, and ends with its leadership."""
+
+    def __init__(
+        self,
+        id: int,
+        group: ShardReplica,
+        participant: Participant,
+        send: Callable[[NodeId, DigestRequest], None],
+        is_connected: Callable[[NodeId], bool],
+        *,
+        is_stored: bool,
+    ) -> None:
+        self.id = id
+        self._group = group
+        self._participant = participant
+        self._send = send
+        self._is_connected = is_connected
+        self._is_stored = is_stored
+        status = group.core.status()
+        self._own = status.node
+        self.nodes = sorted(status.configuration.members() - set(status.configuration.witnesses))
+        """The nodes that are compared."""
+        self.left_out: dict[NodeId, str] = {}
+        """The others, each with the reason."""
+        self.key_count = 0
+        self.differences: dict[Name, Difference] = {}
+        self.difference_count = 0
+        self.outvoted: set[int] = set()
+        self.is_done = False
+        self._names: deque[Name] = deque()
+        self._cursors: dict[NodeId, Cursor] = {}
+        """Where the listing goes on, for each replica that has no request for names in flight."""
+        self._batches: dict[int, _Batch] = {}
+        self._retries: deque[_Batch] = deque()
+        self._batch_count = 0
+        self._heard_at: dict[NodeId, float] = {}
+
+    def is_led(self) -> bool:
+        """Returns whether the leadership in which it began goes on."""
+        return self._group.participant is self._participant
+
+    def take(self, sender: NodeId, response: DigestResponse) -> None:
+        """Notes a replica's response."""
+        self._heard_at[sender] = self._group.now()
+        batch = self._batches.get(response.number)
+        if response.problem:
+            self._leave_out(sender, response.problem)
+        elif batch is not None and sender in batch.responses:
+            batch.responses[sender] = response
+
+    def steps(self, names: list[Name], slots: range, slice_: Slice) -> Steps:
+        """Compares some keys, and all that are in a run of slots."""
+        self._names += names
+        own = Cursor(slots.start, slots.stop - 1) if slots else None
+        self._cursors = {node: own for node in self.nodes if own is not None and node != self._own}
+        if self._is_stored and own is not None:
+            self._cursors[self._own] = Cursor(own.first_slot, own.last_slot, IN_LOG)
+        while self.is_led() and self._own in self.nodes:
+            self._collect()
+            if self._retries and self._group.now() >= self._retries[0].sent_at + RETRY_SECONDS:
+                yield from self._ask(self._retries.popleft(), slice_)
+            elif len(self._batches) + len(self._retries) >= BATCHES_MAX:
+                yield WAIT
+            elif self._names:
+                some = [self._names.popleft() for _ in range(min(BATCH_KEYS, len(self._names)))]
+                yield from self._ask(_Batch(some, self._group.now()), slice_)
+            elif self._cursors:
+                yield from self._ask(_Batch([], self._group.now(), self._cursors.popitem()), slice_)
+            elif own is not None:
+                found, own = next_names(self._participant.space, own)
+                self._names += found
+                yield None
+            elif self._batches or self._retries:
+                yield WAIT
+            else:
+                break
+        self.is_done = self.is_led()
+
+    # -- asking
+
+    def _ask(self, batch: _Batch, slice_: Slice) -> Steps:
+        """Takes the leader's digests and sends the request within one step. Names that do not fit are put back."""
+        participant, keys, sums = self._participant, [], []
+        rest: Terms = iter(())
+        batch.digests = None
+        with suppress(Unreadable):
+            for db, key in batch.names:
+                keys.append((db, key, max(participant.closed_ts, participant.row_ts(db, key))))
+                rest = key_terms(participant.space, db, key)
+                sums.append(sum(terms := list(islice(rest, TERMS_AT_ONCE))))
+                if len(terms) == TERMS_AT_ONCE or slice_.is_over():
+                    break
+        self._names.extendleft(reversed(batch.names[len(keys) :]))
+        del batch.names[len(keys) :]
+        self._request(batch, keys)
+        yield None
+        with suppress(Unreadable):
+            for term in rest:
+                sums[-1] += term
+                yield None
+            batch.digests = [total([each]) for each in sums] if len(sums) == len(keys) else None
+
+    def _request(self, batch: _Batch, keys: list[tuple[int, bytes, int]]) -> None:
+        participant = self._participant
+        self._batch_count += 1
+        self._batches[self._batch_count] = batch
+        batch.ts = max([participant.closed_ts, *(ts for _, _, ts in keys)])
+        batch.sent_at, batch.voided_count = self._group.now(), participant.voided_count
+        asked = [node for node in self.nodes if node != self._own or self._is_stored]
+        batch.responses = dict.fromkeys(node for node in asked if batch.listed is None or node == batch.listed[0])
+        request = DigestRequest(
+            participant.shard, participant.epoch, self.id, self._batch_count, participant.closed_ts, keys,
+            self._is_stored, None if batch.listed is None else batch.listed[1],
+        )  # fmt: skip
+        for node in list(batch.responses):
+            self._send(node, request)
+
+    # -- judging
+
+    def _collect(self) -> None:
+        """Judges or repeats the batches for which nothing more is expected, in order."""
+        now, participant = self._group.now(), self._participant
+        members = self._group.core.state.configuration.members()
+        self.nodes = [node for node in self.nodes if node in members]
+        for node in [node for node in self.nodes if node != self._own and not self._is_connected(node)]:
+            self._leave_out(node, "it is not reachable")
+        while self._batches:
+            number, batch = next(iter(self._batches.items()))
+            responses = {node: response for node, response in batch.responses.items() if node in self.nodes}
+            silent = [node for node, response in responses.items() if response is None]
+            if any(now < max(batch.sent_at, self._heard_at.get(node, 0.0)) + SILENCE_SECONDS for node in silent):
+                return
+            is_final = participant.complete_to >= batch.ts and not participant.pending.bound_to(batch.ts)
+            if not is_final and now < batch.sent_at + SILENCE_SECONDS:
+                return
+            del self._batches[number]
+            answers = {node: each for node, each in responses.items() if each is not None and each.digests is not None}
+            unable = [node for node in responses if node not in answers]
+            if not is_final or batch.digests is None or batch.voided_count != participant.voided_count:
+                unable = [self._own]
+            if unable:
+                self._retry(batch, unable, now)
+            else:
+                self._judge(batch, answers)
+
+    def _retry(self, batch: _Batch, unable: list[NodeId], now: float) -> None:
+        if now > batch.since + PATIENCE_SECONDS:
+            batch.since = now
+            for node in unable:
+                self._leave_out(node, "it is behind, cannot read a value, or waits for a shard that is down")
+        self._retries.append(batch)
+
+    def _leave_out(self, node: NodeId, reason: str) -> None:
+        if node in self.nodes:
+            self.nodes.remove(node)
+            self.left_out[node] = reason
+            self._cursors.pop(node, None)
+
+    def _judge(self, batch: _Batch, answers: dict[NodeId, DigestResponse]) -> None:
+        databases = self._participant.space.by_id
+        for node, response in answers.items() if batch.listed is not None else ():
+            self._names += [(db, key) for db, key in response.names or () if databases[db].stored(key) is None]
+            if response.cursor is not None:
+                self._cursors[node] = response.cursor
+        own = batch.digests or []
+        memory = {node: each.digests or own for node, each in answers.items()} | {self._own: own}
+        stored = {node: each.stored for node, each in answers.items() if each.stored is not None}
+        self.key_count += sum(digest != MISSING and db < len(databases) for (db, _), digest in zip(batch.names, own))
+        if any(digests != own for digests in (*memory.values(), *stored.values())):
+            for difference in self._differences(batch.names, memory, stored):
+                self.difference_count += difference.name not in self.differences
+                self.outvoted.update(difference.outvoted())
+                if len(self.differences) < DIFFERENCES_MAX:
+                    self.differences[difference.name] = difference
+
+    def _differences(
+        self, names: list[Name], memory: dict[NodeId, list[int]], stored: dict[NodeId, list[int]]
+    ) -> Iterator[Difference]:
+        voters = self._group.core.state.configuration.voters
+        for at, name in enumerate(names):
+            digests, on_disk = ({int(node): each[node][at] for node in sorted(each)} for each in (memory, stored))
+            if len({*digests.values(), *on_disk.values()}) > 1:
+                votes = Counter(digest for node, digest in digests.items() if node in voters)
+                majority = next((digest for digest, count in votes.items() if 2 * count > len(voters)), None)
+                yield Difference(name, digests, on_disk, majority)

@@ -1,0 +1,33 @@
+"""Lists a replica's keys from a cursor. As with SCAN, a key that exists all the time is listed at least once."""
+
+from makoredis.base.record import changed
+from makoredis.cluster.net.verify_messages import Cursor, Name
+from makoredis.data.keyspace import Keyspace
+from makoredis.data.values.scan_dict import ScanDict
+
+NAMES_PER_STEP = 256
+IN_MEMORY, IN_LOG, IN_ROWS = range(3)
+"""The values of `Cursor.source`, in order. A checkpoint moves keys from the log to the rows, so these come last."""
+
+
+def next_names(space: Keyspace, cursor: Cursor) -> tuple[list[Name], Cursor | None]:
+    """Returns some keys of a keyspace, and the cursor behind them; None if there are no more."""
+    names: list[Name] = []
+    db, number, position = cursor.db, max(cursor.slot, cursor.first_slot), cursor.position
+    while db < len(space.by_id):
+        if len(names) >= NAMES_PER_STEP:
+            return names, changed(cursor, db=db, slot=number, position=position)
+        database = space.by_id[db]
+        used = database.first_slot_used(number)
+        if used > cursor.last_slot:
+            db, number, position = db + 1, cursor.first_slot, 0
+            continue
+        slot = database.slots[used]
+        if isinstance(slot, ScanDict):
+            position, pairs = slot.scan(position if used == number else 0, NAMES_PER_STEP)
+            names += [(db, key) for key, _ in pairs]
+        else:
+            position = 0
+            names += [(db, key) for key in slot]
+        number = used if position else used + 1
+    return names, None

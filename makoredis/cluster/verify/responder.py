@@ -1,0 +1,198 @@
+"""A replica's side of a comparison: the digests of the keys that the leader names, and the names of its own keys."""
+
+from collections import deque
+from collections.abc import Callable, Generator
+from functools import partial
+
+from makoredis.base.errors import StorageError, Unreadable
+from makoredis.base.ids import NodeId, ShardId
+from makoredis.cluster.jobs import WAIT, Steps, Wait
+from makoredis.cluster.net.verify_messages import Cursor, DigestRequest, DigestResponse, Name
+from makoredis.cluster.shards import Shards
+from makoredis.cluster.state.keepers import Keepers
+from makoredis.cluster.verify.listing import IN_LOG, IN_MEMORY, IN_ROWS, next_names
+from makoredis.cluster.verify.stored import Outdated, StoredReplica
+from makoredis.data.digest import total
+from makoredis.txn.state.replica import Replica
+from makoredis.txn.state.samples import Sample, Sampler
+
+PATIENCE_SECONDS = 5.0
+"""A request is given up if the replica has not reached its timestamps by then, and so is an unused stored replica."""
+ALIVE_SECONDS = 1.0
+"""While a request takes long, the leader hears this often that it is being worked on."""
+REQUESTS_MAX = 256
+"""More requests are dropped, and the leader repeats them."""
+
+
+class _Unable(Exception):
+    """The replica cannot tell for a request's timestamps."""
+
+
+class _Task:
+    """One request, with the samples that were registered when it arrived."""
+
+    def __init__(self, sender: NodeId, request: DigestRequest, local: object, since: float) -> None:
+        self.sender = sender
+        self.request = request
+        self.local = local
+        self.since = since
+        self.memory: Sampler | None = None
+        """None on the leader, which has its own digests."""
+        self.stored: StoredReplica | None = None
+        self.samples: dict[Sampler, list[Sample]] = {}
+
+
+class Responder:
+    """Answers the requests of all shards' leaders, in the order of their arrival."""
+
+    def __init__(
+        self,
+        shards: Shards,
+        keepers: Keepers,
+        send: Callable[[NodeId, DigestResponse], None],
+        now: Callable[[], float],
+        report_damage: Callable[[str], None],
+    ) -> None:
+        self._shards = shards
+        self._keepers = keepers
+        self._send = send
+        self._now = now
+        self._report_damage = report_damage
+        self.tasks: deque[_Task] = deque()
+        self._samplers: dict[Replica, Sampler] = {}
+        self._stored: dict[int, tuple[StoredReplica, float]] = {}
+        """By comparison, with the time of its last use."""
+        self._alive_at = 0.0
+
+    def take(self, sender: NodeId, request: DigestRequest) -> None:
+        """Registers a request's samples at once, before the entries that follow it are applied."""
+        group = self._shards.replicas.get(ShardId(request.shard))
+        if len(self.tasks) >= REQUESTS_MAX:
+            return
+        if group is None or group.is_witness() or (request.is_stored and group.is_volatile):
+            problem = "durability 'memory' has no log" if group and group.is_volatile else "it has no data of the shard"
+            self._send(sender, DigestResponse(request.comparison, request.number, problem=problem))
+            return
+        task = _Task(sender, request, group.snapshot.local[request.shard], self._now())
+        self.tasks.append(task)
+        if isinstance(task.local, Replica):
+            task.memory = self._samplers.setdefault(task.local, Sampler(task.local))
+            task.local.before_apply = task.memory.before_apply
+        if request.is_stored and self._is_current(task):
+            task.stored = self._stored_for(request)
+        for sampler in filter(None, (task.memory, task.stored)):
+            if (samples := sampler.add(request.keys)) is not None:
+                task.samples[sampler] = samples
+
+    def _stored_for(self, request: DigestRequest) -> StoredReplica | None:
+        stored, _ = self._stored.get(request.comparison, (None, 0.0))
+        if stored is None or stored.is_closed:
+            keeper = self._keepers.of[ShardId(request.shard)]
+            if not keeper.checkpointer.store.is_open or keeper.receiver.is_installing:
+                return None
+            try:
+                stored = StoredReplica(keeper.checkpointer)
+            except StorageError as error:
+                self._report_damage(str(error))
+                return None
+        self._stored[request.comparison] = (stored, self._now())
+        return stored
+
+    def tick(self) -> None:
+        """Tells the leaders that wait that this node is at work, and closes the stored replicas that nobody uses."""
+        now, used = self._now(), {task.request.comparison: task.sender for task in self.tasks}
+        if now >= self._alive_at + ALIVE_SECONDS:
+            self._alive_at = now
+            for comparison, sender in used.items():
+                self._send(sender, DigestResponse(comparison, 0))
+        for comparison, (stored, used_at) in list(self._stored.items()):
+            if comparison not in used and now > used_at + PATIENCE_SECONDS:
+                stored.close()
+                del self._stored[comparison]
+
+    def close(self) -> None:
+        while self._stored:
+            self._stored.popitem()[1][0].close()
+
+    def steps(self) -> Steps:
+        """The job, which ends when no request is left."""
+        while self.tasks:
+            task = self.tasks[0]
+            respond = partial(DigestResponse, task.request.comparison, task.request.number)
+            try:
+                response = yield from self._while_current(task, self._answer(task))
+            except (_Unable, Unreadable, Outdated) as error:
+                if task.stored is not None and isinstance(error, Outdated):
+                    task.stored.close()
+                response = respond()
+            except StorageError as error:
+                self._report_damage(str(error))
+                response = respond(problem=str(error))
+            for sampler, samples in task.samples.items():
+                for sample in samples:
+                    sampler.discard(sample)
+            self._send(self.tasks.popleft().sender, response)
+        while self._samplers:
+            self._samplers.popitem()[0].before_apply = None
+
+    def _is_current(self, task: _Task) -> bool:
+        """Returns whether the replica has been the same, under the same leader, since the request arrived."""
+        request, stored = task.request, task.stored
+        group = self._shards.replicas.get(ShardId(request.shard))
+        if group is None or group.term != request.epoch or group.snapshot.local[request.shard] is not task.local:
+            return False
+        store = self._keepers.of[group.shard].checkpointer.store
+        return stored is None or (store.is_open and store.engine is stored.engine and not stored.is_closed)
+
+    def _while_current(
+        self, task: _Task, steps: Generator[Wait | None, None, DigestResponse]
+    ) -> Generator[Wait | None, None, DigestResponse]:
+        while self._is_current(task):
+            try:
+                yield next(steps)
+            except StopIteration as end:
+                response: DigestResponse = end.value
+                return response
+        raise Outdated
+
+    def _answer(self, task: _Task) -> Generator[Wait | None, None, DigestResponse]:
+        request, memory, stored = task.request, task.memory, task.stored
+        if len(task.samples) < (memory is not None) + request.is_stored:
+            raise _Unable
+        digests = [] if memory is None else (yield from self._digests(task, memory))
+        on_disk = None if stored is None else (yield from self._digests(task, stored))
+        names, cursor = (None, None) if request.cursor is None else self._names(task, request.cursor)
+        return DigestResponse(request.comparison, request.number, digests, on_disk, names, cursor)
+
+    def _digests(self, task: _Task, sampler: Sampler) -> Generator[Wait | None, None, list[int]]:
+        ts = max([task.request.ts, *(sample.ts for sample in task.samples[sampler])])
+        while not sampler.has_passed(ts):
+            if isinstance(sampler, StoredReplica) and sampler.replay(ts):
+                task.since = self._now()
+                yield None
+            elif self._now() > task.since + PATIENCE_SECONDS:
+                raise _Unable
+            else:
+                self._shards.freshness.want(ts)
+                yield WAIT
+        digests = []
+        for sample in task.samples[sampler]:
+            sampler.take(sample)
+            terms, sample.terms, digest = sample.terms, None, 0
+            if terms is None:
+                raise _Unable
+            for term in terms:
+                digest += term
+                yield None
+            digests.append(total([digest]))
+        return digests
+
+    def _names(self, task: _Task, cursor: Cursor) -> tuple[list[Name], Cursor | None]:
+        stored = task.stored
+        if stored is not None and cursor.source == IN_ROWS:
+            return stored.row_names(cursor)
+        space = self._shards.snapshot.local[task.request.shard].space
+        names, behind = next_names(stored.replica.space if stored and cursor.source == IN_LOG else space, cursor)
+        if behind is None and stored is not None:
+            behind = Cursor(cursor.first_slot, cursor.last_slot, IN_LOG if cursor.source == IN_MEMORY else IN_ROWS)
+        return names, behind

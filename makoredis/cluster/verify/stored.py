@@ -1,0 +1,118 @@
+"""What a restart would load of one shard: a replica that is made of the checkpoint and the log on the disk.
+
+It uses the code of a start, but reads a key's row only when the log or a sample needs it. So its memory is that of the
+values which the log has changed.
+"""
+
+from makoredis.base.ids import Index, Slot
+from makoredis.base.record import changed
+from makoredis.cluster.net.verify_messages import Cursor, Name
+from makoredis.cluster.state.checkpointer import ShardCheckpointer
+from makoredis.cluster.state.cold_rows import ColdReads
+from makoredis.cluster.state.loading import ShardLoader
+from makoredis.cluster.state.page_store import PageStore
+from makoredis.cluster.verify.listing import NAMES_PER_STEP
+from makoredis.consensus.types import EntryKind
+from makoredis.data.effects import MoveValue
+from makoredis.data.keyspace import Keyspace
+from makoredis.data.slot_table import SLOT_TABLE_DB, SLOT_TABLE_KEY
+from makoredis.data.slots import slot_of
+from makoredis.storage.log import read_entries
+from makoredis.storage.state import StateTable
+from makoredis.txn.entries import TransactionRecord, decode_payload
+from makoredis.txn.state.samples import Sample, Sampler
+
+READ_BYTES = 16 << 10
+"""One step reads about this much of the log."""
+LOG_BYTES_MAX = 128 << 20
+"""After this much log, the replica is given up for one of a newer checkpoint. That bounds its memory."""
+
+
+class Outdated(Exception):
+    """The replica cannot go on, and a new one has to be made of a later checkpoint."""
+
+
+class StoredReplica(Sampler):
+    """Holds a frozen view of the store until it is closed. Its methods raise Damaged and Outdated."""
+
+    def __init__(self, checkpointer: ShardCheckpointer) -> None:
+        self._checkpointer = checkpointer
+        self._group = group = checkpointer.replica
+        self.engine = checkpointer.store.engine
+        self._view = self.engine.snapshot()
+        self._table = StateTable(self._view, group.shard)
+        checkpoint, space = self._table.checkpoint, Keyspace(len(checkpointer.state().space.by_id))
+        self._loader = ShardLoader(group.shard, space, checkpoint.blob, checkpoint.index)
+        pages = self._loader.pages = PageStore(checkpointer.store, group.disk, self._table, ColdReads())
+        pages.reader, pages.is_disk_full, pages.cache_bytes_max = self._view, True, 0  # it only reads
+        super().__init__(self._loader.replica(group.snapshot.knowledge))
+        self.replica.before_apply = self.before_apply
+        self._rows: dict[Name, int] = {}
+        self._changed: set[Name] = set()
+        self._log_bytes = 0
+        self.is_closed = False
+
+    def close(self) -> None:
+        if not self.is_closed:
+            self.is_closed = True
+            self.replica.before_apply = None
+            self.replica.space.release()
+            self._view.close()
+
+    def replay(self, ts: int) -> bool:
+        """Takes one step towards a timestamp. Returns False if the log or the watermarks have to grow first."""
+        replica, group, knowledge = self.replica, self._group, self._group.snapshot.knowledge
+        before = replica.ts, replica.index, replica.waiting_count()
+        last = min(group.core.status().persisted_index, group.applied_index)
+        if replica.ts >= replica.closed_ts and replica.index < last:
+            is_superseded = self._checkpointer.saved_index > self._table.checkpoint.index
+            if replica.index < group.log.base_index or (is_superseded and self._log_bytes > LOG_BYTES_MAX):
+                raise Outdated
+            for entry in read_entries(self.engine, group.shard, Index(replica.index + 1), Index(last), READ_BYTES):
+                self._log_bytes += len(entry.payload)
+                if entry.kind == EntryKind.NORMAL:
+                    replica.take(entry.index, decode_payload(entry.payload), knowledge)
+                replica.index = entry.index
+        replica.pass_to(replica.step_to(ts), knowledge)
+        return before != (replica.ts, replica.index, replica.waiting_count())
+
+    def before_apply(self, record: TransactionRecord) -> None:
+        """Loads the rows of the keys that a transaction changes."""
+        for effect in record.effects:
+            if effect.key is None:  # it would take all rows, and the next checkpoint is a full one anyway
+                self._checkpointer.request()
+                raise Outdated
+            self._change((effect.db, effect.key))
+            if isinstance(effect, MoveValue):
+                self._change((effect.source_db, effect.source))
+        super().before_apply(record)
+
+    def _change(self, name: Name) -> None:
+        if name not in self._changed:
+            self._changed.add(name)
+            ts = self._load(name)
+            if ts > self._loader.saved.ts:
+                self._rows[name] = ts
+                self.replica.rows = self._rows
+
+    def _load(self, name: Name) -> int:
+        """Returns the timestamp of the key's row, or 0 if it has none."""
+        db, key = name
+        slot, ts = Slot(0 if name == (SLOT_TABLE_DB, SLOT_TABLE_KEY) else slot_of(key)), 0
+        for row in self._table.rows_of(self._view, (db, slot, key)):
+            self._loader.put(row)
+            ts = row[3]
+        return ts
+
+    def take(self, sample: Sample) -> None:
+        if sample.name in self._changed or sample not in self.waiting.get(sample.name, ()):
+            super().take(sample)
+            return
+        self._load(sample.name)
+        super().take(sample)
+        self._loader.forget(*sample.name)
+
+    def row_names(self, cursor: Cursor) -> tuple[list[Name], Cursor | None]:
+        """Returns the keys of some rows, and the cursor behind them; None if there are no more."""
+        found, after = self._table.keys_after(self._view, cursor.row, NAMES_PER_STEP)
+        return [name for name in found if name[0] != SLOT_TABLE_DB], changed(cursor, row=after) if found else None

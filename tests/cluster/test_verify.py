@@ -1,0 +1,60 @@
+"""`makoctl verify` on real nodes: every type, in memory, cold and on disk, and a wrong row."""
+
+import json
+
+import plyvel
+import pytest
+
+from makoredis.admin.ctl.makoctl import main
+from tests.cluster.every_type import write_round
+from tests.cluster.processes import Cluster, wait_for
+
+
+def verify(node, capsys, *words, status=0):
+    assert main(["--port", str(node.port), "verify", *words]) == status, capsys.readouterr()
+    return capsys.readouterr().out
+
+
+@pytest.mark.parametrize("cold", ["no", "always"])
+def test_every_type_is_equal_after_replicas_have_restarted_at_different_moments(cold, tmp_path, capsys):
+    with Cluster(tmp_path, shards=2, parameters={"cold-values": cold}).start() as cluster:
+        for round, node in enumerate(cluster.nodes[1:]):
+            write_round(cluster[1], round)
+            assert node.client().save()
+            node.kill()
+            cluster.start(node)
+        write_round(cluster[1], 2)
+        wait_for(lambda: main(["--port", str(cluster[1].port), "health"]) == 0, "all replicas have caught up")
+        capsys.readouterr()
+        report = json.loads(verify(cluster[2], capsys, "--stored", "--json"))
+        keys = sum(each["keys"] for each in cluster[1].info("keyspace").values())
+        assert report["agrees"] and sum(shard["keys"] for shard in report["shards"]) == keys > 150
+        cluster[3].kill()
+        assert "shard 1: node 3 was not compared: it is not reachable" in verify(cluster[1], capsys, status=1)
+
+
+def delete_row(node, key):
+    """Deletes a key's row, as a fault of the checkpoint would. Its checksums stay right."""
+    (folder,) = {path.parent for path in node.data.rglob("CURRENT")}
+    with plyvel.DB(str(folder)) as store:
+        (row,) = [row for row, _ in store.iterator(prefix=b"s") if row.endswith(key)]
+        store.delete(row)
+
+
+def test_a_replica_that_has_lost_a_key_is_named_and_replaced(tmp_path, capsys):
+    with Cluster(tmp_path).start() as cluster:
+        victim = cluster.followers()[0]
+        cluster[1].client().mset({f"key:{number}": number for number in range(50)} | {b"lost\xff\x1b": 1})
+        cluster.wait_equal()
+        assert victim.client().save()
+        victim.stop()
+        delete_row(victim, b"lost\xff\x1b")
+        cluster.start(victim)
+        wait_for(lambda: len(victim.contents()) == 50, "it serves again")
+        text = verify(cluster.leader(), capsys, status=1)
+        assert "shard 1: 1 of 51 keys differ" in text and r"key 'lost\ufffd\x1b'" in text
+        assert f"missing on node {victim.id}" in text and f"to be replaced: node {victim.id}" in text
+        assert main(["--port", str(cluster.leader().port), "health"]) == 1
+        assert "the copies of shard 1 differ" in capsys.readouterr().out
+        wait_for(lambda: main(["--port", str(cluster.leader().port), "health"]) == 0, "the replica is replaced", 90)
+        assert "51 keys are equal on nodes 1, 2, 3" in verify(cluster.leader(), capsys)

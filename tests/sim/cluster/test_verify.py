@@ -1,0 +1,143 @@
+"""Replicas find every difference between them, and none that is not there."""
+
+import hiredis
+import pytest
+
+from makoredis.cluster.verify import driver
+from makoredis.data.values import List
+from makoredis.txn.shard.participant import Participant
+from makoredis.txn.state.samples import Sampler
+from tests.sim.cluster import verifying
+from tests.sim.cluster.test_checkpoints import row_by_write_time
+from tests.sim.cluster.test_repairs import step
+from tests.sim.cluster.test_row_times import Story
+from tests.sim.cluster.world import MS, World
+
+
+def filled(**settings):
+    world = World(**settings)
+    world.ask(1, *[f"SET key:{number} {number}" for number in range(600)], "RPUSH list a b c", "EXPIRE list 1000")
+    world.run(100)
+    return world
+
+
+def database(process, db=0):
+    return process.node.shards.snapshot.local[1].space.by_id[db]
+
+
+DAMAGE = {
+    "an element": lambda keys: keys.put(b"list", List([b"a", b"c"])),
+    "the order": lambda keys: keys.put(b"list", List([b"a", b"c", b"b"])),
+    "the deadline": lambda keys: keys.set_deadline(b"list", 0),
+    "a missing key": lambda keys: keys.remove(b"list"),
+}
+
+
+@pytest.mark.parametrize("leads", [False, True])
+@pytest.mark.parametrize("damage", DAMAGE)
+def test_the_node_and_the_key_are_named(damage, leads):
+    world = filled()
+    victim = world.member(leads=leads)
+    DAMAGE[damage](database(victim))
+    (comparison,) = verifying.compare(world).values()
+    assert list(comparison.differences) == [(0, b"list")] and comparison.outvoted == {victim.id}
+    assert comparison.key_count == 601 - (leads and damage == "a missing key")
+
+
+def test_a_key_that_only_a_follower_has_is_found_among_those_of_a_large_slot():
+    world = World()
+    world.ask(1, "SELECT 3", ["MSET", *(word for number in range(1500) for word in (f"{{tag}}{number}", "value"))])
+    world.run(100)
+    database(world.follower(), 3).put(b"{tag}more", b"value")
+    (comparison,) = verifying.compare(world).values()
+    assert list(comparison.differences) == [(3, b"{tag}more")] and comparison.key_count == 1500
+
+
+def keep_writing(world, words="RPUSH list x"):
+    world.send(world.leader().id, words)
+    world.clock.after(2 * MS, lambda: keep_writing(world, words))
+
+
+def test_a_key_that_is_written_all_the_time_is_compared():
+    world = filled()
+    keep_writing(world)
+    world.run(100)
+    assert not verifying.compare(world, b"first")[1].differences
+    database(world.follower()).set_deadline(b"list", 0)
+    assert list(verifying.compare(world, b"second")[1].differences) == [(0, b"list")]
+
+
+def test_a_replica_that_takes_its_samples_late_is_noticed(monkeypatch):
+    monkeypatch.setattr(Sampler, "before_apply", lambda sampler, record: None)
+    world = filled()
+    keep_writing(world)
+    with pytest.raises(AssertionError, match="the replicas differ"):
+        verifying.check(world)
+
+
+def test_the_wrong_checkpoint_of_the_lost_write_is_found_before_a_restart(monkeypatch):
+    monkeypatch.setattr(Participant, "row_ts", row_by_write_time)
+    world = Story(monkeypatch)
+    world.let_run(world.overtake_script_and_capture())
+    (difference,) = verifying.compare(world)[1].differences.values()
+    assert difference.name == (0, b"{b}undeclared") and difference.outvoted() == [1]
+    assert set(difference.digests.values()) == {difference.stored[2]} != {difference.stored[1]}
+
+
+@pytest.mark.parametrize("command", ["FLUSHALL", "SWAPDB 0 1", "RENAME list other", "DEL list"])
+def test_a_single_node_agrees_with_its_disk(command):
+    world = filled(size=1)
+    world.ask(1, "SAVE", command, "SET key:1 new")
+    verifying.check(world)
+    database(world.node(1)).remove(b"key:1")
+    assert list(verifying.compare(world, b"again")[1].differences) == [(0, b"key:1")]
+    assert world.node(1).node.repairs.damage is None
+
+
+@pytest.mark.parametrize("leads", [False, True])
+def test_the_cluster_finds_a_difference_within_the_period_and_replaces_the_replica(leads):
+    world = filled()
+    for process in world.up():
+        assert world.ask(process.id, "CONFIG SET verify-period-seconds 4") == "OK"
+    victim = world.member(leads=leads)
+    database(victim).put(b"key:7", b"wrong")
+    world.until(lambda: all(each.node.verifier.problems() for each in world.up()), 4500)
+    assert any("shard 1: its copies differ" in line for line in world.follower().lines)
+    assert [each for each in world.up() if each.node.repairs.damage] == [victim]
+    while not step(world):
+        assert world.clock.now < 120_000 * MS
+    world.until(lambda: not any(each.node.verifier.problems() for each in world.up()))
+    assert database(victim).get(b"key:7") == b"7"
+
+
+def test_without_a_majority_nothing_is_replaced_and_the_next_leader_keeps_the_warning():
+    world = filled()
+    for process in world.up():
+        database(process).put(b"key:7", b"%d" % process.id)
+    assert verifying.compare(world)[1].differences[0, b"key:7"].majority is None
+    world.transfer(world.follower())
+    world.run(int(2500 * driver.RECHECK_SECONDS))
+    assert all(each.node.verifier.problems() and not each.node.repairs.damage for each in world.up())
+    world.ask(1, "SET key:7 right")
+    world.until(lambda: not any(each.node.verifier.problems() for each in world.up()))
+
+
+@pytest.mark.parametrize("fault", ["crash", "pause"])
+def test_a_replica_that_does_not_respond_is_left_out(fault):
+    world = filled()
+    victim = world.follower()
+    getattr(victim, fault)()
+    (comparison,) = verifying.compare(world).values()
+    assert list(comparison.left_out) == [victim.id] and comparison.key_count == 601 and not comparison.differences
+
+
+def test_the_period_covers_each_slot_once():
+    world = filled()
+    world.ask(world.leader().id, "CONFIG SET verify-period-seconds 5")
+    world.run(5000)
+    assert 540 < world.leader().node.verifier.key_count <= 601
+
+
+@pytest.mark.parametrize("words", ["0 name", "9 name", "x name", "1 name FAST", f"1 {'n' * 65}"])
+def test_bad_arguments_are_refused(words):
+    assert isinstance(World().ask(2, f"MAKO VERIFY {words}"), hiredis.ReplyError)
