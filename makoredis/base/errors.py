@@ -66,6 +66,10 @@ class Unreadable(StorageError):
     """The first word of that reply."""
 
 
+class NotInExcerpt(Unreadable):
+    """A command needs elements of a list or stream that were not sent to the node that runs it."""
+
+
 class TooLarge(Unreadable):
     """A write would make a value too large to be read back from the disk."""
 

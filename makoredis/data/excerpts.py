@@ -2,14 +2,15 @@
 
 An *excerpt* has the value's length, its groups, and the elements that queues use: those at both ends, and behind each
 group's position. Pages that cannot be read take the place of the rest. So a command on an excerpt has the effects and
-the reply that it would have on the value, or else fails and is rolled back.
+the reply that it would have on the value, or else fails and is rolled back. A step that fails behind others, which may
+have used the excerpt up, runs again with a new one.
 """
 
 from collections.abc import Iterable
 from itertools import groupby
 from typing import Any
 
-from makoredis.base.errors import Unreadable
+from makoredis.base.errors import NotInExcerpt
 from makoredis.base.record import Wire, wire_decoder, wire_encode
 from makoredis.data.encoding_stream import decode_node, decode_stream, encode_node, encode_stream
 from makoredis.data.values import List, Stream
@@ -27,8 +28,8 @@ BYTES_MAX = 1 << 20
 COPY_REFUSAL = "this command would copy a list or stream that is larger than maxmemory allows"
 
 
-def refusal() -> Unreadable:
-    return Unreadable(
+def refusal() -> NotInExcerpt:
+    return NotInExcerpt(
         f"{COPY_REFUSAL}; if its keys are in different shards, give them one hash tag, or bring their slots together "
         "with `makoctl reshard`"
     )

@@ -222,7 +222,6 @@ class Contention:
 
     def _add_alone(self, member: Member) -> None:
         """Runs a request alone, or has it wait behind those that want one of its keys."""
-        member.since_us = member.since_us or self._coordinator.now_us
         lines = _lines_of(member)
         running_max = 1 if member.may_join else RUNNING_MAX
         for name in lines:

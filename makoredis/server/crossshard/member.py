@@ -76,7 +76,7 @@ class Member:
         self.setbacks = 0
         """How many of its groups came to nothing."""
         self.since_us = 0
-        """When its time limit began. After a run that lacked keys it is 0, until it has to run alone."""
+        """When its time limit began. A run that finds more keys renews it while all shards have leaders."""
         self.verdict = Verdict.DONE
         self.ts = 0
 

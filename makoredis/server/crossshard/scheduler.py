@@ -24,6 +24,7 @@ from makoredis.server.crossshard.member import NAMES_MAX, Group, Member
 from makoredis.server.crossshard.parts import Missing
 from makoredis.server.crossshard.workspace import Scratch
 from makoredis.server.execute.leader import Leader
+from makoredis.server.lookup.keys import all_led_at
 from makoredis.server.sessions.clients import ClientTable
 from makoredis.server.sessions.request import NO_NANOS
 from makoredis.server.sessions.session import Session, State
@@ -78,21 +79,26 @@ class Scheduler:
         elif not place(member, self.shards.slots.table):
             return False
         session.state = State.SCHEDULED
-        self._start(member, self.coordinator.now_us - int(1e6 * (self.shards.turn_began - session.since)))
+        member.since_us = self._as_us(session.since)
+        self._start(member)
         return True
 
     def coordinate(self, ticket: Hashable, parts: Mapping[int, Part], author: int, *, is_read_only: bool) -> None:
         """Begins a transaction of operations on whole shards. It shares nothing, and its sender takes the verdict."""
         self.coordinator.begin(ticket, parts, is_read_only=is_read_only, author=author)
 
-    def _start(self, member: Member, since_us: int = 0) -> None:
-        """Starts a request, or starts it again with more keys. `since_us` is when its time limit began, if it has."""
+    def _as_us(self, at: float) -> int:
+        """Returns a past time of the node's clock on the coordinator's."""
+        return self.coordinator.now_us - int(1e6 * (self.shards.turn_began - at))
+
+    def _start(self, member: Member) -> None:
+        """Starts a request, or starts it again with more keys."""
         if not member.is_live():
             return
         if member.needs is not None and not self.fetching.needs_shards(member):
             self._ran(member)
             return
-        member.may_join, member.setbacks, member.since_us = member.can_share(), 0, since_us
+        member.may_join, member.setbacks = member.can_share(), 0
         self.contention.add(member)
 
     def has_work(self) -> bool:
@@ -177,7 +183,10 @@ class Scheduler:
         latest = now() + min(max(SECONDS_MAX, now() - group.began), STRETCH_MAX * SECONDS_MAX)
         for count, member in enumerate(members, 1):
             self.fetching.run(member, scratch)
-            if count < len(members) and now() > latest:
+            if count > 1 and member.request.stop == Stop.DECLINED and not member.request.count and not missing:
+                count -= 1  # noqa: PLW2901 - those before it have used up an excerpt
+                self.contention.ran_out_of_time(group, count, members[count:])
+            elif count < len(members) and now() > latest:
                 self.contention.ran_out_of_time(group, count, members[count:])
             elif missing.needs_all_shards():
                 for each in members[count:]:
@@ -259,6 +268,7 @@ class Scheduler:
             self._end(member, Verdict.DONE)
             return
         self.fetching.widen(member, missing)
+        member.since_us = max(member.since_us, self._as_us(all_led_at(self.node, self.shards.turn_began)))
         if len(member.names) > PIPELINE_NAMES_MAX and request.step_end(0) < len(request.routes):
             self._split(member)
         elif len(member.names) > NAMES_PER_TURN or missing.is_building:

@@ -358,7 +358,7 @@ class Scratch:
         self._before = (len(self.effects), len(self._undo), len(self.notices))
         access.is_replica = not request.is_write
         execution = Execution(self.handlers, access, None, is_write=request.is_write, is_shared=False)
-        execution.refusal, execution.awaited = refusal, self._awaited
+        execution.refusal, execution.awaited, execution.follows_others = refusal, self._awaited, bool(self.effects)
         execution.limit(limits.PIPELINE_SECONDS_MAX, limits.REPLY_BYTES_MAX)
         self._awaited.ready.clear()
         try:

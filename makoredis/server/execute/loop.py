@@ -12,7 +12,7 @@ from time import perf_counter
 from typing import Any, Final
 
 from makoredis.base import console
-from makoredis.base.errors import ClientError, Fatal, Unreadable
+from makoredis.base.errors import ClientError, Fatal, NotInExcerpt, Unreadable
 from makoredis.base.levels import HOME_LAST
 from makoredis.cluster.full_disk import refusal_for
 from makoredis.cluster.net.batch_messages import Blocked, Stop
@@ -75,6 +75,8 @@ class Execution:
         self.is_shared = is_shared
         self.is_bounded = participant is not None
         """Whether a step is declined if it touches a key that is locked, or in another shard."""
+        self.follows_others = False
+        """Whether earlier requests have changed the fetched values that this one runs on."""
         self.refusal: str | None = None
         """The error for writes, as a leader with a full disk or too few replicas says. Not for a batch."""
         self.awaited = _NOBODY if participant is None else participant.awaited
@@ -247,7 +249,8 @@ class Execution:
         except LongRange as long:
             return self._stream(request, long, nanos)
         except Unreadable as damage:
-            error = ClientError(f"{damage.code} {damage}")
+            if not (isinstance(damage, NotInExcerpt) and (at or self.follows_others)):
+                error = ClientError(f"{damage.code} {damage}")
         except (Fatal, ServerStops, Undeclared):
             raise
         except ClientError as refusal:

@@ -4,6 +4,7 @@ from collections.abc import Iterable, Sequence
 from itertools import pairwise
 
 from makoredis.base.errors import ClientError
+from makoredis.base.ids import NodeId
 from makoredis.cluster.directory.slots import SlotMap
 from makoredis.cluster.node import Node
 from makoredis.cluster.shards import Shards
@@ -90,3 +91,18 @@ def lacks_leader(shards: Shards, names: list[Name]) -> bool:
     """Whether a shard of these keys, or without keys any shard, has no leader that answers."""
     silent = shards.leaders.silent()
     return any(shard in silent for shard in divide(shards.slots, names)) if names else bool(silent)
+
+
+def all_led_at(node: Node, now: float) -> float:
+    """Returns when the leaders of all shards were last heard. Up to then no time counts against a running request.
+
+    A request that a leader has taken may run for long. But its reply may also wait for any other shard.
+    """
+    shards, transport, at = node.shards, node.transport, now
+    for shard in shards.slots.shards:
+        leader = shards.leaders.reachable(shard)[0]
+        if not leader:
+            return 0.0
+        if leader != shards.node and transport is not None:
+            at = min(at, now - transport.callers.silent_seconds(NodeId(leader)))
+    return at

@@ -9,5 +9,5 @@
 * `all_keys` and `shares` (a cluster client's part) have the commands on all keys, and `metadata` those for the
   metadata group
 * delays: `pause`, `long_requests` (large values go to the followers first), `waits` (WAIT), `recovery` (functions
-  and indexes after a restart)
+  and indexes after a restart); `stalls` logs the requests that wait for long
 """

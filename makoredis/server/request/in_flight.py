@@ -19,7 +19,7 @@ from makoredis.server.config.config import Config
 from makoredis.server.execute.leader import Batch, Leader
 from makoredis.server.execute.limits import REQUEST_BYTES_MAX
 from makoredis.server.execute.wire import message_of
-from makoredis.server.lookup.keys import divide, lacks_leader
+from makoredis.server.lookup.keys import all_led_at, divide, lacks_leader
 from makoredis.server.request.fast_path import FastPath
 from makoredis.server.request.stalls import StallLog
 from makoredis.server.sessions.clients import ClientTable
@@ -227,7 +227,7 @@ class Requests:
         sessions = self.in_flight()
         self._may_wait = bool(sessions)
         self.stalls.look(sessions, now)
-        led_at = self._all_led_at(now) if sessions else now
+        led_at = all_led_at(self.node, now) if sessions else now
         for session in sessions:
             state = session.state
             if state is State.SCHEDULED:
@@ -249,20 +249,6 @@ class Requests:
                 elif is_taken or not (session.has_ended and self._drop_if_abandoned(session)):
                     self._retry_if_moved(session)
         return strays
-
-    def _all_led_at(self, now: float) -> float:
-        """Returns when the leaders of all shards were last heard. Up to then no time counts against a request.
-
-        A request that a leader has taken may run for long. But its reply may also wait for any other shard.
-        """
-        shards, transport, at = self.shards, self.node.transport, now
-        for shard in shards.slots.shards:
-            leader = shards.leaders.reachable(shard)[0]
-            if not leader:
-                return 0.0
-            if leader != shards.node and transport is not None:
-                at = min(at, now - transport.callers.silent_seconds(NodeId(leader)))
-        return at
 
     def peer_connected(self, node: int) -> None:
         """What was said to a node, or by it, may be lost."""

@@ -5,7 +5,7 @@ import pytest
 from makoredis.cluster.state import page_store
 from makoredis.data import excerpts
 from tests.sim.cluster.cold import everything_cold
-from tests.sim.cluster.world import World, in_turn
+from tests.sim.cluster.world import World, in_turn, replies
 
 ELEMENTS = [f"{number:030}" for number in range(120)]
 """`b` and `{b}…` are in shard 1, and `a` is in shard 2."""
@@ -52,3 +52,25 @@ def test_queue_commands_answer_as_on_whole_values_and_others_change_nothing(smal
         for request in ("RENAME b a", "COPY {b}s a", "XREAD COUNT 1 STREAMS {a}s {b}s 0 35", *scripts):
             assert excerpts.COPY_REFUSAL in str(world.ask(node, request)), request
         assert replies_of(world, node, QUEUE_COMMANDS + CONTENT) == expected
+
+
+POP = "local got = redis.call('LPOP', KEYS[1], 50) redis.call('INCR', KEYS[2]) return got"
+
+
+@pytest.mark.parametrize("is_stranger", [True, False])
+@pytest.mark.parametrize(("clients", "pipeline"), [(16, 1), (1, 16), (4, 4)])
+def test_sharing_an_excerpt_changes_no_reply(monkeypatch, clients, pipeline, is_stranger):
+    monkeypatch.setattr(page_store._Content, "copy_bytes_max", lambda self: 3000)
+    monkeypatch.setattr(excerpts, "LENGTH", 64)
+    elements = [f"{number:030}" for number in range(1200)]
+    with everything_cold():
+        world = World(size=4, shards=2, replication_factor=3, labels=in_turn(4))
+        world.ask(1, ["RPUSH", "b", *elements])
+        world.run(1500)
+        node = world.stranger().id if is_stranger else world.leader(2).id
+        workers = [world.send(node, *[["EVAL", POP, "2", "b", "a"]] * pipeline) for _ in range(clients)]
+        world.run(3000)
+        answers = [reply for each in workers for reply in replies(each)]
+        assert [type(reply) for reply in answers] == [list] * 16, answers
+        assert sorted(element for reply in answers for element in reply) == elements[:800]
+        assert world.ask(node, "GET a") == "16"
