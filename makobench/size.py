@@ -49,6 +49,7 @@ ROWS = {
     "restart_us": "restart per key, µs",
     "resident_mb": "resident after that restart, MB",
 }
+_DATA_FIELDS = ("mem_account_keys", "mem_account_values", "values_on_disk_bytes")
 TASK_COLUMNS = ("", "seconds", "s per GB", "p99 ms", "longest ms", "peak MB")
 
 
@@ -228,7 +229,7 @@ class Tasks:
                     _fill(client, *part)
                 _save(client, "load")
                 memory = client.info("memory")
-                self._data_bytes = memory["used_memory"] + memory.get("values_on_disk_bytes", 0)
+                self._data_bytes = sum(memory.get(name, 0) for name in _DATA_FIELDS)
             with self._task("writes", deployment):
                 self._writes = self._size.write(client, deployment.nodes[0].process.pid, rng)[2]
             return _summary(client, "{scores}")
