@@ -233,7 +233,7 @@ class Server(Stages):
         clock, conditions, clients = self.clock, self.conditions, self.clients
         self.causes = Causes(node, self.latency, self.scheduler.contention, self.reactor.turns)
         self.switches = Switches(node, self.pubsub)
-        self.expiry = ActiveExpiry(node, self.clock, self.stats, self.conditions, self.latency)
+        self.expiry = ActiveExpiry(node, self.clock, self.stats, self.conditions)
         self.indexing = Indexing(node, self.clock)
         self.saves = Saves(node, config, clock, self.routes, conditions, self.keys_loaded)
         accounts = MemoryAccounts(node, clients, self.tracking, self.scripting.engine.interpreter)
@@ -508,7 +508,6 @@ class Server(Stages):
             self.conditions.refresh()
         self.router.tick()
         self.handlers.views.tick()
-        self.expiry.run()
         self.eviction.tick()
         self.prefetch.tick()
         self.backups.tick()

@@ -321,11 +321,17 @@ def test_slow_commands_are_samples_of_latency(client: redis.Redis) -> None:
         client.execute_command("LATENCY", "RESET")
 
 
-def test_deleting_many_expired_keys_is_a_sample_of_latency(client: redis.Redis) -> None:
+def test_deleting_many_expired_fields_of_one_key_is_a_sample_of_latency(client: redis.Redis) -> None:
     client.config_set("latency-monitor-threshold", 1)
     try:
-        client.eval("for i = 1, 2000 do redis.call('SET', i, i, 'PX', 1) end", 0)
-        wait_until(lambda: b"expire-cycle" in [event[0] for event in client.execute_command("LATENCY", "LATEST")])
+        fill = "for i = 1, 20000 do redis.call('HSETEX', KEYS[1], 'PX', 1, 'FIELDS', 1, i, i) end"
+
+        def is_noted() -> bool:
+            if not client.exists("hash"):
+                client.eval(fill, 1, "hash")
+            return b"expire-cycle" in [event[0] for event in client.execute_command("LATENCY", "LATEST")]
+
+        wait_until(is_noted)
         assert client.info("stats")["expire_cycle_cpu_milliseconds"] >= 1
     finally:
         client.config_set("latency-monitor-threshold", 0)
