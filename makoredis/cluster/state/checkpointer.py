@@ -280,7 +280,6 @@ class ShardCheckpointer:
         """Goes on with the checkpoint under way, or begins one if it is due. Returns whether it can go on at once."""
         local = self.replica.snapshot.local[self.replica.shard]
         self.has_markers |= local.space.config.cold_values
-        self._free_values(local.space)
         if self._capture is not None and self._capture.is_void(local):
             self._stop(self._capture)
             self.is_requested = True
@@ -290,8 +289,8 @@ class ShardCheckpointer:
             self._save_unlogged(local.waiting_count())
         elif not self.is_running and (self.is_requested or self.replica.log_size.bytes > log_bytes_max):
             self._begin(local)
-        goes_on = (self._capture is not None and self._proceed(self._capture)) or self.disposal.has_work()
-        self.has_more = goes_on or self._writes.count > 0 or not self.cleaner.is_clean()
+        goes_on = self._capture is not None and self._proceed(self._capture)
+        self.has_more = goes_on or self._writes.count > 0 or not self.is_clean()
         return goes_on
 
     def clean(self) -> bool:
@@ -299,13 +298,11 @@ class ShardCheckpointer:
         # One checkpoint may follow the other without a pause, so the log is truncated meanwhile too.
         return self.cleaner.clean_up(self.slice, self.budget.buffer_bytes, is_log_only=self.is_running)
 
-    def _free_values(self, space: Keyspace) -> None:
-        """Goes on freeing large values. Under a memory limit they are freed at once, or eviction would make up for
-        memory that is about to be free."""
-        for database in space.by_id:
-            database.disposal = self.disposal if self.budget.group_bytes == UNLIMITED else None
-        while self.disposal.step() and not self.slice.is_over():
-            continue
+    def free(self) -> bool:
+        """Takes one step in freeing large values. Returns whether there was one."""
+        for database in self.state().space.by_id:
+            database.disposal = self.disposal
+        return self.disposal.step()
 
     def _save_unlogged(self, waiting_count: int) -> None:
         """Durability `memory`: no log makes rows of different moments fit, so all keys are captured at once. An empty

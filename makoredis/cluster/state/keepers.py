@@ -40,6 +40,7 @@ class Keepers:
         self._jobs = [
             jobs.start("checkpoint", self._in_turn(self._capture), self._debt),
             jobs.start("cleaning", self._in_turn(self._clean), self._debt),
+            jobs.start("freeing", self._in_turn(lambda each: each.checkpointer.free()), self._freeing_debt),
             jobs.start("snapshot-send", self._in_turn(lambda each: each.sender.tick()), self._sending_debt),
             jobs.start("snapshot-install", self._in_turn(lambda each: each.receiver.tick()), self._installing_debt),
         ]
@@ -101,6 +102,11 @@ class Keepers:
             return inf
         log_bytes = max((each.replica.log_size.bytes for each in working), default=0)
         return (log_bytes / max(1, self._log_bytes_max) - 1) / BACKLOG_PER_DEBT
+
+    def _freeing_debt(self) -> float:
+        """Under a memory limit, a deleted value has left the count, and writers may fill its place."""
+        is_limited = self._budget.group_bytes != UNLIMITED
+        return is_limited and any(each.disposal.has_work() for each in self.checkpointers())
 
     def _sending_debt(self) -> float:
         return max((each.sender.debt() for each in self.of.values()), default=0)

@@ -231,13 +231,15 @@ def test_ticks_free_a_deleted_value() -> None:
     world = Shard()
     world.do("RPUSH list " + "element " * disposal.LENGTH_MIN)
     world.batch_sizes()
+    world.checkpointer.free()
     block = world.local.space.by_id[0].get(b"list").blocks[0]
     references = sys.getrefcount(block)
     world.do("UNLINK list")
     world.release()
     assert sys.getrefcount(block) == references and not world.checkpointer.is_clean()
     while not world.checkpointer.is_clean():
-        world.checkpointer.tick(1 << 60)
+        world.checkpointer.free()
+        world.checkpointer.clean()
         world.write_disk()
     assert sys.getrefcount(block) == references - 1
 
