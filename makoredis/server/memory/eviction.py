@@ -6,13 +6,15 @@ keys in its shard's log, as any transaction does, so a node asks the leaders of 
 
 Each share refers to the timestamp that the node has applied, and the leader deducts what it has evicted since. So the
 same share may be asked for in every turn, and by every replica, and is freed once.
+
+A turn evicts for a time that grows with its writes, as in Redis. A job does the rest, such as after a lowered limit.
 """
 
 import time
-from functools import partial
 
 from makoredis.base.ids import NodeId, ShardId
 from makoredis.base.levels import CLIENT_MEMORY, EVICTION_RANKS
+from makoredis.cluster.jobs import SLICE_SECONDS, repeat
 from makoredis.cluster.net.messages import EvictRequest
 from makoredis.cluster.node import Node
 from makoredis.cluster.state.budget import BUFFER_SHARE, UNLIMITED
@@ -45,12 +47,8 @@ from makoredis.storage.disk import Durability
 
 SKIP_SECONDS = 0.01
 """With cold values, counting the buffers takes time. A node that has room does so this often, or after enough I/O."""
-BEHIND_SHARE, BEHIND_CHANGES = 16, 40
-"""When usage exceeds the limit by 1/16, a turn gets at least 40 times the eviction time."""
 URGENT_SHARE = 4
 """When usage exceeds the limit by a quarter, hot shards give up keys too: the coldest one may have no leader."""
-RELIEF_SECONDS = 0.002
-"""How long a leader evicts in one turn for a follower, or for its disk."""
 
 
 def time_limit_seconds(tenacity: int) -> float:
@@ -91,7 +89,6 @@ class Eviction:
         self.disk = DiskBudget(node, conditions)
         self.accounts = accounts
         self.client_limit = ClientLimit(clients)
-        self._clients = clients
         self.limit = 0
         """Bytes; 0: none."""
         self.evicted_count = 0
@@ -106,6 +103,11 @@ class Eviction:
         self._version_run = self._version_ranked = 0
         """The data's version before the previous turn, and when the shards were last ranked."""
         self._goes_on = False
+        """Whether the last run has left work for the job."""
+        self._debt = 0.0
+        self._asked: dict[tuple[NodeId, int], EvictRequest] = {}
+        """By follower and shard, the last request, until it is fulfilled."""
+        self._job = node.jobs.start("eviction", repeat(self._step), lambda: 1 if self._asked else self._debt)
         self._skips_until, self._skips_below_bytes = 0.0, 0
 
     def configure(self) -> None:
@@ -123,7 +125,7 @@ class Eviction:
                 database.ranks_uses = ranks
         self.client_limit.configure(table["maxmemory-clients"], self.limit)
         self._limit_commands()
-        self._goes_on, self._skips_until, self._version_ranked = self.limit > 0, 0.0, -1
+        self._goes_on, self._skips_until, self._version_ranked = False, 0.0, -1
         if self.limit:
             self.timer.wake_at(self.clock.now_ms)
         else:
@@ -140,8 +142,8 @@ class Eviction:
         data.value_bytes_max = value_bytes_max(self.limit) if is_bounded else 0
 
     def next_deadline_ms(self) -> int | None:
-        """When there is more to be evicted, even if no client asks for anything; Unix milliseconds."""
-        return self.clock.now_ms + 1 if self._goes_on else None
+        """While writers wait for memory, a turn has to look for it soon; Unix milliseconds."""
+        return self.clock.now_ms + 1 if self.conditions.holds_writes else None
 
     def exceeding_seconds(self) -> float:
         """How long memory has been above the limit by now; 0 if it is not."""
@@ -180,14 +182,17 @@ class Eviction:
 
     # -- before each turn
 
-    def run(self) -> bool:
+    def run(self, *, is_job: bool = False) -> bool:
         """Drops and evicts what has to go, while there is a limit. Returns whether a key was evicted."""
         node, cold, now = self.node, self.cold, time.perf_counter()
         moved_bytes = node.disk.submitted_bytes + node.keepers.cold_reads.loaded_bytes
         if now < self._skips_until and moved_bytes < self._skips_below_bytes and node.full_disk.refusal is None:
             return False
         version, count_before = self.version(), self.evicted_count
-        changes, self._version_run, self._goes_on = version - self._version_run, version, False
+        changes, self._version_run = version - self._version_run, version
+        if self._goes_on and not (changes or is_job or self.config.data.drops_values):
+            return False
+        self._goes_on, self._debt = False, 0.0
         keys, values = self.data_bytes()
         drops_values, policy = self.config.data.drops_values, self._policy
         if keys <= self.limit and not (drops_values or self.exceeded_since or self.conditions.is_out_of_memory):
@@ -200,19 +205,25 @@ class Eviction:
         decision = decide(counts, self.limit, capacity, can_evict=bool(evictable))
         if drops_values:
             cold.relieve(decision.drop_bytes, holds_writes=decision.holds_writes)
+        seconds = SLICE_SECONDS if is_job else self._seconds_max * max(changes, 1)
         if decision.evict_bytes:
-            is_behind = decision.evict_bytes * BEHIND_SHARE > self.limit
-            seconds = self._seconds_max * max(changes, BEHIND_CHANGES if is_behind else 1)
             self._divide(evictable, decision.evict_bytes, seconds, is_for_disk=False)
             self.latency.note("eviction-cycle", int(1000 * (time.perf_counter() - now)))
         elif decision.evict_disk_bytes:
-            self._divide(evictable, decision.evict_disk_bytes, 5 * RELIEF_SECONDS, is_for_disk=True)
+            self._divide(evictable, decision.evict_disk_bytes, max(seconds, SLICE_SECONDS), is_for_disk=True)
         self._note_excess(keys > self.limit and self.data_bytes()[0] > self.limit)
         if self.exceeded_since and node.shards.snapshot.waiting_count():
             node.shards.freshness.hurry(node.now())  # a follower sees deletions only when idle shards have followed
         self.pressure.set_full(decision.refuses_writes)
-        self._goes_on = self.evicted_count > count_before or cold.has_more or self.conditions.holds_writes
-        has_room = drops_values and not (self._goes_on or self.exceeded_since or self.disk.is_tight)
+        is_above = bool(self.exceeded_since or decision.evict_disk_bytes)
+        self._version_run = self.version()  # its own deletions are no writes
+        self._goes_on = (self.evicted_count > count_before and is_above) or cold.has_more
+        if self._goes_on:
+            is_urgent = decision.evict_disk_bytes or self.conditions.holds_writes
+            self._debt = 1.0 if is_urgent else min(1.0, URGENT_SHARE * decision.evict_bytes / self.limit)
+            self._job.wake()
+        is_busy = self._goes_on or self.evicted_count > count_before or self.conditions.holds_writes
+        has_room = drops_values and not (is_busy or self.exceeded_since or self.disk.is_tight)
         self._skips_until = now + SKIP_SECONDS if has_room else 0.0
         self._skips_below_bytes = moved_bytes + min(self.limit // LITTLE_SHARE, self.limit - keys)
         return self.evicted_count > count_before
@@ -285,13 +296,29 @@ class Eviction:
         return count
 
     def relieve(self, sender: NodeId, request: EvictRequest) -> None:
-        """Evicts for a follower, over as many turns as it takes."""
+        """Evicts for a follower. The job does what does not fit into this turn."""
+        self._asked.pop((sender, request.shard), None)
+        if self._fulfil(request):
+            self._asked[sender, request.shard] = request
+            self._job.wake()
+
+    def _fulfil(self, request: EvictRequest) -> bool:
+        """Takes one step. Returns whether more has to go."""
         victims = self._victims(ShardId(request.shard))
         if victims is None or self._policy is None or not self.conditions.may_evict():
-            return
+            return False
         size = request.bytes_wanted - victims.freed_since(request.ts, is_for_disk=request.is_for_disk)
-        if victims.remembers(request.ts) and self._evict(victims, request, size, RELIEF_SECONDS):
-            self._clients.defer(partial(self.relieve, sender, request))
+        if not (victims.remembers(request.ts) and self._evict(victims, request, size, SLICE_SECONDS)):
+            return False
+        return victims.freed_since(request.ts, is_for_disk=request.is_for_disk) < request.bytes_wanted
+
+    def _step(self) -> bool:
+        """Takes one step of the job. Returns whether it has more."""
+        self._asked = {name: request for name, request in self._asked.items() if self._fulfil(request)}
+        if self._goes_on:
+            self._skips_until = 0.0
+            self.run(is_job=True)
+        return self._goes_on or bool(self._asked)
 
     def tick(self) -> None:
         """Updates what changes slowly."""
