@@ -126,6 +126,7 @@ class Eviction:
         self.client_limit.configure(table["maxmemory-clients"], self.limit)
         self._limit_commands()
         self._goes_on, self._skips_until, self._version_ranked = False, 0.0, -1
+        self._version_run = self.version()  # the next turn does not pay for the writes before this limit
         if self.limit:
             self.timer.wake_at(self.clock.now_ms)
         else:
