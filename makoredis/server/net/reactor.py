@@ -7,6 +7,7 @@ two cores: one trio task per connection serves 33–47 k requests/s, this 126–
 """
 
 import errno
+import math
 import select
 import socket
 import time
@@ -155,11 +156,14 @@ class Reactor:
         if disk_fd is not None:
             self.epoll.register(disk_fd, select.EPOLLIN)
         while True:
-            if self.clients.resumed or self.clients.deferred or self._ready_jobs or self.node.is_gathering():
+            pause = self._pause_seconds() if self._ready_jobs else math.inf
+            if self.clients.resumed or self.clients.deferred or not pause or self.node.is_gathering():
                 await trio.lowlevel.checkpoint()
             else:
                 with trio.CancelScope() as scope:
                     self.clients.sleep = scope
+                    if self._ready_jobs:
+                        scope.deadline = trio.current_time() + pause
                     await trio.lowlevel.wait_readable(self.epoll.fileno())
                 self.clients.sleep = None
             if self.node.is_congested():
