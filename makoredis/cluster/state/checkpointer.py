@@ -46,7 +46,7 @@ from makoredis.data.moves import Name
 from makoredis.data.slot_table import SLOT_TABLE_DB, SLOT_TABLE_KEY
 from makoredis.storage.engine import Ops, ops_size
 from makoredis.storage.layout import log_key
-from makoredis.storage.state import CHECKPOINT_BATCH_BYTES, CheckpointWriter, StateTable
+from makoredis.storage.state import CheckpointWriter, StateTable
 from makoredis.storage.store import Store
 from makoredis.txn.shard.participant import Participant
 from makoredis.txn.state.checkpoint import ShardCheckpoint, decode_checkpoint, finish, is_settled, keeps_stragglers
@@ -97,6 +97,7 @@ class _Capture:
         """How new rows may be, as the checkpoint on the disk says."""
         self.batches: deque[Ops] = deque()
         """Not handed to the disk yet."""
+        self.batch_bytes = 0
         self.handed_count = 0
         self.is_done = False
         """Whether all keys are captured."""
@@ -117,25 +118,30 @@ class _Capture:
             return True
         return self.local.space.exchanged_count != self.exchanged_count
 
-    def capture(self, time_slice: Slice, batches_max: int) -> None:
-        """Captures keys until the time is over, so many batches wait, or all are done."""
+    def capture(self, time_slice: Slice, bytes_max: int) -> None:
+        """Captures keys until the time is over, batches of this size wait, or all are done."""
         with without_undecided(self.local) as self._missing:
             for _ in self._steps:
-                self.batches += self.writer.take_batches()
-                if time_slice.is_over() or self.is_held(batches_max):
+                self._take_batches()
+                if time_slice.is_over() or self.is_held(bytes_max):
                     return
         self.is_done = True
         self.close()
-        self.batches += self.writer.take_batches()
+        self._take_batches()
 
-    def is_held(self, batches_max: int) -> bool:
+    def _take_batches(self) -> None:
+        for ops in self.writer.take_batches():
+            self.batches.append(ops)
+            self.batch_bytes += ops_size(ops)
+
+    def is_held(self, bytes_max: int) -> bool:
         """Whether too much waits for its entries or for the disk."""
-        return len(self.batches) >= batches_max or (self.pages is not None and self.pages.is_held())
+        return self.batch_bytes >= bytes_max or (self.pages is not None and self.pages.is_held())
 
     def memory_bytes(self) -> int:
         """About how much memory the rows take that are not handed to the disk yet."""
         rows = self.writer.open_batch()
-        full = sum(CHECKPOINT_BATCH_BYTES + ROW_OVERHEAD_BYTES * len(ops) for ops in self.batches)
+        full = self.batch_bytes + ROW_OVERHEAD_BYTES * sum(map(len, self.batches))
         return full + ops_size(rows) + ROW_OVERHEAD_BYTES * len(rows) + self.writer.own_tombstone_bytes()
 
     def close(self) -> None:
@@ -290,7 +296,7 @@ class ShardCheckpointer:
         elif not self.is_running and (self.is_requested or self.replica.log_size.bytes > log_bytes_max):
             self._begin(local)
         goes_on = self._capture is not None and self._proceed(self._capture)
-        self.has_more = goes_on or self._writes.count > 0 or not self.is_clean()
+        self.has_more = goes_on or self._writes.count > 0 or self.cleaner.is_writing() or self.disposal.has_work()
         return goes_on
 
     def clean(self) -> bool:
@@ -381,7 +387,7 @@ class ShardCheckpointer:
         if is_writable and capture.batches and capture.before is not None:
             return False
         if not capture.is_done and not self._is_held(capture) and self.store.is_open:
-            capture.capture(self.slice, self._batches_max())
+            capture.capture(self.slice, self._captured_bytes_max())
             self._hand_over(capture)
         if not capture.is_done:
             return self.store.is_open and not self._is_held(capture)
@@ -398,11 +404,11 @@ class ShardCheckpointer:
         index, is_full = capture.metadata.index, capture.before is None
         self.replica.disk.submit(ops, Written(lambda: self._done(index, is_full=is_full)))
 
-    def _batches_max(self) -> int:
-        return min(CAPTURED_BYTES_MAX, self.budget.buffer_bytes) // CHECKPOINT_BATCH_BYTES
+    def _captured_bytes_max(self) -> int:
+        return min(CAPTURED_BYTES_MAX, self.budget.buffer_bytes)
 
     def _is_held(self, capture: _Capture) -> bool:
-        return capture.is_held(self._batches_max())
+        return capture.is_held(self._captured_bytes_max())
 
     def _is_final(self, capture: _Capture) -> bool:
         """Whether nothing in its rows can turn out to be void."""
@@ -418,13 +424,14 @@ class ShardCheckpointer:
         """
         before = capture.before
         if before is not None and capture.batches:
-            is_few = len(capture.batches) * CHECKPOINT_BATCH_BYTES < RESTATED_FACTOR * len(self.table.checkpoint.blob)
+            is_few = capture.batch_bytes < RESTATED_FACTOR * len(self.table.checkpoint.blob)
             is_early = is_few and capture.said_ts < capture.rows_ts and not (capture.is_done or self._is_held(capture))
             if is_early or not self._is_final(capture):
                 return False
         while capture.batches and self._writes.has_room(self.slice):
             ops = capture.batches.popleft()
             capture.handed_count += 1
+            capture.batch_bytes -= ops_size(ops)
             if before is not None and capture.said_ts < capture.rows_ts:
                 said = finish(before, capture.rows_ts, self.replica.snapshot.knowledge)
                 ops = self.table.restate(wire_encode(said)) + ops

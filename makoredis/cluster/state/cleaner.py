@@ -42,6 +42,9 @@ class Cleaner:
         """Whether all deletions are handed to the disk."""
         return not self._cuts and not self.has_garbage
 
+    def is_writing(self) -> bool:
+        return self._writes.count > 0
+
     def clean_up(self, time_slice: Slice, buffer_bytes: int = UNLIMITED, *, is_log_only: bool = False) -> bool:
         """Goes on as long as there is time and the disk can take it. A store that is closed, because the disk was full,
         is left alone until it is open again.
