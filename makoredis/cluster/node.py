@@ -181,7 +181,7 @@ class Node(Host):
         self.membership = Membership(settings, shards, AddressBook(settings, self.outbox), self._dial)
         self.balancer = Balancer(settings, shards, self.keepers, self.membership, self.connectivity, console.log)
         self.repairs = Repairs(self.store, self.balancer, self.outbox, self.now)
-        replicas = LocalReplicas(loader)
+        replicas = LocalReplicas(loader, self.jobs)
         self.resizer = Resizer(settings, shards, self.membership, replicas, self._has_caught_up)
         self.resizer.start(progress)
         self.slot_gossip = SlotGossip(shards)

@@ -82,7 +82,6 @@ class Hosting:
 
     def tick(self, now: float) -> None:
         shards = self._shards
-        self._replicas.tick()
         if shards.cluster() != self._cluster:
             self._compare(shards.slots.set)
         if self._missing:

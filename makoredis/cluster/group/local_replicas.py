@@ -13,6 +13,7 @@ from makoredis.base.record import wire_encode
 from makoredis.cluster.directory.shard_set import ShardSet
 from makoredis.cluster.group.loader import GroupLoader, stored_set, stored_shards
 from makoredis.cluster.group.log_owner import Written, nothing
+from makoredis.cluster.jobs import Jobs, repeat
 from makoredis.cluster.state.loading import Progress
 from makoredis.consensus.types import Configuration, HardState
 from makoredis.storage.engine import Ops
@@ -38,7 +39,7 @@ SWEEP_BYTES_MAX = 4 << 20
 class LocalReplicas:
     """Keeps the node's shards, their checkpointers and the disk in step."""
 
-    def __init__(self, loader: GroupLoader) -> None:
+    def __init__(self, loader: GroupLoader, jobs: Jobs) -> None:
         self._loader = loader
         self._store = loader.store
         self._disk = loader.disk
@@ -48,6 +49,7 @@ class LocalReplicas:
         """By shard, ranges of rows that are still to be deleted. An entry stays until the disk has finished."""
         self._unwritten = 0
         """Deletions that the disk has not finished."""
+        self._job = jobs.start("cleaning", repeat(self._sweep_on))
 
     @property
     def is_available(self) -> bool:
@@ -123,18 +125,22 @@ class LocalReplicas:
     def _sweep(self, shard: ShardId) -> None:
         self._garbage[shard] = deque(shard_range(table, shard) for table in _TABLES)
 
-    def tick(self) -> None:
-        """Deletes the next batch of rows, once all that a destroyed replica has written can be seen."""
+    def _sweep_on(self) -> bool:
+        """Deletes the next batch of rows, once all that a destroyed replica has written can be seen.
+
+        Returns: False, because the job waits for that batch.
+        """
         if self._unwritten or not self._store.is_open:
-            return
+            return False
         for shard, ranges in list(self._garbage.items()):
             while ranges and not self._has_only_kept_log(shard):
                 ops = self._next_rows(ranges)
                 if ops:
                     self._delete(ops)
-                    return
+                    return False
             if not ranges:
                 del self._garbage[shard]
+        return False
 
     def _next_rows(self, ranges: deque[tuple[bytes, bytes]]) -> Ops:
         start, stop = ranges.popleft()
@@ -157,6 +163,7 @@ class LocalReplicas:
 
     def _deleted(self) -> None:
         self._unwritten -= 1
+        self._job.wake()
 
 
 def _no_progress(text: str) -> None:
