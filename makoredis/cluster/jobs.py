@@ -20,6 +20,9 @@ from math import inf
 from typing import Final
 
 SLICE_SECONDS = 0.0005
+QUIET_SLICES = 8
+QUIET_FACTOR_MAX = 4
+"""Without input a slice grows by `SLICE_SECONDS` in this many slices, up to this multiple: each costs a turn."""
 SLICE_SECONDS_MAX = 0.05
 """Behind a long turn a slice is longer too, or jobs would not get their share. This bounds it."""
 RATIO_MIN = 0.25
@@ -122,7 +125,8 @@ class Jobs:
         ratio = self._ratio = RATIO_MIN * weight
         self._quiet_slices = 0 if has_input else self._quiet_slices + 1
         began = now = time.monotonic()
-        self.slice.until = began + min(SLICE_SECONDS_MAX, max(SLICE_SECONDS, ratio * turn_seconds))
+        seconds = SLICE_SECONDS * min(QUIET_FACTOR_MAX, 1 + self._quiet_slices // QUIET_SLICES)
+        self.slice.until = began + min(SLICE_SECONDS_MAX, max(seconds, ratio * turn_seconds))
         self.slice.writes_max = weight * weight + self._quiet_slices
         while self.ready:
             job = self.ready.popleft()

@@ -49,6 +49,15 @@ def test_what_the_end_of_their_turn_takes_lengthens_the_pause(clock):
     assert jobs.pause_seconds() == pytest.approx(4 * (SLICE_SECONDS + 0.001), rel=0.05)
 
 
+def test_slices_grow_without_input_and_are_short_again_with_it(clock):
+    jobs, lengths = Jobs(), []
+    jobs.start("checkpoint", busy(clock))
+    for has_input in [False] * 50 + [True]:
+        jobs.run_slice(has_input=has_input)
+        lengths.append(jobs.take_longest()["checkpoint"] / SLICE_SECONDS)
+    assert [lengths[0], lengths[-2], lengths[-1]] == pytest.approx([1, 4, 1], abs=0.11)
+
+
 def test_many_jobs_divide_one_share_and_one_slice(clock):
     jobs = Jobs()
     for name in "abcd":
