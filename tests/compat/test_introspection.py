@@ -324,11 +324,11 @@ def test_slow_commands_are_samples_of_latency(client: redis.Redis) -> None:
 def test_deleting_many_expired_fields_of_one_key_is_a_sample_of_latency(client: redis.Redis) -> None:
     client.config_set("latency-monitor-threshold", 1)
     try:
-        fill = "for i = 1, 20000 do redis.call('HSETEX', KEYS[1], 'PX', 1, 'FIELDS', 1, i, i) end"
+        fields = [word for number in range(20_000) for word in (number, number)]
 
         def is_noted() -> bool:
-            if not client.exists("hash"):
-                client.eval(fill, 1, "hash")
+            if not client.dbsize():  # a read of the hash would delete the fields itself
+                client.execute_command("HSETEX", "hash", "PX", 1, "FIELDS", len(fields) // 2, *fields)
             return b"expire-cycle" in [event[0] for event in client.execute_command("LATENCY", "LATEST")]
 
         wait_until(is_noted)

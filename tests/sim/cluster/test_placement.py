@@ -125,6 +125,7 @@ def test_a_replica_comes_back_while_its_old_rows_are_swept(crashes: bool, monkey
     monkeypatch.setattr(local_replicas, "DELETE_ROWS", 1)
     world = MovingWorld()
     first, old, new = world.voters(1), world.follower(1), world.stranger(1)
+    monkeypatch.setattr(old.node.resizer.hosting._replicas._job, "wake", lambda: None)  # one row per tick
     assert world.ask(old, [b"MAKO", b"SNAPSHOT"]) == OK
     world.change(replicas={1: sorted([new.id, *{*first} - {old.id}])})
     world.wait(lambda: not old.has_group(1))
