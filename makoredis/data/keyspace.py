@@ -38,7 +38,7 @@ from makoredis.data.moves import Moves
 from makoredis.data.sampling import random_place
 from makoredis.data.sizes import STRING_BYTES, can_be_cold, is_droppable, memory_bytes
 from makoredis.data.slot_table import SLOT_TABLE_DB, SlotTable
-from makoredis.data.slots import slot_of
+from makoredis.data.slots import slot_of, tag_start
 from makoredis.data.tables import shrink
 from makoredis.data.uses import UseCounts
 from makoredis.data.values import Hash, List, Stream, Value
@@ -121,12 +121,16 @@ _DATABASE_SLOTS: Final = (
     "_index_bytes",
     "_indexed_size",
     "_is_blank",
+    "_last_key",
+    "_last_value",
     "_now_ms",
     "_old_deadlines",
     "_paged",
     "_pinned_bytes",
     "_size",
     "_slots_used",
+    "_tag",
+    "_tag_slot",
     "_touched_before",
     "_touched_before_since_ms",
     "_touched_since_ms",
@@ -206,6 +210,12 @@ class Database:
         self._now_ms = 0
         self._boxed_now: Any = 0
         """The same as one object, for all keys that are used in a millisecond."""
+        self._last_key: bytes | None = None
+        self._last_value: Any = None
+        """The latest result of `get`. Every change of a slot forgets it."""
+        self._tag = b""
+        self._tag_slot = 0
+        """The `tag_start` of the latest key that `get` found in a large slot, and that slot."""
         self._is_blank = True
         self._deadlines: list[tuple[int, bytes]] = []
         self._old_deadlines: list[tuple[int, bytes]] = []
@@ -237,9 +247,19 @@ class Database:
 
         Raises: Unreadable.
         """
-        content = value_in(self.slots[slot_of(key)], key)
+        last_key = self._last_key
+        if last_key is not None and key == last_key:
+            value: Value | None = self._last_value
+            return value
+        has_tag = len(self._tag) > 0 and key.startswith(self._tag)
+        number = self._tag_slot if has_tag else slot_of(key)
+        slot = self.slots[number]
+        if not has_tag and not isinstance(slot, dict):
+            self._tag, self._tag_slot = tag_start(key), number
+        content = value_in(slot, key)
         if isinstance(content, Cold):
             return self._load(key, content)
+        self._last_key, self._last_value = key, content
         return content
 
     def edit(self, key: bytes) -> Value | None:
@@ -357,6 +377,7 @@ class Database:
 
     def _store(self, key: bytes, value: Content) -> Content | None:
         number = slot_of(key)
+        self._last_key = self._last_value = None
         if self._is_blank:
             self.make_room()
         slot = self.slots[number]
@@ -389,6 +410,7 @@ class Database:
         value = slot.pop(key, None)
         if value is None:
             return None
+        self._last_key = self._last_value = None
         if not slot:
             self.slots[number] = _NO_KEYS  # a dict does not shrink
             self._slots_used -= 1
