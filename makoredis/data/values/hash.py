@@ -299,6 +299,32 @@ class Hash:
             self.assign(self.fields)
         return replaced
 
+    def overwrite(self, pairs: list[bytes]) -> bytes | None:
+        """Sets a few existing fields of a packed hash, and returns the former bytes for `restore`.
+
+        Returns None and changes nothing in any other case.
+        """
+        if self._table is not None or len(pairs) > _ONE_BY_ONE_MAX:
+            return None
+        before = packed = self._packed
+        for each in range(0, len(pairs), 2):
+            field, value = pairs[each], pairs[each + 1]
+            at = _find(packed, field)
+            if at < 0:
+                return None
+            old_bytes = _value_bytes(packed, at)
+            if len(packed) - old_bytes + len(value) > PACKED_BYTES_MAX:
+                return None
+            stop = at + _HEAD_BYTES + len(field) + old_bytes
+            packed = b"%b%b%b%b%b" % (packed[: at + 1], _TWO_BYTES[len(value)], field, value, packed[stop:])
+        self._packed = packed
+        return before
+
+    def restore(self, packed: bytes) -> None:
+        """Undoes `overwrite`, also if the hash was unpacked in between."""
+        self._table, self._packed = None, packed
+        self.assign(self.fields)
+
     def fill(self, pairs: list[bytes]) -> None:
         """The same for a new hash."""
         if len(pairs) == 2:

@@ -40,6 +40,11 @@ def hash_set(effect: HashSet, space: Keyspace) -> Undo:
 def hash_set_change(effect: HashSet, value: Hash, config: DataConfig) -> Undo:
     """`apply` to the key's value, for whoever has looked it up already."""
     pairs = effect.pairs
+    before = value.overwrite(pairs) if value.deadlines is None else None
+    if before is not None:
+        if value.may_convert:
+            value.convert(pairs, config)
+        return _RestorePacked(effect.db, effect.key, before)
     replaced = value.put_all(pairs)
     undo = _RestoreFields(effect.db, effect.key, replaced)
     if value.may_convert:
@@ -96,6 +101,18 @@ class _RestoreFields:
                 value.remove(field)
             else:
                 value.put(field, old)
+
+
+class _RestorePacked:
+    """Undoes a HashSet that only overwrote fields of a packed hash."""
+
+    def __init__(self, db: int, key: bytes, packed: bytes) -> None:
+        self.db = db
+        self.key = key
+        self.packed = packed
+
+    def apply(self, space: Keyspace) -> None:
+        _hash_at(space, self.db, self.key).restore(self.packed)
 
 
 class _RestoreDeadlines:
