@@ -34,6 +34,7 @@ from makoredis.data.slot_table import (
     Run,
     SlotTable,
 )
+from makoredis.data.slots import SLOT_COUNT
 from makoredis.data.staging import Copy, Stamp, stamp_key
 from makoredis.data.values.scan_dict import ScanDict
 from makoredis.txn.messages import KeyLock, Part
@@ -256,7 +257,7 @@ def keys_in(space: Keyspace, first: int, last: int) -> Iterator[tuple[int, int, 
     """Position, database and key of all in a run of positions, in order. Costs what is taken of it."""
     slot = first >> HASH_BITS
     while slot <= last >> HASH_BITS:
-        slot = min(database.first_slot_used(slot) for database in space.by_id)
+        slot = min((each.first_slot_used(slot) for each in space.by_id if each.size), default=SLOT_COUNT)
         if slot > last >> HASH_BITS:
             return
         start = slot << HASH_BITS
