@@ -52,12 +52,15 @@ class Reading(Generic[T]):
         """Has the next request measure."""
         self._wanted_until = -inf
 
-    def keep_current(self) -> None:
-        if self._due <= self._now() <= self._wanted_until:
-            try:
-                self._refresh()
-            except OSError:  # no descriptor is free: the next request measures, and gets the error
-                self.forget()
+    def keep_current(self) -> bool:
+        """Returns whether it was due to be measured."""
+        if not self._due <= self._now() <= self._wanted_until:
+            return False
+        try:
+            self._refresh()
+        except OSError:  # no descriptor is free: the next request measures, and gets the error
+            self.forget()
+        return True
 
     def _refresh(self) -> None:
         started = thread_time()
@@ -130,8 +133,8 @@ class Census:
                 due = self._now() + max(PAUSE_SECONDS_MIN, len(self._sessions) / CLIENTS_PER_SECOND)
             for readings in self._by_section.values():
                 for reading in readings:
-                    reading.keep_current()
-                    yield None
+                    if reading.keep_current():
+                        yield None
             yield WAIT
 
     def _count_clients(self) -> Iterator[None]:
