@@ -4,15 +4,17 @@ from pathlib import Path
 
 import pytest
 
-from tests.golden.order import rounds, shards
+from makoredis.server.request import homes
+from tests.golden.order import loans, rounds, shards
 from tests.golden.stories import check_story
 
 STORIES = sorted(Path(__file__).parent.glob("*.txt"))
 
 
 @pytest.mark.parametrize("path", STORIES, ids=lambda path: path.stem)
-def test_story(path: Path) -> None:
-    check_story(path, rounds.Story() if path.stem.startswith("rounds") else shards.Story())
+def test_story(path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(homes, "RIVAL_SHARE_MAX", 2.0)  # the loans repeat their few keys
+    check_story(path, {"rounds": rounds, "loans": loans}.get(path.stem.partition("_")[0], shards).Story())
 
 
 def test_there_are_stories() -> None:
