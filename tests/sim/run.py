@@ -8,6 +8,7 @@ every reply is `foretold`; those whose clients all want the same keys (`crowd`, 
 The kinds `placed…` have a replication factor, and nodes that join, leave and die.
 The kinds `mixed…` have witnesses and observers, and `cold…` drop every value from memory as soon as they may.
 In `loans` scripts have hot keys, and in `deadlines` keys keep expiring. `once` resends transfers under MAKO ONCE.
+In `checkpoints` scripts write undeclared keys while rows are captured.
 In `fast-path` leaders lose entries, and `bystanders` must not notice a node's failure.
 `mistakes` has emptied disks and strangers, and `lost-majority` ends with `makoctl recover`; `restarted` does that, or
 `--alone`, after the survivors have restarted.
@@ -61,7 +62,7 @@ SERVERS = {
     "loans": loans.World,
     "checkpoints": checkpoints.World,
     "deadlines": deadlines.World,
-    "bystanders": bystanders.World,
+    "bystanders": bystanders.AnySeed,
     "listening": listening.World,
     "replicas": chaos.World,
     "resizing": resizing.World,

@@ -19,6 +19,8 @@ WAIT_MS_MAX = 120
 """A quarter of the election timeout."""
 WAIT_MS_MAX_BESIDE_USERS = 250
 """Their places hold the watermark back until their coordinator finds the shard late, or their prepare times out."""
+WAIT_MS_LIMIT = 1500
+"""Three election timeouts: the limit of docs/protocol.md for a request that shares a group with an exposed one."""
 RATE_SHARE_MIN = 0.6
 TRANSFER = b"redis.call('DECR', KEYS[1]) return redis.call('INCR', KEYS[2])"
 REQUESTS = {
@@ -60,7 +62,9 @@ class Client(Connection):
 
 
 class World:
-    """One run."""
+    """One run, with the bounds that all but about one seed in 200 keep."""
+
+    may_share_a_wait = False
 
     def __init__(self, seed, shards=None, **focus):
         self.rng = rng = Random(f"bystanders {seed}")
@@ -101,6 +105,11 @@ class World:
         self._fail(victim)
         rate = self._rate(clients, FAULT_MS)
         waited_ms = max(client.waited_us() for client in clients) // MS
+        if has_users and self.may_share_a_wait and waited_ms > WAIT_MS_MAX_BESIDE_USERS:
+            cluster.run(WAIT_MS_LIMIT)
+            waited_ms = max(client.waited_us() for client in clients) // MS
+            assert waited_ms <= WAIT_MS_LIMIT, f"a bystander has waited for {waited_ms} ms"
+            return
         wait_ms_max = WAIT_MS_MAX_BESIDE_USERS if has_users else WAIT_MS_MAX
         assert waited_ms <= wait_ms_max, f"a bystander has waited for {waited_ms} ms"
         if not (has_users and self.drawn["fault"] == "slow"):
@@ -123,3 +132,9 @@ class World:
                 self.cluster.slow[victim.id, other] = self.cluster.slow[other, victim.id] = 20 * MS
         else:
             victim.pause() if self.drawn["fault"] == "hang" else victim.crash()
+
+
+class AnySeed(World):
+    """One run, with the bounds that every seed must keep."""
+
+    may_share_a_wait = True

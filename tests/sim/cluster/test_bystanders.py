@@ -36,6 +36,11 @@ def test_a_transaction_whose_proposal_was_withheld_does_not_wait_at_its_place():
     bystanders.World(7724331).run()
 
 
+@pytest.mark.parametrize(("seed", "focus"), [(1169, {"fault": "hang"}), (21, {"kinds": ["script"]})])
+def test_a_wait_that_is_shared_with_a_neighbour_is_bounded(seed, focus):
+    bystanders.AnySeed(seed, has_neighbour=True, users=0, **focus).run()
+
+
 def follow_a_place_of_a_late_shard():
     """Shard 3 hangs while the commit of its transaction is on the way to shard 2."""
     world = SpreadWorld()
