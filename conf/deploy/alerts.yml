@@ -121,6 +121,12 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} refuses a peer whose clock is ahead"
           description: "`makoctl status` shows the offset."
+      - alert: MakoredisReplicasDiffer
+        expr: makoredis_differing_shards > 0
+        labels: {severity: critical}
+        annotations:
+          summary: "The copies of a shard on {{ $labels.instance }} differ"
+          description: "`makoctl verify --stored` names the node and the keys."
       - alert: MakoredisFinalizePending
         expr: max by (job) (makoredis_finalize_pending) == 1
         # Time to watch the new version while there is a way back.

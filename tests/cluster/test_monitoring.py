@@ -118,6 +118,7 @@ CASES = {
     "long turns": ("healthy", {"makoredis_turn_seconds_bucket": slower_than(0.3)}, 2, {"LongTurns"}),
     "a starved CPU": ("healthy", {"makoredis_cpu_wait_seconds_total": lambda labels: 120}, 2, {"CpuStarved"}),
     "busy jobs": ("healthy", {"makoredis_job_seconds_total": lambda labels: 30}, 2, {"JobsBehind"}),
+    "replicas that differ": ("healthy", {"makoredis_differing_shards": 1}, 2, {"ReplicasDiffer"}),
     "an old certificate": ("healthy", {EXPIRY: 86400}, 2, {"CertificateExpiring"}),
     "a wrong clock": ("healthy", {"makoredis_refused_clocks": 1}, 2, {"ClockAhead"}),
 }

@@ -77,6 +77,8 @@ FIELDS = {
         "snapshots_sent": "makoredis_snapshots_sent_total",
         "snapshots_installed": "makoredis_snapshots_installed_total",
         "checkpoints": "makoredis_checkpoints_total",
+        "verified_keys": "makoredis_verified_keys_total",
+        "differing_shards": "makoredis_differing_shards",
         "log_bytes_since_checkpoint": "makoredis_log_bytes_since_checkpoint",
         "store_disk_bytes": "makoredis_store_disk_bytes",
         "archive_kept_log_bytes": "makoredis_archive_kept_log_bytes",

@@ -197,6 +197,8 @@ def mako(server: "Server") -> Lines:
         "snapshot_installing": int(any(each.is_installing for each in receivers)),
         "snapshot_bytes_received": sum(each.received_bytes for each in receivers),
         "checkpoints": node.keepers.count(),
+        "verified_keys": node.verifier.key_count,
+        "differing_shards": len(node.verifier.differing),
         "log_bytes_since_checkpoint": node.keepers.log_bytes(),
         "log_disk_bytes": table_bytes + journal_bytes,
         "store_disk_bytes": store_bytes,
