@@ -13,10 +13,12 @@ from makoredis.admin.damage import salvage
 from makoredis.admin.damage.self_repair import successor_of
 from makoredis.admin.start.repair import Repair
 from makoredis.base.config import load_config
+from makoredis.base.errors import Fatal
 from makoredis.cluster.membership.joining import proof
 from makoredis.cluster.net.messages import PROTOCOL_VERSION
 from makoredis.server.acl import repair_login
 from makoredis.storage.directory import DataDirectory, is_replacing
+from makoredis.storage.space import DiskSpace
 from makoredis.storage.store import open_store
 from tests.certificates import Authority
 from tests.cluster.processes import Cluster, wait_for
@@ -160,6 +162,14 @@ def test_an_interrupted_exchange_never_leaves_an_empty_store_under_the_old_ident
     directory.put_store_aside(new := successor_of(old))
     directory.close()
     assert reopened() == new == reopened() and len(list(tmp_path.glob("damaged-*/db"))) == 1
+
+
+def test_a_repair_by_command_is_refused_without_room(tmp_path, monkeypatch):
+    file = load_config((node := Cluster(tmp_path)[1]).config)
+    open_store(node.data, cluster=file.cluster, node_id=1, now_ms=0, ballast_bytes=0).close()
+    monkeypatch.setattr(DiskSpace, "free_bytes", lambda space: 1)
+    with pytest.raises(Fatal, match="does not fit"):
+        Repair(file, file.nodes[0]).check(node.data)
 
 
 def test_the_password_of_a_repair_by_command_goes_to_the_tls_port(tmp_path):

@@ -36,7 +36,7 @@ from makoredis.admin.start.member import (
     read_member,
     write_member,
 )
-from makoredis.admin.start.repair import put_aside
+from makoredis.admin.start.repair import check_room, put_aside
 from makoredis.admin.start.serving import holding_ports
 from makoredis.admin.start.settings import configure, labels_of
 from makoredis.base import console
@@ -132,6 +132,8 @@ class Joiner:
         Returns: the new member; None for a restart.
         Raises: ConfigError, Fatal, OSError.
         """
+        if self._sets_aside:
+            check_room(self._directory)
         if not self._sets_aside and has_data(self._directory) and not self._was_removed():
             return None
         if not self._sets_aside and worker_directories(self._directory):

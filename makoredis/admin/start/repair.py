@@ -30,8 +30,10 @@ from makoredis.base.addresses import address_text
 from makoredis.base.config import FileConfig, NodeConfig
 from makoredis.base.errors import Fatal
 from makoredis.base.ids import NodeId
-from makoredis.storage.directory import DAMAGED_PREFIX, DataDirectory, check_identity, is_empty
+from makoredis.cluster.balancer.damage import repair_bytes
+from makoredis.storage.directory import DAMAGED_PREFIX, DataDirectory, check_identity, is_empty, worker_directories
 from makoredis.storage.errors import SALVAGE_ADVICE, Damaged
+from makoredis.storage.space import DiskSpace
 from resp.replies import Reply
 
 WAIT_SECONDS = 60.0
@@ -95,6 +97,7 @@ class Repair:
             directory.close()
         if not os.access(path, os.W_OK):
             raise Fatal(f"--repair: {path} cannot be written; nothing was changed here")
+        check_room(path)
 
     def _check_identity(self, directory: DataDirectory) -> None:
         try:
@@ -160,6 +163,16 @@ class Repair:
         time.sleep(RETRY_SECONDS)
 
 
+def check_room(path: Path) -> None:
+    """Raises: Fatal if a new copy of the data would not fit beside the old one, which a repair keeps."""
+    needed = sum(map(repair_bytes, (path, *worker_directories(path).values())))
+    if needed and (missing := needed - DiskSpace(path).free_bytes()) > 0:
+        raise Fatal(
+            f"--repair: a new copy does not fit beside the old data; free {missing:,} bytes, or move the content of "
+            f"{path} to another disk; nothing was changed here"
+        )
+
+
 def put_aside(path: Path) -> Path | None:
     """Renames the data directory, or else moves its content into a folder within it: a mount point cannot be
     renamed, and a symbolic link or the working directory must go on naming the same place.
@@ -199,5 +212,5 @@ def advice(file: FileConfig, node: str | None, is_member: bool = False) -> str:
         return f"if other machines have the data, start with --repair --join HOST:PORT; otherwise {SALVAGE_ADVICE}"
     if len(file.nodes) > 1 and node is not None:
         command = f"makoredis --config {file.path} --node {node} --repair"
-        return f"if the other replicas have the data, {command} fetches it from them"
+        return f"if no other replicas have the data, {SALVAGE_ADVICE}; otherwise {command} fetches it from them"
     return SALVAGE_ADVICE

@@ -335,7 +335,8 @@ async def _run(server: Server, recorder: Recorder, announce: Callable[[], None],
             if stops_with_stdin:
                 nursery.start_soon(_stop_with_stdin, server)
             await server.stop_event.wait()
-            tell_systemd("STOPPING=1")
+            if not server.node.repairs.is_removed:  # that process goes on, and systemd would end it
+                tell_systemd("STOPPING=1")
             nursery.cancel_scope.cancel()
 
 

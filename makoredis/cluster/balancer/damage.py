@@ -15,6 +15,11 @@ ADVICE_SECONDS = 10.0
 NO_LEADER = "the other nodes have no majority, or cannot be reached"
 
 
+def repair_bytes(directory: Path) -> int:
+    """Returns the space for a new copy of a store. A snapshot is a file until it is installed. Raises: OSError."""
+    return 2 * store_bytes(directory)
+
+
 class Damage:
     """The damage of this node. A running node has one, and so does a process whose store cannot be opened.
 
@@ -43,10 +48,9 @@ class Damage:
         return DamageReport(self.reason, self.missing_bytes() <= 0, self.verdict.obstacle)
 
     def missing_bytes(self) -> int:
-        """Returns how much more disk space a repair needs. The old store is kept, and a snapshot is received as a file
-        before it becomes the new store."""
+        """Returns how much more disk space a repair needs."""
         with suppress(OSError):
-            return 2 * store_bytes(self._directory) - self._space.spare_bytes()
+            return repair_bytes(self._directory) - self._space.spare_bytes()
         return 0
 
     def hear(self, verdict: RepairVerdict, now: float) -> None:

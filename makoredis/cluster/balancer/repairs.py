@@ -18,21 +18,13 @@ from makoredis.base import console
 from makoredis.base.errors import ClientError, Retryable, StorageError
 from makoredis.base.ids import NodeId, ShardId
 from makoredis.base.levels import REPAIR
-from makoredis.base.record import changed
 from makoredis.cluster.balancer.damage import Damage
 from makoredis.cluster.balancer.driver import Balancer
 from makoredis.cluster.directory.shard_set import METADATA
 from makoredis.cluster.full_disk import Successors
 from makoredis.cluster.membership.driver import successors, try_transfer
-from makoredis.cluster.membership.joining import without
-from makoredis.cluster.membership.members import (
-    notes_of,
-    placement_of,
-    wanted_group,
-    wanted_members,
-    with_placement,
-    without_repair,
-)
+from makoredis.cluster.membership.joining import repairing
+from makoredis.cluster.membership.members import notes_of, placement_of, wanted_group, wanted_members, without_repair
 from makoredis.cluster.net.messages import DamageReport, RepairVerdict
 from makoredis.cluster.net.outbox import Outbox
 from makoredis.consensus.types import Configuration
@@ -212,9 +204,8 @@ class Repairs:
             elif obstacle := self._obstacle(current, node, report, directory):
                 self._respond(node, RepairVerdict(obstacle))
             else:
-                placement, address = placement_of(current), self._membership.addresses(current).get(node, ("", 0))
-                ordered = changed(placement, repairs={**repairs, node: Repair(directory, address)})
-                self._membership.change(without(with_placement(current, ordered), node))
+                address = self._membership.addresses(current).get(node, ("", 0))
+                self._membership.change(repairing(current, node, Repair(directory, address)))
                 console.log("warning", f"planner: replace the replicas of node {node} ({report.reason})")
                 return
 

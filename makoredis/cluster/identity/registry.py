@@ -7,8 +7,9 @@
 from collections.abc import Mapping
 
 from makoredis.base.ids import NodeId
+from makoredis.base.levels import REPAIR
 from makoredis.base.record import changed
-from makoredis.cluster.membership.joining import without
+from makoredis.cluster.membership.joining import repairing, without
 from makoredis.cluster.membership.members import (
     NEVER_STARTED,
     UNRECORDED,
@@ -20,9 +21,11 @@ from makoredis.cluster.membership.members import (
     placement_of,
     wanted_members,
     with_notes,
+    without_repair,
 )
 from makoredis.cluster.net.messages import Hello, Standing
 from makoredis.consensus.types import Configuration
+from makoredis.placement.model import Repair
 
 
 def opened(current: Configuration, cluster_id: str, *, is_new: bool) -> Configuration:
@@ -78,7 +81,9 @@ def replacing(current: Configuration, hello: Hello) -> Configuration:
     is_leaving = node not in wanted_members(current) or node in placement_of(current).leaving
     if known is None or known.id == hello.credentials.directory or is_leaving or node in current.witnesses:
         return current
-    return without(current, node)
+    if notes_of(current).level < REPAIR:
+        return without(current, node)
+    return repairing(current, node, Repair(known.id, (hello.host, hello.peer_port)))
 
 
 def without_lost(current: Configuration, lost: Mapping[int, int]) -> Configuration:
@@ -94,4 +99,6 @@ def without_lost(current: Configuration, lost: Mapping[int, int]) -> Configurati
         return current
     for node in sorted(wanted_members(current).intersection(new)):
         current = leaving(current, node)
+    for node in map(NodeId, new):
+        current = without_repair(current, node)
     return with_notes(current, changed(notes_of(current), lost={**known, **new}))

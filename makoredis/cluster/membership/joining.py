@@ -24,7 +24,7 @@ from makoredis.cluster.membership.members import (
 from makoredis.cluster.settings import SharedKeys
 from makoredis.consensus.types import Configuration
 from makoredis.placement.initial import first_placement
-from makoredis.placement.model import Labels
+from makoredis.placement.model import Labels, Repair
 
 DEFAULT_REPLICATION_FACTOR = 3
 """Of a cluster that has no file, or that grows out of workers."""
@@ -147,6 +147,12 @@ def without(current: Configuration, node: NodeId) -> Configuration:
     if not placement.replication_factor:
         return leaving(current, node)
     return with_placement(current, changed(placement, leaving=sorted({*placement.leaving, node})))
+
+
+def repairing(current: Configuration, node: NodeId, repair: Repair) -> Configuration:
+    """Returns the configuration that removes a node, and records that it is to return. Raises: ClientError."""
+    placement = placement_of(current)
+    return without(with_placement(current, changed(placement, repairs={**placement.repairs, node: repair})), node)
 
 
 def _labelled(current: Configuration, node: NodeId, labels: Labels) -> Configuration:

@@ -11,7 +11,7 @@ from makoredis.cluster.balancer import repairs
 from makoredis.cluster.membership.members import placement_of
 from makoredis.consensus.core import ElectionRule
 from makoredis.storage.directory import DataDirectory
-from tests.sim.cluster.test_identity import KEYS, write_keys
+from tests.sim.cluster.test_identity import KEYS, empty, write_keys
 from tests.sim.cluster.world import World
 from tests.sim.rows import Rows
 
@@ -139,6 +139,18 @@ def test_a_node_that_dies_after_its_removal_is_missed(returns):
     else:
         assert world.ask(1, "MAKO REMOVE 3") == "OK"
         world.until(lambda: not any(map(problems, world.up())))
+
+
+def test_a_node_that_has_lost_its_disk_is_missed_too():
+    world = World()
+    write_keys(world, 1)
+    empty(world.node(3))
+    world.until(lambda: placement_of(world.node(1).node.shards.cluster()).repairs)
+    world.node(3).crash()
+    world.until(lambda: 3 not in world.node(1).node.shards.cluster().members())
+    assert "node 3 is being repaired, and is down" in problems(world.node(1))
+    world.node(3).start()
+    finish(world)
 
 
 @pytest.mark.parametrize("seed", [1, *(pytest.param(seed, marks=pytest.mark.long) for seed in range(2, 7))])
