@@ -60,8 +60,9 @@ from makoredis.data.config import DataConfig
 from makoredis.data.keyspace import Keyspace
 from makoredis.fastpath.pool import Record
 from makoredis.placement.model import Labels
+from makoredis.storage.directory import IDENTITY_FILE, MEMBER_STANDING
 from makoredis.storage.disk import DiskState, DiskThread, Durability
-from makoredis.storage.errors import DiskFull
+from makoredis.storage.errors import Damaged, DiskFull
 from makoredis.storage.layout import FORMAT_VERSION
 from makoredis.storage.store import Store, open_leveldb, open_store
 from makoredis.txn.shard.participant import Participant
@@ -191,6 +192,9 @@ class Node(Host):
         self.levels = self.identity.levels
         self._follow_level()
         if not self.is_replicated:
+            if not self.identity.is_admitted:  # it would wait for its own vote
+                place = str(self.store.directory.path / IDENTITY_FILE)
+                raise Damaged(place, f"the standing of a single node must be {MEMBER_STANDING}")
             self._replay(progress)
         blob = checkpointer.table.checkpoint.blob
         if not blob or decode_checkpoint(blob).databases != self._databases:

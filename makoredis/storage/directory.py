@@ -50,8 +50,8 @@ _NOT_DATA = re.compile(
 """What file systems, file managers, version control and repairs leave in a directory. It is never touched."""
 _OF_OTHERS = re.compile(rf"{re.escape(MEMBER_FILE)}(\.new)?|{WORKER_PREFIX}\d+(\.removed)?")
 """What belongs to the node but not to its store. Initialising leaves it, and a repair moves it."""
-_REPLACING = 1
-"""`Standing.REPLACING`, of the cluster layer."""
+_REPLACING, MEMBER_STANDING = 1, 3
+"""Values of the cluster layer's `Standing`."""
 PROCESSES_MAX = 16
 """So many of the latest are known."""
 
@@ -226,6 +226,8 @@ def read_identity(path: Path) -> Identity | None:
         raise Damaged(str(file), f"is not a valid identity file ({error!r})") from error
     except OSError as error:
         raise StorageError(f"{file}: {error.strerror}; check the disk") from error
+    if identity.format_version < 1 or not 0 <= identity.standing <= MEMBER_STANDING:
+        raise Damaged(str(file), "has an impossible format_version or standing")
     if identity.format_version > FORMAT_VERSION:
         raise DirectoryRefused(
             f"{file}: format version {identity.format_version}, this makoredis reads up to {FORMAT_VERSION}; "

@@ -3,6 +3,7 @@
 `DAMAGE_SEEDS=20 pytest -m long tests/crash/test_seeded_damage.py` searches further.
 """
 
+import json
 import os
 import re
 import shutil
@@ -18,7 +19,7 @@ from makoredis.admin.damage import salvage
 from makoredis.storage.errors import DiskFull
 from makoredis.storage.space import DiskSpace
 from tests.cluster.processes import Cluster, wait_for
-from tests.cluster.test_flipped_bit import reasons, saved
+from tests.cluster.test_flipped_bit import COLD, reasons, saved
 from tests.damage import SECTOR_BYTES, WAYS
 from tests.server_process import ServerProcess
 
@@ -54,6 +55,8 @@ def write(client, step):
             pipeline.set(f"string{number}", f"{step} " * 50)
         pipeline.delete(*(f"string{number}" for number in range(step, 300, 11)))
         pipeline.rpush("list", *(f"{step}-{number:040}" for number in range(1500)))
+        for number in range(0, 60, step + 1):
+            pipeline.append(f"apart{number}", f"{step}" * 2000)
         pipeline.append("long", str(step) * 40_000)
         pipeline.rename(f"hash{step + 1}", f"renamed{step}")
         pipeline.execute()
@@ -78,10 +81,9 @@ class Stored:
     contents: dict
 
 
-@pytest.fixture(scope="module")
-def stored(tmp_path_factory):
-    """A killed server's directory with two checkpoints in two tables, and later writes in the log."""
-    server, states = ServerProcess(tmp_path_factory.mktemp("stored"), settings=SETTINGS), []
+def store(folder, parameters):
+    """Returns a killed server's directory with two checkpoints in two tables, and later writes in the log."""
+    server, states = ServerProcess(folder, settings=SETTINGS, parameters=parameters), []
     for step in range(3):
         with server:  # a start makes a table of what was written
             write(client := server.client(), step)
@@ -89,6 +91,16 @@ def stored(tmp_path_factory):
                 saved(client)
             states.append(contents(client))
     return Stored(server.data, *states[1:])
+
+
+@pytest.fixture(scope="module")
+def stored(tmp_path_factory):
+    return store(tmp_path_factory.mktemp("stored"), {})
+
+
+@pytest.fixture(scope="module")
+def stored_cold(tmp_path_factory):
+    return store(tmp_path_factory.mktemp("cold"), COLD)
 
 
 @pytest.fixture
@@ -147,6 +159,24 @@ def test_without_replicas(stored, server, capsys, file, way, seed):
     assert contents(server.start().client()) == expected
 
 
+@pytest.mark.long
+@pytest.mark.parametrize("seed", range(6 * len(SEEDS)))
+def test_two_files_at_once_with_values_on_disk(stored_cold, new_server, capsys, seed):
+    rng, server = Random(seed), new_server(settings=SETTINGS, parameters=COLD)
+    shutil.copytree(stored_cold.data, server.data)
+    for path in [FILES[file](server.data) for file in rng.sample(["old table", "new table", "log"], 2)]:
+        WAYS[rng.choice(["bit", "sector", "cut"])](path, rng)
+    if salvage.main([str(server.data)]):
+        assert " lost; nothing was changed" in capsys.readouterr().err
+        return
+    assert_right_or_reported(stored_cold, contents(server.start().client()), capsys.readouterr())
+    write(server.client(), 0)
+    expected = contents(server.client())
+    saved(server.client())
+    server.kill()
+    assert contents(server.start().client()) == expected
+
+
 def test_a_damaged_index_loses_nothing(stored, server, capsys):
     with FILES["old table"](server.data).open("r+b") as table:
         table.seek(-300, os.SEEK_END)
@@ -154,6 +184,13 @@ def test_a_damaged_index_loses_nothing(stored, server, capsys):
     assert "makoredis salvage DIR" in refusal(server)
     assert salvage.main([str(server.data)]) == 0 and "lost keys: 0\n" in capsys.readouterr().err
     assert contents(server.start().client()) == stored.contents
+
+
+@pytest.mark.parametrize(("name", "value"), [("standing", 1), ("standing", 7), ("format_version", 0)])
+def test_a_flipped_bit_in_a_number_of_the_identity_is_named(server, name, value):
+    path = server.data / "identity.json"
+    path.write_text(json.dumps({**json.loads(path.read_text()), name: value}))
+    assert name in refusal(server)
 
 
 def zero_rows(server):
@@ -230,7 +267,7 @@ def test_with_replicas(tmp_path, file, seed):
             with node.client(single_connection_client=True) as reader:
                 return reader.execute_command("READONLY") and contents(reader) == expected and not reasons(node)
 
-        for way in WAYS:
+        for way in WAYS if seed else [Random(file).choice([*WAYS])]:  # a repair takes seconds
             for step in range(3):
                 wait_for(lambda step=step: write(client, step) or True, "the writes are taken")
                 expected = contents(client)
