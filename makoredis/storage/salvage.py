@@ -77,8 +77,8 @@ class SoundCopy:
         self._gaps: list[Gap] = []
         self._dropped: set[bytes] = set()
         """The rows in doubt whose keys are known."""
-        self._rewritten: set[bytes] = set()
-        """The rows that a gap may hide, and that a newer table or the log has."""
+        self._rewritten: dict[bytes, int] = {}
+        """The rows that were in doubt until a newer table or the log had them, with the number of gaps by then."""
         self._recovered: set[bytes] = set()
         """The records that were taken from a damaged block, because their own checksums hold."""
         tables, log_number = read_manifest(database)
@@ -110,7 +110,6 @@ class SoundCopy:
 
     def _add_gap(self, gap: Gap) -> None:
         self._gaps.append(gap)
-        self._rewritten = {key for key in self._rewritten if not gap.may_hide(key)}
         self._recovered = {key for key in self._recovered if not gap.may_hide(key)}
         older = [key for key, _ in self.engine.scan(gap.first, gap.last + b"\0")]
         remains = {key: value for key, value in reversed(gap.remains) if gap.may_hide(key)}
@@ -129,11 +128,10 @@ class SoundCopy:
             if value is not None and not _is_sealed(key, value):
                 self.is_damaged = True
                 self._dropped.add(key)
-                self._rewritten.discard(key)
                 value = None
             elif (self._gaps or self._dropped) and self.is_in_doubt(key):
                 self._dropped.discard(key)
-                self._rewritten.add(key)
+                self._rewritten[key] = len(self._gaps)
             ops.append((key, value))
         self.engine.write_ops(ops, sync=False)
 
@@ -154,7 +152,10 @@ class SoundCopy:
 
     def is_in_doubt(self, key: bytes) -> bool:
         """Returns whether the newest version of a row may be lost, whether or not the copy has such a row."""
-        return key not in self._rewritten and (key in self._dropped or any(gap.may_hide(key) for gap in self._gaps))
+        return self._is_hidden(key, self._rewritten.get(key, 0))
+
+    def _is_hidden(self, key: bytes, first_gap: int) -> bool:
+        return key in self._dropped or any(gap.may_hide(key) for gap in self._gaps[first_gap:])
 
     def is_lost(self, shard: ShardId, generation: int, key_id: KeyId) -> bool:
         """Returns whether a key's row is in doubt, and was not recovered."""
@@ -182,6 +183,12 @@ class SoundCopy:
             if value[_TAG_AT] != TOMBSTONE and not _is_whole(new, key):
                 rows.append(key)
         return {(_ROW_KEY.unpack_from(key)[3], key[_ROW_KEY.size :]) for key in rows}
+
+    def names(self, shard: ShardId) -> Iterator[tuple[int, bytes]]:
+        """Yields the database id and the key of each row that is left of a shard's checkpoint."""
+        prefix = _rows_prefix(self.engine, shard)
+        for key, _ in self.engine.scan(prefix, prefix_end(prefix)):
+            yield _ROW_KEY.unpack_from(key)[3], key[_ROW_KEY.size :]
 
     def lost_places(self, shard: ShardId) -> Iterator[tuple[Place, Place]]:
         """Yields the first and the last place of each run of a shard's rows that a gap overlaps."""
@@ -213,7 +220,9 @@ class SoundCopy:
         if state.commit > last or state.term < term:
             mended = changed(state, term=max(state.term, term), commit=min(state.commit, last))
             new.write_ops([hard_state_op(shard, mended)], sync=False)
-        return bool(ops) or state.commit > last or self.is_in_doubt(log_key(shard, last + 1))
+        # The next entry was written after the last one, so it is in no older table.
+        first_gap = self._rewritten.get(log_key(shard, last), 0) if new.get(log_key(shard, last)) else 0
+        return bool(ops) or state.commit > last or self._is_hidden(log_key(shard, last + 1), first_gap)
 
 
 def _is_whole(reader: Reader, key: bytes) -> bool:

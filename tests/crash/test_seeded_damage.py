@@ -19,7 +19,7 @@ from makoredis.admin.damage import salvage
 from makoredis.storage.errors import DiskFull
 from makoredis.storage.space import DiskSpace
 from tests.cluster.processes import Cluster, wait_for
-from tests.cluster.test_flipped_bit import COLD, reasons, saved
+from tests.cluster.test_flipped_bit import COLD, compact, reasons, saved
 from tests.damage import SECTOR_BYTES, WAYS
 from tests.server_process import ServerProcess
 
@@ -144,7 +144,8 @@ def test_without_replicas(stored, server, capsys, file, way, seed):
     if "it may be deleted" in (words := refusal(server)):
         path.unlink()
     elif words and salvage.main([str(server.data)]):
-        is_lost_record = "table" in file and " lost; nothing was changed" in capsys.readouterr().err
+        has_lost_end = "table" in file and way in ("cut", "missing")  # it may have had the last checkpoint
+        is_lost_record = has_lost_end and re.search("checkpoint record|metadata group", capsys.readouterr().err)
         assert (file in NEEDS_BACKUP or is_lost_record) and tables <= set(server.data.glob("db/*.ldb"))
         return
     elif words and file == "identity.json":  # another node's or cluster's name
@@ -175,6 +176,31 @@ def test_two_files_at_once_with_values_on_disk(stored_cold, new_server, capsys, 
     saved(server.client())
     server.kill()
     assert contents(server.start().client()) == expected
+
+
+@pytest.mark.parametrize("has_moved", [False, pytest.param(True, marks=pytest.mark.long)])
+def test_a_cut_through_several_shards(new_server, capsys, has_moved):
+    """It takes a slot table, which is needed only after a slot migration."""
+    server = new_server(settings={**SETTINGS, "shards": 2, "nodes": {"n1": {"id": 1}}}).start()
+    write(client := server.client(), 0)
+    if has_moved:
+        client.execute_command("MAKO", "MOVE", "SLOTS", 16000, 16383, "TO", 1)
+        asker = server.client(protocol=3, decode_responses=True)
+        wait_for(lambda: not asker.execute_command("MAKO", "SLOTS")["moves"], "the slots have moved")
+    saved(client)
+    before = contents(client)
+    server.stop()
+    compact(server.data)
+    table = max(server.data.glob("db/*.ldb"))
+    os.truncate(table, table.stat().st_size - 50_000)
+    assert "makoredis salvage DIR" in refusal(server)
+    assert salvage.main([str(server.data)]) == int(has_moved)
+    if has_moved:
+        assert "the slot table of shard 2 is lost" in capsys.readouterr().err
+    else:
+        found = contents(server.start().client())
+        assert len(before) / 2 < len(found) < len(before)
+        assert_right_or_reported(Stored(server.data, before, before), found, capsys.readouterr())
 
 
 def test_a_damaged_index_loses_nothing(stored, server, capsys):

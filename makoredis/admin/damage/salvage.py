@@ -16,9 +16,9 @@ import argparse
 import shutil
 import sys
 from collections.abc import Iterator
-from contextlib import closing
+from contextlib import closing, suppress
 from dataclasses import field, replace
-from itertools import groupby
+from itertools import chain, groupby
 from pathlib import Path
 
 from makoredis.admin.start.survivor import carry_on, stored_group
@@ -28,13 +28,13 @@ from makoredis.base.errors import Fatal
 from makoredis.base.files import replace_file, sync_directory
 from makoredis.base.ids import SLOT_COUNT, NodeId, ShardId
 from makoredis.base.record import changed, record, wire_encode
-from makoredis.cluster.directory.shard_set import METADATA
+from makoredis.cluster.directory.shard_set import METADATA, ShardSet, first_set
 from makoredis.cluster.group.loader import stored_shards
 from makoredis.cluster.membership.members import notes_of, wanted_group
 from makoredis.consensus.types import EntryKind
 from makoredis.data.effects import REPLACES_VALUE, Delete, Effect, ExchangeDatabases, FlushDatabase, MoveValue
 from makoredis.data.moves import Name
-from makoredis.data.slot_table import SLOT_TABLE_DB, SLOT_TABLE_KEY
+from makoredis.data.slot_table import SLOT_TABLE_DB, SLOT_TABLE_KEY, SlotTable
 from makoredis.data.slots import slot_of
 from makoredis.storage.directory import (
     IDENTITY_FILE,
@@ -51,7 +51,7 @@ from makoredis.storage.layout import FORMAT_VERSION, checkpoint_key, hard_state_
 from makoredis.storage.log import encode_record, load_log
 from makoredis.storage.salvage import Place, SoundCopy, removal_ops
 from makoredis.storage.space import DiskSpace
-from makoredis.storage.state import load_checkpoint
+from makoredis.storage.state import load_checkpoint, read_row
 from makoredis.txn.encoding import encode_payload
 from makoredis.txn.entries import TransactionRecord, decode_payload
 from makoredis.txn.state.checkpoint import decode_checkpoint
@@ -60,6 +60,7 @@ from resp.inline import quote_word
 DATABASES = 16
 """The number of databases if a checkpoint of an early release does not state it."""
 REPORT_FILE = "lost.txt"
+_TABLE_NAME, _TABLE_ROW = (SLOT_TABLE_DB, SLOT_TABLE_KEY), (SLOT_TABLE_DB, 0, SLOT_TABLE_KEY)
 _NO_REMEDY = "nothing was changed; restore a backup into an empty directory"
 _HAS_REPLICAS = (
     "has other replicas, which would differ from this one; start the node to have it repaired, or add --alone if no "
@@ -185,19 +186,33 @@ def _rebuild(copy: SoundCopy, node: NodeId) -> tuple[_Losses, str]:
     cluster = stored_group(new, METADATA)[1]
     if len(cluster.voters) > 1 and (copy.is_cut or copy.is_in_doubt(hard_state_key(METADATA))):
         shared = "the metadata group"  # this node may have forgotten a vote
-    known = notes_of(cluster).shard_set
-    every = known.replicated() if known else [ShardId(1)]
-    for shard in {*stored_shards(new), *(each for each in every if node in wanted_group(cluster, each).members())}:
+    known = notes_of(cluster).shard_set or first_set(max(stored_shards(new), default=1))
+    wanted = [shard for shard in known.replicated() if node in wanted_group(cluster, shard).members()]
+    for shard in {*stored_shards(new), *wanted}:
         copy.check_checkpoint(shard)
     for shard in stored_shards(new):
         has_gap = copy.mend_log(shard)
         if len(stored_group(new, shard)[1].voters) > 1:
             shared = f"shard {shard}"
-        _remove_lost(copy, shard, losses, has_slot_table=every != [1])
+        _remove_lost(copy, shard, known, losses)
         if copy.is_cut or has_gap:
             since = f"after {time_text(ts / 1e6)}" if (ts := _last_ts(new, shard)) else "since the first start"
             losses.warnings.append(f"the log is damaged: the writes to shard {shard} {since} are lost, or kept in part")
     return losses, shared
+
+
+def _has_first_slots(copy: SoundCopy, shard: ShardId, known: ShardSet, logged: set[Name]) -> bool:
+    """Returns whether a shard can do without its slot table, because nothing that is left shows a slot migration."""
+    engine, first = copy.engine, SlotTable.divided(known.first)
+    if known.last == 1:
+        return True
+    if known.tombstones or stored_shards(engine) != known.replicated() or _TABLE_NAME in logged:
+        return False
+    for each in known.replicated():
+        with suppress(Damaged):  # it has no such row
+            if read_row(engine, each, load_checkpoint(engine, each).generation, _TABLE_ROW)[1] != first.encode():
+                return False
+    return all(first.shard_of(name[1]) == shard for name in chain(logged, copy.names(shard)) if name != _TABLE_NAME)
 
 
 def _slot_ranges(first: Place, last: Place, databases: int) -> Iterator[tuple[int, int, int]]:
@@ -213,7 +228,7 @@ def _last_ts(engine: Engine, shard: ShardId) -> int:
     return max([saved_ts, *(record.ts for each in entries for record in decode_payload(each.payload).transactions)])
 
 
-def _remove_lost(copy: SoundCopy, shard: ShardId, losses: _Losses, *, has_slot_table: bool) -> None:
+def _remove_lost(copy: SoundCopy, shard: ShardId, known: ShardSet, losses: _Losses) -> None:
     """Takes the lost keys out of a shard's rows and log, and reports those that the log does not write anew.
 
     Raises: Damaged.
@@ -228,13 +243,14 @@ def _remove_lost(copy: SoundCopy, shard: ShardId, losses: _Losses, *, has_slot_t
     effects = [effect for each in records for effect in each.effects]
     swapped = {db for each in effects if isinstance(each, ExchangeDatabases) for db in (each.first, each.second)}
     # The log may change a part of a value whose row is gone without a trace.
-    changed_names = {(each.db, each.key) for each in effects if each.key is not None}
-    changed_names |= {(each.source_db, each.source) for each in effects if isinstance(each, MoveValue)}
-    changed_names |= {(other, key) for db, key in changed_names if db in swapped for other in swapped}
+    logged = {(each.db, each.key) for each in effects if each.key is not None}
+    logged |= {(each.source_db, each.source) for each in effects if isinstance(each, MoveValue)}
+    logged |= {(other, key) for db, key in logged if db in swapped for other in swapped}
     generation, names = checkpoint.generation, copy.lost_names(shard)
-    names |= {(db, key) for db, key in changed_names if copy.is_lost(shard, generation, (db, slot_of(key), key))}
-    is_table_lost = copy.is_lost(shard, generation, (SLOT_TABLE_DB, 0, SLOT_TABLE_KEY))
-    if (has_slot_table and is_table_lost) or any(db == SLOT_TABLE_DB for db, _ in names):
+    names |= {(db, key) for db, key in logged if copy.is_lost(shard, generation, (db, slot_of(key), key))}
+    is_table_lost = copy.is_lost(shard, generation, _TABLE_ROW) and not _has_first_slots(copy, shard, known, logged)
+    names.discard(_TABLE_NAME)
+    if is_table_lost or any(db == SLOT_TABLE_DB for db, _ in names):
         raise Damaged(engine.place, f"the slot table of shard {shard} is lost")
     for first, last in copy.lost_places(shard):
         ranges = [*_slot_ranges(first, last, (saved.databases or DATABASES) if saved else 0)]
