@@ -57,7 +57,7 @@ HOT = {
     "identity/levels net/inbound net/inbox net/outbox net/transport net/long_values state/definitions "
     "watermark/announcer",
     "makoredis/server": "server turn/agenda turn/clock turn/timer lookup/routes lookup/keys state/conditions "
-    "state/monitors state/oversize stats/counters sessions/clients sessions/request sessions/session "
+    "state/monitors state/oversize stats/counters stats/lookups sessions/clients sessions/request sessions/session "
     "sessions/used_shards net/reactor notify/feed notify/source notify/stream scripts/scripting "
     "acl/control settings/admission commands/transactions lookup/reach state/topology",
     "makoredis/server/execute": "bounds definitions handlers leader loop performing snapshot_reads values waiters "

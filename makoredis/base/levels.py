@@ -60,6 +60,8 @@ SWITCHOVER: Final = 5
 """A standby and its source exchange their roles, and compare their users."""
 EVICTION_RANKS: Final = 5
 """Leaders tell each other how hot their shards' keys are."""
+LOOKUP_COUNTS: Final = 5
+"""A result says how many keys each command has found and missed."""
 
 LEVEL_MAX: Final = 5
 """CONTRIBUTING.md says how to add a level."""

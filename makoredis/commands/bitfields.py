@@ -143,11 +143,13 @@ def _field_offset(access: Access, raw: bytes, width: int) -> int:
 
 
 def _run(access: Access, key: bytes, operations: list[_Operation]) -> list[Any]:
-    access.notes_misses = False  # once is enough, however many fields are read
+    access.notes_misses = access.counts_lookups = False  # once is enough, however many fields are read
     value = access.string(key)
     grows = changes = False
     writes = [operation.field.last_byte for operation in operations if operation.name != b"GET"]
+    access.hits += 0 if value is None or writes else 1
     if value is None and not writes:
+        access.misses += 1
         access.notify(events.KEY_MISS, b"keymiss", key)
     if writes and (value is None or max(writes) >= len(value)):
         access.apply(SetRange(access.database.id, key, max(writes), b"\x00"))

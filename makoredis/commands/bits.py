@@ -174,7 +174,7 @@ def bitop(access: Access, operation: bytes, destination: bytes, *sources: bytes)
     if name in _OF_FIRST_AND_REST and len(sources) < 2:
         raise ClientError(f"ERR BITOP {name.decode()} must be called with at least two source keys.")
     operands = [access.string(key) or b"" for key in sources]
-    access.notes_misses = False
+    access.notes_misses = access.counts_lookups = False
     length = max(map(len, operands))
     if length:
         result = bytes(operands[0].translate(_INVERTED)) if name == b"NOT" else _combine(_OPERATIONS[name], operands)

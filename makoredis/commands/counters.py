@@ -4,7 +4,7 @@
 class Counters:
     """The calls of one command, as INFO commandstats shows them."""
 
-    __slots__ = ("_saved", "calls", "failed", "is_saved", "rejected")
+    __slots__ = ("_saved", "calls", "counts_lookups", "failed", "is_saved", "rejected")
 
     def __init__(self) -> None:
         self.calls = 0
@@ -12,6 +12,8 @@ class Counters:
         """Calls that were answered with an error."""
         self.rejected = 0
         """Calls that were refused before they began; not among `calls`."""
+        self.counts_lookups = False
+        """Whether the keys that it looks up are hits and misses in INFO."""
         self.is_saved = False
         self._saved = (0, 0, 0)
 

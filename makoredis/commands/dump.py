@@ -8,6 +8,7 @@ from makoredis.data import events
 from makoredis.data.access import Access
 from makoredis.data.effects import Delete, PutValue
 from makoredis.data.encoding import encode_value
+from makoredis.data.keyspace import Cold
 from makoredis.data.rdb.errors import BadFormat
 from makoredis.data.rdb.payload import dump as dump_value
 from makoredis.data.rdb.payload import is_intact
@@ -34,7 +35,8 @@ class _Options:
 
 @command("DUMP", "Returns a serialized representation of the value stored at a key.")
 def dump(access: Access, key: bytes) -> bytes | None:
-    value = None if access.find(key, is_use=True) is None else access.scan(key)
+    content = access.find(key, is_use=True)
+    value = access.database.scan(key) if isinstance(content, Cold) else content
     return None if value is None else dump_value(value, access.space.config)
 
 

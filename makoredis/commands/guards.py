@@ -105,7 +105,7 @@ class Guards:
             refusal: the error for writes, if the leader takes none.
         Raises: ClientError.
         """
-        access.notes_misses = False
+        access.notes_misses = access.counts_lookups = False
         try:
             stored = self._stored_replies(access) if self._once_at >= 0 else None
             if stored is not None:
@@ -158,7 +158,7 @@ class Guards:
         size, at = sum(map(len, replies)), self._once_at
         if size > REPLY_BYTES_MAX:
             raise aborted(f"the replies have {size} bytes, and MAKO ONCE stores at most {REPLY_BYTES_MAX}")
-        key, access.notes_misses = self._commands[at][-2], False
+        key, access.notes_misses, access.counts_lookups = self._commands[at][-2], False, False
         if access.find(key) is not None:
             raise aborted("another command of the transaction writes the key of MAKO ONCE")
         array = b"".join([b"*%d\r\n" % len(replies), *replies[:at], _REPEATED, *replies[at + 1 :]])

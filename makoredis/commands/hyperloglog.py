@@ -159,7 +159,7 @@ def _union(access: Access, keys: tuple[bytes, ...]) -> tuple[bytes, bool]:
 def pfmerge(access: Access, destination: bytes, *sources: bytes) -> Reply:
     """The destination counts as a source. Replies OK, and an estimate is out of date, also when nothing changed."""
     registers, is_dense = _union(access, (destination, *sources))
-    access.notes_misses = False
+    access.notes_misses = access.counts_lookups = False
     old = _get(access, destination)
     wanted = [(index, count) for index, count in enumerate(registers) if count]
     if old is None and not is_dense:

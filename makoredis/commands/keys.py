@@ -123,7 +123,7 @@ def copy(access: Access, source: bytes, destination: bytes, *options: bytes) -> 
     value = access.get(source)
     if value is None:
         return 0
-    access.notes_misses = False
+    access.notes_misses = access.counts_lookups = False
     target = access if number == access.number else access.in_database(number)
     is_taken = target.find(destination, is_use=True) is not None
     if is_taken and not replaces:

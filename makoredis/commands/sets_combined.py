@@ -96,7 +96,7 @@ def sdiffstore(access: Access, destination: bytes, *keys: bytes) -> Reply:
 def _store(access: Access, destination: bytes, keys: Sequence[bytes], combine: _Combine, event: bytes) -> int:
     """Replaces what `destination` held by the result, whatever it was; an empty result only deletes it."""
     members = list(combine([access.set(key) for key in keys]))
-    access.notes_misses = False
+    access.notes_misses = access.counts_lookups = False
     is_new = access.find(destination, is_use=True) is None
     if members:
         access.apply(PutValue(access.database.id, destination, encode_members(members)))

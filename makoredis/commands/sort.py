@@ -174,7 +174,7 @@ def _look_up(access: Access, pattern: bytes, element: bytes) -> bytes | None:
 
 def _store(access: Access, destination: bytes, result: list[Any]) -> int:
     """Makes the result a list; what was missing becomes an empty string."""
-    access.notes_misses = False
+    access.notes_misses = access.counts_lookups = False
     if result:
         access.find(destination, is_use=True)
         elements = [b"" if element is None else element for element in result]

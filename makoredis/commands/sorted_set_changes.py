@@ -58,7 +58,7 @@ def store_scores(access: Access, key: bytes, scores: dict[bytes, float], event: 
 
     Returns: how many members were stored.
     """
-    access.notes_misses = False
+    access.notes_misses = access.counts_lookups = False
     if scores:
         config = access.space.config
         if len(scores) <= config.zset_max_listpack_entries and any(map(is_negative_zero, scores.values())):

@@ -81,7 +81,9 @@ def _put_all(access: Access, keys: Sequence[bytes], values: Sequence[bytes]) -> 
 def _set_with_options(access: Access, key: bytes, value: bytes, options: tuple[bytes, ...]) -> Reply:
     keyword, expiry, condition, operand, wants_old = _parse_set_options(options)
     deadline_ms = _new_deadline(access, keyword, expiry, "set")
+    access.counts_lookups = wants_old
     old = access.string(key) if wants_old else None
+    access.counts_lookups = False
     if wants_old and old is None:
         access.notify(events.KEY_MISS, b"keymiss", key)
     if condition:

@@ -42,6 +42,7 @@ class Access:
         lacks_key_order: whether a range was read from an incomplete index, so the transaction has to be repeated.
         notes_new: whether a key that comes into being is worth a notification (the class is wanted).
         notes_misses: whether a read of a missing key is worth a notification (a reading command; the class is wanted).
+        counts_lookups: whether the present command reads, so that its lookups add to `hits` and `misses`.
         may_block: whether a blocking command may wait (not inside MULTI or a script).
         may_stream: whether a long range may be read after its command has returned (`commands.long_ranges`).
         unnamed: where keys have to be locked: those that were used though no command names them. None: never mind.
@@ -51,14 +52,17 @@ class Access:
     __slots__ = (
         "clock",
         "count_receivers",
+        "counts_lookups",
         "database",
         "effects",
+        "hits",
         "in_script",
         "is_replica",
         "lacks_key_order",
         "leaves_no_trace",
         "may_block",
         "may_stream",
+        "misses",
         "notes_absent",
         "notes_misses",
         "notes_new",
@@ -85,6 +89,9 @@ class Access:
         self.notices: list[tuple[int, bytes, bytes, int]] = []
         self.notes_new = bool(space.config.notify_events & events.NEW)
         self.notes_misses = False
+        self.counts_lookups = False
+        self.hits = 0
+        self.misses = 0
         self.leaves_no_trace = False
         self.lacks_key_order = False
         self.may_block = False
@@ -115,9 +122,17 @@ class Access:
                 value = None
             elif type(value) is Hash and value.deadlines is not None:
                 value = self._live_fields(key, value)
-        if value is None and self.notes_misses:
-            self.notify(events.KEY_MISS, b"keymiss", key)
+        if value is None:
+            self._miss(key)
+        elif self.counts_lookups:
+            self.hits += 1
         return value
+
+    def _miss(self, key: bytes) -> None:
+        if self.counts_lookups:
+            self.misses += 1
+        if self.notes_misses:
+            self.notify(events.KEY_MISS, b"keymiss", key)
 
     def note_uses(self, names: Iterable[tuple[int, bytes]]) -> None:
         """Counts as using keys, by database number and name, whose values are read elsewhere."""
@@ -129,8 +144,10 @@ class Access:
         value = self.database.get(key)
         if value is not None:
             value = self._live(key, value)
-        if value is None and self.notes_misses:
-            self.notify(events.KEY_MISS, b"keymiss", key)
+        if value is None:
+            self._miss(key)
+        elif self.counts_lookups:
+            self.hits += 1
         return value
 
     def find(self, key: bytes, *, is_use: bool = False) -> Content | None:
@@ -142,10 +159,10 @@ class Access:
                 if not self.has_expired(key):
                     if is_use:
                         database.note_use_now(key, self.now_ms)
+                    self.hits += 1 if self.counts_lookups else 0
                     return content
                 self.expire(key)
-                if self.notes_misses:
-                    self.notify(events.KEY_MISS, b"keymiss", key)
+                self._miss(key)
                 return None
         return self.get(key) if is_use else self.peek(key)
 

@@ -344,9 +344,9 @@ def _read_in_place(server: Server, key: bytes) -> object:
     access.is_replica = True  # an expired key is hidden, and left for the node to delete
     value = access.get(key)
     if value is None or type(value) is bytes:
-        route = server.routes.by_name["GET"]
-        route.calls += 1
-        route.missed += value is None
+        server.routes.by_name["GET"].calls += 1
+        server.stats.hits += value is not None
+        server.stats.misses += value is None
     return value
 
 

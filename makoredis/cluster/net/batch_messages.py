@@ -130,7 +130,7 @@ class Result(Wire):
     replies: bytes
     count: int
     nanos: list[int]
-    """The run time of each command; its complement (`~nanos`) where the reply is null. Empty if unknown."""
+    """The run time of each command; it includes the lookups (`server.stats.lookups`). Empty if unknown."""
     stop: int = 0
     blocked: Blocked | None = None
     sizes: list[int] | None = None

@@ -274,6 +274,7 @@ class ScriptRun:
             self.has_written = True
         access, handler, invoke = self._access, command.handler, command.invoke
         assert handler is not None  # plain commands have one
+        access.counts_lookups = command.counters.counts_lookups
         if protocol != self._protocol:
             access.protocol = self._protocol = protocol
         try:
@@ -361,6 +362,7 @@ class ScriptRun:
         access.protocol, self._protocol = protocol, 0
         if surroundings is not None:
             surroundings.note_command(command.row, argv)
+        access.counts_lookups = command.counters.counts_lookups
         access.notes_misses = surroundings is not None and surroundings.notes_misses(command.row)
         try:
             if command.handler is not None:

@@ -21,6 +21,7 @@ from makoredis.server.lookup.reach import BETWEEN, BLOCKING, EXEC, KEYLESS, MESS
 from makoredis.server.lookup.routes import Route
 from makoredis.server.scripts.scripting import Scripting
 from makoredis.server.sessions.request import NO_STOP, Request
+from makoredis.server.stats import lookups
 from makoredis.txn.messages import Part
 from resp.replies import OK
 
@@ -266,7 +267,7 @@ class Division:
         times: list[int] = []
         shards = owners if self._is_split_by_key(route) else list(dict.fromkeys(owners))
         replies = [self._take(self._shares[shard], times) for shard in shards]
-        nanos.append(sum(times))
+        nanos.append(lookups.total(times, route.counts_lookups))
         error = next((reply for reply in replies if reply[:1] == b"-"), None)
         if error is not None:
             return error

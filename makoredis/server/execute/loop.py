@@ -12,8 +12,8 @@ from time import perf_counter
 from typing import Any, Final
 
 from makoredis.base import console
+from makoredis.base.levels import HOME_LAST, LOOKUP_COUNTS
 from makoredis.base.errors import ClientError, Fatal, NotInExcerpt, Unreadable
-from makoredis.base.levels import HOME_LAST
 from makoredis.cluster.full_disk import refusal_for
 from makoredis.cluster.net.batch_messages import Blocked, Stop
 from makoredis.commands.guards import GUARDS, ONCE, Guards
@@ -32,6 +32,7 @@ from makoredis.server.lookup.reach import BETWEEN, BLOCKING, GUARD, MULTI, PLAIN
 from makoredis.server.lookup.routes import Route
 from makoredis.server.scripts.scripting import ServerStops
 from makoredis.server.sessions.request import NO_STOP, Request
+from makoredis.server.stats import lookups
 from makoredis.server.stats.counters import reply_of
 from makoredis.txn.gate import Gate
 from makoredis.txn.shard.awaited import AwaitedKeys
@@ -293,12 +294,14 @@ class Execution:
     def _call(self, request: Request, at: int, nanos: list[int]) -> bytes | None:
         """Calls a handler and encodes its reply. None: it would block."""
         route, argv = request.routes[at], request.commands[at]
+        access = self.access
+        access.counts_lookups, access.hits, access.misses = route.counts_lookups, 0, 0
         reply: Any
         try:
             if self._is_rare or route.kind & _NEEDS_MORE or len(argv) > ARGUMENTS_MANY:
                 reply = self._call_rare(request, at, route, argv)
             else:
-                reply = route.run(self.access, argv)
+                reply = route.run(access, argv)
         except ClientError as error:
             notes = request.own_notes()
             notes.failed.append(at)
@@ -308,8 +311,18 @@ class Execution:
             return None
         data = encode(reply, self.access.protocol)
         started, self._clock = self._clock, _nanoseconds()
-        nanos.append(self._clock - started if reply is not None else ~(self._clock - started))
+        took = self._clock - started
+        if access.misses or access.hits != (1 if route.counts_lookups else 0):
+            took = self._with_lookups(route, took)
+        nanos.append(took)
         return data
+
+    def _with_lookups(self, route: Route, took: int) -> int:
+        hits, misses = self.access.hits, self.access.misses
+        is_one_miss = route.counts_lookups and misses == 1 and not hits
+        if is_one_miss or self.handlers.conditions.node.levels.active < LOOKUP_COUNTS:
+            return took if hits or not misses else ~took
+        return lookups.pack(took, hits, misses)
 
     def _call_rare(self, request: Request, at: int, route: Route, argv: list[bytes]) -> Any:
         access, handlers, switches = self.access, self.handlers, request.switches

@@ -231,17 +231,9 @@ def _persistence(server: "Server") -> Lines:
     }
 
 
-def _hits_and_misses(server: "Server") -> tuple[int, int]:
-    """Per reading command, where Redis counts per key: whether it found nothing (its reply was null)."""
-    routes = [route for route in server.routes.by_name.values() if route.reads]
-    misses = sum(route.missed for route in routes)
-    return sum(route.calls - route.failed for route in routes) - misses, misses
-
-
 def _stats(server: "Server") -> Lines:
     stats, eviction = server.stats, server.eviction
     exceeding = eviction.exceeding_seconds()
-    hits, misses = _hits_and_misses(server)
     ops, input_kbps, output_kbps = server.rates.per_second()
     expired_elsewhere = server.node.summaries.expired_count
     return {
@@ -268,8 +260,8 @@ def _stats(server: "Server") -> Lines:
         "evicted_clients": eviction.client_limit.evicted_count,
         "total_eviction_exceeded_time": int(1000 * (eviction.exceeded_seconds + exceeding)),
         "current_eviction_exceeded_time": int(1000 * exceeding),
-        "keyspace_hits": hits,
-        "keyspace_misses": misses,
+        "keyspace_hits": stats.hits,
+        "keyspace_misses": stats.misses,
         "pubsub_channels": len(server.pubsub.channels),
         "pubsub_patterns": len(server.pubsub.patterns),
         "pubsubshard_channels": len(server.pubsub.shard_channels),

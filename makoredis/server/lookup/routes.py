@@ -53,6 +53,8 @@ class Route(Counters):
         """Whether a request with it needs exclusive locks and the log: also scripts and messages."""
         self.reads = row.name in _WRITES_THAT_READ or ("readonly" in row.flags and row.name not in _SILENT)
         """Whether a missing key is a miss."""
+        names_keys = bool(row.key_specs) and row.group != "search"
+        self.counts_lookups = names_keys and (self.reads or row.name.startswith("OBJECT|"))
         self.skip = 2 if "|" in row.name else 1
         """How many words the name has: the arguments begin there."""
         self.runs_scripts = self.kind == SCRIPT
@@ -60,8 +62,6 @@ class Route(Counters):
         self.nanos = 0
         """Time spent in it."""
         self.latencies = no_latencies()
-        self.missed = 0
-        """How often its reply was null."""
 
     def run(self, subject: object, argv: list[bytes]) -> Any:
         """Calls the handler on an `Access`, or on a session. Raises: ClientError."""
@@ -227,7 +227,7 @@ class Routes:
     def reset_statistics(self) -> None:
         """CONFIG RESETSTAT."""
         for route in self.by_name.values():
-            route.calls = route.rejected = route.failed = route.missed = 0
+            route.calls = route.rejected = route.failed = 0
             route.nanos = 0
             route.latencies = no_latencies()
 

@@ -11,6 +11,7 @@ from makoredis.server.scripts.scripting import Scripting
 from makoredis.server.sessions.session import Session
 from makoredis.server.stats.counters import Stats
 from makoredis.server.stats.latency import LatencyMonitor
+from makoredis.server.stats.lookups import PACKED, unpack
 from makoredis.server.stats.redaction import redacted
 from makoredis.server.stats.slowlog import SlowLog
 from makoredis.server.turn.clock import TurnClock
@@ -72,20 +73,17 @@ class Accounts:
             self.slowlog.add(int(self.clock.now), duration_us, list(redacted(argv)), session.address, session.name)
         self.latency.note("fast-command" if "fast" in flags else "command", duration_us // 1000, route.name)
 
-    def answered(self, session: Session, route: Route, argv: list[bytes], reply: bytes, nanos: int) -> None:
-        """A command is answered that was no request of its own, or several."""
-        if reply in NULLS:
-            route.missed += 1
-        self.count(session, route, argv, nanos)
-
     def count_request(self, session: Session, first: int, end: int) -> None:
         """Some commands of a session's request are answered."""
         nanos, routes = session.nanos, session.routes
         for at in range(first, end):
             route, took = routes[at], nanos[at] if at < len(nanos) else 0
-            if took < 0:
-                took = ~took
-                route.missed += 1
+            if took < 0 or took >= PACKED:
+                took, hits, misses = unpack(took, route.counts_lookups)
+                self.stats.hits += hits
+                self.stats.misses += misses
+            elif route.counts_lookups and took:
+                self.stats.hits += 1
             route.ran(took)
             if took >= self.slow_nanos:
                 self.note_slow(session, route, session.commands[at], took // 1000)

@@ -199,7 +199,7 @@ class AllKeys:
         if isinstance(reply, ClientError):
             reply = self.handlers.stats.error_reply(reply)
         data = encode(reply, session.protocol)
-        self.router.accounts.answered(session, route, argv, data, 1000 * micros)
+        self.router.accounts.count(session, route, argv, 1000 * micros)
         self.router.clients.reply(session, data)
 
 

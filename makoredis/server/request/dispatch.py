@@ -254,8 +254,6 @@ class Dispatcher:
         is_shown = reply is NO_REPLY and route.name == "EXEC"  # with its block
         if self.conditions.monitors.sessions and route.row.group != "scripting" and not is_shown:
             self.conditions.monitors.feed(session, route.row, argv)
-        if reply is None:
-            route.missed += 1
         self.router.accounts.count(session, route, argv, elapsed)
         if reply is not NO_REPLY:
             session.answer(reply)

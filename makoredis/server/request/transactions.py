@@ -293,8 +293,8 @@ class _Block:
             if at in self._own:
                 started, refusal = perf_counter_ns(), self._own[at]
                 reply = owner.handlers.call_own(session, route, argv) if refusal is None else refusal
-                data = self._replies[at] = b"" if reply is NO_REPLY else encode(reply, session.protocol)
-                owner.router.accounts.answered(session, route, argv, data, perf_counter_ns() - started)
+                self._replies[at] = b"" if reply is NO_REPLY else encode(reply, session.protocol)
+                owner.router.accounts.count(session, route, argv, perf_counter_ns() - started)
             self._caching.follow(route, argv)
         self._done, session.in_exec = max(self._done, end), 0
 

@@ -32,6 +32,7 @@ from makoredis.server.sessions.request import SIGNED
 from makoredis.server.sessions.session import Session, State, Wait
 from makoredis.server.state.conditions import Conditions
 from makoredis.server.state.outage import blocking_seconds, failover_seconds
+from makoredis.server.stats.lookups import unpack
 from makoredis.server.turn.clock import TurnClock
 from makoredis.server.turn.timer import Timer
 from makoredis.server.users.user import User
@@ -204,7 +205,7 @@ class Waiting:
         session, blocked = waiter.session, waiter.session.blocked_on
         is_from_queue, waiter.parked_attempt = session.attempt == waiter.parked_attempt, 0
         waiter.is_trying = False
-        waiter.nanos += sum([max(each, ~each) for each in session.nanos])
+        waiter.nanos += sum([unpack(each, False)[0] for each in session.nanos])
         self._trying.pop(session.id, None)
         if session.count:
             self.router.accounts.count_errors(session)
@@ -415,7 +416,7 @@ class Waiting:
         has_waited = waiter.tried_at - waiter.began > self.node.now() - waiter.tried_at  # for longer than a try takes
         if len(waiter.known_by) > 1 and waiter.route.name in _POPS and (has_waited or waiter.ends_with is _AS_TIMEOUT):
             self._idle[waiter.session.id] = (waiter, waiter.session.protocol)
-        self.router.accounts.answered(waiter.session, waiter.route, waiter.asked, reply, waiter.nanos)
+        self.router.accounts.count(waiter.session, waiter.route, waiter.asked, waiter.nanos)
         self.clients.reply(waiter.session, b"" if waiter.is_silent else reply)
 
     def forget(self, session: Session) -> None:

@@ -25,11 +25,14 @@ class Stats:
     denied: dict[str, int] = field(default_factory=dict)
     """Refusals by what was lacking: command, key, channel, auth."""
     turns: int = 0
+    hits: int = 0
+    misses: int = 0
+    """Lookups of keys by reading commands."""
 
     def reset(self) -> None:
         """CONFIG RESETSTAT."""
         self.connections_received = self.rejected_connections = self.input_bytes = self.output_bytes = self.turns = 0
-        self.expiry_seconds = 0.0
+        self.expiry_seconds, self.hits, self.misses = 0.0, 0, 0
         self.errors, self.denied = {}, {}
 
     def error_reply(self, error: ClientError) -> Error:

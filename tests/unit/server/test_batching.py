@@ -85,9 +85,9 @@ def one_by_one(server: Server) -> Server:
     return server
 
 
-def counters(server: Server) -> dict[str, tuple[int, int, int, int]]:
-    return {
-        name: (route.calls, route.missed, route.failed, route.rejected)
+def counters(server: Server) -> dict[str, tuple[int, ...]]:
+    return {"lookups": (server.stats.hits, server.stats.misses)} | {
+        name: (route.calls, route.failed, route.rejected)
         for name, route in server.routes.by_name.items()
         if route.calls or route.rejected
     }
