@@ -10,5 +10,6 @@ In reading order:
 * `run`: load, measure, check. `results`: what a run records. `report`, `plots`: tables and pictures of results.
 * `suite`: the runs behind docs/performance.md. `scale`, `quota`: more nodes and cores.
 * `size`, `watch`: much data, and what operations on it cost.
+* `cache`: the hit rate under `maxmemory`.
 * `compare`, `costs`: single commands beside redis-server. `options`, `cli`: the command.
 """

@@ -15,6 +15,7 @@ import msgspec
 import redis
 
 from makobench import costs, options, report, results
+from makobench.cache import Cache
 from makobench.compare import Comparison
 from makobench.console import BenchError, log
 from makobench.database import Database
@@ -42,6 +43,7 @@ def main(arguments: Sequence[str] | None = None) -> int:
     for number in (signal.SIGTERM, signal.SIGHUP):
         signal.signal(number, signal.default_int_handler)  # so that the servers are stopped
     actions = {"run": _run, "report": _report, "suite": _suite, "compare": _compare, "size": _size, "scale": _scale}
+    actions["cache"] = _cache
     actions["steady"] = _steady
     try:
         return 0 if actions[given.action](given) else 1
@@ -171,6 +173,13 @@ def _size(given: Namespace) -> bool:
 def _steady(given: Namespace) -> bool:
     steady = Steady(given.makoredis, given.makoctl, given.keys, given.rate, given.seconds, given.rounds)
     print(steady.report(given.on, given.during))
+    return True
+
+
+def _cache(given: Namespace) -> bool:
+    for megabytes in given.mb:
+        cache = Cache(megabytes << 20, given.policy, given.value_bytes, given.skew, given.scans, given.tags)
+        print(cache.report(given.makoredis, given.shards), end="\n\n", flush=True)
     return True
 
 

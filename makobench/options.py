@@ -13,6 +13,7 @@ from urllib.parse import quote
 
 import yaml
 
+from makobench.cache import POLICIES, Cache
 from makobench.driver import Load
 from makobench.scale import PARTS
 from makobench.servers import REDIS_DURABILITY, installed_makoctl, installed_makoredis
@@ -58,6 +59,7 @@ def parser() -> argparse.ArgumentParser:
     _add_program(size)
     _add_makoctl(size)
 
+    _add_cache(commands.add_parser("cache", help="the hit rate of a read-through cache, beside redis-server"))
     _add_scale(commands.add_parser("scale", help="more nodes, more workers, adding and healing a node, Paxos"))
     _add_steady(commands.add_parser("steady", help="p99 at a low rate during each background job, beside redis-server"))
     _add_compare(commands.add_parser("compare", help="single commands beside redis-server, by redis-benchmark"))
@@ -106,6 +108,18 @@ def _add_workload(parser: argparse.ArgumentParser, workload: Workload) -> None:
         else:
             number = _number(type(default), facts["low"], facts["high"])
             group.add_argument(flag, default=default, help=text, type=number)
+
+
+def _add_cache(parser: argparse.ArgumentParser) -> None:
+    add = parser.add_argument
+    add("--mb", nargs="+", type=_number(int, 2), default=[8, 64], help="maxmemory; a run for each" + _DEFAULT)
+    add("--shards", nargs="+", type=_number(int, 1, 9), default=[1, 3], help="on as many nodes" + _DEFAULT)
+    add("--policy", choices=POLICIES, default=Cache.policy, help="maxmemory-policy" + _DEFAULT)
+    add("--value-bytes", type=_number(int, 50, 50_000), default=Cache.value_bytes, help="of each value" + _DEFAULT)
+    add("--skew", type=_number(float, 0, 1.2), default=Cache.skew, help="the Zipf exponent" + _DEFAULT)
+    add("--scans", type=_number(float, 0, 1), default=0.0, help="the share of reads that go to new keys" + _DEFAULT)
+    add("--tags", type=_number(int, 0), default=0, help="hash tags that all but the hottest keys share" + _DEFAULT)
+    _add_program(parser)
 
 
 def _add_program(parser: "argparse._ActionsContainer") -> None:
