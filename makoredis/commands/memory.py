@@ -97,7 +97,7 @@ def _value_bytes(value: Value, samples: int, config: DataConfig) -> int:
         return _OBJECT + allocated(8 + _integer_width(value) * len(value))
     if isinstance(value, List):
         return _list_bytes(value, samples, encoding)
-    parts = _parts(value)
+    parts = _parts(value, samples)
     if encoding == b"listpack":
         return _OBJECT + allocated(HEADER_BYTES + _extrapolated(parts, entries_bytes, samples, len(value)))
     strings = _extrapolated(parts, _strings_bytes, samples, len(value))
@@ -128,12 +128,13 @@ def _list_bytes(value: List, samples: int, encoding: bytes) -> int:
     return _OBJECT + _QUICKLIST + nodes * (_QUICKLIST_NODE + HEADER_BYTES) + packed
 
 
-def _parts(value: Hash | Set | SortedSet) -> Iterable[Iterable[bytes]]:
-    """The strings of each element: a field and its value, a member, a member and its score."""
+def _parts(value: Hash | Set | SortedSet, samples: int) -> Iterable[Iterable[bytes]]:
+    """The strings of at least the first elements: a field and its value, a member, a member and its score."""
     if isinstance(value, Hash):
         return value.fields.items()
     if isinstance(value, SortedSet):
-        return ((member, b"%.17g" % score) for member, score in value.items())
+        count = min(samples, len(value))
+        return ((member, b"%.17g" % score) for member, score in zip(value.members(0, count), value.scores(0, count)))
     return ([member] for member in value)
 
 
