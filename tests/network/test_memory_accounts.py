@@ -1,7 +1,10 @@
 """Only data causes eviction or OOM. Everything else has an account and a limit of its own."""
 
+import os
+import signal
 import socket
 from contextlib import ExitStack, suppress
+from pathlib import Path
 
 import pytest
 import redis
@@ -174,6 +177,39 @@ def test_maxmemory_clients_closes_the_largest(new_server, request, kind):
         assert sizes().keys() == {"small", "protected"}
         client.config_resetstat()
         assert client.info("stats")["evicted_clients"] == 0
+
+
+def test_maxmemory_clients_spares_a_loader_and_a_long_transaction(new_server):
+    client = new_server(durability="sync", parameters={"maxmemory-clients": "3mb"}).start().client()
+    loader = client.pipeline(transaction=False)
+    for number in range(1500):
+        loader.set(number % 50, bytes(20_000))
+    assert all(loader.execute())
+    block = client.pipeline()
+    for number in range(15_000):
+        block.set(number, 1)
+    assert all(block.execute()) and client.info("stats")["evicted_clients"] == 0
+
+
+def test_replies_of_one_turn_stay_near_maxmemory_clients(new_server):
+    server = new_server(durability="memory", parameters={"maxmemory-clients": "12mb"}).start()
+    client = server.client()
+    client.setrange("large", 10 * MB, "x")
+
+    def peak_bytes():
+        return int(Path(f"/proc/{server.pid}/status").read_text().split("VmHWM:")[1].split()[0]) << 10
+
+    with ExitStack() as stack:
+        sockets, before = [stack.enter_context(server.connect()) for _ in range(40)], peak_bytes()
+        wait_for(lambda: client.info("clients")["connected_clients"] == 41, "all are connected")
+        os.kill(server.pid, signal.SIGSTOP)
+        for sock in sockets:
+            send(sock, "GET", "large")
+        os.kill(server.pid, signal.SIGCONT)
+        wait_for(lambda: client.info("stats")["evicted_clients"] == 39, "all but one are closed")
+        assert sorted(sock.recv(1) for sock in sockets) == [b""] * 39 + [b"$"]
+        print(f"the peak has risen by {(peak_bytes() - before) / MB:.0f} MB")
+        assert peak_bytes() - before < 50 * MB
 
 
 def test_cold_values_that_were_set_at_run_time_hold_from_the_start_on(new_server):

@@ -1,9 +1,14 @@
 """The memory that connections hold, and `maxmemory-clients`, which closes the largest ones as in Redis 7.
 
 Sizes are read from the sessions, so the request path keeps no counter. With a limit, that happens at the end of a turn,
-before its replies are sent, and takes one part in `MEASURING_SHARE` of the time at most.
+before its replies are sent, and takes one part in `MEASURING_SHARE` of the time at most. Long replies are counted as
+they are made, because one turn may make hundreds.
+
+A client is closed for what it would hold in Redis. Commands that the server has read ahead, and CPython's overhead for
+queued ones, are in the clients' account but close nobody.
 """
 
+from bisect import insort
 from collections.abc import Iterable
 from itertools import chain
 from operator import itemgetter
@@ -12,7 +17,9 @@ from time import thread_time
 from makoredis.base import console
 from makoredis.server.memory.meter import TimeShare
 from makoredis.server.sessions.clients import ClientTable
-from makoredis.server.sessions.session import Session
+from makoredis.server.sessions.request import Request
+from makoredis.server.sessions.session import Session, Wait
+from makoredis.server.state.conditions import Conditions
 from resp.parser import ARGUMENT_OVERHEAD_BYTES
 
 SESSION_BYTES = 4096
@@ -25,6 +32,8 @@ NAME_BYTES = 320
 LIMIT_BYTES_MIN = 128 << 10
 """A lower limit means this one, as in Redis: it would close the client that tries to raise it."""
 MEASURING_SHARE = 50
+READ_AHEAD_BYTES = 256 << 10
+"""With a limit, input beyond this stays in the socket while a client's request runs."""
 
 
 def commands_bytes(commands: list[list[bytes]]) -> int:
@@ -50,15 +59,31 @@ def output_bytes(session: Session) -> int:
 
 def session_bytes(session: Session) -> int:
     """CLIENT LIST's `tot-mem`."""
-    size = SESSION_BYTES + session.parser.held_bytes + session.unparsed_bytes + output_bytes(session)
+    size = _bytes_beside_commands(session)
     if session.commands or session.backlog or session.multi:
         size += commands_bytes([*session.commands, *session.backlog]) + multi_bytes(session)
+    return size
+
+
+def _bytes_beside_commands(session: Session) -> int:
+    size = SESSION_BYTES + session.parser.held_bytes + session.unparsed_bytes + output_bytes(session)
     if session.subscription_count() or session.watch_marks or session.tracking is not None:
         prefixes = () if session.tracking is None else session.tracking.prefixes
         watched = map(itemgetter(1), session.watch_marks)
         names = [*session.channels, *session.patterns, *session.shard_channels, *watched, *prefixes]
         size += NAME_BYTES * len(names) + sum(map(len, names))
     return size + (TLS_BYTES if session.has_tls else 0)
+
+
+def charged_bytes(session: Session) -> int:
+    """What a client counts against `maxmemory-clients`."""
+    if not (session.multi or session.backlog):
+        return _bytes_beside_commands(session)
+    queued = [argv for _, argv in session.multi or ()]
+    if session.blocked not in (None, Wait.REPLY, Wait.MEMORY) or session.is_full:
+        queued += session.backlog
+    words = [*chain.from_iterable(queued)]
+    return _bytes_beside_commands(session) + 32 * len(queued) + 8 * len(words) + sum(map(len, words))
 
 
 def held_bytes(sessions: Iterable[Session]) -> int:
@@ -81,31 +106,59 @@ class ClientLimit:
         evicted_count: a statistic.
     """
 
-    def __init__(self, clients: ClientTable) -> None:
+    def __init__(self, clients: ClientTable, conditions: Conditions) -> None:
+        self._conditions = conditions
         self._clients = clients
         self._time = TimeShare(MEASURING_SHARE)
+        self._long_replies: list[tuple[int, Session]] = []
+        """Those of this turn."""
+        self._condemned: list[tuple[int, Session]] = []
         self.limit = 0
         self.evicted_count = 0
 
     def configure(self, value: str, maxmemory: int) -> None:
         limit = maxmemory * int(value[:-1]) // 100 if value.endswith("%") else int(value)
+        self._close_condemned()
         self.limit = limit and max(limit, LIMIT_BYTES_MIN)
+        self._conditions.note_long_reply = self.note_long_reply if self.limit else None
+        self._clients.read_ahead_bytes = READ_AHEAD_BYTES if self.limit else 0
         self._time.reset()
+
+    def note_long_reply(self, request: Request) -> None:
+        """A read has run. While this turn's replies exceed the limit, the longest is freed, with its client."""
+        if not isinstance(request, Session) or request.then is not None or request.notes is not None:
+            return
+        if not (request.is_internal or request.is_tool or request.no_evict):
+            replies = self._long_replies
+            insort(replies, (len(request.replies), request), key=itemgetter(0))
+            while sum(map(itemgetter(0), replies)) >= self.limit:
+                size, session = replies.pop()
+                session.replies, session.is_lost = b"$-1\r\n" * session.count, True  # nothing is sent to it
+                self._condemned.append((size, session))
 
     def enforce(self) -> None:
         """Closes the largest clients until the rest fit. One with CLIENT NO-EVICT counts, but stays."""
-        if not self._time.is_due():
+        self._close_condemned()
+        is_urgent = sum(map(itemgetter(0), self._long_replies)) * MEASURING_SHARE > self.limit
+        self._long_replies = []
+        if not (self._time.is_due() or is_urgent):
             return
         started = thread_time()
         sessions = [each for each in self._clients.by_id.values() if not (each.is_internal or each.is_tool)]
-        sizes = [(session_bytes(each), each) for each in sessions]
+        sizes = [(charged_bytes(each), each) for each in sessions]
         total = sum(map(itemgetter(0), sizes))
         self._time.spend(thread_time() - started)
-        if total < self.limit:
-            return
-        for size, session in sorted(sizes, key=itemgetter(0), reverse=True):
+        for size, session in sorted(sizes, key=itemgetter(0), reverse=True) if total >= self.limit else ():
             if total >= self.limit and not session.no_evict:
-                console.log("info", f"closing client {session.address}, which holds {size:,} bytes: maxmemory-clients")
-                self._clients.close(session, "maxmemory-clients")
-                self.evicted_count += 1
+                self._close(size, session)
                 total -= size
+
+    def _close_condemned(self) -> None:
+        while self._condemned:
+            self._close(*self._condemned.pop())
+
+    def _close(self, size: int, session: Session) -> None:
+        if session.closed_reason is None:
+            console.log("info", f"closing client {session.address}, which holds {size:,} bytes: maxmemory-clients")
+            self._clients.close(session, "maxmemory-clients")
+            self.evicted_count += 1

@@ -306,6 +306,7 @@ class Reactor:
         sock = session.sock
         assert sock is not None
         is_ahead = session.unparsed_bytes > 0 or len(session.backlog) > BACKLOG_COMMANDS_MAX
+        is_ahead = is_ahead or (0 < self.clients.read_ahead_bytes < session.backlog_bytes and len(session.backlog) > 0)
         if is_ahead and session.blocked in (Wait.REPLY, Wait.MEMORY) and not session.is_ahead:
             session.is_ahead = True
             self._update_events(session)

@@ -20,6 +20,8 @@ class ClientTable:
         self.close = close
         self._now = now
         self.by_id: dict[int, Session] = {}
+        self.read_ahead_bytes = 0
+        """While a client's request runs, input beyond this stays in its socket; 0: only commands are counted."""
         self.resumed: list[Session] = []
         self.deferred: list[Callable[[], None]] = []
         self.held_replies: list[tuple[Session, bytes, float]] = []
