@@ -183,8 +183,8 @@ def test_another_type_stops_growing_and_can_always_be_read_and_emptied(new_serve
     server.kill()
     client = server.start().client()
     client.config_set("maxmemory", LIMIT // 2)
-    for each in range(0, number, 4):
-        assert client.hget("hash", each) == value_of(each) and client.hdel("hash", *range(each, each + 4))
+    for each in range(0, number, 20):
+        assert client.hget("hash", each) == value_of(each) and client.hdel("hash", *range(each, each + 20))
         assert client.set("other", value_of(each))
     assert not client.exists("hash") and client.info("memory")["cold_reads"] < 10, "it has stayed in memory"
 

@@ -50,7 +50,7 @@ def test_the_leader_refuses_for_all(tmp_path: Path) -> None:
             with pytest.raises(redis.exceptions.OutOfMemoryError):
                 for number in range(KEYS):
                     client.set(f"key:{number}", VALUE)
-            client.config_set("maxmemory", limit - (2 << 20))  # right at the limit, the next reading may be below it
+            client.config_set("maxmemory", limit - (2 << 20))
             with pytest.raises(redis.exceptions.OutOfMemoryError), client.pipeline() as pipeline:
                 pipeline.set("key", "x").set("other", "x").execute()
             assert client.get("key:0") == VALUE.encode()

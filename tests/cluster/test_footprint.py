@@ -102,7 +102,7 @@ def test_a_cache_is_steady_and_takes_at_most_three_times_its_limit(
                 sizes.append(nodes.client.dbsize())
         print(f"grew by {growth // MB} MB; {min(sizes)} to {max(sizes)} keys")
         assert growth <= 3 * limit
-        assert min(sizes) >= 0.75 * max(sizes)
+        assert min(sizes) >= 0.9 * max(sizes)
         assert 0.75 * limit < max(sizes) * len(VALUE) < 1.25 * limit
 
 

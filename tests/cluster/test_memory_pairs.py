@@ -1,8 +1,8 @@
 """Pairs of features on real processes under a small `maxmemory`: no key vanishes without cause, no write is refused,
 and memory stays in bounds.
 
-A seed draws the policy, whether values go cold, and two features. The data always fits, so nothing is a cause until the
-last step overfills a cache. `MEMORY_SEEDS="7 8"` chooses the seeds, and `MEMORY_LIMIT_MB` the limit.
+A case names the policy, whether values go cold, and two features. The data always fits, so nothing is a cause until the
+last step overfills a cache. `MEMORY_PAIRS=all` runs every pair, and `MEMORY_LIMIT_MB` chooses the limit.
 
 The bound is on every node's peak: 1.25 times the limit beyond an empty node's memory, beside the replies that a feature
 leaves unread. Some buffers do not shrink with the limit, so below 80 MB the quarter is replaced by `FIXED_BYTES`.
@@ -11,8 +11,8 @@ leaves unread. Some buffers do not shrink with the limit, so below 80 MB the qua
 import os
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, suppress
+from itertools import combinations
 from pathlib import Path
-from random import Random
 from threading import Event
 
 import pytest
@@ -31,7 +31,6 @@ LIMIT = int(os.environ.get("MEMORY_LIMIT_MB", "16")) * MB
 FIXED_BYTES = 20 * MB
 BOUND = LIMIT + max(LIMIT // 4, FIXED_BYTES)
 VALUE_BYTES = 10_000
-SEEDS = [int(each) for each in os.environ.get("MEMORY_SEEDS", "7 13 18").split()]
 
 
 def value_of(number: int) -> bytes:
@@ -39,12 +38,14 @@ def value_of(number: int) -> bytes:
 
 
 class Run:
-    """One seed's nodes. Each public method but `sample`, `fill` and `check` is a feature."""
+    """One case's nodes. Each public method but `sample`, `fill` and `check` is a feature."""
 
     def __init__(self, folder: Path, stack: ExitStack, policy: str, *, is_cold: bool) -> None:
         self.folder, self.stack = folder, stack
         self.commands = stack.enter_context(Commands(folder))
-        self.count = (3000 if is_cold else 900) * LIMIT // (16 * MB) // 50 * 50
+        self.count = (4000 if is_cold else 900) * LIMIT // (16 * MB) // 50 * 50
+        self.is_cold = is_cold
+        """With cold values, the data alone would exceed the bound."""
         self.options = ["--durability", "interval", "--maxmemory", str(LIMIT), "--maxmemory-policy", policy]
         self.options += ["--cold-values", "yes" if is_cold else "no"]
         self.first = self.commands.new().start(*self.options).ready()
@@ -124,6 +125,10 @@ class Run:
             peak = self.peaks.pop(node.port) - self.empty_bytes - self.unread_bytes - self.passing_bytes
             print(f"peak of {node.data.name}: {peak / MB:.1f} MB")
             assert peak < BOUND
+            if self.is_cold:
+                wait_for(lambda node=node: counted(node.client()) <= LIMIT, "values are dropped")
+        if not self.is_cold:
+            assert counted(self.client) - MB == pytest.approx(1.08 * self.count * VALUE_BYTES, rel=0.04)
         self.passing_bytes = 0
 
 
@@ -138,11 +143,19 @@ def _write(run: Run, is_done: Event) -> None:
             client.set("0", "x")
 
 
-@pytest.mark.parametrize("seed", SEEDS)
-def test_a_pair_of_features(tmp_path: Path, seed: int) -> None:
-    rng = Random(seed)
-    policy, is_cold, features = rng.choice(list(POLICIES)), rng.random() < 2 / 3, rng.sample(FEATURES, 2)
-    print(f"MEMORY_SEEDS={seed}: {policy}, cold values {is_cold}, {features}")
+CASES = [
+    ("allkeys-lru", True, ("resharding", "restart")),
+    ("allkeys-lfu", False, ("restore", "index")),
+    ("noeviction", True, ("joining", "large_values")),
+    pytest.param("volatile-lru", False, ("shards", "slow_readers"), marks=pytest.mark.long),
+    pytest.param("allkeys-random", True, ("feed", "restore"), marks=pytest.mark.long),
+]
+if os.environ.get("MEMORY_PAIRS") == "all":
+    CASES = [(list(POLICIES)[at % 8], at % 3 > 0, pair) for at, pair in enumerate(combinations(FEATURES, 2))]
+
+
+@pytest.mark.parametrize(("policy", "is_cold", "features"), CASES, ids=str)
+def test_a_pair_of_features(tmp_path: Path, policy: str, is_cold: bool, features: tuple[str, str]) -> None:
     with ExitStack() as stack:
         run, is_done = Run(tmp_path, stack, policy, is_cold=is_cold), Event()
         threads = stack.enter_context(ThreadPoolExecutor())
@@ -162,5 +175,5 @@ def test_a_pair_of_features(tmp_path: Path, seed: int) -> None:
             fitting = LIMIT // VALUE_BYTES
             for number in range(fitting * 6 // 10):
                 run.client.set(f"more:{number}", value_of(number), ex=10_000)
-            wait_for(lambda: counted(run.client) < 1.05 * LIMIT, "the data is within the limit")
-            assert 0.6 * fitting < run.client.dbsize() < 1.02 * fitting
+            wait_for(lambda: counted(run.client) <= LIMIT, "the data is within the limit")
+            assert 0.85 * fitting < run.client.dbsize() < 0.92 * fitting

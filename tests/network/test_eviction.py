@@ -15,10 +15,10 @@ from tests.server_process import ServerProcess
 
 ROOM = 400 * 1024
 """Between what is used at first and the limit."""
-SLACK = 48 * 1024
-"""What a turn and the measuring itself may go beyond it."""
-KEYS = 4000
-"""Ten times as much as there is room for."""
+SLACK = 2048
+"""What the last turn may add beyond it."""
+KEYS = 3000
+"""Over four times as many as there is room for."""
 
 Client = "redis.Redis[bytes]"
 
@@ -53,7 +53,6 @@ def counted(client: Client) -> int:
 
 
 def wait_until_within(client: Client, bytes_max: int) -> None:
-    """In between it is estimated what is used: a turn later it may be noticed that this was too little."""
     wait_for(lambda: counted(client) < bytes_max + SLACK, "what is used is within the limit")
 
 
@@ -80,8 +79,8 @@ def test_any_key_goes(client: Client, policy: str) -> None:
     bytes_max = limit(client, policy)
     assert fill(client, KEYS) == 0
     wait_until_within(client, bytes_max)
-    evicted = evicted_keys(client)
-    assert evicted == KEYS - client.dbsize() and evicted > KEYS // 4
+    assert counted(client) > bytes_max - 2 * SLACK, "no more has gone than had to"
+    assert evicted_keys(client) == KEYS - client.dbsize() and ROOM / 700 < client.dbsize() < ROOM / 500
 
 
 @pytest.mark.parametrize("policy", ["volatile-lru", "volatile-lfu", "volatile-random", "volatile-ttl"])
@@ -90,6 +89,7 @@ def test_only_keys_with_a_deadline_go(client: Client, policy: str) -> None:
     bytes_max = limit(client, policy)
     assert fill(client, KEYS, "volatile", ex=10_000) == 0
     wait_until_within(client, bytes_max)
+    assert counted(client) > bytes_max - 2 * SLACK, "no more has gone than had to"
     assert client.exists(*(f"stays:{number}" for number in range(500))) == 500
     assert evicted_keys(client) == KEYS + 500 - client.dbsize()
 
@@ -127,7 +127,7 @@ def test_a_write_behind_a_deletion_has_its_room(new_server: ServerFactory, durab
 def test_no_more_keys_fit_right_after_a_flush(client: Client) -> None:
     limit(client, "noeviction")
     fitted = KEYS // 2 - fill(client, KEYS // 2)
-    assert client.flushall() and KEYS // 2 - fill(client, KEYS // 2) < 1.25 * fitted < KEYS // 2
+    assert client.flushall() and KEYS // 2 - fill(client, KEYS // 2) == fitted < KEYS // 2
 
 
 def test_a_lower_limit_is_reached_without_further_requests(client: Client) -> None:
@@ -139,6 +139,24 @@ def test_a_lower_limit_is_reached_without_further_requests(client: Client) -> No
     stats = client.info("stats")
     assert stats["evicted_keys"] == 2000
     assert stats["current_eviction_exceeded_time"] > 0
+
+
+def test_a_cache_of_hashes_with_one_long_field_stays_level(client: Client) -> None:
+    client.config_set("maxmemory-policy", "allkeys-lru", "maxmemory", "8mb")
+    sizes = []
+    for number in range(150):
+        client.hset(number, mapping={**{f"field{each}": each for each in range(6)}, "body": bytes(200_000)})
+        sizes.append(client.dbsize())
+    assert {*sizes[40:]} <= {35, 36, 37}
+
+
+def test_what_is_no_data_never_counts(client: Client) -> None:
+    empty = counted(client)
+    client.config_set("maxmemory", "2mb")
+    for number in range(35):
+        client.script_load(f"return {number} --" + "x" * 10_000)
+    assert client.script_flush() and not fill(client, 500) and client.flushall()
+    assert counted(client) == client.info("memory")["mem_account_keys"] == empty == 1 << 20 and client.set("key", 1)
 
 
 def test_it_is_announced(client: Client) -> None:
@@ -261,7 +279,7 @@ def test_clients_hear_of_it_before_the_next_reply(server: ServerProcess, client:
         assert heard.startswith(b":0\r\n")
         heard = heard[4:]  # what has to go goes whenever the server gets to it, perhaps already
         deadline = time.monotonic() + 20
-        while b"evicted_keys:1\r\n" not in heard:  # the growth is noticed at the allocator's next reading
+        while b"evicted_keys:1\r\n" not in heard:
             assert time.monotonic() < deadline, "nothing is evicted"
             before = len(heard)
             connection.sendall(b"INFO stats\r\nPING\r\n")
