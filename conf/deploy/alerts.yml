@@ -114,6 +114,13 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} refuses writes for lack of memory"
           description: Raise `maxmemory`, delete keys, or set `cold-values` or an eviction policy.
+      - alert: MakoredisUnaccountedMemory
+        expr: makoredis_memory_unaccounted_bytes > 256e6 + sum without (account) (makoredis_memory_account_bytes) / 2
+        for: 30m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} holds much memory that `maxmemory` does not see"
+          description: Run `MEMORY PURGE`, and restart the node if that does not help.
       - alert: MakoredisClockAhead
         expr: makoredis_refused_clocks > 0
         for: 1m

@@ -107,6 +107,7 @@ CASES = {
     "no finalize": ("healthy", {"makoredis_finalize_pending": 1}, 28, {"FinalizePending", "BackupOld"}),
     "a full disk": ("healthy", {"makoredis_disk_free_bytes": 1000}, 2, {"DiskFilling", "DiskFull"}),
     "no memory": ("healthy", {"makoredis_out_of_memory": 1}, 2, {"OutOfMemory"}),
+    "a leak": ("healthy", {"makoredis_memory_unaccounted_bytes": 10**9}, 2, {"UnaccountedMemory"}),
     "a slow follower": ("healthy", {"makoredis_shard_lag_entries": 5000}, 2, {"ReplicaLag"}),
     "stalled writes": ("healthy", {"makoredis_shard_watermark_lag_seconds": 9}, 2, {"WritesStalled"}),
     "a stalled archive": ("healthy", {"makoredis_archive_age_seconds": 900}, 2, {"ArchiveStalled"}),

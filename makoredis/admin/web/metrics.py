@@ -36,6 +36,7 @@ FIELDS = {
         "maxmemory": "redis_memory_max_bytes",
         "mem_fragmentation_ratio": "redis_mem_fragmentation_ratio",
         "maxmemory_writes_refused": "makoredis_out_of_memory",
+        "mem_unaccounted": "makoredis_memory_unaccounted_bytes",
         "values_in_memory": "makoredis_values_in_memory",
         "values_on_disk": "makoredis_values_on_disk",
         "values_on_disk_bytes": "makoredis_values_on_disk_bytes",
