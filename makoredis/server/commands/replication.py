@@ -5,9 +5,8 @@ from typing import TYPE_CHECKING
 import msgspec
 
 from makoredis.base.errors import ClientError, printable
-from makoredis.base.levels import READ_FLOOR
+from makoredis.base.levels import READ_FLOOR, SWITCHOVER
 from makoredis.base.levels import STANDBY as STANDBY_LEVEL
-from makoredis.base.levels import SWITCHOVER
 from makoredis.base.record import changed, wire_encode
 from makoredis.commands.arguments import INT64_MAX, NOT_POSITIVE, SYNTAX_ERROR, int64, ranged, timeout_in_ms
 from makoredis.commands.table import TABLE

@@ -12,8 +12,8 @@ from time import perf_counter
 from typing import Any, Final
 
 from makoredis.base import console
-from makoredis.base.levels import HOME_LAST, LOOKUP_COUNTS
 from makoredis.base.errors import ClientError, Fatal, NotInExcerpt, Unreadable
+from makoredis.base.levels import HOME_LAST, LOOKUP_COUNTS
 from makoredis.cluster.full_disk import refusal_for
 from makoredis.cluster.net.batch_messages import Blocked, Stop
 from makoredis.commands.guards import GUARDS, ONCE, Guards
