@@ -46,11 +46,10 @@ from makoredis.data.values.scan_dict import ScanDict
 
 DATABASE_COUNT_DEFAULT: Final = 16
 
-KEY_BYTES: Final = STRING_BYTES + 35
-SLOT_BYTES: Final = 170
+KEY_BYTES: Final = STRING_BYTES + 45
 DEADLINE_BYTES: Final = 170
-USE_BYTES: Final = 40
-"""The memory of a key beside its name, of a slot that holds keys, of a deadline, and of the time of a last use."""
+USE_BYTES: Final = 25
+"""The memory of a key beside its name, of a deadline, and of the time of a last use."""
 RESIDENT_BYTES_MIN: Final = 64 << 10
 """Less of a paged value is not worth a write."""
 BLOCK_SLOTS: Final = 128
@@ -95,6 +94,11 @@ class ColdSource(Protocol):
 
 Content = Value | Cold
 Slot = dict[bytes, Content] | ScanDict[Content]
+
+
+def keys_bytes(count: int, slots_used: int) -> int:
+    """The memory of some keys beside their names. The smallest dict takes 224 bytes, and has room for five keys."""
+    return max(KEY_BYTES * count, STRING_BYTES * count + 224 * slots_used)
 
 
 def kind_of(content: Content) -> type:
@@ -316,10 +320,10 @@ class Database:
     def counts(self) -> tuple[int, int]:
         """The memory of the keys with the values that have to stay, and of the values that `cold-values` may drop."""
         pinned, droppable, edited = self._pinned_bytes, self._droppable_bytes, self._edited
-        pinned += KEY_BYTES * self._size + SLOT_BYTES * self._slots_used + DEADLINE_BYTES * len(self.expires)
+        pinned += keys_bytes(self._size, self._slots_used) + DEADLINE_BYTES * len(self.expires)
         pinned += USE_BYTES * min(self._size - self.cold_count, TOUCHED_MAX)
         if isinstance(self.touched, UseCounts):
-            pinned += USE_BYTES * self._size
+            pinned += 2 * USE_BYTES * self._size
         if self._index_bytes:
             pinned += self._index_bytes * min(self._size, self._indexed_size) // self._indexed_size
         if edited is not None and not (isinstance(edited, (List, Stream)) and edited.is_paged):

@@ -128,7 +128,7 @@ class Run:
             if self.is_cold:
                 wait_for(lambda node=node: counted(node.client()) <= LIMIT, "values are dropped")
         if not self.is_cold:
-            assert counted(self.client) - MB == pytest.approx(1.08 * self.count * VALUE_BYTES, rel=0.04)
+            assert counted(self.client) - MB == pytest.approx(1.1 * self.count * VALUE_BYTES, rel=0.04)
         self.passing_bytes = 0
 
 

@@ -4,7 +4,7 @@ from array import array
 
 from makoredis.admin.loader.requests import content_bytes
 from makoredis.base.ids import SLOT_COUNT
-from makoredis.data.keyspace import DEADLINE_BYTES, KEY_BYTES, SLOT_BYTES, USE_BYTES
+from makoredis.data.keyspace import DEADLINE_BYTES, USE_BYTES, keys_bytes
 from makoredis.data.sizes import can_be_cold, memory_bytes
 from makoredis.data.values import List, Stream, Value
 
@@ -21,14 +21,12 @@ class Sizes:
         self.largest_bytes = 0
         self.unpaged_bytes_max = 0
         """The memory of the largest value that a node with cold values has to read whole."""
-        self.key_bytes = 0
-        """The memory of the keys alone."""
         self.has_deadlines = False
-        self._value_bytes = 0
+        self._count = self._name_bytes = self._value_bytes = 0
 
     def add(self, slot: int, key: bytes, value: Value, deadline_ms: int) -> None:
-        self.key_bytes += KEY_BYTES + USE_BYTES + len(key) + (DEADLINE_BYTES if deadline_ms else 0)
-        self.key_bytes += 0 if self.slot_bytes[slot] else SLOT_BYTES
+        self._count += 1
+        self._name_bytes += USE_BYTES + len(key) + (DEADLINE_BYTES if deadline_ms else 0)
         size, memory = _FRAMING_BYTES + len(key) + content_bytes(value), memory_bytes(value)
         self.slot_bytes[slot] += size
         self.largest_bytes = max(self.largest_bytes, size)
@@ -36,6 +34,11 @@ class Sizes:
             self.unpaged_bytes_max = max(self.unpaged_bytes_max, memory)
         self._value_bytes += memory
         self.has_deadlines |= deadline_ms != 0
+
+    @property
+    def key_bytes(self) -> int:
+        """The memory of the keys alone."""
+        return keys_bytes(self._count, SLOT_COUNT - self.slot_bytes.count(0)) + self._name_bytes
 
     def memory_bytes(self) -> int:
         """What they count against `maxmemory` in all."""

@@ -153,6 +153,14 @@ def test_indexes_count_and_deleted_keys_free_their_share_at_once(field, value):
     assert sum(space.counts()) == pytest.approx(total / 2, rel=0.1)
 
 
+def test_an_upgrade_from_0_4_does_not_raise_the_count():
+    """Restarted with these keys, 0.4.0 counted 31,003,830 bytes, of which 1 MiB is the empty server."""
+    database = Keyspace(1).by_id[0]
+    for number in range(47_000):
+        database.put(b"key:%d" % number, bytes(450))
+    assert 29e6 < sum(database.counts()) < 31_003_830 - (1 << 20)
+
+
 CHANGES = [
     "APPEND s 1234", "SETRANGE s 100 x", "SETBIT s 2000 1", "PFADD p a b c", "PFADD p d", "RENAME s t", "COPY t s",
     "BF.RESERVE b 0.01 2", "BF.MADD b 1 2 3 4 5 6 7", "CF.RESERVE c 4", "CF.INSERT c ITEMS 1 2 3 4 5 6 7 8 9",
