@@ -9,7 +9,7 @@ Left out: the indexes that HSCAN and HRANDFIELD build, and the larger form that 
 
 from typing import Final
 
-from makoredis.data.once import is_record
+from makoredis.data.once import PREFIX, is_record
 from makoredis.data.values import Document, Hash, List, Set, SortedSet, Stream, Value
 from makoredis.data.values.bloom_filter import BloomFilter
 from makoredis.data.values.count_min_sketch import CountMinSketch
@@ -78,14 +78,16 @@ def _stream_bytes(value: Stream) -> int:
 def can_be_cold(value: Value) -> bool:
     """Whether nothing keeps a value in memory, however short it is (`makoredis.data.cold`)."""
     if isinstance(value, bytes):
-        return len(value) == 0 or value[0] != 0 or not is_record(value)
+        return len(value) == 0 or value[0] != 0 or not (value.startswith(PREFIX) and is_record(value))
     if isinstance(value, Hash):
         return value.deadlines is None or len(value.deadlines.by_name) == 0
     if isinstance(value, (List, Stream)):
         return not value.is_paged
     if isinstance(value, (Set, SortedSet)):
         return True
-    return type(value) in _COLD_KINDS and not is_record(value)
+    if isinstance(value, bytearray):
+        return not (value.startswith(PREFIX) and is_record(value))  # `is_record` is not compiled
+    return type(value) in _COLD_KINDS
 
 
 def is_droppable(value: Value, size: int) -> bool:
