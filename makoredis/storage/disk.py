@@ -48,18 +48,10 @@ DIRECT_SECONDS_MAX: Final = 0.005
 those who only read, as they do in redis-server with `appendfsync always`, however long that takes there."""
 DIRECT_BYTES_MAX: Final = 1 << 20
 """Larger writes are the thread's."""
-LONG_ROW_OPS_MAX: Final = 12
-"""A large write with more operations is taken for a checkpoint's, whose rows are short."""
 AVERAGED_WRITES: Final = 8
 """So many writes make up that average."""
 
 T = TypeVar("T")
-
-
-def copies_bytes_max(queued_bytes: int) -> int:
-    """About the most memory that a queue takes beyond its operations: a batch of each submission, and the joined batch
-    of the write under way, which LevelDB grows by doubling."""
-    return queued_bytes + 3 * min(queued_bytes, WRITE_BYTES_MAX)
 _seconds: Final = time.perf_counter
 
 
@@ -137,8 +129,6 @@ class DiskThread(Generic[T]):
         self._unwritten: deque[_Submission[T]] = deque()
         self._unsynced_since: float | None = None
         self._direct_bytes = 0
-        self.long_row_bytes = 0
-        """About the longest row above `DIRECT_BYTES_MAX`, until somebody sets it to 0."""
         self.write_count = 0
         self.syncs = Histogram()
         """How long each sync took, with the write that it belongs to."""
@@ -180,8 +170,6 @@ class DiskThread(Generic[T]):
         # is the thread's: it copies without the interpreter's lock.
         is_made_here = self.state is DiskState.RUNNING and size <= DIRECT_BYTES_MAX
         batch = self._store.engine.batch(ops) if is_made_here else None
-        if not is_made_here and len(ops) <= LONG_ROW_OPS_MAX:
-            self.long_row_bytes = max(self.long_row_bytes, size)
         self._submitted_bytes += size
         self._queue.put(_Submission(number, ops, batch, size, token))
 
