@@ -1,9 +1,9 @@
 """The accelerator changes nothing that a script, a client or another thread can see."""
 
+import gc
 import os
 import sys
 import threading
-import tracemalloc
 from random import Random
 
 import pytest
@@ -132,17 +132,16 @@ def test_calls_leak_nothing(calls):
     """
     side = Side(built_accelerator())
 
-    def bytes_after(runs):
+    def usage_after(runs):
         for number in range(runs):
             side.run(source, (b"h", b"%d" % number), 1)
-        return tracemalloc.get_traced_memory()[0] + side.engine.interpreter.memory_bytes()
+        gc.collect()
+        return sys.getallocatedblocks(), side.engine.interpreter.memory_bytes()
 
-    tracemalloc.start()
-    try:
-        before = bytes_after(500)
-        assert bytes_after(calls // 10) - before < 16_000  # one small object per run would be more than 32,000
-    finally:
-        tracemalloc.stop()
+    objects_before, lua_bytes_before = usage_after(500)
+    objects, lua_bytes = usage_after(calls // 10)
+    assert objects - objects_before < 300  # the short test has 1,000 runs
+    assert lua_bytes - lua_bytes_before < 10_000
 
 
 def test_a_lupa_without_the_symbols_leaves_scripts_plain(monkeypatch):
