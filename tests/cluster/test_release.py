@@ -19,6 +19,7 @@ from makoredis.storage.layout import FORMAT_VERSION
 from tests.cluster.every_type import READS, differences, read_all, write_round
 from tests.cluster.processes import ROOT, WAIT_SECONDS, Cluster, Node, wait_for
 from tests.cluster.release import (
+    FIFTH_RELEASE,
     FOURTH_RELEASE,
     RELEASE,
     SECOND_RELEASE,
@@ -39,9 +40,10 @@ DEPLOYMENTS = {
     "format3-three-shards": (SECOND_RELEASE, 3, 3),
     "format4-three-shards": (THIRD_RELEASE, 3, 3),
     "level3-three-shards": (FOURTH_RELEASE, 3, 3),
+    "level4-three-shards": (FIFTH_RELEASE, 3, 3),
 }
 """The commit, nodes and shards."""
-RELEASES = {"format2": RELEASE, "format3": SECOND_RELEASE, "format4": THIRD_RELEASE, "level3": FOURTH_RELEASE}
+RELEASES = {name.partition("-")[0]: commit for name, (commit, _, _) in DEPLOYMENTS.items()}
 ROUNDS = 4
 HISTORY_FIELDS = ("cmdstat_", "errorstat_", "latency_percentiles_")
 """INFO has these for the commands that a process happens to have run."""
@@ -208,7 +210,7 @@ def test_directories_open_whole_and_interfaces_remain(released: Released) -> Non
 
         # The release refuses what the present code has used.
         refusal = f"format version {FORMAT_VERSION}, this makoredis reads"
-        if released.commit in (THIRD_RELEASE, FOURTH_RELEASE):  # the format is the same
+        if released.commit in (THIRD_RELEASE, FOURTH_RELEASE, FIFTH_RELEASE):  # the format is the same
             makoctl(ROOT, cluster[1], "finalize")
             refusal = f"feature level {LEVEL_MAX}"
         node = cluster.use(released.sources)[1]

@@ -19,6 +19,7 @@ from makoredis.version import VERSION
 from tests.cluster.every_type import differences, read_all, write_round
 from tests.cluster.processes import WAIT_SECONDS, Node, wait_for
 from tests.cluster.release import (
+    FIFTH_RELEASE,
     FOURTH_RELEASE,
     ROLLING_FROM,
     THIRD_RELEASE,
@@ -236,7 +237,9 @@ def home_last_requests(cluster: UpgradableCluster) -> int:
     return sum(node.client().info("everything")["home_last_requests"] for node in cluster.nodes)
 
 
-@pytest.mark.parametrize(("commit", "level"), [(THIRD_RELEASE, 2), (FOURTH_RELEASE, 3)], ids=["0.2.0", "0.3.0"])
+@pytest.mark.parametrize(
+    ("commit", "level"), [(THIRD_RELEASE, 2), (FOURTH_RELEASE, 3), (FIFTH_RELEASE, 4)], ids=["0.2.0", "0.3.0", "0.4.0"]
+)
 def test_the_commit_protocol_of_a_release_is_upgraded_under_cross_shard_load(
     commit: str,
     level: int,
