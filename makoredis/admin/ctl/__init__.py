@@ -4,5 +4,6 @@
 * `makoctl`: runs a command; the status, and changes of members
 * `balancing`, `resharding`: health, placement, shards and slots
 * `recovery`: continues without nodes that are lost
+* `verifying`: compares replicas
 * `backup_tool`, `backup_file`: backup and restore, and the reader of a backup file
 """

@@ -77,7 +77,7 @@ class Responder:
         self.tasks.append(task)
         if isinstance(task.local, Replica):
             task.memory = self._samplers.setdefault(task.local, Sampler(task.local))
-            task.local.before_apply = task.memory.before_apply
+            task.memory.attach()
         if request.is_stored and self._is_current(task):
             task.stored = self._stored_for(request)
         for sampler in filter(None, (task.memory, task.stored)):

@@ -46,7 +46,7 @@ class StoredReplica(Sampler):
         pages = self._loader.pages = PageStore(checkpointer.store, group.disk, self._table, ColdReads())
         pages.reader, pages.is_disk_full, pages.cache_bytes_max = self._view, True, 0  # it only reads
         super().__init__(self._loader.replica(group.snapshot.knowledge))
-        self.replica.before_apply = self.before_apply
+        self.attach()
         self._rows: dict[Name, int] = {}
         self._changed: set[Name] = set()
         self._log_bytes = 0

@@ -1,15 +1,19 @@
-"""WAIT, WAITAOF, MAKO STANDBY, and what Redis's own replication would need and makoredis does otherwise."""
+"""WAIT, WAITAOF, MAKO STANDBY and VERIFY, and what Redis's own replication would need and makoredis does otherwise."""
 
 from typing import TYPE_CHECKING
 
 import msgspec
 
 from makoredis.base.errors import ClientError, printable
-from makoredis.base.levels import READ_FLOOR, SWITCHOVER
+from makoredis.base.ids import ShardId
+from makoredis.base.levels import READ_FLOOR, SWITCHOVER, VERIFY
 from makoredis.base.levels import STANDBY as STANDBY_LEVEL
 from makoredis.base.record import changed, wire_encode
-from makoredis.commands.arguments import INT64_MAX, NOT_POSITIVE, SYNTAX_ERROR, int64, ranged, timeout_in_ms
+from makoredis.cluster.verify.comparison import Difference
+from makoredis.commands.arguments import INT64_MAX, NOT_POSITIVE, SYNTAX_ERROR, int64, ranged, timeout_in_ms, unsigned
 from makoredis.commands.table import TABLE
+from makoredis.data.digest import MISSING
+from makoredis.data.slot_table import SLOT_TABLE_DB
 from makoredis.server.acl.control import user_name
 from makoredis.server.info.cluster import is_slave
 from makoredis.server.lookup.routes import NO_REPLY, session_command
@@ -19,12 +23,14 @@ from makoredis.server.state.standby import NOT_PROMOTED, STANDBY
 from makoredis.server.transfer.full_copy import COPIES_MAX, FullCopies, FullCopy
 from makoredis.server.transfer.standby import FENCED, Role, consumer_of, decode_mark
 from makoredis.storage.disk import Durability
-from resp.replies import OK, Reply
+from resp.replies import OK, Map, Reply
 
 if TYPE_CHECKING:
     from makoredis.server.server import Server
 
 _HOW = "makoredis replicates by consensus; add a node with `makoredis --join HOST:PORT`"
+NAME_BYTES_MAX = 64
+"""The name of a comparison is at most this long."""
 
 
 @session_command("WAIT", "Blocks until the asynchronous replication of all preceding write commands is completed.")
@@ -186,3 +192,44 @@ def users_to_compare(server: "Server", session: Session) -> Reply:
         for name, user in sorted(server.acl.users.items())
     ]
     return [user_name(session), int(has_hashes), users]
+
+
+@session_command("MAKO|VERIFY", "Starts a comparison of a shard's replicas, or returns how far it is.")
+def mako_verify(server: "Server", session: Session, word: bytes, name: bytes, *options: bytes) -> Reply:
+    if [option.upper() for option in options] not in ([], [b"STORED"]):
+        raise SYNTAX_ERROR
+    if not 0 < len(name) <= NAME_BYTES_MAX:
+        raise ClientError(f"ERR the name of a comparison has 1 to {NAME_BYTES_MAX} bytes")
+    shard = ShardId(unsigned(word))
+    if shard not in server.node.shards.slots.set.replicated():
+        raise ClientError(f"ERR there is no shard '{printable(word[:64])}'; MAKO STATUS lists the shards")
+    if session is not server.scripting.nobody:
+        server.node.levels.require(VERIFY, "MAKO VERIFY")
+        server.metadata.administer(session, shard, [b"MAKO", b"VERIFY", word, name, *options], is_change=False)
+        return NO_REPLY
+    comparison = server.node.verifier.requested(shard, name, is_stored=bool(options))
+    reasons = comparison.left_out.items()
+    left_out: list[Reply] = [Map([(b"node", node), (b"reason", reason.encode())]) for node, reason in reasons]
+    return Map(
+        [
+            (b"shard", shard),
+            (b"is_done", int(comparison.is_done)),
+            (b"keys", comparison.key_count),
+            (b"nodes", list(comparison.nodes)),
+            (b"left_out", left_out),
+            (b"differing_keys", comparison.difference_count),
+            (b"outvoted", sorted(comparison.outvoted)),
+            (b"differences", [_difference(each) for each in comparison.differences.values()]),
+        ]
+    )
+
+
+def _difference(difference: Difference) -> Map:
+    db, key = difference.name
+    copies: list[Reply] = [
+        Map([(b"node", node), (b"place", place), (b"digest", None if digest == MISSING else b"%016x" % digest)])
+        for place, digests in ((b"memory", difference.digests), (b"disk", difference.stored))
+        for node, digest in digests.items()
+    ]
+    is_table = db == SLOT_TABLE_DB
+    return Map([(b"db", None if is_table else db), (b"key", None if is_table else key), (b"copies", copies)])

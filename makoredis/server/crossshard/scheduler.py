@@ -184,7 +184,7 @@ class Scheduler:
         for count, member in enumerate(members, 1):
             self.fetching.run(member, scratch)
             if count > 1 and member.request.stop == Stop.DECLINED and not member.request.count and not missing:
-                count -= 1
+                count -= 1  # those before it have used up an excerpt
                 self.contention.ran_out_of_time(group, count, members[count:])
             elif count < len(members) and now() > latest:
                 self.contention.ran_out_of_time(group, count, members[count:])

@@ -24,11 +24,15 @@ class Sample:
 
 
 class Sampler:
-    """The samples of one replica that are not taken yet. Its owner makes `before_apply` the replica's."""
+    """The samples of one replica that are not taken yet. It takes none before `attach`."""
 
     def __init__(self, replica: Replica) -> None:
         self.replica = replica
         self.waiting: dict[Name, list[Sample]] = {}
+
+    def attach(self) -> None:
+        """Has the replica show this sampler each transaction before it takes effect."""
+        self.replica.before_apply = self.before_apply
 
     def add(self, keys: list[tuple[int, bytes, int]]) -> list[Sample] | None:
         """Returns a sample for each database, key and timestamp; None if the replica may be past one of them."""
