@@ -19,6 +19,7 @@ from heapq import merge
 from zlib import crc32
 
 from makoredis.base.errors import Unreadable
+from makoredis.base.ids import SLOT_COUNT
 from makoredis.base.record import Wire, field, wire_decoder, wire_encode
 from makoredis.data import paging, staging
 from makoredis.data.access import Access
@@ -34,7 +35,6 @@ from makoredis.data.slot_table import (
     Run,
     SlotTable,
 )
-from makoredis.data.slots import SLOT_COUNT
 from makoredis.data.staging import Copy, Stamp, stamp_key
 from makoredis.data.values.scan_dict import ScanDict
 from makoredis.txn.messages import KeyLock, Part
