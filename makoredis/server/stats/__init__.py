@@ -1,5 +1,5 @@
 """What the server measures.
 
-* `counters`, `rates`
+* `counters`, `rates`, `lookups`
 * slow commands: `slowlog`, `latency` (spikes), `redaction` (passwords)
 """
