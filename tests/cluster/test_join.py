@@ -158,7 +158,9 @@ def test_a_joined_node_is_repaired_and_a_removed_one_returns_as_a_new_node(tmp_p
         second.kill()
         shutil.rmtree(second.data / "db")
         first.process.send_signal(signal.SIGSTOP)
-        assert "--repair --join HOST:PORT" in second.start().refusal(), "the others cannot do without it"
+        second.start()
+        wait_for(lambda: "until the cluster has repaired it" in second.output(), "it waits for the others")
+        second.kill()
         first.process.send_signal(signal.SIGCONT)
         second.start("--repair", "--join", first.address).ready()
         wait_for(lambda: first.voters() == first.members() == [1, 3, 4], "node 4 replaces node 2")
