@@ -39,5 +39,5 @@ def check_counts(space):
             check_value(value)
             (fresh.put_cold if isinstance(value, Cold) else fresh.put)(key, value)
             fresh.set_deadline(key, database.expires.get(key))
-        fresh._index_bytes, fresh._indexed_size = database._index_bytes, database._indexed_size
+        fresh.tally.index_bytes, fresh.tally.indexed_count = database.tally.index_bytes, database.tally.indexed_count
         assert database.counts() == fresh.counts(), "the memory count differs from a recount"

@@ -309,7 +309,7 @@ class Access:
         """Performs an effect now, as part of this transaction. Raises: TooLarge, and then it has to be rolled back."""
         is_bounded = self.space.config.value_bytes_max > 0
         if is_bounded:
-            self.database.settle()
+            self.database.tally.settle()
         undo = effect.apply(self.space)
         self.undo.append(undo)
         self.effects.append(effect)
@@ -329,8 +329,8 @@ class Access:
             self._check_growth()
 
     def _check_growth(self) -> None:
-        size, size_max = self.database.grown_bytes(), self.space.config.value_bytes_max
-        self.database.settle()
+        size, size_max = self.database.tally.grown_bytes(), self.space.config.value_bytes_max
+        self.database.tally.settle()
         if size > size_max:
             raise TooLarge(
                 f"this write would make a value take {size / 2**20:,.1f} MB of memory, and maxmemory allows "

@@ -8,8 +8,7 @@ Invariants:
   does no harm.
 * Only effects change a database (`makoredis.data.effects`); `put` and `remove` are theirs.
 * A slot may have a `Cold` marker in place of a value. `get` is the way to the value, and `stored` shows either.
-* `counts` is the memory of all keys and values (`makoredis.data.sizes`). A value is changed in place only after `edit`
-  or `will_change`. Reads and checkpoints change which pages are in memory, so paged values are added up on demand.
+* `counts` is the memory of all keys and values. A value is changed in place only after `edit` or `will_change`.
 
 A database is addressed in two ways: clients say its *number* (SELECT 3), effects and the disk say its *id*. SWAPDB only
 exchanges which id two numbers stand for, so it costs the same for any size.
@@ -36,22 +35,16 @@ from makoredis.data.key_order import KeyOrder
 from makoredis.data.listing import Listing
 from makoredis.data.moves import Moves
 from makoredis.data.sampling import random_place
-from makoredis.data.sizes import STRING_BYTES, can_be_cold, is_droppable, memory_bytes
 from makoredis.data.slot_table import SLOT_TABLE_DB, SlotTable
 from makoredis.data.slots import slot_of, tag_start
 from makoredis.data.tables import shrink
+from makoredis.data.tally import DEADLINE_BYTES, USE_BYTES, Tally
 from makoredis.data.uses import UseCounts
 from makoredis.data.values import Hash, List, Stream, Value
 from makoredis.data.values.scan_dict import ScanDict
 
 DATABASE_COUNT_DEFAULT: Final = 16
 
-KEY_BYTES: Final = STRING_BYTES + 45
-DEADLINE_BYTES: Final = 170
-USE_BYTES: Final = 25
-"""The memory of a key beside its name, of a deadline, and of the time of a last use."""
-RESIDENT_BYTES_MIN: Final = 64 << 10
-"""Less of a paged value is not worth a write."""
 BLOCK_SLOTS: Final = 128
 SLOT_KEYS_MAX: Final = 1024
 TOUCHED_MAX: Final = 1 << 16
@@ -96,11 +89,6 @@ Content = Value | Cold
 Slot = dict[bytes, Content] | ScanDict[Content]
 
 
-def keys_bytes(count: int, slots_used: int) -> int:
-    """The memory of some keys beside their names. The smallest dict takes 224 bytes, and has room for five keys."""
-    return max(KEY_BYTES * count, STRING_BYTES * count + 224 * slots_used)
-
-
 def kind_of(content: Content) -> type:
     """The type of a value, in memory or not."""
     return content.kind if isinstance(content, Cold) else type(content)
@@ -119,20 +107,12 @@ _REBUILD_STEP: Final = 4
 _DATABASE_SLOTS: Final = (
     "_boxed_now",
     "_deadlines",
-    "_droppable_bytes",
-    "_edited",
-    "_edited_bytes",
-    "_index_bytes",
-    "_indexed_size",
     "_is_blank",
     "_last_key",
     "_last_value",
     "_now_ms",
     "_old_deadlines",
-    "_paged",
-    "_pinned_bytes",
     "_size",
-    "_slots_used",
     "_tag",
     "_tag_slot",
     "_touched_before",
@@ -151,6 +131,7 @@ _DATABASE_SLOTS: Final = (
     "order",
     "ranks_uses",
     "slots",
+    "tally",
     "touched",
     "touched_max",
 )
@@ -192,15 +173,7 @@ class Database:
         self.cold_count = self.cold_bytes = self.cold_size_max = 0
         """Of the markers in the slots; the last of all that have ever been there."""
         self._size = 0
-        self._slots_used = 0
-        self._pinned_bytes = 0
-        self._droppable_bytes = 0
-        """With `_pinned_bytes`, the names of the keys and all values except `_edited` and `_paged`."""
-        self._edited: Value | None = None
-        self._edited_bytes = 0
-        """What that value took before its latest change."""
-        self._index_bytes = self._indexed_size = 0
-        self._paged: dict[bytes, List | Stream] = {}
+        self.tally = Tally()
         self.block_sizes = [0] * (SLOT_COUNT // BLOCK_SLOTS)
         self.touched: dict[bytes, int] = {}
         """When keys were last used, Unix milliseconds; see `last_use`. Not part of the replicated state."""
@@ -274,65 +247,23 @@ class Database:
         return value
 
     def will_change(self, value: Value) -> None:
-        """Takes one of this database's values out of the count, until another one is about to change."""
-        if self._edited is value:
-            self._edited_bytes = memory_bytes(value)
-        else:
-            self.settle()
-            self._edited, self._edited_bytes = value, self._tally(value, -1)
-
-    def settle(self) -> None:
-        """Counts the value again that was changed last."""
-        if self._edited is not None:
-            self._tally(self._edited, 1)
-            self._edited = None
-
-    def grown_bytes(self) -> int:
-        """The memory of the value that was changed last, if that change made it larger and it cannot have pages."""
-        edited = self._edited
-        if edited is None or isinstance(edited, (List, Stream)):
-            return 0
-        size = memory_bytes(edited)
-        return size if size > self._edited_bytes and can_be_cold(edited) else 0
+        """To be called before one of this database's values is changed in place."""
+        self.tally.will_change(value)
 
     def will_page(self, key: bytes) -> None:
         """To be called before a list or stream gets its first page."""
         value = self.stored(key)
         if isinstance(value, (List, Stream)) and not value.is_paged:
-            self._uncount(key, value)
-            value.is_paged, self._paged[key] = True, value
-
-    def _tally(self, value: Value, sign: int) -> int:
-        if isinstance(value, (List, Stream)) and value.is_paged:
-            return 0
-        size = memory_bytes(value)
-        if is_droppable(value, size):
-            self._droppable_bytes += size if sign > 0 else -size
-        else:
-            self._pinned_bytes += size if sign > 0 else -size
-        return size
-
-    def count_indexes(self, size: int, document_count: int) -> None:
-        """Takes the memory of the search indexes. They learn of deletions later, so until the next call every deleted
-        key frees its share of that."""
-        self._index_bytes, self._indexed_size = size, max(self._size, document_count, 1)
+            self.tally.remove(key, value)
+            value.is_paged = True
+            self.tally.add(key, value)
 
     def counts(self) -> tuple[int, int]:
         """The memory of the keys with the values that have to stay, and of the values that `cold-values` may drop."""
-        pinned, droppable, edited = self._pinned_bytes, self._droppable_bytes, self._edited
-        pinned += keys_bytes(self._size, self._slots_used) + DEADLINE_BYTES * len(self.expires)
-        pinned += USE_BYTES * min(self._size - self.cold_count, TOUCHED_MAX)
-        if isinstance(self.touched, UseCounts):
-            pinned += 2 * USE_BYTES * self._size
-        if self._index_bytes:
-            pinned += self._index_bytes * min(self._size, self._indexed_size) // self._indexed_size
-        if edited is not None and not (isinstance(edited, (List, Stream)) and edited.is_paged):
-            size = memory_bytes(edited)
-            pinned, droppable = (pinned, droppable + size) if is_droppable(edited, size) else (pinned + size, droppable)
-        for value in self._paged.values():
-            size = value.resident_bytes if value.resident_bytes >= RESIDENT_BYTES_MIN else 0
-            pinned, droppable = pinned + memory_bytes(value) - size, droppable + size
-        return pinned, droppable
+        size = self._size
+        pinned, droppable = self.tally.counts(size)
+        uses = min(size - self.cold_count, TOUCHED_MAX) + (2 * size if isinstance(self.touched, UseCounts) else 0)
+        return pinned + DEADLINE_BYTES * len(self.expires) + USE_BYTES * uses, droppable
 
     def _load(self, key: bytes, marker: Cold) -> Value:
         assert self.cold is not None
@@ -365,9 +296,7 @@ class Database:
     def put(self, key: bytes, value: Value) -> Content | None:
         """Stores a value, leaving the deadline as it is. Returns what was there."""
         old = self._store(key, value)
-        if isinstance(value, (List, Stream)) and value.is_paged:
-            self._paged[key] = value
-        self._tally(value, 1)
+        self.tally.add(key, value)
         if type(value) is Hash and value.deadlines is not None:
             self.schedule_fields(key, value.deadlines.next() or 0)
         return old
@@ -387,12 +316,12 @@ class Database:
         slot = self.slots[number]
         if slot is _NO_KEYS:
             slot = self.slots[number] = {}
-            self._slots_used += 1
+            self.tally.slots_used += 1
         old = value_in(slot, key)
         _put_in(slot, key, value)
         if old is None:
             self._size += 1
-            self._pinned_bytes += len(key)
+            self.tally.name_bytes += len(key)
             block = number // BLOCK_SLOTS
             self.block_sizes[block] = self.block_sizes[block] + 1  # compiled, `+=` would box both numbers
             if isinstance(slot, dict) and len(slot) > SLOT_KEYS_MAX:
@@ -417,9 +346,9 @@ class Database:
         self._last_key = self._last_value = None
         if not slot:
             self.slots[number] = _NO_KEYS  # a dict does not shrink
-            self._slots_used -= 1
+            self.tally.slots_used -= 1
         self._size -= 1
-        self._pinned_bytes -= len(key)
+        self.tally.name_bytes -= len(key)
         self.block_sizes[number // BLOCK_SLOTS] -= 1
         if self.order is not None:
             self.order.discard(key)
@@ -433,17 +362,9 @@ class Database:
             self.cold_count -= 1
             self.cold_bytes -= value.size
             return
-        self._uncount(key, value)
+        self.tally.remove(key, value)
         if self.disposal is not None and not isinstance(value, (bytes, bytearray)) and len(value) >= LENGTH_MIN:
             self.disposal.add(value)
-
-    def _uncount(self, key: bytes, value: Value) -> None:
-        if value is self._edited:
-            self._edited = None
-        else:
-            self._tally(value, -1)
-        if len(self._paged) > 0:
-            self._paged.pop(key, None)
 
     def set_deadline(self, key: bytes, deadline_ms: int) -> int:
         """Sets (0: clears) the deadline of an existing key. Returns the one it had, 0 for none."""

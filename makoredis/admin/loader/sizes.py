@@ -4,8 +4,8 @@ from array import array
 
 from makoredis.admin.loader.requests import content_bytes
 from makoredis.base.ids import SLOT_COUNT
-from makoredis.data.keyspace import DEADLINE_BYTES, USE_BYTES, keys_bytes
 from makoredis.data.sizes import can_be_cold, memory_bytes
+from makoredis.data.tally import DEADLINE_BYTES, USE_BYTES, keys_bytes
 from makoredis.data.values import List, Stream, Value
 
 _FRAMING_BYTES = 32

@@ -199,7 +199,8 @@ def count_indexes(space: Keyspace) -> None:
     indexes = space.search.indexes() if isinstance(space.search, SearchEngine) else []
     size, document_count = sum([each.memory_bytes() for each in indexes]), max(map(len, indexes), default=0)
     for number, database in enumerate(space.databases):
-        database.count_indexes(0 if number else size, document_count)
+        database.tally.index_bytes = 0 if number else size
+        database.tally.indexed_count = max(database.size, document_count, 1)
 
 
 def index_of(access: Access, definition: Definition) -> "SearchIndex":

@@ -153,8 +153,8 @@ class Execution:
         self.refusal = refusal
         self._reply_bytes += size
         request.replies, request.count = replies if others is None else b"".join(others), at
-        if size > LOGGED_BYTES_MAX and not self.is_write and (note := self.handlers.conditions.note_long_reply):
-            note(request)
+        if size > LOGGED_BYTES_MAX and not self.is_write and self.handlers.conditions.reply_limit.bytes_max:
+            self.handlers.conditions.reply_limit.note(request)
 
     def run_all(self, request: Request, least: int, positions: list[int], *, is_decided: bool) -> list[bytes]:
         """Runs a shard's commands of a transaction over several, and returns their replies.

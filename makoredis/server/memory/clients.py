@@ -1,14 +1,12 @@
 """The memory that connections hold, and `maxmemory-clients`, which closes the largest ones as in Redis 7.
 
 Sizes are read from the sessions, so the request path keeps no counter. With a limit, that happens at the end of a turn,
-before its replies are sent, and takes one part in `MEASURING_SHARE` of the time at most. Long replies are counted as
-they are made, because one turn may make hundreds.
+before its replies are sent, and takes one part in `MEASURING_SHARE` of the time at most.
 
 A client is closed for what it would hold in Redis. Commands that the server has read ahead, and CPython's overhead for
 queued ones, are in the clients' account but close nobody.
 """
 
-from bisect import insort
 from collections.abc import Iterable
 from itertools import chain
 from operator import itemgetter
@@ -17,9 +15,8 @@ from time import thread_time
 from makoredis.base import console
 from makoredis.server.memory.meter import TimeShare
 from makoredis.server.sessions.clients import ClientTable
-from makoredis.server.sessions.request import Request
 from makoredis.server.sessions.session import Session, Wait
-from makoredis.server.state.conditions import Conditions
+from makoredis.server.state.reply_limit import ReplyLimit
 from resp.parser import ARGUMENT_OVERHEAD_BYTES
 
 SESSION_BYTES = 4096
@@ -106,41 +103,26 @@ class ClientLimit:
         evicted_count: a statistic.
     """
 
-    def __init__(self, clients: ClientTable, conditions: Conditions) -> None:
-        self._conditions = conditions
+    def __init__(self, clients: ClientTable, replies: ReplyLimit) -> None:
+        self._replies = replies
         self._clients = clients
         self._time = TimeShare(MEASURING_SHARE)
-        self._long_replies: list[tuple[int, Session]] = []
-        """Those of this turn."""
-        self._condemned: list[tuple[int, Session]] = []
         self.limit = 0
         self.evicted_count = 0
 
     def configure(self, value: str, maxmemory: int) -> None:
         limit = maxmemory * int(value[:-1]) // 100 if value.endswith("%") else int(value)
-        self._close_condemned()
+        self._close_freed()
         self.limit = limit and max(limit, LIMIT_BYTES_MIN)
-        self._conditions.note_long_reply = self.note_long_reply if self.limit else None
+        self._replies.bytes_max, self._replies.kept = self.limit, []
         self._clients.read_ahead_bytes = READ_AHEAD_BYTES if self.limit else 0
         self._time.reset()
 
-    def note_long_reply(self, request: Request) -> None:
-        """A read has run. While this turn's replies exceed the limit, the longest is freed, with its client."""
-        if not isinstance(request, Session) or request.then is not None or request.notes is not None:
-            return
-        if not (request.is_internal or request.is_tool or request.no_evict):
-            replies = self._long_replies
-            insort(replies, (len(request.replies), request), key=itemgetter(0))
-            while sum(map(itemgetter(0), replies)) >= self.limit:
-                size, session = replies.pop()
-                session.replies, session.is_lost = b"$-1\r\n" * session.count, True  # nothing is sent to it
-                self._condemned.append((size, session))
-
     def enforce(self) -> None:
         """Closes the largest clients until the rest fit. One with CLIENT NO-EVICT counts, but stays."""
-        self._close_condemned()
-        is_urgent = sum(map(itemgetter(0), self._long_replies)) * MEASURING_SHARE > self.limit
-        self._long_replies = []
+        self._close_freed()
+        is_urgent = sum(map(itemgetter(0), self._replies.kept)) * MEASURING_SHARE > self.limit
+        self._replies.kept = []
         if not (self._time.is_due() or is_urgent):
             return
         started = thread_time()
@@ -153,9 +135,9 @@ class ClientLimit:
                 self._close(size, session)
                 total -= size
 
-    def _close_condemned(self) -> None:
-        while self._condemned:
-            self._close(*self._condemned.pop())
+    def _close_freed(self) -> None:
+        while self._replies.freed:
+            self._close(*self._replies.freed.pop())
 
     def _close(self, size: int, session: Session) -> None:
         if session.closed_reason is None:

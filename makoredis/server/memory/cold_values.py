@@ -23,9 +23,10 @@ from makoredis.cluster.node import Node
 from makoredis.cluster.state.checkpointer import ShardCheckpointer
 from makoredis.cluster.state.cold_rows import ColdRows
 from makoredis.data.cold import marker_for
-from makoredis.data.keyspace import KEY_BYTES, RESIDENT_BYTES_MIN, Cold, Content, Database
+from makoredis.data.keyspace import Cold, Content, Database
 from makoredis.data.paging import Paged
 from makoredis.data.sizes import can_be_cold, is_droppable, memory_bytes
+from makoredis.data.tally import KEY_BYTES, RESIDENT_BYTES_MIN
 from makoredis.data.values import Value
 from makoredis.server.memory.policy import LITTLE_SHARE, Counts, value_bytes_max
 from makoredis.server.state.conditions import OUT_OF_MEMORY, Conditions

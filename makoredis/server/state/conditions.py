@@ -3,7 +3,7 @@
 A stage that changes one sets its field and calls `refresh`, so the request path reads one flag.
 """
 
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from typing import Final
 
 from makoredis.base.errors import ClientError
@@ -16,10 +16,10 @@ from makoredis.data import events
 from makoredis.data.keyspace import Keyspace
 from makoredis.server.config.config import Config
 from makoredis.server.lookup.routes import Route
-from makoredis.server.sessions.request import Request
 from makoredis.server.sessions.session import Session
 from makoredis.server.state.monitors import Monitors
 from makoredis.server.state.oversize import Oversize
+from makoredis.server.state.reply_limit import ReplyLimit
 from makoredis.server.state.standby import StandbyRole
 from makoredis.server.state.topology import live_peers
 from makoredis.server.turn.clock import TurnClock
@@ -41,8 +41,7 @@ class Conditions:
         self.is_out_of_memory = False
         """Whether this node has reached `maxmemory`, and may evict nothing."""
         self.out_of_memory_error = OUT_OF_MEMORY
-        self.note_long_reply: Callable[[Request], None] | None = None
-        """Under `maxmemory-clients`, this gets each read whose replies are long, as soon as it has run."""
+        self.reply_limit = ReplyLimit()
         self.holds_writes = False
         """Whether writes wait until a checkpoint lets values leave the memory, or a compaction returns disk space."""
         self._lacking: set[str] = set()

@@ -1,0 +1,97 @@
+"""The memory of one database's values, kept through every change (docs/adr/0150).
+
+A value that is about to change in place leaves the sums, and returns when another one is about to. So no effect has to
+report when it is done. Reads and checkpoints change which pages are in memory, so paged values are added up on demand.
+"""
+
+from typing import Final
+
+from makoredis.data.sizes import STRING_BYTES, can_be_cold, is_droppable, memory_bytes
+from makoredis.data.values import List, Stream, Value
+
+KEY_BYTES: Final = STRING_BYTES + 45
+DEADLINE_BYTES: Final = 170
+USE_BYTES: Final = 25
+"""The memory of a key beside its name, of a deadline, and of the time of a last use."""
+RESIDENT_BYTES_MIN: Final = 64 << 10
+"""Less of a paged value is not worth a write."""
+
+
+def keys_bytes(count: int, slots_used: int) -> int:
+    """The memory of some keys beside their names. The smallest dict takes 224 bytes, and has room for five keys."""
+    return max(KEY_BYTES * count, STRING_BYTES * count + 224 * slots_used)
+
+
+class Tally:
+    """The sums of one database. It keeps `name_bytes` and `slots_used` itself."""
+
+    def __init__(self) -> None:
+        self.name_bytes = 0
+        self.slots_used = 0
+        self.index_bytes = 0
+        self.indexed_count = 1
+        """The memory of the search indexes, and how many keys there were when it was taken."""
+        self._pinned_bytes = 0
+        self._droppable_bytes = 0
+        """With `_pinned_bytes`, all values except `_edited` and `_paged`."""
+        self._edited: Value | None = None
+        self._edited_bytes = 0
+        """What that value took before its latest change."""
+        self._paged: dict[bytes, List | Stream] = {}
+
+    def add(self, key: bytes, value: Value) -> None:
+        if isinstance(value, (List, Stream)) and value.is_paged:
+            self._paged[key] = value
+        self._count(value, 1)
+
+    def remove(self, key: bytes, value: Value) -> None:
+        if value is self._edited:
+            self._edited = None
+        else:
+            self._count(value, -1)
+        if len(self._paged) > 0:
+            self._paged.pop(key, None)
+
+    def will_change(self, value: Value) -> None:
+        if self._edited is value:
+            self._edited_bytes = memory_bytes(value)
+        else:
+            self.settle()
+            self._edited, self._edited_bytes = value, self._count(value, -1)
+
+    def settle(self) -> None:
+        """Counts the value again that was changed last."""
+        if self._edited is not None:
+            self._count(self._edited, 1)
+            self._edited = None
+
+    def grown_bytes(self) -> int:
+        """The memory of the value that was changed last, if that change made it larger and it cannot have pages."""
+        edited = self._edited
+        if edited is None or isinstance(edited, (List, Stream)):
+            return 0
+        size = memory_bytes(edited)
+        return size if size > self._edited_bytes and can_be_cold(edited) else 0
+
+    def _count(self, value: Value, sign: int) -> int:
+        if isinstance(value, (List, Stream)) and value.is_paged:
+            return 0
+        size = memory_bytes(value)
+        if is_droppable(value, size):
+            self._droppable_bytes += size if sign > 0 else -size
+        else:
+            self._pinned_bytes += size if sign > 0 else -size
+        return size
+
+    def counts(self, key_count: int) -> tuple[int, int]:
+        """See `Database.counts`. Indexes learn of deletions later, so every deleted key frees its share of them."""
+        pinned, droppable, edited = self._pinned_bytes, self._droppable_bytes, self._edited
+        pinned += self.name_bytes + keys_bytes(key_count, self.slots_used)
+        pinned += self.index_bytes * min(key_count, self.indexed_count) // self.indexed_count
+        if edited is not None and not (isinstance(edited, (List, Stream)) and edited.is_paged):
+            size = memory_bytes(edited)
+            pinned, droppable = (pinned, droppable + size) if is_droppable(edited, size) else (pinned + size, droppable)
+        for value in self._paged.values():
+            size = value.resident_bytes if value.resident_bytes >= RESIDENT_BYTES_MIN else 0
+            pinned, droppable = pinned + memory_bytes(value) - size, droppable + size
+        return pinned, droppable
