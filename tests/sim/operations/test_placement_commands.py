@@ -105,6 +105,7 @@ def test_the_plan_says_what_becomes_of_a_dead_node_and_when():
     world.settle()
     world.kill(world.node(4))
     world.wait(lambda: [each for each in world.mako("PLAN")["down"] if each["down_ms"] > 2000])
+    world.wait(lambda: not world.mako("PLAN")["leaderless"])  # a split vote takes longer
     plan = world.mako("PLAN")
     (down,) = plan["down"]
     assert down["down_ms"] + down["dead_in_ms"] == 300_000
