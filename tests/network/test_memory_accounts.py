@@ -266,8 +266,8 @@ def test_the_code_that_the_first_index_loads_is_no_data(new_server):
         server.start()
 
 
-@pytest.mark.long
 def test_eviction_keeps_up_with_requests_that_add_many_keys(new_server):
-    client = new_server(durability="memory", parameters={**CACHE, "maxmemory": "8mb"}).start().client()
-    fill(client, 40_000, 400)
-    assert client.info("memory")["mem_account_keys"] < 14 * MB
+    client = new_server(durability="memory", parameters={**CACHE, "maxmemory": "3mb"}).start().client()
+    for start in range(0, 15_000, 100):
+        client.mset(dict.fromkeys(range(start, start + 100), bytes(400)))
+    assert client.info("memory")["mem_account_keys"] < 3.3 * MB

@@ -11,6 +11,7 @@ A turn evicts for a time that grows with its writes, as in Redis. A job does the
 """
 
 import time
+from math import inf
 
 from makoredis.base.ids import NodeId, ShardId
 from makoredis.base.levels import CLIENT_MEMORY, EVICTION_RANKS
@@ -47,6 +48,8 @@ from makoredis.storage.disk import Durability
 
 SKIP_SECONDS = 0.01
 """With cold values, counting the buffers takes time. A node that has room does so this often, or after enough I/O."""
+BEHIND_SHARE = 16
+"""When usage exceeds the limit by 1/16, a turn evicts as much as the last one has added, however long that takes."""
 URGENT_SHARE = 4
 """When usage exceeds the limit by a quarter, hot shards give up keys too: the coldest one may have no leader."""
 
@@ -104,6 +107,8 @@ class Eviction:
         """The data's version before the previous turn, and when the shards were last ranked."""
         self._goes_on = False
         """Whether the last run has left work for the job."""
+        self._keys_run = 0
+        """The keys' account behind the last run."""
         self._debt = 0.0
         self._asked: dict[tuple[NodeId, int], EvictRequest] = {}
         """By follower and shard, the last request, until it is fulfilled."""
@@ -124,6 +129,7 @@ class Eviction:
             for database in space.by_id:
                 database.ranks_uses = ranks
         self.client_limit.configure(table["maxmemory-clients"], self.limit)
+        self._keys_run = UNLIMITED  # what was there before a new limit is the job's
         self._limit_commands()
         self._goes_on, self._skips_until, self._version_ranked = False, 0.0, -1
         self._version_run = self.version()  # the next turn does not pay for the writes before this limit
@@ -195,6 +201,7 @@ class Eviction:
             return False
         self._goes_on, self._debt = False, 0.0
         keys, values = self.data_bytes()
+        added, self._keys_run = keys - self._keys_run, keys
         drops_values, policy = self.config.data.drops_values, self._policy
         if keys <= self.limit and not (drops_values or self.exceeded_since or self.conditions.is_out_of_memory):
             return False
@@ -208,11 +215,13 @@ class Eviction:
             cold.relieve(decision.drop_bytes, holds_writes=decision.holds_writes)
         seconds = SLICE_SECONDS if is_job else self._seconds_max * max(changes, 1)
         if decision.evict_bytes:
-            self._divide(evictable, decision.evict_bytes, seconds, is_for_disk=False)
+            least = added if decision.evict_bytes * BEHIND_SHARE > self.limit else 0
+            self._divide(evictable, decision.evict_bytes, seconds, is_for_disk=False, least=least)
+            self._keys_run = self.data_bytes()[0]
             self.latency.note("eviction-cycle", int(1000 * (time.perf_counter() - now)))
         elif decision.evict_disk_bytes:
             self._divide(evictable, decision.evict_disk_bytes, max(seconds, SLICE_SECONDS), is_for_disk=True)
-        self._note_excess(keys > self.limit and self.data_bytes()[0] > self.limit)
+        self._note_excess(self._keys_run > self.limit)
         if self.exceeded_since and node.shards.snapshot.waiting_count():
             node.shards.freshness.hurry(node.now())  # a follower sees deletions only when idle shards have followed
         self.pressure.set_full(decision.refuses_writes)
@@ -243,8 +252,10 @@ class Eviction:
         counts = {shard: evictable_count(space, policy, self.node.rng) for shard, space in present.items()}
         return {shard: count for shard, count in counts.items() if count}
 
-    def _divide(self, evictable: dict[ShardId, int], missing: int, seconds: float, *, is_for_disk: bool) -> None:
-        """Has each shard free its share."""
+    def _divide(
+        self, evictable: dict[ShardId, int], missing: int, seconds: float, *, is_for_disk: bool, least: int = 0
+    ) -> None:
+        """Has each shard free its share. The time limit applies only once `least` bytes of a share are free."""
         if self._policy is None or not self.conditions.may_evict():
             return
         local, ranks = self.node.shards.snapshot.local, self.pressure.ranks
@@ -262,7 +273,10 @@ class Eviction:
         for shard, share in shares_of(missing + sum(ahead.values()), keys, chance).items():
             request = EvictRequest(shard, share, local[shard].ts, is_for_disk, highest)
             if shard in led:
-                self._evict(led[shard], request, min(missing, share - ahead.get(shard, 0)), seconds / len(led))
+                size = min(missing, share - ahead.get(shard, 0))
+                if least > 0:
+                    self._evict(led[shard], request, min(size, least), inf)
+                self._evict(led[shard], request, size - max(0, least), seconds / len(led))
             else:
                 self.pressure.ask(request)
 
