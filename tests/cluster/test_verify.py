@@ -1,6 +1,7 @@
 """`makoctl verify` on real nodes: every type, in memory, cold and on disk, and a wrong row."""
 
 import json
+import signal
 
 import plyvel
 import pytest
@@ -57,4 +58,11 @@ def test_a_replica_that_has_lost_a_key_is_named_and_replaced(tmp_path, capsys):
         assert main(["--port", str(cluster.leader().port), "health"]) == 1
         assert "the copies of shard 1 differ" in capsys.readouterr().out
         wait_for(lambda: main(["--port", str(cluster.leader().port), "health"]) == 0, "the replica is replaced", 90)
-        assert "51 keys are equal on nodes 1, 2, 3" in verify(cluster.leader(), capsys)
+        leader = cluster.leader()
+        assert "51 keys are equal on nodes 1, 2, 3" in verify(leader, capsys)
+        hung = cluster.followers()[0]
+        hung.process.send_signal(signal.SIGSTOP)
+        try:
+            verify(leader, capsys, "--timeout", "1", status=3)
+        finally:
+            hung.process.send_signal(signal.SIGCONT)

@@ -217,7 +217,10 @@ def run(client: Client, options: argparse.Namespace) -> Any:
     if command == "recover":
         return recovery.run(client, options)
     if command == "verify":
-        return verifying.run(client, options)
+        try:
+            return verifying.run(client, options)
+        except TimeoutError as error:
+            raise NotYet(str(error)) from None
     if command in resharding.COMMANDS:
         return resharding.run(client, options)
     if command in balancing.COMMANDS:

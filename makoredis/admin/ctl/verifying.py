@@ -27,15 +27,20 @@ def add_parser(add: Callable[[str, str], argparse.ArgumentParser], shard: Callab
 
 
 def run(client: Caller, options: argparse.Namespace) -> Facts:
-    """Compares the shards one after the other. `--timeout` limits each wait for a response, not the whole."""
+    """Compares the shards one after the other. Raises: TimeoutError after `--timeout` without progress."""
     shards = [options.shard]
     if options.shard.lower() == "all":
         shards = [str(shard["id"]) for shard in client.call("MAKO", "STATUS")["shards"]]
     name, reports = secrets.token_hex(8), []
     for shard in shards:
+        key_count = -1
         while not (report := client.call("MAKO", "VERIFY", shard, name, *["STORED"] * options.stored))["is_done"]:
-            client.deadline = time.monotonic() + options.timeout
+            if report["keys"] > key_count:
+                key_count, client.deadline = report["keys"], time.monotonic() + options.timeout
+            elif time.monotonic() + 2 * POLL_SECONDS > client.deadline:
+                raise TimeoutError(f"the comparison of shard {shard} makes no progress; check with `makoctl health`")
             time.sleep(POLL_SECONDS)
+        client.deadline = time.monotonic() + options.timeout
         reports.append(report)
     agrees = not any(report["differing_keys"] or report["left_out"] for report in reports)
     lines = [line for report in reports for line in _lines(report, is_stored=options.stored)]

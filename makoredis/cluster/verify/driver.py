@@ -4,6 +4,7 @@ The wall clock says which slots are due, so that the periodic comparison goes on
 """
 
 from collections.abc import Callable
+from functools import partial
 from typing import TYPE_CHECKING, Any
 
 from makoredis.base import console
@@ -26,6 +27,8 @@ RECHECK_SECONDS = 10.0
 """Keys that differ are compared again this often."""
 ABANDONED_SECONDS = 30.0
 """A requested comparison is dropped when nobody has asked about it for this long."""
+HUNG_SECONDS = 8.0
+"""A replica is left out of a comparison when nothing at all has come from its node for this long."""
 REQUESTED_MAX = 8
 JOB = "comparison"
 _SLOT_TABLE = (SLOT_TABLE_DB, SLOT_TABLE_KEY)
@@ -118,10 +121,18 @@ class Verifier:
         node, participant = self._node, group.participant
         assert participant is not None
         id, names = node.rng.getrandbits(62), [_SLOT_TABLE] if slots else self.differing[group.shard]
-        comparison = Comparison(id, group, participant, self._send, node.is_connected, is_stored=is_stored)
+        is_there = partial(self._is_there, node.now())
+        comparison = Comparison(id, group, participant, self._send, is_there, is_stored=is_stored)
         steps = self._steps(group, comparison, names, slots, is_whole=is_stored or not slots)
         running = self._running[group.shard, name] = _Running(comparison, node.jobs.start(JOB, steps), node.now())
         return running
+
+    def _is_there(self, began: float, peer: NodeId) -> bool:
+        """Returns whether a peer is connected and does not hang. It may have had nothing to say before `began`."""
+        node, transport = self._node, self._node.transport
+        if transport is None or not node.is_connected(peer):
+            return False
+        return min(node.now() - began, transport.callers.silent_seconds(peer)) < HUNG_SECONDS
 
     def _steps(
         self, group: ShardReplica, comparison: Comparison, names: list[Name], slots: range, *, is_whole: bool

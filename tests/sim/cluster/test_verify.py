@@ -127,8 +127,10 @@ def test_a_replica_that_does_not_respond_is_left_out(fault):
     world = filled()
     victim = world.follower()
     getattr(victim, fault)()
+    began = world.clock.now
     (comparison,) = verifying.compare(world).values()
-    assert list(comparison.left_out) == [victim.id] and comparison.key_count == 601 and not comparison.differences
+    assert comparison.left_out == {victim.id: "it is not reachable"} and world.clock.now - began < 10_000 * MS
+    assert comparison.key_count == 601 and not comparison.differences
 
 
 def test_the_period_covers_each_slot_once():
