@@ -425,11 +425,10 @@ class Reactor:
     def _run(self, session: Session, requests: list[list[bytes]]) -> None:
         """Runs requests as long as nothing keeps the session from it; the rest waits in its backlog."""
         session.want_flush()
-        if self.long_requests.has(session):
-            requests = self.long_requests.hold_back(session, requests)
+        count = self.long_requests.hold_back(session, requests) if self.long_requests.has(session) else len(requests)
         # Each portion may be a transaction that waits for the disks of its shards.
         step = max(REQUESTS_PER_LOOK, min(COMMANDS_MAX, REPLY_BYTES_MAX // (session.remote_bytes + 1)))
-        for at in range(0, len(requests), step):
+        for at in range(0, count, step):
             if session.blocked is not None or session.close_after_reply or session.closed_reason is not None:
                 session.backlog.extend(requests[at:])
                 return
@@ -437,7 +436,11 @@ class Reactor:
                 session.backlog.extend(requests[at:])
                 self._hold_up(session)
                 return
-            self.dispatcher.take(session, requests[at : at + step])
+            self.dispatcher.take(session, requests[at : min(at + step, count)])
+        if count < len(requests):
+            session.backlog.extend(requests[count:])
+            if session.blocked is None:
+                self.clients.resume(session)
 
     def _hold_up(self, session: Session) -> None:
         """Its requests wait until enough of its replies have been sent."""

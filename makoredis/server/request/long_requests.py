@@ -33,8 +33,8 @@ class LongRequests:
     def has(self, session: Session) -> bool:
         return len(self.sessions) > 0 and session in self.sessions
 
-    def hold_back(self, session: Session, requests: list[list[bytes]]) -> list[list[bytes]]:
-        """Returns those of a client's next requests that may run. What is behind them waits on the connection."""
+    def hold_back(self, session: Session, requests: list[list[bytes]]) -> int:
+        """Returns how many of a client's next requests may run. A long one begins to wait when it is the first."""
         known = self.sessions[session]
         for at, argv in enumerate(requests):
             values = [word for word in argv if len(word) > AHEAD_BYTES]
@@ -43,14 +43,15 @@ class LongRequests:
             shards, is_divided = self._shards_of(session, argv)
             if not is_divided and not (len(shards) == 1 and self.node.shards.serving(*shards) is not None):
                 continue
+            if at:
+                return at
             self._end(session)
             ahead = self.node.long_values.send(values, shards or [METADATA], is_kept=is_divided)
             self.sessions[session] = (argv, ahead)
             session.block(Wait.LONG_VALUE)
-            session.backlog.extend(requests[at:])
-            return requests[:at]
+            return 0
         self._end(session)
-        return requests
+        return len(requests)
 
     def _shards_of(self, session: Session, argv: list[bytes]) -> tuple[set[ShardId], bool]:
         """Those whose logs will have the request, as far as its keys say. And whether several shards may take part:
