@@ -18,16 +18,18 @@ import sys
 from collections.abc import Iterator
 from contextlib import closing, suppress
 from dataclasses import field, replace
+from functools import partial
 from itertools import chain, groupby
 from pathlib import Path
 
+from makoredis.admin.damage.removal import INCOMPLETE, position_ops, shard_ops, stored_mark
 from makoredis.admin.start.survivor import carry_on, stored_group
 from makoredis.base.config import FileConfig, NodeConfig
 from makoredis.base.console import time_text
 from makoredis.base.errors import Fatal
 from makoredis.base.files import replace_file, sync_directory
 from makoredis.base.ids import SLOT_COUNT, NodeId, ShardId
-from makoredis.base.record import changed, record, wire_encode
+from makoredis.base.record import record
 from makoredis.cluster.directory.shard_set import METADATA, ShardSet, first_set
 from makoredis.cluster.group.loader import stored_shards
 from makoredis.cluster.membership.members import notes_of, wanted_group
@@ -45,15 +47,15 @@ from makoredis.storage.directory import (
     store_bytes,
     worker_directories,
 )
-from makoredis.storage.engine import Engine, LevelDbEngine, Ops, has_database
+from makoredis.storage.engine import Engine, LevelDbEngine, has_database
 from makoredis.storage.errors import Damaged
-from makoredis.storage.layout import FORMAT_VERSION, checkpoint_key, hard_state_key, seal
-from makoredis.storage.log import encode_record, load_log
-from makoredis.storage.salvage import Place, SoundCopy, removal_ops
+from makoredis.storage.layout import FORMAT_VERSION, hard_state_key
+from makoredis.storage.log import load_log
+from makoredis.storage.salvage import Place, SoundCopy
 from makoredis.storage.space import DiskSpace
 from makoredis.storage.state import load_checkpoint, read_row
-from makoredis.txn.encoding import encode_payload
-from makoredis.txn.entries import TransactionRecord, decode_payload
+from makoredis.storage.store import open_store
+from makoredis.txn.entries import decode_payload
 from makoredis.txn.state.checkpoint import decode_checkpoint
 from resp.inline import quote_word
 
@@ -75,13 +77,15 @@ class _Losses:
     names: list[Name] = field(default_factory=list)
     warnings: list[str] = field(default_factory=list)
     """A sentence on each loss that has no names."""
+    is_standby: bool = False
 
     def key_lines(self) -> str:
         return "".join(f"{db} {quote_word(key).decode()}\n" for db, key in sorted(self.names))
 
     def summary(self) -> str:
         more = " by name, and an unknown number as stated above" if self.warnings else ""
-        return "".join(f"{line}\n" for line in (*self.warnings, f"lost keys: {len(self.names)}{more}"))
+        lines = [*self.warnings, f"lost keys: {len(self.names)}{more}", *[INCOMPLETE] * self.is_standby]
+        return "".join(f"{line}\n" for line in lines)
 
 
 def main(arguments: list[str]) -> int:
@@ -102,8 +106,11 @@ def main(arguments: list[str]) -> int:
         if options.alone and worker_directories(path):
             raise Fatal(f"--alone: {path} has several workers, of which none has all shards")
         with keeping_owner(path):
-            for each in (path, *worker_directories(path).values()):
-                _salvage(each, is_alone=options.alone)
+            directories, has_losses = (path, *worker_directories(path).values()), False
+            for each in directories:
+                has_losses |= _salvage(each, is_alone=options.alone)
+            for each in directories if has_losses and len(directories) > 1 else ():
+                _delete_position(each)
             if options.alone:
                 print(carry_on(FileConfig(), NodeConfig("n1", 1), path), file=sys.stderr)
     except Damaged as error:
@@ -115,8 +122,17 @@ def main(arguments: list[str]) -> int:
     return 0
 
 
-def _salvage(path: Path, *, is_alone: bool) -> None:
-    """Raises: Fatal, OSError."""
+def _delete_position(path: Path) -> None:
+    """A standby's position may be in another worker's store than the loss. Raises: Fatal, OSError."""
+    with closing(DataDirectory(path)) as directory:
+        identity = directory.read_identity()
+    if identity is not None and (mark := stored_mark(path)):
+        with closing(open_store(path, cluster=identity.cluster, node_id=identity.node_id, now_ms=0)) as store:
+            store.write_ops(position_ops(store.engine, mark), sync=True)
+
+
+def _salvage(path: Path, *, is_alone: bool) -> bool:
+    """Returns whether anything is lost. Raises: Fatal, OSError."""
     if not (path / IDENTITY_FILE).is_file():
         raise Fatal(f"{path} is not the data directory of a node")
     with closing(DataDirectory(path)) as directory:
@@ -135,6 +151,9 @@ def _salvage(path: Path, *, is_alone: bool) -> None:
             with closing(LevelDbEngine(new, create=True)) as engine:
                 copy = SoundCopy(old, path / MARK_FILE, engine)
                 losses, shared = _rebuild(copy, identity.node_id)
+                if losses != _Losses() and (mark := stored_mark(path)):
+                    engine.write_ops(position_ops(engine, mark), sync=False)
+                    losses = replace(losses, is_standby=True)
                 engine.sync()
             is_damaged = copy.is_damaged or losses != _Losses()
             if shared and not is_alone and (is_damaged or identity.damage):
@@ -150,6 +169,7 @@ def _salvage(path: Path, *, is_alone: bool) -> None:
                 shutil.rmtree(new, ignore_errors=True)
         if identity.damage and not shared:
             directory.change_identity(replace(identity, damage=""))
+    return losses != _Losses()
 
 
 def _exchange(directory: DataDirectory, new: Path, losses: _Losses) -> None:
@@ -261,20 +281,7 @@ def _remove_lost(copy: SoundCopy, shard: ShardId, known: ShardSet, losses: _Loss
     if not names:
         return
     lost = _with_partners(names, effects)
-    ops: Ops = [op for db, key in lost for op in removal_ops(shard, checkpoint.generation, (db, slot_of(key), key))]
-
-    def cleared(record: TransactionRecord) -> TransactionRecord:
-        return changed(record, effects=[*_without(lost, record.effects)])
-
-    if saved is not None:
-        saved = changed(saved, undecided=[(index, cleared(record)) for index, record in saved.undecided])
-        row = checkpoint_key(shard)
-        ops.append((row, seal(row, wire_encode(changed(checkpoint, blob=wire_encode(saved))))))
-    for entry, payload in payloads:
-        if (transactions := [*map(cleared, payload.transactions)]) != payload.transactions:
-            rewritten = changed(entry, payload=encode_payload(changed(payload, transactions=transactions)))
-            ops.append(encode_record(shard, rewritten, loaded.log.terms.term_at(entry.index - 1)))
-    engine.write_ops(ops, sync=False)
+    engine.write_ops(shard_ops(engine, shard, lost, partial(_without, lost)), sync=False)
     losses.names.extend(lost)
 
 

@@ -17,6 +17,7 @@ from dataclasses import replace
 from functools import partial
 from pathlib import Path
 
+from makoredis.admin.damage.removal import INCOMPLETE, position_ops, stored_mark
 from makoredis.admin.start.member import describes_cluster, forget_member, founder, read_member, write_member
 from makoredis.base import console
 from makoredis.base.addresses import Address
@@ -76,7 +77,11 @@ def carry_on(file: FileConfig, node: NodeConfig, path: Path) -> str:
         address = node.peer_address if is_described else before.addresses.get(old.node_id)
         if address is None:
             raise Fatal(f"--alone: {path} has never had other nodes; start it without this option")
-        store.write_ops(_sole_member_ops(store, address, node.name if is_described else str(old.node_id)), sync=True)
+        ops = _sole_member_ops(store, address, node.name if is_described else str(old.node_id))
+        if ops and (mark := stored_mark(path)):  # a shard may lack writes that the position covers
+            ops += position_ops(store.engine, mark)
+            console.log("warning", INCOMPLETE)
+        store.write_ops(ops, sync=True)
         cluster_id = notes_of(stored_group(store.engine, METADATA)[1]).cluster_id or old.cluster_id
         former = old.former_cluster_id if cluster_id == old.cluster_id else old.cluster_id or before.cluster_id
         identity = replace(store.identity, cluster=name, cluster_id=cluster_id, former_cluster_id=former)

@@ -275,6 +275,11 @@ def stored_maxmemory(directory: Path) -> int:
     return int((_stored_entries(directory).get(b"maxmemory") or [b"0"])[0])
 
 
+def stored_standby_mark(directory: Path) -> bytes:
+    """Returns the mark in a data directory's settings; empty if they have none."""
+    return b"".join(_stored_entries(directory).get(STANDBY) or ())
+
+
 def _stored_entries(directory: Path) -> Entries:
     try:
         stored = _read(directory / FILE)
