@@ -465,7 +465,7 @@ def test_what_is_over_several_shards_counts_once(clients: list[Any]) -> None:
     assert calls == {"mset": 1, "mget": 1, "eval": 1, "incr": 4, "lpush": 1, "set": 1, "get": 3}
     assert counted["cmdstat_lpush"]["failed_calls"] == 1 and counted["cmdstat_mset"]["usec"] > 0
     assert one.info("errorstats")["errorstat_WRONGTYPE"] == {"count": 1}
-    assert one.info("stats")["keyspace_misses"] == 1
+    assert one.info("stats")["keyspace_misses"] == 2  # of MGET and GET
     slow = {entry["command"].split()[0] for entry in one.slowlog_get(100)}
     assert slow >= {b"MSET", b"MGET", b"EVAL", b"SET", b"GET", b"KEYS", b"BLPOP"}
 

@@ -73,15 +73,20 @@ class Accounts:
             self.slowlog.add(int(self.clock.now), duration_us, list(redacted(argv)), session.address, session.name)
         self.latency.note("fast-command" if "fast" in flags else "command", duration_us // 1000, route.name)
 
+    def count_lookups(self, route: Route, entry: int) -> int:
+        """Counts the hits and misses in an entry of a result's times. Returns the command's nanoseconds."""
+        took, hits, misses = unpack(entry, route.counts_lookups)
+        self.stats.hits += hits
+        self.stats.misses += misses
+        return took
+
     def count_request(self, session: Session, first: int, end: int) -> None:
         """Some commands of a session's request are answered."""
         nanos, routes = session.nanos, session.routes
         for at in range(first, end):
             route, took = routes[at], nanos[at] if at < len(nanos) else 0
             if took < 0 or took >= PACKED:
-                took, hits, misses = unpack(took, route.counts_lookups)
-                self.stats.hits += hits
-                self.stats.misses += misses
+                took = self.count_lookups(route, took)
             elif route.counts_lookups and took:
                 self.stats.hits += 1
             route.ran(took)

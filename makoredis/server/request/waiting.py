@@ -32,7 +32,6 @@ from makoredis.server.sessions.request import SIGNED
 from makoredis.server.sessions.session import Session, State, Wait
 from makoredis.server.state.conditions import Conditions
 from makoredis.server.state.outage import blocking_seconds, failover_seconds
-from makoredis.server.stats.lookups import unpack
 from makoredis.server.turn.clock import TurnClock
 from makoredis.server.turn.timer import Timer
 from makoredis.server.users.user import User
@@ -205,7 +204,7 @@ class Waiting:
         session, blocked = waiter.session, waiter.session.blocked_on
         is_from_queue, waiter.parked_attempt = session.attempt == waiter.parked_attempt, 0
         waiter.is_trying = False
-        waiter.nanos += sum([unpack(each, False)[0] for each in session.nanos])
+        waiter.nanos += sum([self.router.accounts.count_lookups(waiter.route, each) for each in session.nanos])
         self._trying.pop(session.id, None)
         if session.count:
             self.router.accounts.count_errors(session)

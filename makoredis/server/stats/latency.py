@@ -18,7 +18,7 @@ _ADVICE = {
     "lock": "Requests waited for a lock. Spread a hot key's load, or keep its transactions in one shard by a hash tag.",
 }
 """By the first word of an event."""
-_JOB_ADVICE = "Background work held the node, probably for one large value. Divide that value into several keys."
+_JOB_ADVICE = "Background work held the node. Look for a very large value, a burst of evictions, or a starved CPU."
 
 
 def quoted(key: bytes) -> str:
