@@ -13,6 +13,7 @@ from collections.abc import Collection, Iterable, Mapping
 
 from makoredis.base.ids import NodeId, ShardId
 from makoredis.cluster.directory.shard_set import METADATA
+from makoredis.cluster.membership.members import placement_of
 from makoredis.consensus.core import Status
 from makoredis.consensus.types import Configuration
 from makoredis.placement.steps import group_name as group_name
@@ -69,6 +70,8 @@ class GroupReports:
         was_member, self._is_member = self._is_member, status.node in members
         if self._is_member:
             self._is_told = True
+        elif was_member and status.node in placement_of(status.configuration).repairs:
+            yield "info", "this node's replicas were removed for its repair"
         elif was_member:
             yield "info", "this node was removed from the cluster; you can stop it and delete its data directory"
         elif members and not self._is_told:

@@ -117,6 +117,7 @@ def test_a_repair_waits_for_room_and_outlasts_a_kill(tmp_path):
         wait_for(lambda: "replace the replicas" in "".join(each.output() for each in cluster.nodes), "it is decided")
         node.kill()
         wait_for(lambda: "node 3 is being repaired, and is down" in reasons(other), "it is missed")
+        assert "makoctl remove" not in reasons(other) and "start it" not in reasons(other)
         assert other.client().set("still", "served")
         node.start()
         wait_until_sound(cluster)
@@ -130,7 +131,7 @@ def test_an_operator_gives_up_a_node_that_has_died_in_its_repair(tmp_path):
         node.start()
         wait_for(lambda: is_replacing(node.data), "it has put its store aside")
         node.kill()
-        wait_for(lambda: "makoctl remove 3" in reasons(other), "it is missed")
+        wait_for(lambda: "is being repaired, and is down" in reasons(other), "it is missed")
         assert ctl(other, "remove", 3) == 0
         wait_until_sound(cluster)
 

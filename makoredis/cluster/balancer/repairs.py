@@ -89,7 +89,7 @@ class Repairs:
         for number in placement_of(self._membership.metadata.core.state.configuration).repairs:
             node = NodeId(number)
             is_up = node == self._node or self._membership.shards.leaders.is_connected(node)
-            advice = "" if is_up else f", and is down; start it, or run `makoctl remove {node}`"
+            advice = "" if is_up else ", and is down; it restarts by itself, unless its process has ended"
             found[node] = f"node {node} is being repaired{advice}"
         return [text for _, text in sorted(found.items())]
 

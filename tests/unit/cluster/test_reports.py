@@ -3,9 +3,11 @@
 from dataclasses import replace
 
 from makoredis.base.ids import Index, NodeId, ShardId, Term
+from makoredis.cluster.membership.members import with_placement
 from makoredis.cluster.reports import LEADERLESS_SECONDS, CatchingUp, GroupReports
 from makoredis.consensus.core import Status
 from makoredis.consensus.types import Configuration, Role
+from makoredis.placement.model import Placement, Repair
 
 VOTERS = (NodeId(1), NodeId(2), NodeId(3))
 STATUS = Status(
@@ -110,6 +112,9 @@ def test_a_node_that_was_removed_says_so_once() -> None:
         "this node was removed from the cluster; you can stop it and delete its data directory"
     ]
     assert look_at(others) == []
+    look_at(Configuration(voters=VOTERS))
+    repairing = with_placement(others, Placement(repairs={1: Repair("directory", ("host", 1))}))
+    assert look_at(repairing) == ["this node's replicas were removed for its repair"]
 
 
 def test_a_node_that_starts_outside_of_the_cluster_says_so_after_a_while() -> None:
