@@ -3,12 +3,14 @@
 import pytest
 
 from makoredis.admin.damage import salvage
+from makoredis.admin.standby.switchover import Switchover
 from tests.cluster.archiving import ctl
 from tests.cluster.commands import Commands
 from tests.cluster.processes import Cluster, wait_for
 from tests.cluster.test_flipped_bit import VALUES, compact, flip
+from tests.cluster.test_least_rights import RULES, login
 from tests.cluster.test_standby import catch_up, check_equal, following, refusal
-from tests.cluster.test_switchover import SMALL, make_standby, switch
+from tests.cluster.test_switchover import SMALL, interrupted, make_standby, switch
 
 
 @pytest.fixture
@@ -75,3 +77,27 @@ def test_a_survivor_of_a_standby_is_incomplete(tmp_path, source):
         standby.start("--alone")
         wait_for(lambda: "ready on" in standby.output().partition("continues alone")[2], "it serves")
         check_incomplete(tmp_path, source, standby)
+
+
+def test_a_failed_switchover_leaves_follow_running_or_says_so(tmp_path, source):
+    with Cluster(tmp_path / "standby", 1, **SMALL).start() as cluster, following(tmp_path, source, cluster[1]):
+        standby = cluster[1]
+        for node in (source, standby):
+            node.client().execute_command("ACL", "SETUSER", "switchover", "on", ">word", *RULES["switchover"])
+        words = [*login(standby, "switchover"), "switchover", "--from", f"127.0.0.1:{source.port}"]
+        error = ctl(*words, status=1)["error"]
+        assert "NOPERM" in error and error.endswith("no role has changed")
+        catch_up(source, standby)
+        with interrupted(Switchover, "_come_close", 1):
+            assert "`makoredis follow` has to be started again" in switch(source, standby, status=130)["error"]
+
+
+def test_a_switchover_names_the_full_disk_of_a_standby(tmp_path, source):
+    with Cluster(tmp_path / "standby", 1, shards=2).start() as cluster, following(tmp_path, source, cluster[1]):
+        cluster[1].stop()
+        cluster.settings["disk_free_bytes_min"] = 1 << 50
+        cluster.write_config()
+        cluster.start()
+        source.client().set("later", 1)
+        error = switch(source, cluster[1], "--timeout", 2, status=1)["error"]
+        assert "MISCONF" in error and "disk" in error

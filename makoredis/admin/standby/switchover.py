@@ -59,6 +59,7 @@ class Switchover:
         self._source, self._target = source.place, standby.place
         self._state = "no role has changed"
         """What an operator has to know after a failure."""
+        self._follow_advice = ""
 
     def run(self) -> Outcome:
         deadline = time.monotonic() + self._options.patience_seconds
@@ -74,9 +75,12 @@ class Switchover:
                 self._old.refresh()
                 self._new.refresh()
         except (Failed, Refused) as error:
-            raise Failed(f"{str(getattr(error, 'reason', error)).rstrip('.')}; {self._state}") from None
+            raise Failed(f"{str(getattr(error, 'reason', error)).rstrip('.')}; {self._advice()}") from None
         except KeyboardInterrupt:
-            raise KeyboardInterrupt(f"interrupted; {self._state}") from None
+            raise KeyboardInterrupt(f"interrupted; {self._advice()}") from None
+
+    def _advice(self) -> str:
+        return self._state + self._follow_advice
 
     def _attempt(self) -> Outcome:
         old, new, patience = self._old, self._new, self._options.patience_seconds
@@ -89,14 +93,17 @@ class Switchover:
         with ExitStack() as stack:
             users = stack.enter_context(closing(Users(old.seed, new, follows=self._options.copies_users)))
             users.check()
-            new.set_mark(new.mark)
-            writer = stack.enter_context(closing(Writer(new, patience)))
-            writer.take_over()
-            feed = open_feed(old.seed, new.mark.consumer, _ANY_LOG_BYTES, patience, keeps_user=True)
-            resume(stack.enter_context(closing(feed)), old.seed, writer)
             back = open_feed(new.seed, consumer_of(old.role.ids[0]), self._options.log_bytes, patience, keeps_user=True)
             stack.enter_context(closing(back)).add_members(new.members)
             history = back.check_cluster()
+            self._rehearse_feed()
+
+            self._follow_advice = "; `makoredis follow` has to be started again"
+            new.set_mark(new.mark)
+            writer = stack.enter_context(closing(Writer(new, patience)))
+            writer.take_over()
+            feed = stack.enter_context(closing(self._open_feed()))
+            resume(feed, old.seed, writer)
             users.copy()
             users.update()
             self._come_close(feed, writer)
@@ -134,6 +141,15 @@ class Switchover:
             raise Failed(f"{target} has no complete copy of {new.mark.source}")
         elif not any(each.endswith(tuple(old.role.ids)) for each in (new.mark.history, _history_of(position))):
             raise Failed(f"{target} is a standby of {new.mark.source}, which is another cluster than {source}")
+
+    def _open_feed(self) -> Feed:
+        consumer, patience = self._new.mark.consumer, self._options.patience_seconds
+        return open_feed(self._old.seed, consumer, _ANY_LOG_BYTES, patience, keeps_user=True)
+
+    def _rehearse_feed(self) -> None:
+        """Proves that this user can resume the feed, before a running `follow` is displaced."""
+        with closing(self._open_feed()) as feed, suppress(ValueError):  # `resume` reports an invalid position
+            feed.start(promotion.stored_position(self._new, self._new.mark.database))
 
     def _await_members(self, token: bytes | None, seconds: float) -> None:
         """Waits until each member of the source has responded, with a mark that has the token if one is given.

@@ -164,6 +164,8 @@ def _set_mark(server: "Server", session: Session, token: bytes, encoded: bytes) 
         raise ClientError("ERR invalid standby mark") from None
     if token != (b"" if present is None else present.token) and encoded != local.standby_mark():
         raise ClientError(FENCED)
+    if server.node.is_replicated and server.node.full_disk.refusal is not None and encoded != local.standby_mark():
+        raise ClientError(server.node.full_disk.refusal)
     edits = local.edits({STANDBY: [encoded] if encoded else None})
     if server.node.is_replicated and server.node.levels.active >= SWITCHOVER:
         edits = [changed(edit, seen_version=local.committed.version) for edit in edits]
