@@ -26,7 +26,8 @@ def test_a_snapshot_waits_until_the_store_is_open_again(tmp_path: Path) -> None:
     store = open_store(place, cluster="test", node_id=NodeId(1), now_ms=0, ballast_bytes=0, open_engine=open_engine)
     asked: list[str] = []
     checkpoints: Any = SimpleNamespace(is_running=False, request=lambda: asked.append("checkpoint"))
-    sender = SnapshotSender(cast("Any", SimpleNamespace(shard=ShardId(0))), store, checkpoints)
+    host = SimpleNamespace(shard=ShardId(0), announce=lambda: None, now=lambda: 1.0)
+    sender = SnapshotSender(cast("Any", host), store, checkpoints)
     is_full = True
     with pytest.raises(DiskFull):
         store.reopen()

@@ -20,8 +20,8 @@ APPEND = "redis.call('rpush', {0}, 'x') return redis.call('llen', {0})"
 def client(server_with_shards: Server, request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> Client:
     requests = server_with_shards.router.requests
 
-    def begin_alone(session, begin=requests.begin):
-        begin(session)
+    def begin_alone(session, begin=requests.begin, **options):
+        begin(session, **options)
         session.mode = session.mode or (ALONE if session.kinds & SCRIPT else SHARED)
 
     if request.param == "alone":

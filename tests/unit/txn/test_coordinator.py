@@ -34,8 +34,16 @@ from makoredis.txn.watermark.tracker import Knowledge
 PARTS = {1: Part(b"x", []), 2: Part(b"y", [])}
 
 
+def in_first_epoch(shards: list[int]) -> Knowledge:
+    """A shard votes only on a prepare that names its epoch."""
+    knowledge = Knowledge(shards)
+    for shard in shards:
+        knowledge.advance(shard, 1, 0)
+    return knowledge
+
+
 def begun(*, is_read_only: bool, agrees_on_order: bool = True) -> Coordinator:
-    coordinator = Coordinator(1, 7, Knowledge([1, 2]))
+    coordinator = Coordinator(1, 7, in_first_epoch([1, 2]))
     coordinator.ways.agrees_on_order = agrees_on_order
     coordinator.tick(1_000_000)
     coordinator.begin("ticket", PARTS, is_read_only=is_read_only)
@@ -71,7 +79,7 @@ def test_an_aborted_attempt_is_not_repeated_in_the_same_turn() -> None:
 
 def test_what_takes_long_to_work_out_is_waited_for_the_next_time() -> None:
     """A script of four seconds: meanwhile the shards give it up."""
-    coordinator = Coordinator(1, 7, Knowledge([1, 2]), give_up_after_us=30_000_000)
+    coordinator = Coordinator(1, 7, in_first_epoch([1, 2]), give_up_after_us=30_000_000)
     coordinator.tick(1_000_000)
     coordinator.begin("ticket", PARTS, is_read_only=False, combine=lambda results: {1: [], 2: []})
     prepared(coordinator, 1)
@@ -112,7 +120,7 @@ def patience_of_attempts(coordinator: Coordinator) -> list[int]:
 
 def test_leaders_that_are_slow_get_more_time_with_each_attempt() -> None:
     """Nodes that need 100 ms and more for each turn never came to an end: each attempt was given up after 250 ms."""
-    coordinator = Coordinator(1, 7, Knowledge([1, 2]), give_up_after_us=10_000_000)
+    coordinator = Coordinator(1, 7, in_first_epoch([1, 2]), give_up_after_us=10_000_000)
     coordinator.begin("ticket", PARTS, is_read_only=True)
     slow = patience_of_attempts(coordinator)
     assert slow[:4] == [0, 250_000, 750_000, 1_750_000] and set(slow[4:]) == {SLOW_PATIENCE_MAX_US}
@@ -120,7 +128,7 @@ def test_leaders_that_are_slow_get_more_time_with_each_attempt() -> None:
 
 def test_who_is_silent_is_not_waited_for_longer() -> None:
     """The next leader is to be asked soon."""
-    coordinator = Coordinator(1, 7, Knowledge([1, 2]))
+    coordinator = Coordinator(1, 7, in_first_epoch([1, 2]))
     coordinator.suspect(frozenset({2}))
     coordinator.begin("ticket", PARTS, is_read_only=True)
     assert set(patience_of_attempts(coordinator)) == {0}
@@ -128,7 +136,7 @@ def test_who_is_silent_is_not_waited_for_longer() -> None:
 
 def test_what_takes_many_keys_is_waited_for_longer() -> None:
     """Else it would begin anew, and take as long again."""
-    coordinator = Coordinator(1, 7, Knowledge([1, 2]))
+    coordinator = Coordinator(1, 7, in_first_epoch([1, 2]))
     coordinator.tick(1_000_000)
     locks = [KeyLock(0, b"%d" % number, True) for number in range(10_000)]
     coordinator.begin("ticket", {1: Part(b"x", locks), 2: Part(b"y", locks)}, is_read_only=False)
@@ -145,7 +153,7 @@ def test_what_takes_many_keys_is_waited_for_longer() -> None:
 
 def test_shards_wait_longer_for_a_commit_that_is_long() -> None:
     """A value that is copied from one to another: it is sent to all, and not again before it had time to arrive."""
-    coordinator = Coordinator(1, 7, Knowledge([1, 2]), give_up_after_us=30_000_000)
+    coordinator = Coordinator(1, 7, in_first_epoch([1, 2]), give_up_after_us=30_000_000)
     coordinator.tick(1_000_000)
     coordinator.begin("ticket", PARTS, is_read_only=False, combine=lambda results: {1: [], 2: []})
     coordinator.take_output()
@@ -190,7 +198,7 @@ def test_nor_is_it_late(is_under_way: bool) -> None:
 
 
 def test_patience_has_an_end() -> None:
-    coordinator = Coordinator(1, 7, Knowledge([1]))
+    coordinator = Coordinator(1, 7, in_first_epoch([1]))
     locks = [KeyLock(0, b"%d" % number, True) for number in range(200_000)]
     coordinator.begin("ticket", {1: Part(b"x", locks)}, is_read_only=False)
     ((_, message),), _ = coordinator.take_output()
@@ -246,7 +254,7 @@ def test_who_met_a_lock_does_not_wait_in_a_queue_out_of_turn() -> None:
 
 
 def test_what_is_declined_lets_go_of_its_locks_and_is_committed_nowhere() -> None:
-    coordinator = Coordinator(1, 7, Knowledge([1, 2]))
+    coordinator = Coordinator(1, 7, in_first_epoch([1, 2]))
     coordinator.tick(1_000_000)
     seen = []
 
@@ -267,7 +275,7 @@ def test_what_is_declined_lets_go_of_its_locks_and_is_committed_nowhere() -> Non
 
 
 def test_a_tentative_transaction_is_declined_where_another_would_begin_anew() -> None:
-    coordinator = Coordinator(1, 7, Knowledge([1, 2]))
+    coordinator = Coordinator(1, 7, in_first_epoch([1, 2]))
     coordinator.tick(1_000_000)
     for refusal in (Refusal.EPOCH, Refusal.NOT_SERVING):
         coordinator.begin(refusal, PARTS, is_read_only=False, is_tentative=True)
@@ -284,7 +292,7 @@ def test_a_tentative_transaction_is_declined_where_another_would_begin_anew() ->
 @pytest.mark.parametrize("lost", [1, 3], ids=["its leadership", "what it saw"])
 def test_a_vote_that_is_known_to_be_void_is_not_combined(lost: int) -> None:
     """What it says may not fit the replicas of this node."""
-    coordinator, combined = Coordinator(1, 7, Knowledge([1, 2, 3])), []
+    coordinator, combined = Coordinator(1, 7, in_first_epoch([1, 2, 3])), []
     coordinator.begin("ticket", PARTS, is_read_only=False, combine=combined.append)
     sent(coordinator)
     coordinator.step(Prepared(next(iter(coordinator._by_id)), 1, 1, 101, [(3, 1, 90)], b"result"))
@@ -294,7 +302,7 @@ def test_a_vote_that_is_known_to_be_void_is_not_combined(lost: int) -> None:
 
 
 def test_several_clients_do_not_come_to_depend_on_a_silent_shard_together() -> None:
-    coordinator = Coordinator(1, 7, Knowledge([1, 2, 3]))
+    coordinator = Coordinator(1, 7, in_first_epoch([1, 2, 3]))
     coordinator.suspect(frozenset([3]))
     coordinator.begin("ticket", PARTS, is_read_only=False, is_tentative=True)
     coordinator.step(Prepared(next(iter(coordinator._by_id)), 1, 1, 101, [(3, 1, 90)], b"result"))
@@ -303,7 +311,7 @@ def test_several_clients_do_not_come_to_depend_on_a_silent_shard_together() -> N
 
 
 def test_nor_do_they_wait_together_for_locks_that_its_node_may_have_left() -> None:
-    coordinator = Coordinator(1, 7, Knowledge([1, 2, 3]))
+    coordinator = Coordinator(1, 7, in_first_epoch([1, 2, 3]))
     coordinator.begin("ticket", PARTS, is_read_only=False, is_tentative=True)
     proposed(coordinator, 1)
     proposed(coordinator, 2)
@@ -313,7 +321,7 @@ def test_nor_do_they_wait_together_for_locks_that_its_node_may_have_left() -> No
 
 def test_participants_wait_for_long_effects_of_short_votes() -> None:
     """The values may have been borrowed, or be the client's."""
-    coordinator, effect = Coordinator(1, 7, Knowledge([1, 2])), SetString(0, b"key", bytes(3 << 20))
+    coordinator, effect = Coordinator(1, 7, in_first_epoch([1, 2])), SetString(0, b"key", bytes(3 << 20))
     coordinator.begin("ticket", PARTS, is_read_only=False, combine=lambda results: {1: [effect]})
     sent(coordinator)
     prepared(coordinator, 1)
