@@ -35,6 +35,11 @@ REPLICATED = NodeSettings(listen=("127.0.0.1", 0), tick_seconds=0.01)
 """A cluster that has one member so far."""
 
 
+def is_saving(node) -> bool:
+    """The first checkpoint is a job. While the disk thread writes it, a turn cannot answer its own requests."""
+    return any(each.is_requested or each.is_running or not each.is_clean() for each in node.keepers.checkpointers())
+
+
 @pytest.fixture
 def make_server(tmp_path: Path) -> Iterator[MakeServer]:
     servers: list[Server] = []
@@ -51,7 +56,7 @@ def make_server(tmp_path: Path) -> Iterator[MakeServer]:
         if server.node.disk_fd is not None:
             server.reactor.epoll.register(server.node.disk_fd, select.EPOLLIN)
         servers.append(server)
-        while not all(group.is_serving() for group in node.shards.groups.values()):
+        while not all(group.is_serving() for group in node.shards.groups.values()) or is_saving(node):
             server.begin_turn()
             node.tick()
             server.end_turn()  # as the timer does: there may be no event
