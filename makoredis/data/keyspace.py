@@ -240,7 +240,7 @@ class Database:
         return content
 
     def edit(self, key: bytes) -> Value | None:
-        """The same for an effect that is about to change the value in place."""
+        """Returns a key's value for an effect that is about to change it in place."""
         value = self.get(key)
         if value is not None:
             self.will_change(value)

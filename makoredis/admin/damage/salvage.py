@@ -249,7 +249,7 @@ def _last_ts(engine: Engine, shard: ShardId) -> int:
 
 
 def _remove_lost(copy: SoundCopy, shard: ShardId, known: ShardSet, losses: _Losses) -> None:
-    """Takes the lost keys out of a shard's rows and log, and reports those that the log does not write anew.
+    """Takes the lost keys out of a shard's rows and log, and reports those that the log does not rewrite.
 
     Raises: Damaged.
     """

@@ -9,7 +9,7 @@ from makoredis.data.tally import DEADLINE_BYTES, USE_BYTES, keys_bytes
 from makoredis.data.values import List, Stream, Value
 
 _FRAMING_BYTES = 32
-"""Of a key in the log."""
+"""The framing of a key in the log takes about this much."""
 
 
 class Sizes:

@@ -91,7 +91,7 @@ FIELDS = {
 LATENCY_BITS = range(3, 26, 2)
 """Which of the counts by powers of two are limits of the histogram: from 8 µs to 9 s."""
 TIME_BITS = range(6, 25)
-"""The same for syncs, turns and round trips: every one from 66 µs to 17 s."""
+"""The histograms of syncs, turns and round trips have every limit from 66 µs to 17 s."""
 
 
 class NodeMetrics:

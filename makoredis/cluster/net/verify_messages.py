@@ -44,7 +44,7 @@ class DigestResponse(Wire, tag=171):
     comparison: int
     number: int
     digests: list[int] | None = None
-    """None: the replica cannot tell for these timestamps, and has to be asked again."""
+    """None: the replica cannot tell for these timestamps, so the leader retries."""
     stored: list[int] | None = None
     names: list[Name] | None = None
     cursor: Cursor | None = None
@@ -54,7 +54,7 @@ class DigestResponse(Wire, tag=171):
 
 
 class Differences(Wire, tag=172):
-    """A leader tells the replicas which keys of a shard differ. Whoever leads next compares these again."""
+    """A leader tells the replicas which keys of a shard differ. The next leader compares these again."""
 
     shard: int
     names: list[Name]

@@ -1,7 +1,7 @@
 """The figures of INFO that take longer with more clients or data.
 
 Some client libraries send INFO on every new connection, and monitoring asks all the time. So a job measures these
-figures, and INFO, the metrics and the console have its last results. `INFO memory` and `INFO mako` measure anew.
+figures, and INFO, the metrics and the console have its last results. `INFO memory` and `INFO mako` measure at once.
 """
 
 from collections import deque
@@ -102,7 +102,7 @@ class Census:
         node.jobs.start("census", self._steps())
 
     def forget(self, section: str) -> None:
-        """Has a section of INFO that is requested by its name measured anew."""
+        """Has a section of INFO that is requested by its name measured at once."""
         for reading in self._by_section.get(section, ()):
             reading.forget()
         self._is_exact |= section == "memory"

@@ -72,7 +72,7 @@ class ColdValues:
         self._began = (0, 0, 0)
         """The checkpoints, the reads and the spared values when it began."""
         self._swept: tuple[int, int, int] | None = None
-        """The same for a sweep that found little. Until one of them changes, the next sweep would too."""
+        """The counts at a sweep that found little. Until one of them changes, the next sweep would too."""
         self._vain_sweeps = 0
         """Those that have found little since memory was last freed, or a checkpoint written."""
         self._moved_at = 0.0

@@ -102,7 +102,7 @@ class Eviction:
         self._samples = 5
         self._seconds_max = 0.0
         self._of_shards: dict[ShardId, Victims] = {}
-        """Of the shards that are led here."""
+        """The victims of each shard that is led here."""
         self._version_run = self._version_ranked = 0
         """The data's version before the previous turn, and when the shards were last ranked."""
         self._goes_on = False

@@ -1,4 +1,4 @@
-"""Whoever may read the log, such as an archiver, gets no password from it."""
+"""A reader of the log, such as an archiver, gets no password from it."""
 
 import pytest
 
