@@ -29,6 +29,8 @@ RATIO_MIN = 0.25
 """Jobs without debt get this much time for each second that is left to clients."""
 DEBT_MAX = 5.0
 """At this debt jobs take nine tenths of the time, and clients always keep the rest."""
+PAUSE_SECONDS_MAX = 5.0
+"""A longer pause means that the clock has jumped, as it does when an application's test unfreezes it."""
 
 
 class Wait(Enum):
@@ -112,7 +114,8 @@ class Jobs:
 
     def pause_seconds(self) -> float:
         """Returns how much longer clients have the node to themselves, if they have sent anything."""
-        return max(0.0, self._paused_until - time.monotonic())
+        seconds = self._paused_until - time.monotonic()
+        return seconds if 0 < seconds < PAUSE_SECONDS_MAX else 0.0
 
     def run_slice(self, *, has_input: bool = False, turn_seconds: float = 0.0) -> None:
         """Runs ready jobs until the slice is over or all of them wait.
