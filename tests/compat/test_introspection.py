@@ -327,8 +327,9 @@ def test_deleting_many_expired_fields_of_one_key_is_a_sample_of_latency(client: 
         fields = [word for number in range(20_000) for word in (number, number)]
 
         def is_noted() -> bool:
-            if not client.dbsize():  # a read of the hash would delete the fields itself
-                client.execute_command("HSETEX", "hash", "PX", 1, "FIELDS", len(fields) // 2, *fields)
+            if not client.dbsize():  # a read of a hash would delete the fields itself
+                for key in "abc":  # with three shards, this node leads one of them
+                    client.execute_command("HSETEX", key, "PX", 1, "FIELDS", len(fields) // 2, *fields)
             return b"expire-cycle" in [event[0] for event in client.execute_command("LATENCY", "LATEST")]
 
         wait_until(is_noted)
