@@ -127,22 +127,23 @@ def test_a_big_key(cluster):
 
 
 def test_a_hot_key_across_shards(cluster):
+    """Both shards have one. A single hot key is never locked, because its home runs the requests."""
     node = cluster[1]
-    request = b"WATCH {a}unchanged\r\nMULTI\r\nINCR {a}hot\r\nINCR {b}%d\r\nEXEC\r\n"
+    request = b"WATCH {a}unchanged\r\nMULTI\r\nINCR {a}hot\r\nINCR {b}hot\r\nEXEC\r\n"
     with ExitStack() as stack:
         sockets = [stack.enter_context(socket.create_connection((node.host, node.port), 60)) for _ in range(200)]
         files = [stack.enter_context(each.makefile("rb")) for each in sockets]
 
         def transact():
-            for number, each in enumerate(sockets):
-                each.sendall(request % number)
+            for each in sockets:
+                each.sendall(request)
             for file in files:
                 lines = [file.readline() for _ in range(5)]
                 if lines[-1] == b"*2\r\n":
                     file.readline(), file.readline()
 
         finding, _ = diagnose(node, transact, "a hot key across shards")
-    assert "key '{a}hot'" in finding
+    assert re.search(r"key '\{[ab]\}hot'", finding)
 
 
 def test_a_slow_peer(cluster):
