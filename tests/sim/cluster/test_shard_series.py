@@ -29,6 +29,11 @@ def is_nothing_kept(world: SpreadWorld, node: int) -> bool:
     return not world.node(node).server.requests.in_flight()
 
 
+def unlock(world):
+    """Releases the test's lock in shard 3. It happens within a turn, as every real release does."""
+    world.node(3).deliver(lambda: (world.node(3).group(3).announce(), world.participant(3).unlock("somebody")))
+
+
 @HERE_AND_ELSEWHERE
 @pytest.mark.parametrize("locked", [0, 2])
 def test_only_who_wants_a_locked_key_goes_alone(world: SpreadWorld, node: int, locked: int) -> None:
@@ -39,7 +44,7 @@ def test_only_who_wants_a_locked_key_goes_alone(world: SpreadWorld, node: int, l
     world.run(50)
     assert last_replies(clients) == [None if number == locked else 1 for number in range(5)]
     assert executed() == 1
-    leader.unlock("somebody")
+    unlock(world)
     world.run(50)
     assert last_replies(clients) == [1] * 5 and is_nothing_kept(world, node)
     assert "cmdstat_incr:calls=5," in world.ask(node, "INFO commandstats")
@@ -54,7 +59,7 @@ def test_each_key_of_a_command_counts(world: SpreadWorld, node: int) -> None:
     clients = [world.send(node, f"MSET {{a}}{number} {{a}}locked {key} 2") for number, key in enumerate(seconds)]
     world.run(50)
     assert last_replies(clients) == ["OK", None, "OK", "OK", "OK"] and executed() == 2
-    leader.unlock("somebody")
+    unlock(world)
     assert world.ask(2, ["MGET", *seconds]) == ["2"] * 5
 
 
@@ -154,7 +159,7 @@ def test_all_keys_of_a_command_count(world: SpreadWorld, node: int) -> None:
     clients = [world.send(node, request) for request in ("MSET {a}0 x {a}1 x", "MSET {a}2 x {a}3 x", "DEL {a}4 {a}2")]
     world.run(50)
     assert last_replies(clients) == [None, "OK", 1]
-    leader.unlock("somebody")
+    unlock(world)
     world.run(50)
     assert last_replies(clients) == ["OK", "OK", 1]
 
