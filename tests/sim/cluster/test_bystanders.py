@@ -73,11 +73,28 @@ def test_a_run_behind_a_place_of_a_late_shard_is_noticed(monkeypatch):
         follow_a_place_of_a_late_shard()
 
 
+def share_a_group_with_a_newly_exposed_key():
+    """Shard 3 hangs while its transaction is pending on a key, of which node 2 knows nothing yet."""
+    world = SpreadWorld()
+    world.slow.update({(one, other): 5 * MS for one in world.members for other in world.members})
+    world.send(1, "MULTI", "INCR {b}shared", "INCR a", "EXEC")
+    world.until(lambda: world.participant(1).pending.has_bound)
+    world.node(3).pause()
+    neighbour, bystander = world.send(2, "MSET {b}shared 1 c 1"), world.send(2, "MSET b 1 {c}own 1")
+    world.until(lambda: replies(bystander))
+    assert bystander.waited_ms() < 100, "a bystander has waited"
+    assert not replies(neighbour)
+
+
+def test_a_group_is_given_up_for_a_newly_exposed_key():
+    share_a_group_with_a_newly_exposed_key()
+
+
 def test_a_group_that_is_kept_with_an_exposed_key_is_noticed(monkeypatch):
     """keep-exposed-group"""
     monkeypatch.setattr(Contention, "is_exposed", lambda contention, group: True)
     with pytest.raises(AssertionError, match="a bystander has waited"):
-        bystanders.World(134807445).run()
+        share_a_group_with_a_newly_exposed_key()
 
 
 def test_a_shared_exposed_key_is_noticed(monkeypatch):

@@ -6,9 +6,8 @@ import pytest
 
 from makoredis.cluster.watermark.freshness import INTEREST_SECONDS, READERS_SECONDS, Freshness
 from makoredis.txn.watermark.tracker import Knowledge
-from tests.sim.cluster import listening
 from tests.sim.cluster.spread import SpreadWorld
-from tests.sim.cluster.world import MS, World, replies
+from tests.sim.cluster.world import MS, ShardsWorld, World, replies
 
 DELAY_US_MAX = 4 * MS
 """Messages take 0.1 ms here, and a sync 1 ms at most. The shortest timer on these paths had 5 ms."""
@@ -82,6 +81,27 @@ def test_a_broken_rule_delays_readers(monkeypatch, broken):
     assert longest_delay_of_reads(quick(SpreadWorld()), 20) > DELAY_US_MAX
 
 
+def read_a_write_that_a_hung_shard_may_lose():
+    """Each node holds one shard. Node 1 has a reader, and commits its part of a write before node 2 does."""
+    world = ShardsWorld(replication_factor=1)
+    shard_of = world.node(1).node.shards.slots.shard_of
+    here, lost = (next(key for key in "abc" if world.leader(shard_of(key.encode())).id == node) for node in (1, 2))
+    world.ask(1, "READONLY", f"GET {here}")
+    world.slow[1, 2] = 10 * MS
+    world.send(1, f"MSET {here} 1 {lost} 1")
+    keys = world.node(1).group(shard_of(here.encode())).participant.space.databases[0]
+    world.until(lambda: keys.get(here.encode()))
+    world.node(2).pause()
+    world.run(100)
+    reader = world.send(1, "READONLY", f"GET {here}")
+    world.run(100)
+    assert "1" not in replies(reader), "a snapshot shows a write that is not final"
+
+
+def test_a_snapshot_waits_for_the_shards_that_it_has_asked():
+    read_a_write_that_a_hung_shard_may_lose()
+
+
 def test_a_snapshot_that_does_not_wait_for_the_shards_that_it_has_asked_is_noticed(monkeypatch):
     """The mutation show-at-once."""
 
@@ -92,9 +112,8 @@ def test_a_snapshot_that_does_not_wait_for_the_shards_that_it_has_asked_is_notic
         return has_asked
 
     monkeypatch.setattr(Freshness, "keep_up", show_at_once)
-    with pytest.raises(AssertionError):
-        for seed in (*range(9, 12), *range(9)):  # the first one saves time
-            listening.World(seed, 3, size=3).run()
+    with pytest.raises(AssertionError, match="not final"):
+        read_a_write_that_a_hung_shard_may_lose()
 
 
 def entry_count(world):
