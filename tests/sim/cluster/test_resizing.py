@@ -247,7 +247,7 @@ def test_a_write_whose_answer_was_lost_with_its_shard_is_not_repeated() -> None:
 def test_a_node_that_dies_while_it_deletes_rows_finishes_after_its_restart() -> None:
     world = ResizingWorld(1)
     asked, late = nodes(world)
-    late.node.resizer._replicas.tick = lambda: None
+    late.node.resizer._replicas._job.cancel()
     change(world, asked, b"REMOVESHARD", b"2")
     world.go_on(500)
     assert {key[:1] for key in late.rows.by_key if key[1:5] == b"\0\0\0\2"} & {b"l", b"m"} == {b"l"}

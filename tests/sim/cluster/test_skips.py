@@ -159,5 +159,6 @@ def test_a_restart_loads_what_memory_has(monkeypatch, story):
 @pytest.mark.parametrize("mutation", MUTATIONS)
 def test_mutation_is_noticed(monkeypatch, mutation):
     mutation(monkeypatch)
-    with pytest.raises(AssertionError, match=r"would load other data|^$"):  # an effect asserts that its key exists
+    # An effect also asserts the type of its key's value. That has a text only where pytest rewrites the sources.
+    with pytest.raises(AssertionError, match=r"would load other data|isinstance\(None, List\)|^$"):
         MUTATIONS[mutation](Story(monkeypatch))
