@@ -19,6 +19,7 @@ from makoredis.txn.coordinator.attempt import Verdict
 from makoredis.txn.shard.history import History
 from makoredis.txn.shard.locks import LockTable
 from tests.sim.cluster.crowd import Tagged, Throng, World
+from tests.sim.cluster.system import System
 
 SEEDS_MAX = 60
 KINDS = (World, Throng, Tagged)
@@ -151,4 +152,6 @@ def test_a_broken_rule_is_noticed(name: str, monkeypatch: pytest.MonkeyPatch) ->
     with pytest.raises(AssertionError) as found:
         for seed in (*range(first, SEEDS_MAX), *range(first)):
             with_several_shards(kind, seed).run()
+    for process in System.processes:
+        process.error = found.value  # a broken rule may also have broken the count of memory, so there is no recount
     print(f"{name}, seed {seed}: {str(found.value)[:100]}")

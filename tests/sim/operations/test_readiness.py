@@ -72,7 +72,7 @@ def test_healing_takes_no_node_out_of_service():
     assert not any(obstacle(*probe) for probe in probes.items())
     world.kill(world.node(4))
     world.run(1500)
-    while 4 in world.replica_counts():
+    while not world.is_led() or 4 in world.replica_counts():  # a transfer leaves a moment without a leader
         world.run(5)
         assert not any(obstacle(*probe) for probe in probes.items())
 
