@@ -219,6 +219,27 @@ def test_a_script_runs_once_whoever_fails(victim, window, fault):
     assert world.ask(victim, "MGET b c") == ["1", "1"] and world.is_clean()
 
 
+def lose_the_result():
+    world = HotWorld()
+    client = world.send(THIRD, script("b", "c"))
+    world.run_to("at the run")
+    world.cut((HOME, THIRD), is_noticed=True)
+    world.run(100)
+    world.heal()
+    assert world.answer(client) == 1 and world.ask(THIRD, "MGET b c") == ["1", "1"], "the script ran twice"
+
+
+def test_a_script_whose_result_is_lost_runs_once():
+    lose_the_result()
+
+
+def test_a_home_that_forgets_its_answers_is_noticed(monkeypatch):
+    """home-forgets-answers"""
+    monkeypatch.setattr(Home, "commit", commit_without_answers)
+    with pytest.raises(AssertionError, match="the script ran twice"):
+        lose_the_result()
+
+
 @reaches("loan: a lender has asked before the run")
 def test_a_lender_that_was_told_no_is_not_overruled():
     world = HotWorld()
@@ -385,7 +406,6 @@ def keep_a_void_run(scratch):
 MUTATIONS = {
     "home-ignores-lenders": (Home, "_vector", forget_the_lenders_vectors),
     "home-before-votes": (Home, "begin", run_before_the_votes),
-    "home-forgets-answers": (Home, "commit", commit_without_answers),
     "lend-unlocked": (Lending, "lend", lend_without_a_lock),
     "lend-past-places": (Lending, "meets_places", lambda *arguments: False),
     "keep-void-run": (Scratch, "discard_last", keep_a_void_run),
@@ -393,7 +413,6 @@ MUTATIONS = {
 }
 FIRST_SEEDS = {
     "home-ignores-lenders": 16,
-    "home-forgets-answers": 19,
     "lend-past-places": 4,
     "keep-void-run": 3,
 }
