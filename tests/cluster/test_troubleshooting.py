@@ -9,6 +9,7 @@ import sys
 import threading
 import time
 from contextlib import ExitStack, contextmanager
+from functools import partial
 from pathlib import Path
 
 import pytest
@@ -86,6 +87,12 @@ def slow_count(node, name, /, **labels):
     return metric(node, f"{name}_count", **labels) - metric(node, f"{name}_bucket", le="0.268435", **labels)
 
 
+def confirm(node, work, name, /, **labels):
+    """Waits for slow samples in a histogram. LATENCY has a lower threshold, so it may have counted others."""
+    with repeated(work):
+        wait_for(lambda: slow_count(node, name, **labels) >= SPIKES_MIN, f"{name} has slow samples", 30)
+
+
 def with_http(cluster):
     cluster[1].settings["http_port"] = free_ports(1)[0]
     cluster.write_config()
@@ -111,8 +118,8 @@ def test_a_slow_disk(tmp_path):
         client = node.client()
         wait_for(lambda: client.set("key", 0), "the node takes writes")
         flag.touch()
-        _, name = diagnose(node, lambda: client.incr("key"), "a slow disk")
-        assert slow_count(node, name) >= SPIKES_MIN
+        work = partial(client.incr, "key")
+        confirm(node, work, diagnose(node, work, "a slow disk")[1])
 
 
 def test_a_big_key(cluster):
@@ -148,14 +155,14 @@ def test_a_hot_key_across_shards(cluster):
 
 def test_a_slow_peer(cluster):
     node = cluster[1]
-    client = node.client()
+    work = partial(node.client().mset, {"a": 1, "b": 1})
     cluster.slow_down(cluster[3], 0.3)
     try:
-        finding, name = diagnose(node, lambda: client.mset({"a": 1, "b": 1}), "a slow peer")
+        finding, name = diagnose(node, work, "a slow peer")
+        confirm(node, work, name, node="3")
     finally:
         cluster.heal()
     assert finding.startswith("peer-3: ")
-    assert slow_count(node, name, node="3") >= SPIKES_MIN
 
 
 @pytest.mark.skipif(not os.path.exists("/proc/self/schedstat"), reason="the kernel does not count waits for a CPU")
