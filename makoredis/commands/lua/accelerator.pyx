@@ -54,7 +54,7 @@ ctypedef void *State
 ctypedef int (*Function)(State) noexcept nogil
 
 cdef enum:  # From lua.h.
-    NUMBER = 3, STRING = 4, TABLE = 5, FUNCTION = 6
+    NUMBER = 3, STRING = 4, TABLE = 5
     ALL_RESULTS = -1
     GC_COUNT = 3
     FALLBACK = -10003, HELPER = -10004, OWNER = -10005, PUSH_REPLY = -10006  # the upvalues that `make_closure` sets
@@ -151,11 +151,9 @@ cdef const char *text_at(State L, int index, char *digits, size_t *size) noexcep
 # -- the standard library; the helper is Lua's own function
 
 cdef int match(State L) noexcept nogil:
-    """Guards `find`, `match`, `gmatch` and `gsub`. A call that runs no Lua code can be repeated if it fails."""
-    cdef int index, count = lua.gettop(L), third = lua.type(L, 3)
+    """Guards `find`, `match` and `gmatch`. They run no Lua code, so a call can be repeated if it fails."""
+    cdef int index, count = lua.gettop(L)
     if count > 4 or lua.type(L, 1) != STRING or lua.type(L, 2) != STRING or lua.objlen(L, 2) > PATTERN_BYTES_MAX:
-        return fall_back(L)
-    if third == FUNCTION or (third == TABLE and not is_plain_table(L, 3)):
         return fall_back(L)
     lua.pushvalue(L, HELPER)
     for index in range(1, count + 1):

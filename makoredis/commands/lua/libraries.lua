@@ -73,7 +73,8 @@ function string.gsub(...)
   return gsub(...)
 end
 
-for name, original in pairs { find = find, match = match, gmatch = gmatch, gsub = gsub } do
+-- `gsub` keeps its Lua guard: a C guard would halve the depth to which its callbacks can nest.
+for name, original in pairs { find = find, match = match, gmatch = gmatch } do
   string[name] = accelerated("match", string[name], original)
 end
 string.gfind = string.gmatch

@@ -59,6 +59,16 @@ def test_the_scripts_that_are_compared_with_redis_have_the_same_replies():
         assert accelerated.run(*request) == plain.run(*request), source
 
 
+@pytest.mark.parametrize("callback", ["nest", "setmetatable({}, {__index = nest})"])
+def test_callbacks_of_gsub_nest_as_deeply(callback):
+    source = f"""
+    local depth = 0
+    local function nest() depth = depth + 1 string.gsub('a', 'a', {callback}) end
+    pcall(nest) return depth
+    """.encode()
+    assert Side(built_accelerator()).run(source, (), 0) == Side(None).run(source, (), 0)
+
+
 def test_ordinary_cases_do_not_fall_back(monkeypatch):
     for name in ("call", "call_kept", "keep"):
         monkeypatch.setattr(interpreter._Bridge, name, None)
