@@ -85,9 +85,10 @@ class KeyDeadlines:
         self._size -= 1
         return old
 
-    def shrink(self) -> None:
-        """Frees the memory of removed entries."""
+    def shrink(self) -> Iterator[None]:
+        """Frees the memory of removed entries, a table in each step."""
         if self._parts is not None and self._size < DIVIDED_FROM // 2:
             self._whole, self._parts = dict(self.items()), None
         for table in self.tables():
             shrink(table)
+            yield

@@ -488,18 +488,32 @@ class Database:
                 touched.discard(key)
             touched.counts.shrink()
 
-    def shrink(self, now_ms: int) -> None:
-        """Frees what the tables still hold for deleted keys."""
+    def shrink(self, now_ms: int) -> Iterator[None]:
+        """Frees what the tables still hold for deleted keys, in steps between which the database may change."""
         self.forget_oldest_uses(now_ms)
-        self.expires.shrink()
+        yield
+        yield from self.expires.shrink()
         if self._heap_length() > 2 * len(self.expires) + _HEAP_SLACK:
-            self._rebuild_deadlines()
-        for name in [name for name in self.hash_deadlines.by_name if self.stored(name) is None]:
-            self.hash_deadlines.put(name, 0)
-        if self._size:
-            for slot in self.slots:
-                if slot and isinstance(slot, dict):
-                    shrink(slot)
+            yield from self._compact_deadlines()
+        for name in list(self.hash_deadlines.by_name):
+            if self.stored(name) is None:
+                self.hash_deadlines.put(name, 0)
+            yield
+        number = 0
+        while (number := self.first_slot_used(number)) < SLOT_COUNT:
+            slot = self.slots[number]
+            if isinstance(slot, dict):
+                shrink(slot)
+            number += 1
+            yield
+
+    def _compact_deadlines(self) -> Iterator[None]:
+        """Drops the heap's outdated entries."""
+        if not self._old_deadlines:
+            self._old_deadlines, self._deadlines = self._deadlines, []
+        while self._old_deadlines:
+            self._move_deadlines()
+            yield
 
     def count_uses(self, rng: Random | None) -> None:
         """Begins to count uses, with this source of chance; None: ends it."""

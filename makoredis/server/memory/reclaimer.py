@@ -20,6 +20,7 @@ from collections.abc import Callable, Iterator
 from threading import Thread
 
 from makoredis.cluster.group.log_owner import Written, nothing
+from makoredis.cluster.jobs import Steps
 from makoredis.cluster.node import Node
 from makoredis.cluster.state.budget import budget_for
 from makoredis.server.memory.eviction import Eviction
@@ -259,9 +260,9 @@ class Reclaimer:
         keepers.release_history(self._data_bytes)
         if self.eviction.limit:
             self.collect_garbage()
-        for space in node.spaces():
-            for database in space.by_id:
-                database.shrink(self.clock.now_ms)
+        shrunk: list[bool] = []
+        node.jobs.start("freeing", self._shrink(shrunk))
+        while not shrunk:
             yield
         while self._is_short() and not self._make_room(0):
             yield
@@ -276,6 +277,12 @@ class Reclaimer:
         self._memory = _Excess(self._resident_bytes() - data_bytes)
         if compacts and node.store.engine is engine:  # else it has met a full disk, and is still due
             self._disk = _Excess(node.store.disk_bytes()[0] - data_bytes - self._cold_bytes)
+
+    def _shrink(self, shrunk: list[bool]) -> Steps:
+        for space in self.node.spaces():
+            for database in space.by_id:
+                yield from database.shrink(self.clock.now_ms)
+        shrunk.append(True)
 
     def _compact(self) -> Iterator[None]:
         node = self.node

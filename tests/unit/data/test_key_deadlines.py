@@ -16,7 +16,7 @@ def test_it_equals_a_dict_while_it_grows_and_shrinks():
     assert dict(table.items()) == model and len(table) == len(model)
     for key in list(model)[100:]:
         assert table.pop(key) == model.pop(key) and key not in table and table.pop(key) == 0
-    table.shrink()
+    list(table.shrink())
     assert table.tables() == [model] and all(table.get(key) == model[key] for key in table)
 
 

@@ -64,6 +64,22 @@ def test_a_database_frees_the_deadlines_of_deleted_keys() -> None:
         database.set_deadline(name, 1000 + int(name))
     for name in set(NAMES) - set(KEPT):
         database.remove(name)
-    database.shrink(1)
+    list(database.shrink(1))
     assert sum(map(sys.getsizeof, database.expires.tables())) < 2000 and len(database._deadlines) == len(KEPT)
     assert database.take_due(1 << 40, 100) == KEPT
+
+
+def test_a_database_may_change_between_the_steps_of_shrinking() -> None:
+    database = Database(0)
+    for name in NAMES:
+        database.put(name, b"")
+        database.set_deadline(name, 1000 + int(name))
+    for name in set(NAMES) - set(KEPT):
+        database.remove(name)
+    added = []
+    for number, _ in enumerate(database.shrink(1)):
+        if number < 500:
+            added.append(b"new%03d" % number)
+            database.put(added[-1], b"")
+            database.set_deadline(added[-1], 1 << 30)
+    assert len(added) > 20 and database.take_due(1 << 40, 1000) == KEPT + added
