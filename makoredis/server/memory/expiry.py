@@ -14,8 +14,8 @@ from makoredis.txn.messages import Part
 
 KEYS_PER_STEP = 32
 """One transaction deletes this many keys of a database."""
-LATE_MS = 5000
-"""The job has a debt of 1 when the oldest deadline has passed this long ago."""
+GROWTH_KEYS = 50_000
+"""The job has a debt of 1 when it is behind, and this many more keys have got a deadline than it has deleted."""
 
 
 class ActiveExpiry:
@@ -28,8 +28,18 @@ class ActiveExpiry:
         self.conditions = conditions
         self.is_on = True
         """DEBUG SET-ACTIVE-EXPIRE."""
-        self._late_ms = 0
-        node.jobs.start("expiry", repeat(self.run), lambda: self._late_ms / LATE_MS)
+        self._fewest_deadlines: int | None = None
+        """The lowest number of keys with a deadline since the job fell behind; None if it is not behind."""
+        node.jobs.start("expiry", repeat(self.run), self.debt)
+
+    def debt(self) -> float:
+        """Many keys with one deadline are no reason to hurry, but writers that outrun the job are."""
+        fewest = self._fewest_deadlines
+        return 0.0 if fewest is None else (self._deadline_count() - fewest) / GROWTH_KEYS
+
+    def _deadline_count(self) -> int:
+        databases = [database for space in self.node.spaces() for database in space.by_id if database.size]
+        return sum([len(each.expires) + len(each.hash_deadlines.by_name) for each in databases])
 
     def next_due_ms(self) -> int | None:
         """When there may be something to be deleted next by this node; None: nothing is scheduled."""
@@ -42,11 +52,14 @@ class ActiveExpiry:
 
     def run(self) -> bool:
         """Deletes some keys that are due. Returns whether there are more."""
-        self._late_ms = 0
+        fewest, self._fewest_deadlines = self._fewest_deadlines, None
         if not self.is_on or not self.conditions.may_delete():
             return False
         started = perf_counter()
         has_more = self._expire_keys()
+        if has_more:
+            count = self._deadline_count()
+            self._fewest_deadlines = count if fewest is None else min(fewest, count)
         self.stats.expiry_seconds += perf_counter() - started
         return has_more
 
@@ -71,6 +84,5 @@ class ActiveExpiry:
                 if names:
                     part = Part(wire_encode(Expire(names)), locks_on(names, is_exclusive=True))
                     self.node.shards.submit_own(shard, part)
-                if len(names) >= KEYS_PER_STEP:
-                    has_more, self._late_ms = True, max(self._late_ms, self.clock.now_ms - due_at)
+                has_more |= len(names) >= KEYS_PER_STEP
         return has_more

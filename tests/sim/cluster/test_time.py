@@ -3,6 +3,7 @@
 import pytest
 
 from makoredis.base.clock import HybridClock
+from makoredis.server.memory.expiry import GROWTH_KEYS
 from tests.sim.cluster import deadlines
 from tests.sim.cluster.node import EPOCH_US
 from tests.sim.cluster.spread import SpreadWorld
@@ -85,6 +86,23 @@ def test_an_archived_timestamp_is_not_from_before_its_request_was_read(node):
     client = world.send(node, "MULTI", "INCR a", "INCR c", "EXEC")
     world.until(lambda: leader.group(2).participant.clock.last > sent_us)
     assert leader.group(2).participant.clock.last >= began_us[-1], client
+
+
+def test_expiry_hurries_only_while_writers_outrun_it():
+    world = World(size=1)
+    expiry = world.node(1).server.expiry
+    expiry.is_on = False
+    world.ask(1, *[f"SET a{number} 1 PX 10" for number in range(500)])
+    world.run(6000)
+    expiry.is_on = True
+    assert expiry.run() and expiry.debt() == 0, "however late it is"
+    database = world.node(1).node.spaces()[0].by_id[0]
+    for key in [b"b%d" % number for number in range(100)]:
+        database.put(key, b"")
+        database.set_deadline(key, 1)
+    assert expiry.debt() == 100 / GROWTH_KEYS
+    world.run(1000)
+    assert expiry.debt() == 0 and world.ask(1, "DBSIZE") == 0
 
 
 def test_a_leadership_transfer_lets_no_key_expire_early():
