@@ -687,7 +687,7 @@ class Shards:
                 self.reply(reply.ticket, reply)
         if output.watermark is not None:
             self.announcer.note(output.watermark)
-            self.leaders.note(replica.shard, self.turn_began)
+            self.leaders.note(replica.shard, 0.0)  # the tick says whether that is still the latest one
         return bool(output.to_nodes or output.to_shards)
 
     def reply(self, ticket: Ticket, reply: Reply | Turned) -> None:

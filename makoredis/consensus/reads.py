@@ -33,11 +33,20 @@ def is_lease_valid(state: RaftState) -> bool:
         return False
     if state.is_only_voter or state.now < state.lease_until:
         return True
+    state.lease_until = _acknowledged_tick(state) + lease_ticks(state.config.election_ticks)
+    return state.now < state.lease_until
+
+
+def has_recent_quorum(state: RaftState) -> bool:
+    """Whether a quorum has answered a round that began within an election timeout. No pause is forgiven."""
+    return state.now - _acknowledged_tick(state) <= state.config.election_ticks
+
+
+def _acknowledged_tick(state: RaftState) -> int:
+    """When the last heartbeat round began that a quorum has answered."""
     ticks = {node: progress.acknowledged_tick for node, progress in state.peers.items()}
     ticks[state.node] = state.now
-    acknowledged = quorum_value(state.configuration, ticks, LONG_AGO)
-    state.lease_until = acknowledged + lease_ticks(state.config.election_ticks)
-    return state.now < state.lease_until
+    return quorum_value(state.configuration, ticks, LONG_AGO)
 
 
 def begin(state: RaftState, context: int) -> None:

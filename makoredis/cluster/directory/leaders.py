@@ -71,7 +71,7 @@ class Leaders:
             self.quiesced.add(replica.shard)
         elif replica.is_leader:
             # Nobody announces to itself, and an idle shard has nothing new to say.
-            self.note(replica.shard, self._now)
+            self.note(replica.shard, self._now if replica.is_confirmed() else 0.0)
 
     # -- what is heard
 

@@ -24,6 +24,7 @@ from makoredis.cluster.state.page_store import PageStore
 from makoredis.consensus.core import Outgoing, RoleChange
 from makoredis.consensus.messages import Message
 from makoredis.consensus.raft import Raft
+from makoredis.consensus.reads import has_recent_quorum
 from makoredis.consensus.ready import Ready
 from makoredis.consensus.types import Configuration, Entry, EntryKind, Role, SnapshotMetadata, decode_configuration
 from makoredis.data.keyspace import Keyspace
@@ -248,6 +249,10 @@ class ShardReplica(LogOwner):
     def is_unchosen(self) -> bool:
         """Whether an entry of this leader is still to be chosen."""
         return self.participant is not None and self.participant.proposals.has_entries()
+
+    def is_confirmed(self) -> bool:
+        """Whether its watermark is the shard's latest. That of a new leader is not yet, nor of one that has hung."""
+        return self.is_settled() and has_recent_quorum(self.core.state)
 
     def has_lease(self) -> bool:
         """Whether nobody else can lead."""

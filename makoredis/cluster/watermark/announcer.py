@@ -144,8 +144,16 @@ class Announcer:
         quiesced = [each for each in self._watermarks if self._replicas[ShardId(each)].core.quiesced() is not None]
         if len(quiesced) == len(self._watermarks):
             period = PERIOD_SECONDS_MAX
-        if self._watermarks and now - self._announced_at >= period:
+        if now - self._announced_at < period:
+            return
+        # Its receivers take an announcement for the present state, so a leader that may be deposed makes none.
+        current = [
+            watermark
+            for shard, watermark in self._watermarks.items()
+            if shard in quiesced or self._replicas[ShardId(shard)].is_confirmed()
+        ]
+        if current:
             self._announced_at = now
-            message = Announced(list(self._watermarks.values()), self.knowledge.heard_version, quiesced)
+            message = Announced(current, self.knowledge.heard_version, quiesced)
             for peer in peers:
                 self._send(peer, message)

@@ -50,13 +50,18 @@ class Freshness:
         self._floors: dict[NodeId, int] = {}
         """The read floor that each peer has confirmed."""
         self._recency = Recency()
+        self._completeness = Recency()
         self._wanted_ts = 0
         self._followed_at = 0.0
         """When idle shards were last asked to follow."""
 
     def at(self) -> float:
-        """The snapshot has everything that was final then."""
+        """The snapshot has everything that all shards' watermarks covered then."""
         return self._recency.at(self.shards.snapshot.ts)
+
+    def complete_at(self) -> float:
+        """The snapshot has everything that was final then. That is earlier than `at` while a watermark lags."""
+        return self._completeness.at(self.shards.snapshot.ts)
 
     def lag_us(self, now: float) -> int:
         """The age of the oldest commit that is here and not shown; of the snapshot, if a shard's leader is silent."""
@@ -123,7 +128,9 @@ class Freshness:
         is_watched = now - self.read_at < WATCHED_SECONDS or knowledge.global_ts < self._wanted_ts
         if self._followed_at <= earliest and is_watched:
             self._have_followed(now, knowledge.highest_ts)
-        self._recency.hear(knowledge.global_ts, shards.leaders.all_known_at(), snapshot.ts)
+        known_at = shards.leaders.all_known_at()
+        self._recency.hear(knowledge.global_ts, known_at, snapshot.ts)
+        self._completeness.hear(max(knowledge.global_ts, knowledge.highest_ts), known_at, snapshot.ts)
 
     def hurry(self, now: float) -> None:
         """A transaction had much to make up for."""

@@ -42,8 +42,10 @@ class SnapshotReads:
         """Whether a session's read may be answered from the snapshot, as far as its keys can be read here."""
         if not session.reads_here:
             return False
-        self.shards.freshness.note_reader(self.node.now())
-        return self.shards.snapshot.may_read(session.seen_ts) and not self.is_stale()
+        freshness, now = self.shards.freshness, self.node.now()
+        freshness.note_reader(now)
+        is_recent = now - freshness.complete_at() <= self.node.settings.max_staleness_seconds
+        return is_recent and self.shards.snapshot.may_read(session.seen_ts)
 
     def read(self, shard: int, request: Request) -> None:
         """Runs plain reads of one shard's keys."""
@@ -82,7 +84,7 @@ class SnapshotReads:
         return table.owns(operation.owner, operation.first, operation.last)
 
     def is_stale(self) -> bool:
-        """Whether what is here may be older than `max_staleness_ms`."""
+        """Whether this node lags behind the leaders, or has not heard one, for longer than `max_staleness_ms`."""
         node = self.node
         return node.now() - self.shards.freshness.at() > node.settings.max_staleness_seconds
 

@@ -5,7 +5,8 @@ import pytest
 from makoredis.cluster.watermark.freshness import Freshness
 from makoredis.server.execute.snapshot_reads import SnapshotReads
 from tests.sim.cluster import faults, foretold
-from tests.sim.cluster.world import MS, ShardsWorld, ask
+from tests.sim.cluster.spread import SpreadWorld
+from tests.sim.cluster.world import MS, ShardsWorld, World, ask, replies
 
 
 def test_a_restarted_node_refuses_reads_until_it_has_heard_every_leader() -> None:
@@ -20,8 +21,52 @@ def test_a_restarted_node_refuses_reads_until_it_has_heard_every_leader() -> Non
     assert ask(world, restarted, "READONLY / GET key") == b"+OK\r\n" + foretold.STALE
     world.heal()
     world.until(lambda: foretold.has_caught_up(restarted))
-    world.run(300)  # an idle shard's watermark follows
     assert world.ask(restarted.id, "READONLY", "GET key") == "new"
+
+
+@pytest.mark.parametrize("slow", [1, 2, 3])
+def test_a_new_leader_does_not_take_its_checkpoint_for_recent(slow: int) -> None:
+    """All nodes are down for longer than `max_staleness_ms`. Then one takes long from its election to a commit."""
+    world = SpreadWorld()
+    world.ask(1, "SET b old")
+    world.run(1500)
+    waiting = world.up()
+    for process in waiting:
+        world.ask(process.id, "SAVE")
+    world.ask(1, "SET b new")
+    for process in waiting:
+        process.crash()
+    world.run(11_000)
+    for process in waiting:
+        process.start()
+    world.run(100)
+    world.node(slow).disk_us = (150 * MS, 150 * MS)
+    readers = []
+    while waiting:
+        world.until(lambda: any(map(foretold.has_caught_up, waiting)))
+        for process in list(filter(foretold.has_caught_up, waiting)):
+            waiting.remove(process)
+            readers.append(world.send(process.id, "READONLY", "GET b"))
+    world.until(lambda: all(len(replies(each)) == 2 for each in readers))
+    assert [replies(each)[1] for each in readers] == ["new"] * 3
+
+
+def test_a_leader_that_has_hung_shows_nothing_old_and_makes_no_follower_do_so() -> None:
+    """It goes on with one of four followers, and leads until it notices that the others are silent."""
+    world = World(size=5)
+    world.ask(1, "SET b old")
+    world.run(300)
+    leader = world.leader()
+    follower, *others = (each for each in world.up() if each is not leader)
+    leader.pause()
+    ways = [(each.id, other.id) for each in (leader, follower) for other in others]
+    world.cut(*ways, *[way[::-1] for way in ways])
+    world.ask(others[0].id, "SET b new")
+    world.run(11_000)
+    leader.resume()
+    world.run(300)
+    shown = [ask(world, process, "READONLY / GET b") for process in (leader, follower)]
+    assert shown == [b"+OK\r\n" + foretold.STALE] * 2
 
 
 class Calm(foretold.World):
