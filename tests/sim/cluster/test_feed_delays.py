@@ -69,6 +69,7 @@ def test_a_change_that_waits_for_the_snapshot_when_tracking_begins_is_announced(
     process, two_phase = world.follower(1), world.leader(2).group(2).participant.two_phase
     if has_subscriber:
         world.ask(process.id, "SUBSCRIBE news")
+    world.until(process.node.shards.freshness.complete_at)  # before that, the leader answers READONLY reads
     two_phase.closable_ts = lambda last_ts: 0
     world.ask(world.leader(1).id, "SET b 1")
     world.run(20)

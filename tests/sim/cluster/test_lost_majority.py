@@ -145,6 +145,7 @@ def test_requests_for_its_keys_wait_without_being_executed(world):
 
 
 def test_readonly_never_shows_more_than_the_snapshot(world):
+    world.until(lambda: all(each.node.shards.freshness.complete_at() for each in world.up()))
     _, kept = leave_undecided(world)
     key, other = key_in(world, KEPT), key_in(world, OTHER)
     assert world.ask(1, f"MSET {key} 1 {other} 1") == "OK"
