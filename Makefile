@@ -83,7 +83,8 @@ endif
 # servers yields to the others. Tests start Python hundreds of times, so its bytecode is always cached.
 unexport PYTHONDONTWRITEBYTECODE
 LANES = $(MAKE) --no-print-directory --keep-going --jobs 3
-# A test that hangs ends its process after ten minutes, with the stacks of all threads.
+# A test that hangs ends its process after ten minutes, with the stacks of all threads. The long simulations get
+# more, because they run at a low priority.
 LANE := $(RUN) -m pytest -o faulthandler_timeout=600 -o faulthandler_exit_on_timeout=true --durations 10
 SIMULATIONS := tests/sim tests/golden tests/unit tests/test_tidy.py
 DONE := $(if $(AFTER_TEST),$(SHORT))
@@ -98,7 +99,7 @@ lane-servers:
 	$(LANE) $(REST) $(addprefix --ignore ,tests/cluster $(SIMULATIONS))
 	$(THROUGH_SHARDS) $(LANE) tests/compat
 lane-simulations:
-	nice -n 8 $(LANE) -n 2 --dist loadfile $(REST) $(filter-out $(DONE),$(SIMULATIONS))
+	nice -n 8 $(LANE) -o faulthandler_timeout=1500 -n 2 --dist loadfile $(REST) $(filter-out $(DONE),$(SIMULATIONS))
 
 test-quick: $(VENV)/.tools ## Runs the unit tests and a few of every other kind, in under three minutes; no build
 	$(RUN) -m pytest -n 2 $(QUICK) $(ARGS)
