@@ -196,7 +196,7 @@ table.concat table.foreach table.foreachi table.getn table.maxn table.remove tab
 """
 """Beside those of `math`. None recurses in C on its input, except `table.sort` to a logarithmic depth."""
 STAND_INS = """
-next pairs rawget unpack redis.call redis.pcall string.find string.gfind string.gmatch string.gsub string.match
+next pairs rawget unpack redis.call redis.pcall string.find string.gfind string.gmatch string.match
 table.insert
 """
 """The accelerator's guards. The other tests of this file check them."""
