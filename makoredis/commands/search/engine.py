@@ -6,6 +6,7 @@ own transaction has changed, too. What is taken back later is noted again.
 """
 
 from collections.abc import Iterable, Iterator, Sequence
+from itertools import islice
 from typing import TYPE_CHECKING, Any, Final
 
 from makoredis.base.errors import ClientError
@@ -22,6 +23,7 @@ if TYPE_CHECKING:
 
 _AT_ONCE_MAX: Final = 20_000
 """So many documents a query may read first; with more it is refused until the background has come further."""
+_LISTED_PER_STEP = 1000
 
 
 class _Kept:
@@ -35,6 +37,19 @@ class _Kept:
         """Those that were noted before, the newest first."""
         self._prefixes = tuple(definition.prefixes)
         self._read_document = reader_of(definition)
+        self.unlisted: Iterator[bytes | None] | None = None
+        """The rest of the keys that were there when the index was made; None stands for a key of another type."""
+        self._listed: dict[bytes, None] = {}
+
+    def list_keys(self, count: int | None) -> None:
+        """Looks at up to this many of those keys, or at all. At their end, they go before the changed keys."""
+        if self.unlisted is None:
+            return
+        keys = list(islice(self.unlisted, count))
+        self._listed.update((key, None) for key in keys if key is not None and key.startswith(self._prefixes))
+        if count is None or len(keys) < count:
+            noted, self._noted, self._listed, self.unlisted = self._noted, self._listed, {}, None
+            self.note(noted)
 
     def fits(self, definition: Definition) -> bool:
         """Whether this is the index that a definition wants, whatever it is also called."""
@@ -108,6 +123,7 @@ class SearchEngine:
             access = access.in_database(0)  # no other is searched
         self.watch()
         kept = self._kept(access, definition)
+        kept.list_keys(None)
         index, config = kept.index, access.space.config
         index.affix_min, index.expansions_max = config.search_affix_min, config.search_expansions_max
         self._take_changes()
@@ -129,6 +145,10 @@ class SearchEngine:
         self.watch()
         wanted = [self._kept(access, definition) for definition in definitions]
         self._take_changes()
+        for kept in wanted:
+            if kept.unlisted is not None:
+                kept.list_keys(_LISTED_PER_STEP)
+                return True
         waiting = [kept for kept in wanted if kept.waiting]
         if waiting:
             waiting[0].read(access, count)
@@ -172,17 +192,17 @@ class SearchEngine:
                 return read(databases[0].scan(key), number)
 
             kept = _Kept(definition, SearchIndex(definition, column_of, texts_of))
-            kept.note(self._keys(access, definition))
+            kept.unlisted = self._keys(access, definition)
+            kept.list_keys(_LISTED_PER_STEP)
             self._indexes[definition.name] = kept
         return kept
 
-    def _keys(self, access: Access, definition: Definition) -> Iterator[bytes]:
+    def _keys(self, access: Access, definition: Definition) -> Iterator[bytes | None]:
         kind = Document if definition.is_json else Hash
         access.walk(None, kind)
-        for slot in self.space.databases[0].slots:
-            for key, value in slot.items():
-                if kind_of(value) is kind:
-                    yield key
+        for slot in filter(None, self.space.databases[0].slots):
+            for key, value in list(slot.items()):
+                yield key if kind_of(value) is kind else None
 
 
 def engine_of(space: Keyspace) -> SearchEngine:

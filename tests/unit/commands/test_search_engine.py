@@ -115,6 +115,23 @@ def test_an_index_is_that_of_the_keys_there_are(seed: int) -> None:
             leader.check()
 
 
+@pytest.mark.parametrize("has_query", [False, True])
+def test_keys_may_change_while_they_are_listed_in_steps(monkeypatch: pytest.MonkeyPatch, has_query: bool) -> None:
+    monkeypatch.setattr(engine, "_LISTED_PER_STEP", 1)
+    leader, keys = Leader(1), [b"a%d" % number for number in range(20)]
+    for key in keys:
+        leader.run(b"HSET", key, b"n", 1)
+    search = engine.engine_of(leader.space)
+    assert search.work(leader.access(), [NUMBERS], 100) and not len(search.indexes()[0])
+    for key in keys[:10]:
+        leader.run(b"DEL", key)
+        leader.run(b"HSET", key + b"new", b"n", 1)
+    while not has_query and search.work(leader.access(), [NUMBERS], 1):
+        pass
+    index = index_of(leader.access(), NUMBERS) if has_query else search.indexes()[0]
+    assert set(index.places) == {*keys[10:], *(key + b"new" for key in keys[:10])}
+
+
 def test_a_query_does_not_wait_for_an_index_that_takes_long(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(engine, "_AT_ONCE_MAX", 2)
     leader = Leader(1)
