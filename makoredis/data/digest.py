@@ -4,8 +4,8 @@ Equal values have equal digests, whatever their history: the order of a hash tab
 the encoding, and whether the value is on disk do not count. Digests are compared between programs, so a change of
 what is hashed needs a new feature level.
 
-A digest is the sum of *terms*. Each function here takes its view of the value at once, by copying references, and
-returns an iterator that computes one term per step, however the value changes meanwhile.
+A digest is the sum of *terms*. Each function here takes its view of the value at once, by copying references or
+on write, and returns an iterator that computes one term per step, however the value changes meanwhile.
 """
 
 from array import array
@@ -17,9 +17,10 @@ from xxhash import xxh3_64, xxh3_64_intdigest
 
 from makoredis.base.record import wire_encode
 from makoredis.data.keyspace import Keyspace
+from makoredis.data.parts import frozen_nodes, ranked_blocks
 from makoredis.data.rdb.steps import value_pieces
 from makoredis.data.slot_table import SLOT_TABLE_DB
-from makoredis.data.values import Hash, List, Set, SortedSet, Stream, Value, stream
+from makoredis.data.values import Hash, List, Set, SortedSet, Stream, Value
 from makoredis.data.values.list import copy_of, elements_of
 from makoredis.data.values.suggestions import Suggestions
 from makoredis.data.values.t_digest import TDigest
@@ -55,6 +56,8 @@ def total(terms: Iterable[int]) -> int:
 
 
 def _value_terms(value: Value, space: Keyspace) -> Terms:
+    if isinstance(value, bytes) and len(value) <= STEP_BYTES:
+        return iter((xxh3_64_intdigest(value),))
     if isinstance(value, bytes):
         return _in_order(memoryview(value)[at : at + STEP_BYTES] for at in range(0, len(value), STEP_BYTES))
     if isinstance(value, bytearray):
@@ -64,8 +67,7 @@ def _value_terms(value: Value, space: Keyspace) -> Terms:
     if isinstance(value, Set):
         return (sum(map(xxh3_64_intdigest, some)) for some in _slices(value.members.copy()))
     if isinstance(value, SortedSet):
-        scores = (array("d", some).tobytes() for some in _slices(value.scores(0, len(value))))
-        return chain(_sequence(_slices(value.members(0, len(value)))), _in_order(scores))
+        return _ranked(ranked_blocks(value))
     if isinstance(value, Hash):
         fields, deadlines = value.fields, {} if value.deadlines is None else value.deadlines.by_name
         return chain(_pairs(list(fields), list(fields.values())), _rows(list(deadlines), list(deadlines.values())))
@@ -105,6 +107,18 @@ def _sequence(runs: Iterable[Sequence[bytes]]) -> Terms:
     yield contents.intdigest() + lengths.intdigest()
 
 
+def _ranked(blocks: Iterable[tuple[list[bytes], list[float]]]) -> Terms:
+    hasher = xxh3_64()
+
+    def members() -> Iterator[list[bytes]]:
+        for some, scores in blocks:
+            hasher.update(array("d", scores).tobytes())
+            yield some
+
+    yield from _sequence(members())
+    yield hasher.intdigest()
+
+
 def _pairs(names: list[bytes], contents: list[bytes]) -> Terms:
     """Each content is hashed with its name's hash as the seed, which is three times as fast as `_rows`."""
     for some_names, some in zip(_slices(names), _slices(contents)):
@@ -123,7 +137,7 @@ def _stream(value: Stream) -> Terms:
         outline.append(_term(name, str(group.last_id), group.entries_read))
         outline += [_term(name, consumer, each.seen_ms, each.active_ms) for consumer, each in group.consumers.items()]
         pending.append((name, list(group.pending.entries), list(group.pending.entries.values())))
-    nodes = chain.from_iterable(map(stream.nodes_of, [*map(stream.copy_of, value.nodes)]))
+    nodes = frozen_nodes(value)
     entries = (sum([_term(str(id), fields) for id, fields in node.read(0, node.count)]) for node in nodes)
     deliveries = (
         sum([_term(name, str(id), each) for id, each in zip(*some)])

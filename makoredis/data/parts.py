@@ -16,20 +16,21 @@ import msgspec
 
 from makoredis.base.record import changed
 from makoredis.data.config import DataConfig
-from makoredis.data.effects import decode_effects
+from makoredis.data.effects import Effect, HashExpire, HashSet, SetAdd, SortedSetPut, decode_effects
+from makoredis.data.effects.staging import EFFECTS as EFFECTS
 from makoredis.data.encoding_stream import decode_node, decode_pending, encode_node, encode_outline, encode_pending
 from makoredis.data.encoding_stream import decode_stream as decode_outline
 from makoredis.data.keyspace import Keyspace
 from makoredis.data.values import Hash, List, Set, SortedSet, Stream, Value, stream
 from makoredis.data.values.frozen import FrozenBlocks, FrozenItems
 from makoredis.data.values.list import copy_of, elements_of
+from makoredis.data.values.ranking import Ranking
+from makoredis.data.values.stream_node import Node
 
 PART_LENGTH = 1024
 PART_BYTES = 64 << 10
 """About what a part holds at most, unless a single element is longer."""
 
-EFFECTS = b"+"
-"""The letter of a part of a journal."""
 ELEMENTS, _DEADLINES, _PENDING = b"=", b"d", b"p"
 LIST, STREAM = b"l", b"x"
 
@@ -66,13 +67,18 @@ def _halved(letter: bytes, columns: list[Sequence[Any]]) -> Iterator[bytes]:
         yield letter + _pack(columns)
 
 
-def _release(owner: Any, frozen: object) -> None:
+def _release(owner: Any, frozen: Any) -> None:
     if owner.frozen is frozen:
-        owner.frozen = None
+        owner.frozen = frozen.earlier
+        return
+    later = owner.frozen
+    while later.earlier is not frozen:
+        later = later.earlier
+    later.earlier = frozen.earlier
 
 
 def _write_list(value: List) -> Iterator[bytes]:
-    frozen = value.frozen = FrozenBlocks(value.blocks, copy_of)
+    frozen = value.frozen = FrozenBlocks(value.blocks, copy_of, value.frozen)
     try:
         yield LIST
         while (block := frozen.take()) is not None:
@@ -82,7 +88,7 @@ def _write_list(value: List) -> Iterator[bytes]:
 
 
 def _write_set(value: Set) -> Iterator[bytes]:
-    frozen = value.frozen = FrozenItems(value.members)
+    frozen = value.frozen = FrozenItems(value.members, value.frozen)
     try:
         yield b"e"
         while (members := frozen.take(PART_LENGTH)) is not None:
@@ -92,18 +98,28 @@ def _write_set(value: Set) -> Iterator[bytes]:
 
 
 def _write_sorted_set(value: SortedSet) -> Iterator[bytes]:
-    head, ranking = b"z" + _pack(len(value)), value.ranking
-    if ranking is None:
-        columns = value.members(0, len(value)), value.scores(0, len(value))
-        yield head
-        yield from _sliced(ELEMENTS, *columns)
-        return
+    blocks = ranked_blocks(value)
+    yield b"z" + _pack(len(value))
+    for members, scores in blocks:
+        yield from _sliced(ELEMENTS, members, scores)
+
+
+def ranked_blocks(value: SortedSet) -> Iterator[tuple[list[bytes], list[float]]]:
+    """Returns the members and scores of a sorted set as it is now, in order and a block at a time."""
+    if value.ranking is None:
+        return iter([(value.members(0, len(value)), value.scores(0, len(value)))])
+    blocks = _ranked_blocks(value.ranking)
+    next(blocks)
+    return blocks
+
+
+def _ranked_blocks(ranking: Ranking) -> Iterator[tuple[list[bytes], list[float]]]:
     frozen = ranking.freeze()
     try:
-        yield head
+        yield [], []
         while (members := frozen.take()) is not None:
             scores: Any = frozen.take()
-            yield from _sliced(ELEMENTS, members.copy(), scores.tolist())
+            yield members.copy(), scores.tolist()
     finally:
         _release(ranking, frozen)
 
@@ -116,23 +132,35 @@ def _write_hash(value: Hash) -> Iterator[bytes]:
 
 
 def _write_stream(value: Stream) -> Iterator[bytes]:
-    frozen = value.frozen = FrozenBlocks(value.nodes, stream.copy_of)
-    first, pending = around_elements(value)
-    try:
-        yield first
-        nodes, size = list[bytes](), 0
-        while (run := frozen.take()) is not None:
-            encoded = [encode_node(node) for node in stream.nodes_of(run)]
-            nodes += encoded
-            size += sum(map(len, encoded))
-            if size >= PART_BYTES:
-                yield of_nodes(nodes)
-                nodes, size = [], 0
-        if nodes:
+    frozen, (first, pending) = frozen_nodes(value), around_elements(value)
+    yield first
+    nodes, size = list[bytes](), 0
+    for node in frozen:
+        nodes.append(encode_node(node))
+        size += len(nodes[-1])
+        if size >= PART_BYTES:
             yield of_nodes(nodes)
+            nodes, size = [], 0
+    if nodes:
+        yield of_nodes(nodes)
+    yield from pending
+
+
+def frozen_nodes(value: Stream) -> Iterator[Node]:
+    """Returns the nodes of a stream as it is now. Each is to be used before the stream changes again."""
+    nodes = _frozen_nodes(value)
+    next(nodes)
+    return nodes
+
+
+def _frozen_nodes(value: Stream) -> Iterator[Any]:
+    frozen = value.frozen = FrozenBlocks(value.nodes, stream.copy_of, value.frozen)
+    try:
+        yield None
+        while (run := frozen.take()) is not None:
+            yield from [run] if isinstance(run, Node) else [node.copy() for node in stream.nodes_of(run)]
     finally:
         _release(value, frozen)
-    yield from pending
 
 
 def around_elements(value: List | Stream) -> tuple[bytes, Iterator[bytes]]:
@@ -219,6 +247,18 @@ def load_next(space: Keyspace, db: int, key: bytes, part: bytes) -> int:
     else:
         _extend(value, body)
     return 0
+
+
+def effects_of(kind: type, key: bytes, part: bytes) -> list[Effect]:
+    """Returns the effects that add a part of a hash, set or sorted set to a key in database 0."""
+    letter, body = part[:1], part[1:]
+    if letter == _DEADLINES:
+        return [HashExpire(0, key, [field], deadline_ms) for field, deadline_ms in zip(*_unpack_deadlines(body))]
+    if kind is Hash:
+        return [HashSet(0, key, list(chain.from_iterable(zip(*_unpack_pairs(body)))))]
+    if kind is Set:
+        return [SetAdd(0, key, *_unpack_texts(body))]
+    return [SortedSetPut(0, key, list(zip(*_unpack_scores(body))))]
 
 
 def _extend(value: Value | None, body: bytes) -> None:

@@ -1,11 +1,11 @@
-"""Effects on the lists and streams that a slot migration is bringing to a shard (`makoredis.data.staging`).
+"""Effects on the collections that a slot migration is bringing to a shard (`makoredis.data.staging`).
 
 Their keys are in the slot table's database, which no client can name. A `MoveValue` makes such a value a key's.
 """
 
 from typing import Any
 
-from makoredis.base.record import Wire, record
+from makoredis.base.record import Wire, changed, record
 from makoredis.data.effects.base import Undo
 from makoredis.data.encoding import decode_value
 from makoredis.data.encoding_stream import decode_items
@@ -13,9 +13,14 @@ from makoredis.data.keyspace import Keyspace
 from makoredis.data.slot_table import SLOT_TABLE_DB
 from makoredis.data.values import List, Stream, Value
 
+AT_END = -1
+"""In place of an index."""
+EFFECTS = b"+"
+"""The letter of a part that has effects instead of elements."""
+
 
 class StageValue(Wire, tag=82):
-    """Replaces a staged value. An empty `encoded` removes it. A staged list may be empty."""
+    """Replaces a staged value. An empty `encoded` removes it. A staged collection may be empty."""
 
     key: bytes
     encoded: bytes
@@ -47,13 +52,39 @@ class StageElements(Wire, tag=83):
     at: int
     count: int
     part: bytes
-    """The new elements, as a page has them; empty for none."""
+    """The new elements, as a page has them; empty for none. From level 5 on it may have effects on one key instead,
+    which are applied to the staged value."""
     db: int = SLOT_TABLE_DB
 
     def apply(self, space: Keyspace) -> Undo:
-        is_stream = isinstance(space.database(SLOT_TABLE_DB).get(self.key), Stream)
+        if self.part.startswith(EFFECTS):
+            from makoredis.data.effects import decode_effects  # that module imports this one
+
+            effects: list[Any] = [changed(effect, db=0) for effect in decode_effects(self.part[1:])]
+            return _AsKey(self.key, effects[0].key if effects else b"", effects).apply(space)
+        value = space.database(SLOT_TABLE_DB).get(self.key)
+        assert isinstance(value, List | Stream)
+        is_stream, at = isinstance(value, Stream), len(value) if self.at == AT_END else self.at
         items = decode_items(self.part, is_stream=is_stream) if self.part else []
-        return _Splice(self.key, self.at, self.count, items if is_stream or not items else [items]).apply(space)
+        return _Splice(self.key, at, self.count, items if is_stream or not items else [items]).apply(space)
+
+
+@record
+class _AsKey:
+    """Applies effects or their inverses to a staged value, which a keyspace of its own has under their key."""
+
+    name: bytes
+    key: bytes
+    effects: list[Any]
+
+    def apply(self, space: Keyspace) -> Undo:
+        own, value = Keyspace(1, space.config), space.database(SLOT_TABLE_DB).edit(self.name)
+        if value is not None:
+            own.by_id[0].put(self.key, value)
+        undos = [effect.apply(own) for effect in self.effects]
+        if own.by_id[0].get(self.key) is not value:
+            _PutStaged(self.name, own.by_id[0].get(self.key)).apply(space)
+        return _AsKey(self.name, self.key, undos[::-1])
 
 
 @record

@@ -1,4 +1,7 @@
-"""Copy-on-write views of a collection, which a checkpoint reads in slices while the collection changes."""
+"""Copy-on-write views of a collection, which a job reads in slices while the collection changes.
+
+A collection refers to its newest view, and each view to the one that was taken before it.
+"""
 
 from collections.abc import Callable
 from typing import Generic, TypeVar
@@ -9,9 +12,10 @@ B = TypeVar("B")
 class FrozenBlocks(Generic[B]):
     """A sequence of blocks as it was at one moment. Its owner calls `save` before it changes a block in place."""
 
-    __slots__ = ("_blocks", "_copies", "_copy", "_unread")
+    __slots__ = ("_blocks", "_copies", "_copy", "_unread", "earlier")
 
-    def __init__(self, blocks: list[B], copy: Callable[[B], B]) -> None:
+    def __init__(self, blocks: list[B], copy: Callable[[B], B], earlier: "FrozenBlocks[B] | None") -> None:
+        self.earlier = earlier
         self._blocks = blocks[::-1]
         self._copy = copy
         self._unread: set[int] = set(map(id, blocks))
@@ -23,6 +27,8 @@ class FrozenBlocks(Generic[B]):
         if name in self._unread:
             self._unread.remove(name)
             self._copies[name] = self._copy(block)
+        if self.earlier is not None:
+            self.earlier.save(block)
 
     def take(self) -> B | None:
         """The next block, to be used before the collection changes again; None at the end."""
@@ -36,9 +42,10 @@ class FrozenBlocks(Generic[B]):
 class FrozenItems:
     """A flat list as it was at one moment. Its owner calls `save` before it replaces or removes an item."""
 
-    __slots__ = ("_items", "_length", "_next", "_saved")
+    __slots__ = ("_items", "_length", "_next", "_saved", "earlier")
 
-    def __init__(self, items: list[bytes]) -> None:
+    def __init__(self, items: list[bytes], earlier: "FrozenItems | None") -> None:
+        self.earlier = earlier
         self._items = items
         self._length = len(items)
         self._next = 0
@@ -47,6 +54,8 @@ class FrozenItems:
     def save(self, at: int) -> None:
         if self._next <= at < self._length and at not in self._saved:
             self._saved[at] = self._items[at]
+        if self.earlier is not None:
+            self.earlier.save(at)
 
     def take(self, count: int) -> list[bytes] | None:
         """The next items; None at the end."""

@@ -51,7 +51,7 @@ class Ranking:
         blocks: list[Any] = [None] * (2 * len(self._members))
         blocks[::2] = self._members
         blocks[1::2] = self._scores
-        frozen: FrozenBlocks[Any] = FrozenBlocks(blocks, copy)
+        frozen: FrozenBlocks[Any] = FrozenBlocks(blocks, copy, self.frozen)
         self.frozen = frozen
         return frozen
 
