@@ -265,10 +265,12 @@ class StateTable:
         value = reader.get(key)
         if value is None:
             return
-        index, tag, _, _ = _checked_row(reader, key, value)
+        body: bytes | Iterator[bytes]
+        index, tag, piece_count, body = _checked_row(reader, key, value)
         expiry_ms = _ROW.unpack_from(value)[2]
         head = (db, Slot(slot), user_key, Index(index), None if expiry_ms == _NO_EXPIRY else expiry_ms)
-        body = b"" if tag == TOMBSTONE else read_row(reader, self.shard, self.checkpoint.generation, key_id)[1]
+        if piece_count:
+            body = read_row(reader, self.shard, self.checkpoint.generation, key_id)[1]
         if tag == FIRST_PART and not isinstance(body, bytes):
             yield from ((*head, NEXT_PART if at else FIRST_PART, part) for at, part in enumerate(body))
         else:

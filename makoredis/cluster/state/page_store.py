@@ -25,7 +25,7 @@ from makoredis.data.values import List, Stream, Value
 from makoredis.data.values.list import ELEMENT_BYTES
 from makoredis.data.values.page import Page
 from makoredis.storage import pages
-from makoredis.storage.engine import Getter
+from makoredis.storage.engine import Getter, Reader
 from makoredis.storage.state import DELETE_ROWS, FIRST_PART, NEXT_PART, Row, StateTable
 from makoredis.storage.store import Store
 
@@ -80,14 +80,20 @@ class PageStore:
         stored_bytes: of the pages that objects refer to.
     """
 
-    def __init__(self, store: Store, disk: Disk, table: StateTable, reads: ColdReads) -> None:
+    def __init__(
+        self, store: Store, disk: Disk, table: StateTable, reads: ColdReads, stored: Reader | None = None
+    ) -> None:
+        """
+        Args:
+            stored: lists the pages that exist, in place of the store.
+        """
         self._store = store
         self._disk = disk
         self._table = table
         self.reads = reads
         self.shard: ShardId = table.shard
         self.reader: Getter = LoopReader(store, reads)
-        self._stored = pages.stored_numbers(store.engine, table.shard)
+        self._stored = pages.stored_numbers(stored or store.engine, table.shard)
         self._next_number = max(self._stored, default=0) + 1
         self._unlisted: list[int] | None = None
         """Pages that no row lists; None: rows have changed."""

@@ -54,7 +54,9 @@ class Verifier:
         """The keys that comparisons on this node have covered since its start."""
         self.differing: dict[int, list[Name]] = {}
         """By shard, the first keys that differed when they were last compared."""
-        self._responder = Responder(node.shards, node.keepers, self._send, node.now, self._report)
+        self._responder = Responder(
+            node.shards, node.keepers, self._send, node.now, self._report, lambda: node.jobs.slice.is_over()
+        )
         self._running: dict[tuple[int, bytes], _Running] = {}
         """By shard and the name that its requester has chosen. The periodic comparison's is empty."""
         self._next_segment: dict[tuple[int, int], int] = {}

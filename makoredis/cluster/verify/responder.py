@@ -52,7 +52,9 @@ class Responder:
         send: Callable[[NodeId, DigestResponse], None],
         now: Callable[[], float],
         report_damage: Callable[[str], None],
+        is_slice_over: Callable[[], bool],
     ) -> None:
+        self._is_slice_over = is_slice_over
         self._shards = shards
         self._keepers = keepers
         self._send = send
@@ -149,7 +151,9 @@ class Responder:
     ) -> Generator[Wait | None, None, DigestResponse]:
         while self._is_current(task):
             try:
-                yield next(steps)
+                while (step := next(steps)) is None and not self._is_slice_over():
+                    continue
+                yield step
             except StopIteration as end:
                 response: DigestResponse = end.value
                 return response
@@ -167,7 +171,7 @@ class Responder:
     def _digests(self, task: _Task, sampler: Sampler) -> Generator[Wait | None, None, list[int]]:
         ts = max([task.request.ts, *(sample.ts for sample in task.samples[sampler])])
         while not sampler.has_passed(ts):
-            if isinstance(sampler, StoredReplica) and sampler.replay(ts):
+            if isinstance(sampler, StoredReplica) and (yield from sampler.replay(ts)):
                 task.since = self._now()
                 yield None
             elif self._now() > task.since + PATIENCE_SECONDS:
@@ -177,7 +181,10 @@ class Responder:
                 yield WAIT
         digests = []
         for sample in task.samples[sampler]:
-            sampler.take(sample)
+            if isinstance(sampler, StoredReplica):
+                yield from sampler.take_in_steps(sample)
+            else:
+                sampler.take(sample)
             terms, sample.terms, digest = sample.terms, None, 0
             if terms is None:
                 raise _Unable

@@ -4,6 +4,8 @@ It uses the code of a start, but reads a key's row only when the log or a sample
 values which the log has changed.
 """
 
+from collections.abc import Generator, Iterator
+
 from makoredis.base.ids import Index, Slot
 from makoredis.base.record import changed
 from makoredis.cluster.net.verify_messages import Cursor, Name
@@ -13,12 +15,13 @@ from makoredis.cluster.state.loading import ShardLoader
 from makoredis.cluster.state.page_store import PageStore
 from makoredis.cluster.verify.listing import NAMES_PER_STEP
 from makoredis.consensus.types import EntryKind
-from makoredis.data.effects import MoveValue
-from makoredis.data.keyspace import Keyspace
+from makoredis.data.effects import Effect, MoveValue
+from makoredis.data.keyspace import Database, Keyspace
 from makoredis.data.slot_table import SLOT_TABLE_DB, SLOT_TABLE_KEY
 from makoredis.data.slots import slot_of
 from makoredis.storage.log import read_entries
 from makoredis.storage.state import StateTable
+from makoredis.storage.without_ranges import WithoutRanges
 from makoredis.txn.entries import TransactionRecord, decode_payload
 from makoredis.txn.state.samples import Sample, Sampler
 
@@ -42,8 +45,11 @@ class StoredReplica(Sampler):
         self._view = self.engine.snapshot()
         self._table = StateTable(self._view, group.shard)
         checkpoint, space = self._table.checkpoint, Keyspace(len(checkpointer.state().space.by_id))
+        for database in space.by_id:
+            database.disposal = checkpointer.disposal
         self._loader = ShardLoader(group.shard, space, checkpoint.blob, checkpoint.index)
-        pages = self._loader.pages = PageStore(checkpointer.store, group.disk, self._table, ColdReads())
+        unlisted = WithoutRanges(self._view)
+        pages = self._loader.pages = PageStore(checkpointer.store, group.disk, self._table, ColdReads(), unlisted)
         pages.reader, pages.is_disk_full, pages.cache_bytes_max = self._view, True, 0  # it only reads
         super().__init__(self._loader.replica(group.snapshot.knowledge))
         self.attach()
@@ -56,11 +62,15 @@ class StoredReplica(Sampler):
         if not self.is_closed:
             self.is_closed = True
             self.replica.before_apply = None
+            for database in self.replica.space.by_id:
+                if database.size:
+                    database.exchange(content := Database(database.id))
+                    self._checkpointer.disposal.add(content)
             self.replica.space.release()
             self._view.close()
 
-    def replay(self, ts: int) -> bool:
-        """Takes one step towards a timestamp. Returns False if the log or the watermarks have to grow first."""
+    def replay(self, ts: int) -> Generator[None, None, bool]:
+        """Replays a little towards a timestamp. Returns False if the log or the watermarks have to grow first."""
         replica, group, knowledge = self.replica, self._group, self._group.snapshot.knowledge
         before = replica.ts, replica.index, replica.waiting_count()
         last = min(group.core.status().persisted_index, group.applied_index)
@@ -71,7 +81,10 @@ class StoredReplica(Sampler):
             for entry in read_entries(self.engine, group.shard, Index(replica.index + 1), Index(last), READ_BYTES):
                 self._log_bytes += len(entry.payload)
                 if entry.kind == EntryKind.NORMAL:
-                    replica.take(entry.index, decode_payload(entry.payload), knowledge)
+                    payload = decode_payload(entry.payload)
+                    for effect in [effect for each in payload.transactions for effect in each.effects]:
+                        yield from self._change(effect)
+                    replica.take(entry.index, payload, knowledge)
                 replica.index = entry.index
         replica.pass_to(replica.step_to(ts), knowledge)
         return before != (replica.ts, replica.index, replica.waiting_count())
@@ -82,35 +95,39 @@ class StoredReplica(Sampler):
             if effect.key is None:  # it would take all rows, and the next checkpoint is a full one anyway
                 self._checkpointer.request()
                 raise Outdated
-            self._change((effect.db, effect.key))
-            if isinstance(effect, MoveValue):
-                self._change((effect.source_db, effect.source))
+            for _ in self._change(effect):  # `replay` has loaded all but those of the checkpoint's own transactions
+                continue
         super().before_apply(record)
 
-    def _change(self, name: Name) -> None:
-        if name not in self._changed:
-            self._changed.add(name)
-            ts = self._load(name)
-            if ts > self._loader.saved.ts:
-                self._rows[name] = ts
-                self.replica.rows = self._rows
+    def _change(self, effect: Effect) -> Iterator[None]:
+        """Loads the rows that an effect needs, in steps."""
+        names = [] if effect.key is None else [(effect.db, effect.key)]
+        for name in [*names, (effect.source_db, effect.source)] if isinstance(effect, MoveValue) else names:
+            if name not in self._changed:
+                ts = yield from self._load(name)
+                self._changed.add(name)
+                if ts > self._loader.saved.ts:
+                    self._rows[name] = ts
+                    self.replica.rows = self._rows
 
-    def _load(self, name: Name) -> int:
-        """Returns the timestamp of the key's row, or 0 if it has none."""
+    def _load(self, name: Name) -> Generator[None, None, int]:
+        """Loads a key with a step for each part. Returns the timestamp of its row, or 0 if it has none."""
         db, key = name
         slot, ts = Slot(0 if name == (SLOT_TABLE_DB, SLOT_TABLE_KEY) else slot_of(key)), 0
         for row in self._table.rows_of(self._view, (db, slot, key)):
             self._loader.put(row)
             ts = row[3]
+            yield
         return ts
 
-    def take(self, sample: Sample) -> None:
-        if sample.name in self._changed or sample not in self.waiting.get(sample.name, ()):
-            super().take(sample)
-            return
-        self._load(sample.name)
-        super().take(sample)
-        self._loader.forget(*sample.name)
+    def take_in_steps(self, sample: Sample) -> Iterator[None]:
+        """Takes a sample of a key that may not be loaded."""
+        is_loaded = sample.name in self._changed or sample not in self.waiting.get(sample.name, ())
+        if not is_loaded:
+            yield from self._load(sample.name)
+        self.take(sample)
+        if not is_loaded:
+            self._loader.forget(*sample.name)
 
     def row_names(self, cursor: Cursor) -> tuple[list[Name], Cursor | None]:
         """Returns the keys of some rows, and the cursor behind them; None if there are no more."""

@@ -3,7 +3,9 @@
 import hiredis
 import pytest
 
+from makoredis.cluster.jobs import Jobs
 from makoredis.cluster.verify import driver
+from makoredis.data import parts
 from makoredis.data.values import List
 from makoredis.txn.shard.participant import Participant
 from makoredis.txn.state.samples import Sampler
@@ -92,6 +94,19 @@ def test_a_single_node_agrees_with_its_disk(command):
     database(world.node(1)).remove(b"key:1")
     assert list(verifying.compare(world, b"again")[1].differences) == [(0, b"key:1")]
     assert world.node(1).node.repairs.damage is None
+
+
+@pytest.mark.parametrize("is_in_log", [False, True])
+def test_a_large_stored_value_is_loaded_over_many_slices(is_in_log, monkeypatch):
+    monkeypatch.setattr(parts, "PART_LENGTH", 8)
+    world, loaded_in = World(size=1), set()
+    world.ask(1, ["SADD", "set", *map(str, range(2000))], "SAVE", *["SADD set new"] * is_in_log)
+    slices, run_slice, load_next = [], Jobs.run_slice, parts.load_next
+    monkeypatch.setattr(Jobs, "run_slice", lambda *given, **more: slices.append(0) or run_slice(*given, **more))
+    monkeypatch.setattr(parts, "load_next", lambda *given: loaded_in.add(len(slices)) or load_next(*given))
+    assert verifying.compare(world, b"name")[1].key_count == 1
+    assert len(loaded_in) > 2
+    verifying.check(world)
 
 
 @pytest.mark.parametrize("leads", [False, True])
