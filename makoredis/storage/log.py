@@ -229,6 +229,8 @@ def read_entries(reader: Reader, shard: ShardId, first: Index, last: Index, byte
             break
         term, _, kind, payload = decode_record(key, value, reader.place)
         entries.append(Entry(term, index, kind, payload))
+        if index == last:
+            return entries  # the next step of the scan would go over all that another log has truncated
         expected = Index(expected + 1)
     if expected <= last:
         raise Damaged(f"{reader.place}, shard {shard}", f"log entry {expected} is missing")
@@ -245,6 +247,13 @@ def load_hard_states(reader: Reader) -> dict[ShardId, HardState]:
     """The hard state of every shard that has one: these are the shards with a replica here."""
     rows = reader.scan(*table_range(b"h"))
     return {key_shard(key): _decode_hard_state(unseal(key, value, reader.place)) for key, value in rows}
+
+
+def load_hard_state(reader: Reader, shard: ShardId) -> HardState:
+    """Returns one shard's hard state; the initial one if none is stored."""
+    key = hard_state_key(shard)
+    value = reader.get(key)
+    return HardState() if value is None else _decode_hard_state(unseal(key, value, reader.place))
 
 
 def load_log_base(reader: Reader, shard: ShardId) -> ShardLog:

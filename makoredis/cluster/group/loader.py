@@ -30,7 +30,7 @@ from makoredis.cluster.state.loading import Progress, leftovers, load_replica
 from makoredis.cluster.state.page_store import PageStore
 from makoredis.consensus.core import CoreConfig, Limits, Outgoing
 from makoredis.consensus.raft import Raft
-from makoredis.consensus.types import Configuration, Entry, HardState, SnapshotMetadata
+from makoredis.consensus.types import Configuration, Entry, SnapshotMetadata
 from makoredis.data.keyspace import Keyspace
 from makoredis.placement.initial import first_placement
 from makoredis.placement.model import Labels
@@ -38,9 +38,10 @@ from makoredis.placement.spread import Preference
 from makoredis.storage.disk import Durability
 from makoredis.storage.engine import Ops, Reader
 from makoredis.storage.layout import FORMAT_VERSION, SHARD_SET_KEY, key_shard, table_range, unseal
-from makoredis.storage.log import ShardLog, load_hard_states, load_log
+from makoredis.storage.log import ShardLog, load_hard_state, load_log
 from makoredis.storage.state import StateTable
 from makoredis.storage.store import Store
+from makoredis.storage.without_ranges import WithoutRanges
 from makoredis.txn.shard.slot_migration import Program
 
 LOG_BYTES_MAX = 512 * 1024 * 1024
@@ -128,16 +129,17 @@ class GroupLoader:
             members: the first ones of a replica that is created now; None: it is on the disk.
         """
         settings, shards, engine = self.settings, self.shards, self.store.engine
+        reader: Reader = engine if members is None else WithoutRanges(engine)  # all rows of an earlier one are swept
         table, space = StateTable(engine, shard), self.make_space()
         snapshot = shards.definitions if shard == METADATA else shards.snapshot
         sibling = next(iter(snapshot.local.values()), None)
         if sibling is not None:
             space.note_uses_like(sibling.space)
-        pages = PageStore(self.store, self.disk, table, self.keepers.cold_reads)
+        pages = PageStore(self.store, self.disk, table, self.keepers.cold_reads, reader)
         if shard != METADATA:
             attach(space, self.store, shard, self.keepers.cold_reads, table.checkpoint.generation)
         is_cold = shard != METADATA and space.config.cold_values
-        loaded = load_replica(engine, table, space, snapshot.knowledge, progress, pages if is_cold else None)
+        loaded = load_replica(reader, table, space, snapshot.knowledge, progress, pages if is_cold else None)
         snapshot.local[shard] = loaded
         if members is None:
             for ops in leftovers(engine, table):  # of interrupted checkpoints
@@ -147,8 +149,8 @@ class GroupLoader:
         metadata = table.checkpoint.metadata
         assert metadata is not None, "the first start has written one"
         preferred = preferred_leader(metadata.configuration, shard, is_spread=settings.spreads_leaders)
-        core, log, entries = self._core(shard, table, preferred)
-        fast = None if shard == METADATA else partial(FastReplica, shared=shards.fast_path, reader=engine)
+        core, log, entries = self._core(reader, shard, table, preferred)
+        fast = None if shard == METADATA else partial(FastReplica, shared=shards.fast_path, reader=reader)
         replica = ShardReplica(
             shard,
             core,
@@ -174,14 +176,13 @@ class GroupLoader:
         return checkpointer
 
     def _core(
-        self, shard: ShardId, table: StateTable, preferred: NodeId | None
+        self, reader: Reader, shard: ShardId, table: StateTable, preferred: NodeId | None
     ) -> tuple[Raft, ShardLog, Sequence[Entry]]:
         """A shard's core as of its log, the log, and what it holds."""
-        reader = self.store.engine
         loaded = load_log(reader, shard, table.checkpoint.index)
         if loaded.sweep_ops:
             self.store.write_ops(loaded.sweep_ops, sync=False)
-        hard_state = load_hard_states(reader).get(shard, HardState())
+        hard_state = load_hard_state(reader, shard)
         settings = self.settings
         core = Raft(
             CoreConfig(

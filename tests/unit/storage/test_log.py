@@ -127,6 +127,21 @@ def test_read_entries_stops_at_the_byte_limit_but_returns_one(store: Store) -> N
     assert read_entries(store.engine, SHARD, Index(20), Index(30), 1) == entries(20, 20)
 
 
+def test_read_entries_does_not_step_behind_the_last_one(store: Store) -> None:
+    """That step would go over every entry that the next shard has truncated."""
+    written_log(store, 3)
+
+    class Rows:
+        def __init__(self):
+            self.place = store.engine.place
+
+        def scan(self, start, stop):
+            yield from store.engine.scan(start, stop)
+            raise AssertionError("it was asked for another row")
+
+    assert read_entries(Rows(), SHARD, Index(2), Index(3), 1 << 20) == entries(2, 3)
+
+
 def test_read_entries_refuses_a_gap(store: Store) -> None:
     written_log(store, 10)
     write(store, [(log_key(SHARD, 5), None)])
