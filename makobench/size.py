@@ -30,6 +30,7 @@ READ_SHARE = 10
 """The reads last for one part in so many of the time of the writes."""
 RESTART_SECONDS = 3600.0
 TASK_SECONDS = 86_400
+POLL_SECONDS = 1.0
 MAXMEMORY_MIN = 32 << 20
 
 Words = tuple[str | bytes | int, ...]
@@ -271,10 +272,23 @@ class Tasks:
 
     def _run(self, deployment: Deployment, *words: str) -> None:
         options = ["--port", str(deployment.target.addresses[0][1]), "--timeout", str(TASK_SECONDS)]
-        done = subprocess.run([*self._makoctl, *options, *words], capture_output=True, text=True)
-        if done.returncode:
+        streams: dict[str, Any] = {"stdout": subprocess.PIPE, "stderr": subprocess.STDOUT}
+        with subprocess.Popen([*self._makoctl, *options, *words], text=True, **streams) as tool:
+            try:
+                while (output := _output_within(tool, POLL_SECONDS)) is None:
+                    require_running(deployment.nodes)  # the tool would wait for a node that has ended
+            finally:
+                tool.kill()
+        if tool.returncode:
             require_running(deployment.nodes)
-            raise BenchError(f"makoctl {words[0]} ended with status {done.returncode}:\n{done.stdout}{done.stderr}")
+            raise BenchError(f"makoctl {words[0]} ended with status {tool.returncode}:\n{output}")
+
+
+def _output_within(tool: subprocess.Popen[str], seconds: float) -> str | None:
+    try:
+        return tool.communicate(timeout=seconds)[0]
+    except subprocess.TimeoutExpired:
+        return None
 
 
 def _number(figure: float) -> str:
