@@ -62,6 +62,8 @@ EVICTION_RANKS: Final = 5
 """Leaders tell each other how hot their shards' keys are."""
 LOOKUP_COUNTS: Final = 5
 """A result says how many keys each command has found and missed."""
+STAGED_EFFECTS: Final = 5
+"""A slot migration copies a large collection that has no pages in steps."""
 
 LEVEL_MAX: Final = 5
 """CONTRIBUTING.md says how to add a level."""

@@ -7,7 +7,7 @@ difference. When that is small, the migration's last step locks the key and send
 The target keeps the *staged* value beside a *stamp*, which names the copy and its last step.
 """
 
-from collections import deque
+from collections import Counter, deque
 from typing import Any
 
 from makoredis.base.record import record
@@ -59,7 +59,7 @@ class Copy:
         missing_bytes: what the target lacks, as of the pass under way.
     """
 
-    def __init__(self, db: int, key: bytes, kind: type[Paged], name: bytes, process: int, number: int) -> None:
+    def __init__(self, db: int, key: bytes, kind: type[Any], name: bytes, process: int, number: int) -> None:
         self.db, self.key, self.kind, self.name = db, key, kind, name
         self.stamp: Stamp = (process, number, 0)
         self.unconfirmed: list[Effect] = []
@@ -67,6 +67,10 @@ class Copy:
         self._pages: list[Page] = []
         """What the target has when this pass is over. They stay on the disk until the next one begins."""
         self._edits: deque[_Edit] = deque()
+
+    def is_valid(self) -> bool:
+        """Returns False if the copy cannot be completed, and has to begin again."""
+        return True
 
     def is_between_passes(self) -> bool:
         return not self._edits and not self.unconfirmed
@@ -150,6 +154,7 @@ class Outgoing:
         copies: of the values at the position that goes next.
         stuck: by position, the database and key that keep it here, and why.
         unreadable: those positions at which a read has failed.
+        restarts: by database and key, how many of its copies have had to begin again.
         delay: why the copies make no progress; empty if they do.
     """
 
@@ -158,6 +163,7 @@ class Outgoing:
         self.copies: list[Copy] = []
         self.stuck: dict[int, tuple[int, bytes, str]] = {}
         self.unreadable: list[int] = []
+        self.restarts: Counter[tuple[int, bytes]] = Counter()
         self.delay = ""
 
     def notes(self) -> list[tuple[int, bytes, str, int]]:

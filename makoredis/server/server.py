@@ -445,7 +445,7 @@ class Server(Stages):
     def _move_slots(self) -> bool:
         """Begins the next batch of each shard that gives slots away."""
         shards = self.node.shards
-        if shards.mover.proceed(shards.coordinator):
+        if shards.mover.proceed(shards.coordinator, self.node.levels.active):
             shards.stir()
             self.router.end_turn()
         return False

@@ -1,4 +1,4 @@
-"""Drives the copies of large lists and streams for a slot migration (`makoredis.data.staging`).
+"""Drives the copies of large collections for a slot migration (`makoredis.data.staging`, `journal_copy`).
 
 Nothing of a copy outlives its source's leadership: the next leader begins again. The target deletes what has not
 advanced for a while, so no failure has to be reported to it.
@@ -13,9 +13,11 @@ from typing import cast
 
 from makoredis.base import console
 from makoredis.base.errors import Unreadable
+from makoredis.base.levels import STAGED_EFFECTS
+from makoredis.cluster.directory.journal_copy import Collection, JournalCopy
 from makoredis.cluster.group.replica import ShardReplica
 from makoredis.cluster.state.page_store import PageStore
-from makoredis.data import paging, staging
+from makoredis.data import paging, sizes, staging
 from makoredis.data.keyspace import Keyspace
 from makoredis.data.moves import Name
 from makoredis.data.paging import Paged
@@ -31,6 +33,8 @@ AHEAD_SHARE = 24
 DECLINED_STEPS_MAX = 60
 VAIN_PASSES_MAX = 5
 """After so many declined steps in a row, or passes that gain nothing, the delay is reported."""
+RESTARTS_MAX = 3
+"""A collection without pages moves in one step after this many of its copies have had to begin again."""
 
 _TARGET_IS_BUSY = "the target cannot store it; check the disk of that shard's leader"
 _SHARD_IS_DOWN = "its copy pauses until every shard has a leader"
@@ -46,11 +50,12 @@ class Unmovable(Exception):
         self.reason = reason
 
 
-def whole_bytes(replica: ShardReplica, space: Keyspace, name: Name) -> int | None:
+def whole_bytes(replica: ShardReplica, space: Keyspace, name: Name, level: int) -> int | None:
     """What a key takes in a batch; None if it goes in parts. Raises: Unmovable."""
     db, key = name
     try:
-        if _goes_in_parts(replica, space.by_id[db].get(key)):
+        value = space.by_id[db].get(key)
+        if _goes_by_pages(replica, value) or (level >= STAGED_EFFECTS and _goes_by_journal(space, name, value)):
             return None
         size = len(key) + len(content(space, db, key)[0])
     except Unreadable as error:
@@ -61,14 +66,21 @@ def whole_bytes(replica: ShardReplica, space: Keyspace, name: Name) -> int | Non
     return size
 
 
-def large_values(replica: ShardReplica, space: Keyspace, position: int) -> dict[Name, Paged]:
+def large_values(replica: ShardReplica, space: Keyspace, position: int, level: int) -> dict[Name, Collection]:
     """The values at a position that are sent in chunks. Raises: Unmovable."""
     names = [(db, key) for _, db, key in keys_in(space, position, position)]
-    large = [name for name in names if whole_bytes(replica, space, name) is None]
-    return {(db, key): cast(Paged, space.by_id[db].get(key)) for db, key in large}
+    large = [name for name in names if whole_bytes(replica, space, name, level) is None]
+    return {(db, key): cast(Collection, space.by_id[db].get(key)) for db, key in large}
 
 
-def _goes_in_parts(replica: ShardReplica, value: object) -> bool:
+def _goes_by_journal(space: Keyspace, name: Name, value: object) -> bool:
+    if not isinstance(value, Collection) or sizes.memory_bytes(value) <= staging.STEP_BYTES:
+        return False
+    may_get_pages = isinstance(value, Paged) and (value.is_paged or space.config.cold_values)
+    return not may_get_pages and staging.outgoing(space).restarts[name] < RESTARTS_MAX
+
+
+def _goes_by_pages(replica: ShardReplica, value: object) -> bool:
     if not isinstance(value, Paged) or not paging.has_more_than(value, staging.STEP_BYTES):
         return False
     return _writable_pages(replica) is not None or paging.exceeds_memory(value)
@@ -88,10 +100,19 @@ def warn(shard: int, name: Name, reason: str) -> None:
 class Sender:
     """The copies of one position's values, to one shard."""
 
-    def __init__(self, replica: ShardReplica, outgoing: Outgoing, target: int, copies: list[Copy]) -> None:
+    def __init__(
+        self, replica: ShardReplica, target: int, values: dict[Name, Collection], process: int, number: int
+    ) -> None:
+        local = replica.snapshot.local[replica.shard]
         self._replica = replica
-        self.outgoing = outgoing
-        outgoing.target, outgoing.copies, outgoing.delay = target, copies, ""
+        self._journals = local.written.copied
+        self.outgoing = outgoing = staging.outgoing(local.space)
+        outgoing.target, outgoing.copies, outgoing.delay = target, [], ""
+        for at, ((db, key), value) in enumerate(values.items()):
+            copy = self._kind_of_copy(value)(db, key, type(value), b"%d:%d" % (replica.shard, at), process, number)
+            if isinstance(copy, JournalCopy):
+                copy.begin(value, self._journals)
+            outgoing.copies.append(copy)
         self._least_bytes: float = inf
         """That have been missing when a pass began."""
         self._vain_passes = self._declined_steps = 0
@@ -103,17 +124,26 @@ class Sender:
         participant = None if replica is None else replica.participant
         return participant is not None and participant.space.outgoing is self.outgoing
 
-    def is_for(self, outgoing: Outgoing, target: int, values: dict[Name, Paged]) -> bool:
-        kinds = {(copy.db, copy.key): copy.kind for copy in outgoing.copies}
-        is_same = outgoing is self.outgoing and outgoing.target == target
-        return is_same and kinds == {name: type(value) for name, value in values.items()}
+    def _kind_of_copy(self, value: Collection) -> type[Copy]:
+        return Copy if _goes_by_pages(self._replica, value) else JournalCopy
 
-    def next_step(self, values: dict[Name, Paged]) -> Copy | None:
+    def is_for(self, outgoing: Outgoing, target: int, values: dict[Name, Collection]) -> bool:
+        kinds = {(copy.db, copy.key): (copy.kind, type(copy)) for copy in outgoing.copies if copy.is_valid()}
+        is_same = outgoing is self.outgoing and outgoing.target == target
+        return is_same and kinds == {name: (type(value), self._kind_of_copy(value)) for name, value in values.items()}
+
+    def close(self) -> None:
+        """Ends the copies. Their pages may be deleted, and their journals are."""
+        self.outgoing.restarts.update((copy.db, copy.key) for copy in self.outgoing.copies if not copy.is_valid())
+        self.outgoing.copies = []
+        self._journals.clear()
+
+    def next_step(self, values: dict[Name, Collection]) -> Copy | None:
         """Makes a step of the first copy that needs one, and returns it; None: the batch is due. Raises: Unmovable."""
         for copy in self.outgoing.copies:
             value = values[copy.db, copy.key]
             if copy.is_between_passes():
-                self._begin_pass(copy, value)
+                self._begin_pass(copy, cast(Paged, value))
             try:
                 if not copy.is_nearly_done():
                     copy.make_step()
@@ -198,4 +228,4 @@ class Receiver:
         if self._idle_ticks < ABANDONED_TICKS or replica.participant is None:
             return None
         self._idle_ticks = 0
-        return drop_staged([key for key, value in contents.items() if isinstance(value, Paged)])
+        return drop_staged([key for key, value in contents.items() if not isinstance(value, bytes)])

@@ -6,8 +6,8 @@ one before it has stopped, and a batch whose outcome is unknown is looked up the
 
 A batch is bounded by `BATCH_KEYS` and `BATCH_BYTES` (one key is always taken), so it locks little and not for long.
 Slots without keys go in one batch with those around them. A large value is with the other nodes before its batch begins
-(`makoredis.cluster.net.long_values`), so that others wait for neither locks nor logs while it is on its way. With cold
-values, a large list or stream is copied in steps before its batch (`large_keys`). A key that is more than an entry of
+(`makoredis.cluster.net.long_values`), so that others wait for neither locks nor logs while it is on its way. A large
+collection is copied in steps before its batch (`large_keys`). A key that is more than an entry of
 the log may have, or cannot be read, stays where it is; all others go.
 
 A draining shard (`shard_set`) sets goals for whatever it still has, and every shard drops its goals towards one.
@@ -18,6 +18,7 @@ from dataclasses import dataclass
 from functools import partial
 
 from makoredis.base.ids import ShardId
+from makoredis.base.levels import FIRST_LEVEL
 from makoredis.cluster.directory.large_keys import Receiver, Sender, Unmovable, large_values, warn, whole_bytes
 from makoredis.cluster.directory.slots import SlotMap
 from makoredis.cluster.group.replica import ShardReplica
@@ -86,6 +87,7 @@ class Mover:
         self.wanted_ts = 0
         """Of the last step of a copy. Replicas have it in memory until all shards' watermarks are there."""
         self._ticks = 0
+        self._level = FIRST_LEVEL
 
     def tick(self) -> None:
         """Time has passed: goals may have come, or leaderships; and what failed is tried again."""
@@ -121,11 +123,11 @@ class Mover:
             if not sender.is_current(self.replicas.get(ShardId(number))):
                 self._end_copies(ShardId(number))
 
-    def proceed(self, coordinator: Coordinator) -> bool:
+    def proceed(self, coordinator: Coordinator, level: int) -> bool:
         """Begins the next batch of each shard that has something to move. Returns whether there was anything."""
         if not self.is_due:
             return False
-        self.is_due = False
+        self.is_due, self._level = False, level
         has_begun = False
         for replica in self.replicas.values():
             participant = replica.participant
@@ -213,31 +215,26 @@ class Mover:
 
     def _ticket(self, replica: ShardReplica, space: Keyspace, ticket: MoveTicket, process: int) -> MoveTicket:
         """Cuts a run down to a batch, or to a step for its first position. Raises: Unmovable."""
-        end = batch_end(replica, space, ticket.first, ticket.last)
+        end = batch_end(replica, space, ticket.first, ticket.last, self._level)
         if end >= ticket.first:
             ticket.last = end
             self._end_copies(ticket.shard)
             self._send_ahead(space, ticket)
             return ticket
         ticket.last = ticket.first
-        values = large_values(replica, space, ticket.first)
+        values = large_values(replica, space, ticket.first, self._level)
         outgoing, sender = staging.outgoing(space), self._senders.get(ticket.shard)
         if sender is None or not sender.is_for(outgoing, ticket.target, values):
             self._end_copies(ticket.shard)
             self._copy_count += 1
-            copies = [
-                Copy(name[0], name[1], type(value), b"%d:%d" % (ticket.shard, at), process, self._copy_count)
-                for at, (name, value) in enumerate(values.items())
-            ]
-            sender = self._senders[ticket.shard] = Sender(replica, outgoing, ticket.target, copies)
+            sender = self._senders[ticket.shard] = Sender(replica, ticket.target, values, process, self._copy_count)
         ticket.sender, ticket.copy = sender, sender.next_step(values)
         return ticket
 
     def _end_copies(self, shard: ShardId) -> None:
-        """Their pages may be deleted."""
         sender = self._senders.pop(shard, None)
         if sender is not None:
-            sender.outgoing.copies = []
+            sender.close()
 
     def _combine(self, ticket: MoveTicket, results: Mapping[int, bytes]) -> dict[int, list[Effect]]:
         self._begin_long(ticket.size)
@@ -278,7 +275,7 @@ def drain_goals(table: SlotTable, shard: int, targets: Sequence[int]) -> list[Go
     return goals
 
 
-def batch_end(replica: ShardReplica, space: Keyspace, first: int, last: int) -> int:
+def batch_end(replica: ShardReplica, space: Keyspace, first: int, last: int, level: int) -> int:
     """Where a batch ends that begins at `first` and must not go beyond `last`.
 
     Before `first`, if a value there goes in parts. Raises: Unmovable, of a key there.
@@ -287,7 +284,7 @@ def batch_end(replica: ShardReplica, space: Keyspace, first: int, last: int) -> 
     end = first - 1
     for count, (position, db, key) in enumerate(keys_in(space, first, last)):
         try:
-            length = whole_bytes(replica, space, (db, key))
+            length = whole_bytes(replica, space, (db, key), level)
         except Unmovable:
             if position == first:
                 raise

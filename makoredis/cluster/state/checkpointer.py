@@ -248,6 +248,7 @@ class ShardCheckpointer:
         items = local.pending.items if isinstance(local, Participant) else []
         shown = (item for item in items if item.record.ts <= self._saved_rows_ts)
         busy = rows.reading.union(effect.key for item in shown for effect in item.record.effects)
+        busy.update(local.written.copied.by_db.get(db, ()))
         unsaved, saving = changed.get(db, ()), (self._saving or {}).get(db, ())
         return [key for key in keys if key not in unsaved and key not in saving and key not in busy]
 
@@ -306,7 +307,8 @@ class ShardCheckpointer:
 
     def free(self) -> bool:
         """Takes one step in freeing large values. Returns whether there was one."""
-        for database in self.state().space.by_id:
+        space = self.state().space
+        for database in space.by_id if space.staged is None else [*space.by_id, space.staged]:
             database.disposal = self.disposal
         return self.disposal.step()
 
@@ -526,14 +528,14 @@ def without_undecided(local: Replica | Participant) -> Iterator[dict[Name, int]]
         return
     items = local.pending.set_aside()
     for item in items:
-        local.written.journals.note_rolled_back(item.record.effects)
+        local.written.drop_journals(item.record.effects)
     try:
         yield first_writes([item.record for item in items])
     finally:
         local.pending.put_back(items)
         for item in items:  # the next checkpoint has to write these keys
             local.written.note(item.record.effects, item.record.ts)
-            local.written.journals.note_rolled_back(item.record.effects)
+            local.written.drop_journals(item.record.effects)
 
 
 def _voided_count(local: object) -> int:

@@ -93,8 +93,8 @@ class RowCapture:
         """A key as it is now: a list of its one row, an iterator over parts, or a row in pieces."""
         database, slot, pages = self._space.database(db), Slot(slot_of(key)), self._pages
         value, deadline = database.stored(key), database.expires.get(key) or None
-        if db == SLOT_TABLE_DB and isinstance(value, List | Stream):  # a staged value gets no journal and no summary
-            whole = parts.freeze(value) if pages is None else pages.parts_of(value)
+        if db == SLOT_TABLE_DB and not isinstance(value, bytes | Cold | None):  # it gets no journal and no summary
+            whole = pages.parts_of(value) if pages and isinstance(value, List | Stream) else parts.freeze(value)
             return _sequence((db, slot, key, index, deadline), whole)
         if pages is None:
             return self._unpaged_rows(value, (db, slot, key, index, deadline))

@@ -5,7 +5,7 @@ whose the run is from now on (`makoredis.data.slot_table`), the source deletes t
 batch happens as a whole or not at all, at both or at neither, survives whoever coordinates it, and is taken back with
 what it depended on. For its duration it locks the run, and the two tables of slots.
 
-A large list or stream is *staged* at the target before its batch (`makoredis.data.staging`). Each step of that is a
+A large collection is *staged* at the target before its batch (`makoredis.data.staging`). Each step of that is a
 transaction of the target alone, which takes effect only on the stamp of the step before. So does the batch.
 
 A *goal* says which slots are to go where. It is part of the tables of slots too; whoever leads a shard that has one
@@ -208,8 +208,7 @@ def _stage(access: Access, step: Stage) -> bytes:
         if not _has_stamp(space, step.name, (process, number, count - 1)):
             return LOST
         value, bytes_max = space.database(SLOT_TABLE_DB).get(step.name), UNWRITTEN_STEPS * staging.STEP_BYTES
-        assert isinstance(value, paging.Paged)
-        if space.config.cold_values and value.resident_bytes >= bytes_max:
+        if space.config.cold_values and isinstance(value, paging.Paged) and value.resident_bytes >= bytes_max:
             return BUSY
     try:
         for effect in [*step.effects, StageValue(stamp_key(step.name), encode_value(wire_encode(step.stamp)))]:

@@ -61,6 +61,7 @@ class WriteTimes:
         "_young_bytes",
         "_young_count",
         "bytes_max",
+        "copied",
         "floor",
         "journals",
     )
@@ -89,6 +90,8 @@ class WriteTimes:
         """`_latest` at `take_changed`: a key with a later time is in `_changed` already."""
         self.journals = Journals()
         """How the large collections among them changed."""
+        self.copied = Journals()
+        """The same for the collections that a slot migration is copying."""
 
     def __len__(self) -> int:
         return _count(self._young) + _count(self._old)
@@ -182,8 +185,13 @@ class WriteTimes:
 
     def note_rolled_back(self, effects: list[Effect]) -> None:
         """Follows `note` for effects that were rolled back: a key that was missing may be back."""
-        self.journals.note_rolled_back(effects)
+        self.drop_journals(effects)
         self._watched = {}
+
+    def drop_journals(self, effects: list[Effect]) -> None:
+        """Ends the journals of the keys of some effects, which they no longer describe."""
+        self.journals.note_rolled_back(effects)
+        self.copied.note_rolled_back(effects)
 
     def _handed_over(self, position: int) -> int:
         return max((ts for first, last, ts in self._runs if first <= position <= last), default=0)
@@ -192,6 +200,8 @@ class WriteTimes:
         """A transaction with these effects happened, or was taken back, at `ts`."""
         if self.journals.by_db:
             self.journals.note(effects, ts)
+        if self.copied.by_db:
+            self.copied.note(effects, ts)
         self._latest = max(self._latest, ts)
         boxed_ts: Any = ts  # one object for all keys
         db, times = -1, _NONE

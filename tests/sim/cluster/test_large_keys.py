@@ -1,11 +1,13 @@
-"""Slot migration of lists and streams that are in pages."""
+"""Slot migration of large collections, in pages and in memory."""
 
 from contextlib import nullcontext
 
 import pytest
 
 from makoredis.base.errors import Unreadable
+from makoredis.base.levels import LEVEL_MAX
 from makoredis.cluster.directory import large_keys, slot_migration
+from makoredis.cluster.directory.journal_copy import JournalCopy
 from makoredis.cluster.state.page_store import PageStore
 from makoredis.data import staging
 from makoredis.data.effects import StageElements, StageValue
@@ -21,11 +23,11 @@ ELEMENTS = [f"{number:030}" for number in range(150)]
 MOVE = f"MAKO MOVE SLOTS {slot_of(b'b')} {slot_of(b'b')} TO 2"
 
 
-@pytest.mark.parametrize("seed", [0, *(pytest.param(seed, marks=pytest.mark.long) for seed in range(1, 30))])
+@pytest.mark.parametrize("seed", [0, 1, *(pytest.param(seed, marks=pytest.mark.long) for seed in range(2, 30))])
 def test_twins_stay_equal(seed):
-    run = World(seed, seconds=6 if seed else 1)
+    run = World(seed, seconds=6 if seed > 1 else 1)
     run.run()
-    assert seed or run.world.counts["last steps"] > 4
+    assert seed > 1 or run.world.counts["last steps"] > 4
 
 
 @pytest.mark.long
@@ -41,16 +43,68 @@ def test_a_last_step_that_ignores_recent_writes_is_noticed(monkeypatch):
         World(0).run()
 
 
+@pytest.mark.long
+def test_a_copy_that_outlives_its_journal_is_noticed(monkeypatch):
+    monkeypatch.setattr(JournalCopy, "is_valid", lambda copy: True)
+    with pytest.raises((Violation, AssertionError)):
+        for seed in (1, 3, 5):
+            World(seed).run()
+
+
+FILLS = {
+    "zset": (["ZADD", "b", *[word for number in range(150) for word in (number, ELEMENTS[number])]], "ZRANGE b 0 -1"),
+    "set": (["SADD", "b", *ELEMENTS], "SMEMBERS b"),
+    "hash": (["HSET", "b", *[word for each in ELEMENTS for word in (each, each)]], "HKEYS b"),
+    "list": (["RPUSH", "b", *ELEMENTS], "LRANGE b 0 -1"),
+}
+
+
+def copying(fill):
+    world = SpreadWorld()
+    world.ask(1, [str(word) for word in fill])
+    world.send(3, MOVE)
+    world.until(lambda: len(staged(world, 2)) > 30)
+    assert len(staged(world, 2)) < 100
+    return world
+
+
+@pytest.mark.parametrize("kind", FILLS)
+def test_a_collection_in_memory_moves_in_steps_across_a_restart_of_the_target(kind):
+    fill, read = FILLS[kind]
+    with small_steps(1000, is_cold=False):
+        world = copying(fill)
+        world.ask(2, "BGSAVE")
+        world.run(30)
+        world.node(2).crash()
+        world.node(2).start()
+        finish(world, read)
+    assert not world.participant(1).written.copied.by_db
+
+
+def test_a_collection_that_is_replaced_all_the_time_still_moves():
+    with small_steps(is_cold=False):
+        world = copying(FILLS["set"][0])
+        for _ in range(40):
+            world.ask(1, "MULTI", "DEL b", FILLS["set"][0], "EXEC")
+        assert world.participant(1).space.slot_table.shard_of(b"b") == 2
+        finish(world, "SMEMBERS b")
+
+
+def test_below_its_level_a_collection_in_memory_moves_whole(monkeypatch):
+    monkeypatch.setattr(large_keys, "STAGED_EFFECTS", LEVEL_MAX + 1)
+    with small_steps(is_cold=False):
+        world = SpreadWorld()
+        world.ask(1, FILLS["set"][0])
+        world.send(3, MOVE)
+        finish(world, "SMEMBERS b")
+    assert world.participant(2).space.staged is None
+
+
 @pytest.fixture
 def world():
     """The list `b` is on its way from shard 1 to shard 2."""
     with small_steps():
-        world = SpreadWorld()
-        world.ask(1, ["RPUSH", "b", *ELEMENTS])
-        world.send(3, MOVE)
-        world.until(lambda: len(staged(world, 2)) > 30)
-        assert len(staged(world, 2)) < 100
-        yield world
+        yield copying(FILLS["list"][0])
 
 
 def staged(world, node):
@@ -67,11 +121,11 @@ def reasons(world):
     return [(each[5], each[7]) for each in facts[facts.index("waits_for") + 1]]
 
 
-def finish(world):
+def finish(world, read="LRANGE b 0 -1"):
     world.until(lambda: has_moved(world))
     world.run(1500)
     for node in (1, 2, 3):
-        assert world.ask(node, "READONLY", "LRANGE b 0 -1") == ELEMENTS
+        assert world.ask(node, "READONLY", read) == ELEMENTS
     assert not any(staged(world, node) for node in (1, 2, 3))
 
 

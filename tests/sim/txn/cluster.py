@@ -12,6 +12,7 @@ from typing import Any
 
 from makoredis.base.errors import ClientError, Retryable
 from makoredis.base.ids import Index, NodeId, ShardId, Term
+from makoredis.base.levels import LEVEL_MAX
 from makoredis.cluster.directory.slots import SlotMap
 from makoredis.cluster.group.batched_disk import JointDisk
 from makoredis.cluster.group.log_owner import Host, nothing
@@ -117,7 +118,7 @@ class SimulatedShards(Shards):
     def _follow(self) -> bool:
         """There are no jobs here, so slots move within the turn."""
         has_done = super()._follow()
-        return self.mover.proceed(self.coordinator) or has_done
+        return self.mover.proceed(self.coordinator, LEVEL_MAX) or has_done
 
     def _answer_from_log(self, replica: ShardReplica) -> None:
         own, self.incarnation = self.incarnation, CLIENTS_INCARNATION
