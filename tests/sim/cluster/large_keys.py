@@ -176,13 +176,18 @@ class TwinWorld(ResizingWorld):
                 self.rng.choice((self.fault, self._transfer))()
         self.finish()
 
-    def finish(self) -> None:
-        """Also: every move ends, every replica has equal twins, and nothing staged is left."""
-        super().finish()
+    def _await_moves(self) -> None:
         for _ in range(300):
+            self.go_on(100)
             if not any(each.slot_table.goals or (each.staged and each.staged.size) for each in self.spaces()):
                 break
-            self.go_on(100)
+
+    def finish(self) -> None:
+        """Also: every move ends, every replica has equal twins, and nothing staged is left."""
+        self.is_over = True
+        self._await_moves()  # the other checks need a cluster at rest
+        super().finish()
+        self._await_moves()  # a shard's removal may have begun another
         check(not any(each.slot_table.goals for each in self.spaces()), "a move does not end")
         check(not any(each.staged and each.staged.size for each in self.spaces()), "a staged value is left")
         for process in self.up():
