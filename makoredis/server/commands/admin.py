@@ -197,7 +197,7 @@ def memory_doctor(server: "Server", session: Session) -> Reply:
 
 @session_command("MEMORY|STATS", "Returns details about memory usage.")
 def memory_stats(server: "Server", session: Session) -> Reply:
-    used, resident = server.memory.used(), resident_bytes()
+    used, resident = server.census.measure_used_bytes(), resident_bytes()
     spaces = server.node.spaces()
     keys = sum(database.size for space in spaces for database in space.by_id)
     dataset = used - STARTUP_BYTES

@@ -119,7 +119,7 @@ def _memory(server: "Server") -> Lines:
         "maxmemory_human": human_bytes(limit),
         "maxmemory_policy": server.config.table["maxmemory-policy"],
         **{f"mem_account_{name}": size for name, size in accounts.items()},
-        "mem_unaccounted": max(0, used + accounts["interpreter"] - sum(accounts.values())),
+        "mem_unaccounted": server.census.unaccounted_bytes(accounts),
         "maxmemory_writes_refused": int(server.conditions.is_out_of_memory),
         **_cold_values(server),
         "mem_fragmentation_ratio": f"{resident / used:.2f}",

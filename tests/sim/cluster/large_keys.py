@@ -179,7 +179,8 @@ class TwinWorld(ResizingWorld):
     def _await_moves(self) -> None:
         for _ in range(300):
             self.go_on(100)
-            if not any(each.slot_table.goals or (each.staged and each.staged.size) for each in self.spaces()):
+            spaces = [each for each in self.spaces() if each.slot_table]  # a new shard has none at first
+            if not any(each.slot_table.goals or (each.staged and each.staged.size) for each in spaces):
                 break
 
     def finish(self) -> None:

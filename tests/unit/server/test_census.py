@@ -30,11 +30,23 @@ def test_info_visits_no_client_when_there_are_many(server, monkeypatch):
 def test_used_memory_follows_the_data_without_a_walk_of_the_heap(server, monkeypatch):
     client, walks, used = Client(server), [], server.memory.used
     monkeypatch.setattr(census, "PAUSE_SECONDS_MIN", 1000.0)
+    monkeypatch.setattr(census, "anonymous_bytes", int)
     before = field(server, "used_memory")
     monkeypatch.setattr(server.memory, "used", lambda: walks.append(1) or used())
     client.say("SETRANGE key 5000000 x")
     assert field(server, "used_memory") > before + 5_000_000 and not walks
     assert field(server, "used_memory", "memory") > before + 4_000_000 and walks
+
+
+def test_a_large_process_never_walks_its_heap(server, monkeypatch):
+    client = Client(server)
+    monkeypatch.setattr(census, "anonymous_bytes", lambda: 2 << 30)
+    monkeypatch.setattr(server.memory, "used", None)
+    before = field(server, "used_memory", "memory")
+    client.say("SETRANGE key 5000000 x")
+    assert field(server, "used_memory", "memory") > before + 4_000_000
+    assert 1 << 30 < field(server, "mem_unaccounted", "memory") < 2 << 30
+    assert "total.allocated" in str(client.say("MEMORY STATS"))
 
 
 def test_a_reading_is_repeated_only_while_it_is_wanted():
