@@ -653,7 +653,7 @@ def is_noticed(name: str, seed: int, *, is_cluster: bool = False) -> bool:
 def focus_of(name: str, *, is_cluster: bool = False) -> dict[str, Any]:
     """The options for a run with a mutation. Clients end their sessions only where it is about that; lists and accounts
     are enough to notice it."""
-    is_general = is_cluster and name not in ("late-copy-of-gone", "log-answers-for-others")
+    is_general = is_cluster and name not in ("late-copy-of-gone", "log-answers-for-others", "forget-what-clients-saw")
     is_general = is_general and FOCUS.get(name) not in (_PLACED, _PASSING, CALM)
     return {"hang_up": 0.0, "others": 0} | ({} if is_general else FOCUS.get(name, {}))
 
