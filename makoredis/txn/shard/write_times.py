@@ -91,7 +91,7 @@ class WriteTimes:
         self.journals = Journals()
         """How the large collections among them changed."""
         self.copied = Journals()
-        """The same for the collections that a slot migration is copying."""
+        """The journals of the collections that a slot migration is copying."""
 
     def __len__(self) -> int:
         return _count(self._young) + _count(self._old)
