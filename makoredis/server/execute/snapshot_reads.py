@@ -55,10 +55,10 @@ class SnapshotReads:
 
     def has(self, names: Iterable[Name]) -> bool:
         """Whether these keys can be read here: a shard that this node leads may be ahead of the snapshot, and where a
-        key is may be known here before the snapshot shows it there. A key that has expired since the
-        snapshot may have been renewed in time."""
+        key is may be known here before the snapshot shows it there. Only the leader knows whether a key is alive if its
+        deadline is later than the snapshot and any node's clock may have passed it."""
         slots, shown_ms = self.shards.slots, self.shards.snapshot.ts // 1000
-        now_ms = self.time().read_ms(self.clock.wall_us)
+        latest_ms = (self.clock.wall_us + self._time.ahead_us_max) // 1000
         for number, key in names:
             shard = slots.shard_of(key)
             if not self.shards.holds(shard) or not slots.claims(shard, self.shards.snapshot.local[shard].space, key):
@@ -66,7 +66,7 @@ class SnapshotReads:
             database = self.shards.snapshot.local[shard].space.databases[number]
             if not self.shards.snapshot.may_read_key(shard, database.id, key):
                 return False
-            if shown_ms < first_deadline(database, key) <= now_ms:
+            if shown_ms < first_deadline(database, key) <= latest_ms:
                 return False
         return True
 

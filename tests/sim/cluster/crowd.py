@@ -98,10 +98,13 @@ class Client:
         assert self.event is not None, f"{data!r} came for nothing"
         self.reader.feed(data)
         while (reply := self.reader.gets()) is not False:
-            assert not isinstance(reply, hiredis.ReplyError), f"{reply} for {self.requests}"
+            assert not isinstance(reply, hiredis.ReplyError) or self._is_expected(reply), f"{reply} for {self.requests}"
             self.replies.append(reply)
         if len(self.replies) >= len(self.requests):
             self._answered()
+
+    def _is_expected(self, error: hiredis.ReplyError) -> bool:
+        return False
 
     def _answered(self) -> None:
         self._complete(self.replies[-1] if self.requests[-1][0] in (b"EVAL", b"EXEC") else self.replies)

@@ -2,15 +2,19 @@
 
 Each transaction appends to a list beside its keys, which gives their order, and reports the time that it has seen. The
 time must not go back along that list. A lease that somebody has found expired must never be seen or renewed again.
+A READONLY read may be older than what others have seen, but not than what its own session has seen.
 """
 
 from dataclasses import dataclass
-from itertools import pairwise
+from itertools import groupby, pairwise
 from typing import Any
+
+import hiredis
 
 from tests.sim.cluster import crowd
 
 FAR_MS = 10**9
+READ_SCRIPT = b"return redis.call('MGET', unpack(KEYS))"
 SCRIPT = b"""
 local found = {}
 for at = 1, #KEYS, 3 do
@@ -36,6 +40,8 @@ class Sight:
     """In the tag's list; 0 for a read."""
     time_us: int = 0
     is_script: bool = False
+    session: int = 0
+    is_readonly: bool = False
 
 
 class Client(crowd.Client):
@@ -50,6 +56,10 @@ class Client(crowd.Client):
         keys = [[b"{%b}%b" % (tag.encode(), name) for name in (b"log", b"lease", b"time")] for tag in self.tags]
         if self.kind == "read":
             self._send([[b"MGET", *(lease for _, lease, _ in keys)]])
+        elif self.kind == "readonly":
+            leases = [lease for _, lease, _ in keys]
+            read = rng.choice(([b"MGET"], [b"EVAL_RO", READ_SCRIPT, b"%d" % len(leases)]))
+            self._send([[b"READONLY"], [*read, *leases], [b"READWRITE"]])
         elif self.kind == "script":
             self._send([[b"EVAL", SCRIPT, b"%d" % (3 * len(keys)), *(key for each in keys for key in each), ttl]])
         else:
@@ -64,12 +74,16 @@ class Client(crowd.Client):
             *([b"PEXPIRE", lease, ttl], take, [b"GET", lease]),
         ]
 
+    def _is_expected(self, error: hiredis.ReplyError) -> bool:
+        return self.kind == "readonly" and str(error).startswith("STALE")
+
     def _answered(self) -> None:
-        world, found = self.world, self.replies[-1]
+        world, found = self.world, self.replies[-2 if self.kind == "readonly" else -1]
+        found = None if isinstance(found, hiredis.ReplyError) else found
         for at, tag in enumerate(self.tags if found is not None else ()):
-            sight = Sight(tag, self.event.invoked_us, world.clock.now, None)
-            if self.kind == "read":
-                sight.lease = found[at]
+            sight = Sight(tag, self.event.invoked_us, world.clock.now, None, session=self.life)
+            if self.kind in ("read", "readonly"):
+                sight.lease, sight.is_readonly = found[at], self.kind == "readonly"
             elif self.kind == "script":
                 (sight.place, sight.time_us, sight.lease), sight.is_script = found[3 * at : 3 * at + 3], True
             else:
@@ -91,6 +105,7 @@ class World(crowd.World):
         super().__init__(seed, shards, **focus)
         self.tags = [f"tag{number}" for number in range(self.rng.choice((3, 8, 20)))]
         self.kinds = ["read", "block", *self.rng.sample(["read", "block", "watch", "script"], 2)]
+        self.kinds += ["readonly"] * (4 if seed % 2 and len(self.members) > 1 else 0)
         self.sights: list[Sight] = []
         self.taken_us: dict[bytes, int] = {}
         """By lease, when its taker was answered."""
@@ -110,7 +125,9 @@ class World(crowd.World):
         for tag in self.tags:
             sights = [each for each in self.sights if each.tag == tag]
             check_times(sorted((each for each in sights if each.place), key=lambda each: each.place))
-            check_leases(sights, self.taken_us)
+            check_leases([each for each in sights if not each.is_readonly], self.taken_us)
+            for session in {each.session for each in sights}:
+                check_session([each for each in sights if each.session == session])
 
 
 def check_times(ordered: list[Sight]) -> None:
@@ -128,3 +145,8 @@ def check_leases(sights: list[Sight], taken_us: dict[bytes, int]) -> None:
         for miss in misses:
             is_between = taken_us[sight.lease] < miss.began_us and miss.ended_us < sight.began_us
             assert not is_between, f"an expired key has come back: {miss} then {sight}"
+
+
+def check_session(sights: list[Sight]) -> None:
+    leases = [lease for lease, _ in groupby(each.lease for each in sights) if lease is not None]
+    assert len(leases) == len({*leases}), f"a lease has come back for session {sights[0].session}: {leases}"

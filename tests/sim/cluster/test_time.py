@@ -17,6 +17,7 @@ RENEWALS = {
     "script": [["EVAL", RENEW, "2", "a", "c"]],
     "command": ["PEXPIRE a 100000"],
 }
+EXISTS_SCRIPT = [b"EVAL_RO", b"return redis.call('EXISTS', KEYS[1])", b"1", b"a"]
 LIMITER = """
 local now = redis.call('TIME')
 if redis.call('ZCARD', KEYS[1]) >= 100 then return 0 end
@@ -51,6 +52,24 @@ def test_an_expired_key_does_not_come_back(renewal, reads, skew_ms):
         seen = [replies(reader)[-1] for reader in readers]
         has_expired = None in [each[0] if isinstance(each, list) else each for each in seen]
         assert not (has_expired and world.ask(3, "GET a")), f"renewed {early_ms} ms before its deadline"
+
+
+@pytest.mark.parametrize("read", [[b"EXISTS", b"a"], EXISTS_SCRIPT], ids=["command", "script"])
+def test_a_replica_whose_clock_is_behind_shows_no_key_that_its_session_has_seen_expire(read):
+    world = SpreadWorld()
+    delayed(world, 20)
+    world.node(3).skew_us = 240 * MS
+    world.node(3).server.expiry.is_on = False
+    for early_ms in range(10, 130, 10):
+        world.ask(3, "SET a 1 PX 1500")
+        world.run(world.ask(3, "PTTL a") - early_ms)
+        client = world.send(2, "READONLY", "INCR {a}1")
+        world.until(lambda client=client: len(replies(client)) == 2)
+        client.say(EXISTS_SCRIPT)  # behind a write it goes to the leader, where a read-only script deletes nothing
+        world.run(130)
+        client.say(read)
+        world.run(500)
+        assert replies(client)[2:] in ([1, 1], [1, 0], [0, 0]), f"{early_ms} ms before its deadline"
 
 
 @pytest.mark.parametrize("fault", ["transfer", "crash"])
