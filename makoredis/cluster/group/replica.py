@@ -200,8 +200,6 @@ class ShardReplica(LogOwner):
 
     def take_state(self, loader: ShardLoader, metadata: SnapshotMetadata) -> None:
         """Such a checkpoint takes the place of what is here."""
-        if self.is_silent:
-            return  # it was stopped while the disk wrote the checkpoint
         self.note_configuration(metadata.configuration)
         old = self._following()
         new = loader.replica(self.snapshot.knowledge)

@@ -314,6 +314,9 @@ class SnapshotReceiver:
 
     def _switch_memory(self, loader: ShardLoader, metadata: SnapshotMetadata) -> None:
         """The disk has the new state: so has the memory from now on."""
+        if self.host.is_silent:  # the replica was destroyed during the write
+            loader.space.release()
+            return
         self.host.take_state(loader, metadata)
         self.installed_count += 1
         self._end()

@@ -144,6 +144,26 @@ def test_a_replica_comes_back_while_its_old_rows_are_swept(crashes: bool, monkey
     assert not any(database.get(key) for key in ACCOUNTS) and any(database.get(key) for key in COUNTERS)
 
 
+@pytest.mark.parametrize("work", ["snapshot", "checkpoint"])
+def test_a_replica_is_destroyed_while_the_disk_writes_its_last_batch(work: str) -> None:
+    world = MovingWorld(log_bytes_keep=1)
+    first, old, new = world.voters(1), world.follower(1), world.stranger(1)
+    for holder in world.holders(1):
+        assert world.ask(holder, [b"MAKO", b"SNAPSHOT"]) == OK
+    new.disk_us, keepers = (30_000, 30_000), new.node.keepers.of
+    world.change(replicas={1: sorted([new.id, *{*first} - {old.id}])})
+    if work == "snapshot":
+        world.wait(lambda: 1 in keepers and keepers[1].receiver.is_installing and keepers[1].receiver._file is None)
+    else:
+        world.wait(world.is_placed)
+        new.deliver(keepers[1].checkpointer.request)
+        world.wait(lambda: keepers[1].checkpointer.is_running and keepers[1].checkpointer._capture is None)
+    new.deliver(lambda: new.node.resizer.hosting._replicas.destroy(1))
+    world.go_on(1000)
+    world.move(1, first)
+    assert world.ask(new, [b"INCR", key_of(world, 1)]) == 101
+
+
 def meet_a_stale_voter_with_an_empty_log(world: MovingWorld) -> None:
     """`stale` and `back` are a majority of the shard's first configuration, which is all that `stale` knows."""
     leader = world.leader(1)
