@@ -162,9 +162,6 @@ class TwinWorld(ResizingWorld):
         for group in process.node.shards.replicas.values() if process.peers() else ():
             process.deliver(partial(_try_transfer, group, self.rng.choice(process.peers())))
 
-    def spaces(self) -> list[Any]:
-        return [local.space for each in self.up() for local in each.node.shards.snapshot.local.values()]
-
     def play(self, seconds: int) -> None:
         self.add_clients()
         self.actors += [Actor(each, self.operate(each), [], 150 * len(self.members)) for each in self.up()]
@@ -176,19 +173,9 @@ class TwinWorld(ResizingWorld):
                 self.rng.choice((self.fault, self._transfer))()
         self.finish()
 
-    def _await_moves(self) -> None:
-        for _ in range(300):
-            self.go_on(100)
-            spaces = [each for each in self.spaces() if each.slot_table]  # a new shard has none at first
-            if not any(each.slot_table.goals or (each.staged and each.staged.size) for each in spaces):
-                break
-
     def finish(self) -> None:
         """Also: every move ends, every replica has equal twins, and nothing staged is left."""
-        self.is_over = True
-        self._await_moves()  # the other checks need a cluster at rest
         super().finish()
-        self._await_moves()  # a shard's removal may have begun another
         check(not any(each.slot_table.goals for each in self.spaces()), "a move does not end")
         check(not any(each.staged and each.staged.size for each in self.spaces()), "a staged value is left")
         for process in self.up():

@@ -211,13 +211,23 @@ class ResizingWorld(world.World):
                 self.fault()
         self.finish()
 
+    def spaces(self) -> list[Any]:
+        return [local.space for each in self.up() for local in each.node.shards.snapshot.local.values()]
+
+    def _is_at_rest(self) -> bool:
+        """Whether no request, change of the shard set or slot move is under way. Each can begin the next."""
+        spaces = [each for each in self.spaces() if each.slot_table]  # a new shard has none at first
+        is_moving = any(each.slot_table.goals or (each.staged and each.staged.size) for each in spaces)
+        is_resizing = any(each.node.resizer.is_busy() for each in self.processes.values())
+        return not (is_moving or is_resizing or any(each.awaited for each in self.actors))
+
     def finish(self) -> None:
         """Every change ends, every client is answered, and all nodes have the same shards and keys."""
         self.is_over = True
         nodes: list[Any] = [each.node for each in self.processes.values()]
         for _ in range(60):
             self.go_on(1000)
-            if not any(node.resizer.is_busy() for node in nodes) and not any(each.awaited for each in self.actors):
+            if self._is_at_rest():
                 break
         self.go_on(2500)
         check(not any(each.awaited for each in self.actors), "a client waits for ever")
