@@ -83,9 +83,9 @@ endif
 # servers yields to the others. Tests start Python hundreds of times, so its bytecode is always cached.
 unexport PYTHONDONTWRITEBYTECODE
 LANES = $(MAKE) --no-print-directory --keep-going --jobs 3
-# A test that hangs ends its process after ten minutes, with the stacks of all threads. The long simulations get
-# more, because they run at a low priority.
-LANE := $(RUN) -m pytest -o faulthandler_timeout=600 -o faulthandler_exit_on_timeout=true --durations 10
+# A test that hangs ends its lane after ten minutes, with the stacks of all threads: a new worker would run it again.
+# The long simulations get more, because they run at a low priority.
+LANE := $(RUN) -m pytest -o faulthandler_timeout=600 -o faulthandler_exit_on_timeout=true --max-worker-restart 0 --durations 10
 SIMULATIONS := tests/sim tests/golden tests/unit tests/test_tidy.py
 DONE := $(if $(AFTER_TEST),$(SHORT))
 REST := $(addprefix --ignore ,$(DONE))

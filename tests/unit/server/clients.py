@@ -2,12 +2,23 @@
 
 import socket
 import time
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 
 from makoredis.server.server import Server
 from resp.encode import encode_command
 
 Command = Sequence[bytes]
+
+
+def start_up(server: Server, is_ready: Callable[[], bool]) -> None:
+    """Runs turns and ticks until a new server is ready."""
+    deadline = time.monotonic() + 60
+    while not is_ready():
+        assert time.monotonic() < deadline and server.node.full_disk.refusal is None, server.node.full_disk.refusal
+        server.begin_turn()
+        server.node.tick()
+        server.end_turn()  # as the timer does: there may be no event
+        server.reactor.turn()
 
 
 class Client:

@@ -12,6 +12,7 @@ from makoredis.cluster.settings import NodeSettings
 from makoredis.server.config.config import Config
 from makoredis.server.config.parameters import ParameterTable
 from makoredis.server.server import Server
+from tests.unit.server.clients import start_up
 
 
 @pytest.fixture
@@ -36,10 +37,6 @@ def server_with_shards(tmp_path: Path) -> Iterator[Server]:
     server = Server(config, partial(open_node, tmp_path / "data", "sync", 16, config.data, lambda text: None, settings))
     server.reactor.epoll.register(server.node.disk_fd, select.EPOLLIN)
     assert server.node.shards is not None
-    while not all(server.node.shards.serving(shard) for shard in server.node.shards.slots.shards):
-        server.begin_turn()
-        server.node.tick()
-        server.end_turn()
-        server.reactor.turn()
+    start_up(server, lambda: all(map(server.node.shards.serving, server.node.shards.slots.shards)))
     yield server
     server.close()

@@ -22,7 +22,7 @@ from makoredis.server.execute.limits import COMMANDS_MAX
 from makoredis.server.server import Server
 from makoredis.storage import disk
 from resp.encode import encode_command
-from tests.unit.server.clients import Client
+from tests.unit.server.clients import Client, start_up
 
 
 class Defect(Exception):
@@ -56,11 +56,8 @@ def make_server(tmp_path: Path) -> Iterator[MakeServer]:
         if server.node.disk_fd is not None:
             server.reactor.epoll.register(server.node.disk_fd, select.EPOLLIN)
         servers.append(server)
-        while not all(group.is_serving() for group in node.shards.groups.values()) or is_saving(node):
-            server.begin_turn()
-            node.tick()
-            server.end_turn()  # as the timer does: there may be no event
-            server.reactor.turn()
+        start_up(server, lambda: all(group.is_serving() for group in node.shards.groups.values()))
+        start_up(server, lambda: not is_saving(node))
         return server
 
     yield make
