@@ -58,6 +58,9 @@ CAPTURED_BYTES_MAX = 64 << 20
 """Capturing pauses while rows of this size wait for their entries or for the disk."""
 RESTATED_FACTOR = 4
 """An incremental checkpoint's record is restated with its rows, so these are collected to this multiple of its size."""
+CHANGED_KEYS_MAX = 300_000
+"""More changed keys begin a checkpoint, however short the log is. The tables of their names grow and are freed in one
+step each, and a slot migration deletes millions of keys with little log."""
 ROW_OVERHEAD_BYTES = 160
 """What the objects of a captured row take beyond what it counts for in a batch."""
 COMMITTED_BYTES = 380
@@ -294,11 +297,15 @@ class ShardCheckpointer:
             self.pages.collect()
         if self.replica.is_volatile:
             self._save_unlogged(local.waiting_count())
-        elif not self.is_running and (self.is_requested or self.replica.log_size.bytes > log_bytes_max):
+        elif not self.is_running and (self.is_requested or self._is_due(log_bytes_max)):
             self._begin(local)
         goes_on = self._capture is not None and self._proceed(self._capture)
         self.has_more = goes_on or self._writes.count > 0 or self.cleaner.is_writing() or self.disposal.has_work()
         return goes_on
+
+    def _is_due(self, log_bytes_max: int) -> bool:
+        changed_count = sum(map(len, self.state().written.changed_keys()))
+        return self.replica.log_size.bytes > log_bytes_max or changed_count > CHANGED_KEYS_MAX
 
     def clean(self) -> bool:
         """Goes on deleting what checkpoints have replaced. Returns whether it can go on at once."""

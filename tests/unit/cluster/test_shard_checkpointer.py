@@ -183,6 +183,19 @@ def _no_program(access: object, operation: bytes) -> bytes:
     raise AssertionError("everything is run in place")
 
 
+def test_many_changed_keys_begin_a_checkpoint_however_short_the_log_is(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("makoredis.cluster.state.checkpointer.CHANGED_KEYS_MAX", 2)
+    world = World()
+    world.do("MSET a 1 b 1 c 1")
+    world.release()
+    world.checkpoint()
+    for request, is_due in [("DEL a b", False), ("SET a 2", False), ("DEL c", True)]:
+        world.do(request)
+        world.release()
+        world.checkpointer.tick(1 << 60)
+        assert world.checkpointer.is_running == is_due
+
+
 def crash_everywhere(world: World) -> None:
     """Starts from every prefix of what is on its way to the disk, until the checkpoint is done."""
     world.checkpointer.request()
