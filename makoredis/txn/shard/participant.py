@@ -468,6 +468,9 @@ class Participant(ShardState):
 
     def _conclude(self, submission: Submission, access: Access, locks: list[KeyLock], results: bytes) -> None:
         seen, names, request = self.pending.seen_by(locks), key_names(locks), submission.request
+        due = self.order.due
+        if due is not None:  # a later transaction has only read its keys, or has written one that it was denied
+            seen = [item for item in seen if not item.vector or item.record.ts <= due.ts]
         self.note_used(names, locks)
         if not access.effects and not access.notices and not submission.part.is_logged:
             if not self.must_log(names, seen):
