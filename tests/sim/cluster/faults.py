@@ -447,6 +447,9 @@ class World(Network):
             left += [f"{name} changes its shards"] * node.resizer.is_busy()
             left += [f"{name} lacks a watermark"] * bool({*shards.slots.shards} - {*shards.knowledge.watermarks})
             left += [f"{name} shows what is old"] * (shards.snapshot.ts < max(watermarks, default=0))
+            snapshot = shards.snapshot
+            is_late = any(each.ts < min(snapshot.ts, each.complete_to) for each in snapshot.local.values())
+            left += [f"{name} has a replica behind its snapshot"] * is_late
         return left
 
 
