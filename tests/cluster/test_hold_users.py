@@ -30,7 +30,9 @@ def send(node, user, action, argument):
 
 
 def holders(node):
-    status = ctl("-p", node.port, "status")
+    """Returns the holds of this node itself. Without LOCAL, the leader would answer."""
+    with node.client(protocol=3, decode_responses=True) as client:
+        status = client.execute_command("MAKO", "STATUS", "LOCAL")
     return [each["place"] for each in status["archives"]] + [each["name"] for each in status["consumers"]]
 
 

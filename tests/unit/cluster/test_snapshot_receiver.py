@@ -67,6 +67,7 @@ def owner(disk: Disk) -> Any:
     local = SimpleNamespace(version=0)
     return SimpleNamespace(
         shard=SHARD,
+        is_silent=False,
         now=lambda: 0.0,
         core=core,
         log=ShardLog(SHARD, Index(0), Term(0)),
