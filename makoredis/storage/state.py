@@ -43,7 +43,7 @@ PIECE_BYTES_MAX = 64 << 10
 CHECKPOINT_BATCH_BYTES = 32 << 10
 """A checkpoint's batches are closed above this, so that they fit between the turns' batches."""
 DELETE_ROWS = 512
-"""How many rows one batch of a sweep deletes."""
+"""How many rows one batch of a sweep deletes, and how many tombstones one step of a purge passes."""
 
 TOMBSTONE_BYTES = 300
 """About what it takes in memory to remember a tombstone until it is purged, beside its key."""
@@ -599,13 +599,15 @@ class CheckpointWriter:
 
     def purge_tombstones(self, replay_after: int) -> Iterator[None]:
         """Deletes, in steps, the tombstones that replay cannot meet any more, because it begins after them."""
-        for key_id in list(self.tombstones):
+        for count, key_id in enumerate(list(self.tombstones), 1):
             if self.tombstones[key_id] <= replay_after:
                 self._remember(key_id)
                 del self.tombstones[key_id]
                 db, slot, key = key_id
                 self._add(_KEY.pack(b"s", self._table.shard, self._generation, db, slot) + key, None)
                 self._close_if_full()
+                yield
+            elif count % DELETE_ROWS == 0:
                 yield
 
     def _put_row(self, key: bytes, index: int, expiry_ms: int | None, tag: int, piece_count: int, body: bytes) -> None:

@@ -116,6 +116,15 @@ def test_a_tombstone_lasts_until_replay_cannot_meet_it(store: Store) -> None:
     assert table_of(store)[1] == [row(b"b", 2)]
 
 
+def test_a_purge_pauses_among_tombstones_that_stay(store: Store) -> None:
+    rows = [tombstone(b"%05d" % number, 7) for number in range(4 * DELETE_ROWS)]
+    checkpoint(store, rows, 5)
+    writer = table_of(store)[0].writer(purges=False)
+    assert len(list(writer.purge_tombstones(5))) == 4
+    finish(store, writer, 6)
+    assert table_of(store)[1] == rows
+
+
 def test_a_key_created_again_is_not_purged(store: Store) -> None:
     checkpoint(store, [tombstone(b"a", 2)], 3)
     writer = table_of(store)[0].writer()
