@@ -174,7 +174,9 @@ class NetworkedNode(Node):
         single = options.pop("single_connection_client", False)
         settings = {"socket_timeout": 60, "socket_connect_timeout": 5, "retry": None, **options}
         pool = redis.ConnectionPool(connection_class=Connection, host=self.host, port=self.port, **settings)
-        return redis.Redis(connection_pool=pool, single_connection_client=single)
+        client = redis.Redis(connection_pool=pool, single_connection_client=single)
+        client.auto_close_connection_pool = True  # else its connections stay open until a garbage collection
+        return client
 
 
 class NetworkedCluster(Cluster):
