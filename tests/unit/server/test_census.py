@@ -40,12 +40,14 @@ def test_used_memory_follows_the_data_without_a_walk_of_the_heap(server, monkeyp
 
 def test_a_large_process_never_walks_its_heap(server, monkeypatch):
     client = Client(server)
-    monkeypatch.setattr(census, "anonymous_bytes", lambda: 2 << 30)
+    resident = census.anonymous_bytes() + (2 << 30)  # what earlier tests have left counts as the interpreter's
+    monkeypatch.setattr(census, "anonymous_bytes", lambda: resident)
     monkeypatch.setattr(server.memory, "used", None)
     before = field(server, "used_memory", "memory")
     client.say("SETRANGE key 5000000 x")
     assert field(server, "used_memory", "memory") > before + 4_000_000
-    assert 1 << 30 < field(server, "mem_unaccounted", "memory") < 2 << 30
+    sizes = re.findall(rb"mem_(?:account_\w+|unaccounted):(\d+)", client.say("INFO memory"))
+    assert field(server, "mem_unaccounted", "memory") > 1 << 30 and sum(map(int, sizes)) == resident
     assert "total.allocated" in str(client.say("MEMORY STATS"))
 
 
