@@ -4,7 +4,6 @@ Order of opening: lock, identity, store, batch number against the synced mark. E
 """
 
 from collections.abc import Callable, Sequence
-from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
 
@@ -14,6 +13,7 @@ from makoredis.base.ids import NodeId
 from makoredis.storage.directory import MARK_FILE, DataDirectory, Identity, check_identity, is_replacing
 from makoredis.storage.engine import WRITE_BUFFER_BYTES, Batch, Engine, LevelDbEngine, Ops, has_database
 from makoredis.storage.errors import Damaged, DiskFull
+from makoredis.storage.file_sizes import FileSizes
 from makoredis.storage.layout import BATCH_NUMBER_KEY, FORMAT_VERSION, seal, unseal
 from makoredis.storage.space import BALLAST_BYTES, DISK_FREE_BYTES_MIN, DiskSpace
 from makoredis.storage.synced import SyncedMark
@@ -56,6 +56,7 @@ class Store:
         self.is_open = True
         """Not while it is opened anew, which may take until there is space on the disk. Nobody may read then."""
         self._damage = ""
+        self._file_sizes = FileSizes(directory.database_path)
 
     @property
     def last_number(self) -> int:
@@ -114,6 +115,7 @@ class Store:
         self.is_open = False
         self.engine.close()
         self.engine, self._written_number = self._open_checked(create=False)
+        self._file_sizes = FileSizes(self.directory.database_path)
         self.is_open = True
 
     def note_damage(self, error: Damaged) -> None:
@@ -138,11 +140,7 @@ class Store:
 
     def disk_bytes(self) -> tuple[int, int]:
         """What the store's files take, and how much of that is its journal, which is in no table yet."""
-        sizes = {}
-        for file in self.directory.database_path.iterdir():
-            with suppress(FileNotFoundError):  # it deletes some at any time
-                sizes[file] = file.stat().st_size
-        return sum(sizes.values()), sum(size for file, size in sizes.items() if file.suffix == ".log")
+        return self._file_sizes.measure()
 
     def close(self) -> None:
         """Syncs nothing that was not synced; releases the directory."""
