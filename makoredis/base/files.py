@@ -3,7 +3,36 @@
 import os
 import shutil
 from contextlib import suppress
+from io import BufferedRandom, FileIO
 from pathlib import Path
+from typing import TYPE_CHECKING
+
+if TYPE_CHECKING:
+    from _typeshed import ReadableBuffer
+
+UNSYNCED_BYTES_MAX = 8 << 20
+
+
+class _SyncedOften(FileIO):
+    """A file that never has more than `UNSYNCED_BYTES_MAX` waiting for the disk."""
+
+    _unsynced_bytes = 0
+
+    def write(self, data: "ReadableBuffer", /) -> int:
+        count = super().write(memoryview(data)[: UNSYNCED_BYTES_MAX - self._unsynced_bytes])
+        self._unsynced_bytes += count
+        if self._unsynced_bytes == UNSYNCED_BYTES_MAX:
+            os.fdatasync(self.fileno())
+            self._unsynced_bytes = 0
+        return count
+
+
+def open_large(path: Path, how: str = "w+", mode: int = 0o666) -> BufferedRandom:
+    """Opens a file that is synced as it grows. One sync of gigabytes would stall a node's log on the same disk.
+
+    Raises: OSError.
+    """
+    return BufferedRandom(_SyncedOften(path, how, opener=lambda name, flags: os.open(name, flags, mode)))
 
 
 def replace_file(path: Path, content: bytes, mode: int = 0o666) -> None:

@@ -16,7 +16,7 @@ from makoredis.admin.loader.replay import Group0Replay, ShardReplay
 from makoredis.base.levels import LEVEL_MAX
 from makoredis.base.record import wire_decoder
 from makoredis.cluster.state.backup import FORMAT_VERSION, MAGIC, NUMBER, BackupHead
-from makoredis.cluster.state.frames import FrameKind, read_frames
+from makoredis.cluster.state.frames import HEADER_BYTES, FrameKind, read_frames
 from makoredis.data.keyspace import Keyspace
 from makoredis.storage.state import decode_row
 from makoredis.txn.entries import decode_payload
@@ -96,8 +96,9 @@ class BackupFile:
             elif kind == FrameKind.SHARD:
                 shard = int.from_bytes(body)
             else:
-                self._runs.setdefault((shard, kind), _Run(offset)).count += 1
-            offset = file.tell()
+                run = self._runs.get((shard, kind)) or self._runs.setdefault((shard, kind), _Run(offset))
+                run.count += 1
+            offset += HEADER_BYTES + len(body)
         if head is None:
             raise self._damaged("the header is missing")
         return head

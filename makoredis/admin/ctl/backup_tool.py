@@ -26,6 +26,7 @@ from makoredis.admin.ctl.backup_file import BackupFile, NotABackup
 from makoredis.admin.loader.load import ending_with
 from makoredis.admin.loader.restore import NOTHING_RESTORED, Restore, Wanted, outcome_text
 from makoredis.admin.loader.target import Request
+from makoredis.base.files import open_large
 from makoredis.cluster.state.backup import BackupHead
 
 RETRY_SECONDS = 0.2
@@ -53,7 +54,7 @@ def save(address: Address, path: Path, seconds: float) -> Outcome:
     deadline = time.monotonic() + seconds
     wire = Wire(address, _left(deadline))
     try:
-        with written_beside(path) as temporary, temporary.open("w+b") as file:
+        with written_beside(path) as temporary, open_large(temporary) as file:
             begin_backup(wire, deadline)
             wire.set_timeout(max(seconds, PIECE_SECONDS_MIN))
             _download(wire, file)

@@ -38,6 +38,7 @@ from makoredis.admin.from_redis.held_deadlines import HeldDeadlines
 from makoredis.admin.from_redis.key_tools import add_server_options, address_of, carry_out
 from makoredis.admin.loader.load import Existing, Load, ending_with
 from makoredis.admin.loader.target import Request, Target, as_dict
+from makoredis.base.files import open_large
 from makoredis.base.record import record
 from makoredis.data.config import DataConfig
 from makoredis.data.rdb.errors import BadFormat
@@ -310,7 +311,7 @@ def _export(wire: Wire, path: Path, *, has_field_deadlines: bool) -> str:
     catalog, libraries, sizes = catalog_of(wire), list(libraries_of(wire)), database_sizes(wire)
     progress = Progress(sys.stderr, sum(sizes.values()))
     count = 0
-    with path.open("wb") as file:
+    with open_large(path) as file:
         writer = FileWriter(file, DataConfig(), has_field_deadlines)
         writer.aux(b"redis-ver", b"7.2.4")
         writer.aux(b"makoredis-ver", VERSION.encode())

@@ -17,6 +17,7 @@ from makoredis.base.record import wire_encode
 from makoredis.storage.state import StreamedRow
 
 _FRAME = struct.Struct(">IB")
+HEADER_BYTES = _FRAME.size
 _END = struct.Struct(">QI")
 _EMPTY_BIN, _BIN32 = wire_encode(b""), b"\xc6"
 """In msgpack: an empty byte string, and the start of one with a length of 4 bytes."""

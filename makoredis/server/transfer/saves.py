@@ -18,7 +18,7 @@ from typing import NoReturn
 
 from makoredis.base import console
 from makoredis.base.errors import StorageError
-from makoredis.base.files import copy_access, sync_directory
+from makoredis.base.files import copy_access, open_large, sync_directory
 from makoredis.cluster.node import Node
 from makoredis.data.keyspace import Cold
 from makoredis.data.paging import is_paged
@@ -261,7 +261,7 @@ def _write(node: Node, config: Config, path: Path, server_pid: int, cold: ColdFe
     data, definitions = config.data, node.definitions()
     hashes = (value for _, _, value, _ in _entries(node) if isinstance(value, Hash))
     mode = 0o600 if RedisFiles(path.parent, config.table).dump.exists() else 0o666  # `_install` copies that one's
-    with open(path, "xb", opener=lambda name, flags: os.open(name, flags, mode)) as file:
+    with open_large(path, "x+", mode) as file:
         writer = FileWriter(file, data, any(type_of(value, data) == HASH_DEADLINES for value in hashes))
         writer.aux(b"redis-ver", config.redis_version.encode())
         writer.aux(b"makoredis-ver", VERSION.encode())
