@@ -22,6 +22,8 @@ ALIVE_SECONDS = 1.0
 """While a request takes long, the leader hears this often that it is being worked on."""
 REQUESTS_MAX = 256
 """More requests are dropped, and the leader repeats them."""
+LISTED_BYTES, NAME_OVERHEAD_BYTES = 64 << 10, 16
+"""A response lists names of about this size. The next request waits for it, and often for a tick too."""
 
 
 class _Unable(Exception):
@@ -165,7 +167,7 @@ class Responder:
             raise _Unable
         digests = [] if memory is None else (yield from self._digests(task, memory))
         on_disk = None if stored is None else (yield from self._digests(task, stored))
-        names, cursor = (None, None) if request.cursor is None else self._names(task, request.cursor)
+        names, cursor = (None, None) if request.cursor is None else (yield from self._listed(task, request.cursor))
         return DigestResponse(request.comparison, request.number, digests, on_disk, names, cursor)
 
     def _digests(self, task: _Task, sampler: Sampler) -> Generator[Wait | None, None, list[int]]:
@@ -194,6 +196,16 @@ class Responder:
             digests.append(total([digest]))
         return digests
 
+    def _listed(self, task: _Task, cursor: Cursor) -> Generator[None, None, tuple[list[Name], Cursor | None]]:
+        """Lists the names for one response in steps, up to the end of the cursor's source."""
+        names, behind = self._names(task, cursor)
+        size = _name_bytes(names)
+        while behind is not None and behind.source == cursor.source and size < LISTED_BYTES:
+            yield None
+            more, behind = self._names(task, behind)
+            names, size = names + more, size + _name_bytes(more)
+        return names, behind
+
     def _names(self, task: _Task, cursor: Cursor) -> tuple[list[Name], Cursor | None]:
         stored = task.stored
         if stored is not None and cursor.source == IN_ROWS:
@@ -203,3 +215,7 @@ class Responder:
         if behind is None and stored is not None:
             behind = Cursor(cursor.first_slot, cursor.last_slot, IN_LOG if cursor.source == IN_MEMORY else IN_ROWS)
         return names, behind
+
+
+def _name_bytes(names: list[Name]) -> int:
+    return sum([NAME_OVERHEAD_BYTES + len(key) for _, key in names])

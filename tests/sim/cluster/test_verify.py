@@ -5,6 +5,7 @@ import pytest
 
 from makoredis.cluster.jobs import Jobs
 from makoredis.cluster.verify import driver
+from makoredis.cluster.verify.comparison import Comparison
 from makoredis.data import parts
 from makoredis.data.values import List
 from makoredis.txn.shard.participant import Participant
@@ -158,3 +159,20 @@ def test_the_period_covers_each_slot_once():
 @pytest.mark.parametrize("words", ["0 name", "9 name", "x name", "1 name FAST", f"1 {'n' * 65}"])
 def test_bad_arguments_are_refused(words):
     assert isinstance(World().ask(2, f"MAKO VERIFY {words}"), hiredis.ReplyError)
+
+
+def test_a_replica_lists_thousands_of_names_in_a_response(monkeypatch):
+    """Each response costs a round trip, and often a tick."""
+    world, listed, take = World(), [], Comparison.take
+    world.ask(1, ["MSET", *(word for number in range(5000) for word in (f"key:{number}", "value"))])
+    world.run(100)
+    database(world.follower()).put(b"more", b"value")
+
+    def note(comparison, sender, response):
+        listed.extend([len(response.names)] if response.names else [])
+        take(comparison, sender, response)
+
+    monkeypatch.setattr(Comparison, "take", note)
+    (comparison,) = verifying.compare(world).values()
+    assert list(comparison.differences) == [(0, b"more")]
+    assert 2000 < max(listed) < 4000
