@@ -16,7 +16,7 @@ from makoredis.cluster.reports import group_name
 from makoredis.commands.table import CommandRow
 from makoredis.consensus.types import Role
 from makoredis.storage.disk import DiskState, DiskThread, Durability
-from makoredis.storage.engine import WRITE_BUFFER_BYTES
+from makoredis.storage.engine import WRITE_BUFFER_BYTES_MAX
 from makoredis.storage.space import SpaceState
 from makoredis.storage.store import Store
 
@@ -37,7 +37,7 @@ DELETING = frozenset(
 )
 DELETING_FREE_BYTES_MIN = 1 << 20
 """With less free space, deletions are refused too: a write that finds the disk full waits until there is space."""
-REOPEN_BYTES = 2 * WRITE_BUFFER_BYTES
+REOPEN_BYTES = 2 * WRITE_BUFFER_BYTES_MAX
 """Enough to open the store again after a failed write."""
 QUIET_SECONDS = 1.0
 """A ballast that barely fits returns when the store has written no table for so long."""

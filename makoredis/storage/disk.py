@@ -50,6 +50,12 @@ DIRECT_BYTES_MAX: Final = 1 << 20
 """Larger writes are the thread's."""
 AVERAGED_WRITES: Final = 8
 """So many writes make up that average."""
+PACED_TABLES = 7
+PACED_BYTES_PER_SECOND = 32 << 20
+"""With `PACED_TABLES` unmerged tables the thread writes at this rate, and with each further one at half the last.
+LevelDB's own brake costs a millisecond per write of any size, so large writes would run into its stop of seconds."""
+PACED_BYTES_MIN = 64 << 10
+"""Smaller writes are paced together."""
 
 T = TypeVar("T")
 _seconds: Final = time.perf_counter
@@ -128,7 +134,7 @@ class DiskThread(Generic[T]):
         self._finished_bytes = self._finished_count = 0  # written by the disk thread alone
         self._unwritten: deque[_Submission[T]] = deque()
         self._unsynced_since: float | None = None
-        self._direct_bytes = 0
+        self._direct_bytes = self._unpaced_bytes = 0
         self.write_count = 0
         self.syncs = Histogram()
         """How long each sync took, with the write that it belongs to."""
@@ -306,6 +312,7 @@ class DiskThread(Generic[T]):
                     break
                 group.append(submission)
                 size += submission.size
+            self._pace(size)
             self._write_group(group)
             for submission in group:
                 unwritten.popleft()
@@ -314,6 +321,15 @@ class DiskThread(Generic[T]):
             self._finished_bytes += size
             self._finished_count += len(group)
             self._wake()
+
+    def _pace(self, size: int) -> None:
+        """Waits before a write while compactions are behind."""
+        self._unpaced_bytes += size
+        if self._unpaced_bytes >= PACED_BYTES_MIN:
+            size, self._unpaced_bytes = min(self._unpaced_bytes, WRITE_BYTES_MAX), 0
+            excess = self._store.engine.unmerged_tables() - PACED_TABLES
+            if excess >= 0:
+                time.sleep((size << min(excess, 4)) / PACED_BYTES_PER_SECOND)
 
     def _write_group(self, group: list[_Submission[T]]) -> None:
         """One write for all that have operations."""

@@ -44,14 +44,14 @@ Op = tuple[bytes, bytes | None]
 """One change: key and value, or key and None to delete it."""
 Ops = list[Op]
 
-WRITE_BUFFER_BYTES = 32 << 20
+WRITE_BUFFER_BYTES = 12 << 20
 """How much LevelDB gathers in memory before it writes a table.
 
-Measured with 16 KiB entries at 64 MiB of log kept (`tools/storage_bench.py`): with 4, 16, 32, 64 MiB the log is
-written at 64, 140, 139, 127 MiB/s, the slowest write takes 43, 40, 69, 103 ms, and 403, 322, 246, 153 MiB of disk are
-in use. A larger buffer lets truncation catch up with entries before they become a table; above 32 MiB the stalls
-outweigh that.
+Writes wait while such a table is synced, and with LevelDB 1.22 also while a compaction deletes four of them. At 32 MiB
+each takes 50 to 130 ms. At 4 MiB the log is written half as fast (`tools/storage_bench.py`).
 """
+WRITE_BUFFER_BYTES_MAX = 32 << 20
+"""A store may have been written with buffers of this size, so disk space is reserved for them."""
 BLOCK_CACHE_BYTES = 16 << 20
 OPEN_FILES_MAX = 74
 """The least that LevelDB takes. Open tables are mapped and count as resident, and requests do not read them."""
@@ -136,6 +136,9 @@ class Engine(Reader, Protocol):
 
     def buffered_bytes(self) -> int:
         """How much was written since the write buffer was last empty."""
+
+    def unmerged_tables(self) -> int:
+        """Returns how many flushed write buffers wait for a compaction. At twelve, LevelDB stops all writes."""
 
     def is_writing_table(self) -> bool:
         """Whether a flush or a compaction is under way. It lists the files."""
@@ -419,6 +422,10 @@ class LevelDbEngine:
 
     def buffered_bytes(self) -> int:
         return self._wal.newest_bytes()
+
+    def unmerged_tables(self) -> int:
+        with self._errors:
+            return int(self._db.get_property(b"leveldb.num-files-at-level0") or 0)
 
     def is_writing_table(self) -> bool:
         with self.kept_open() as is_open:

@@ -13,13 +13,13 @@ If others have taken so much of the disk that no room is left, evicting would no
 
 from makoredis.cluster.node import Node
 from makoredis.server.state.conditions import Conditions
-from makoredis.storage.engine import WRITE_BUFFER_BYTES
+from makoredis.storage.engine import WRITE_BUFFER_BYTES_MAX
 
 MARGIN_SHARE = 5
 MARGIN_BYTES_MIN = 512 << 20
 """The margin is one part in so many of the room, or this much, but at most half."""
 ROOM_BYTES_MIN = 16 << 20
-COMPACTION_BYTES_MAX = 12 * WRITE_BUFFER_BYTES
+COMPACTION_BYTES_MAX = 12 * WRITE_BUFFER_BYTES_MAX
 """LevelDB stops writes at twelve tables in its first level, and compacts them together."""
 LOOK_SECONDS = 0.02
 MEASURE_SECONDS = 1.0

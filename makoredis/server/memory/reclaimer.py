@@ -34,7 +34,7 @@ from makoredis.server.memory.meter import (
 from makoredis.server.stats.rates import Rates
 from makoredis.server.turn.clock import TurnClock
 from makoredis.storage.disk import Durability
-from makoredis.storage.engine import COMPACTION_STEP_BYTES, WRITE_BUFFER_BYTES
+from makoredis.storage.engine import COMPACTION_STEP_BYTES, WRITE_BUFFER_BYTES_MAX
 
 LOOK_SECONDS = 1.0
 EXCESS_BYTES_MIN = 4 << 20
@@ -165,6 +165,8 @@ class Reclaimer:
         """Keeps the store's write buffer small. LevelDB cannot change its size while it is open."""
         engine = self.node.store.engine
         self._flushes = [flush for flush in self._flushes if flush.is_alive()]
+        if self.node.settings.write_buffer_bytes <= bytes_max:
+            return  # LevelDB flushes by itself, and a second flush would only add a nearly empty table
         if engine.buffered_bytes() > bytes_max and len(self._flushes) < FLUSHES_MAX:
             self._flushes.append(_start(engine.flush, release_free_pages))
 
@@ -205,7 +207,7 @@ class Reclaimer:
         store = self.node.store
         size, journal = store.disk_bytes()
         step = min(COMPACTION_STEP_BYTES, 2 * (self._data_bytes + self._cold_bytes))  # it writes only what is live
-        work_bytes = min(size + written_bytes, min(journal + written_bytes, WRITE_BUFFER_BYTES) + step)
+        work_bytes = min(size + written_bytes, min(journal + written_bytes, WRITE_BUFFER_BYTES_MAX) + step)
         return store.space.make_room(written_bytes + work_bytes)
 
     def _look(self, now: float) -> None:

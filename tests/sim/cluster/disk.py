@@ -48,7 +48,7 @@ class MemoryEngine:
         return False
 
     sync = flush = compact = close = _nothing
-    approximate_size = memory_bytes = buffered_bytes = _zero
+    approximate_size = memory_bytes = buffered_bytes = unmerged_tables = _zero
 
 
 class SimulatedDisk(DiskThread[Any]):

@@ -6,7 +6,7 @@ import pytest
 import yaml
 
 from makoredis.base.config import WRITE_BUFFERS_BYTES, ConfigError, FileConfig, NodeConfig, load_config
-from makoredis.storage.engine import WRITE_BUFFER_BYTES
+from makoredis.storage.engine import WRITE_BUFFER_BYTES_MAX
 
 CONF = Path(__file__).parents[3] / "conf"
 
@@ -65,4 +65,4 @@ def test_every_key_is_in_the_files_that_we_give() -> None:
 
 
 def test_a_ballast_is_large_enough_for_the_store() -> None:
-    assert WRITE_BUFFERS_BYTES == 2 * WRITE_BUFFER_BYTES
+    assert WRITE_BUFFERS_BYTES == 2 * WRITE_BUFFER_BYTES_MAX

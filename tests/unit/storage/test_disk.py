@@ -12,7 +12,7 @@ import pytest
 
 from makoredis.base.errors import StorageError
 from makoredis.base.ids import NodeId
-from makoredis.storage.disk import DiskState, DiskThread, Durability
+from makoredis.storage.disk import PACED_TABLES, DiskState, DiskThread, Durability
 from makoredis.storage.engine import Batch, Engine, LevelDbEngine, Op
 from makoredis.storage.errors import DiskFull
 from makoredis.storage.store import Store, open_store
@@ -364,3 +364,21 @@ def test_direct_writes_are_synced_within_the_interval(bench: Bench) -> None:
     wait_for(disk, lambda: engine.sync_count == 1)
     assert disk.write(put(2), 2)
     wait_for(disk, lambda: engine.sync_count == 2)
+
+
+@pytest.mark.parametrize("excess, seconds", [(-1, []), (0, [1 / 32]), (1, [1 / 16]), (4, [1 / 2]), (40, [1 / 2])])
+def test_writes_slow_down_while_compactions_are_behind(bench, monkeypatch, excess, seconds):
+    disk, slept = bench.thread(), []
+    monkeypatch.setattr(FaultyEngine, "unmerged_tables", lambda engine: PACED_TABLES + excess)
+    monkeypatch.setattr(time, "sleep", slept.append)
+    for number, size in enumerate([10, 1 << 20]):
+        disk.submit(put(number, size), number)
+        assert completed(disk, 1) == [number]
+    assert slept == pytest.approx(seconds, rel=0.01) and stored(bench.store) == [0, 1]
+
+
+def test_a_flushed_buffer_is_an_unmerged_table(bench):
+    for _ in range(4):  # the first two overlap nothing, and go to deeper levels
+        bench.store.write_ops(put(0), sync=False)
+        bench.store.engine.flush()
+    assert bench.store.engine.unmerged_tables() == 2
