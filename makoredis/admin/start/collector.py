@@ -7,8 +7,8 @@ is skipped, and what it would have looked at is frozen. Cyclic garbage of that m
 
 import gc
 
-THRESHOLDS = (100_000, 50, 100)
-"""Young collections are rare: ten a second at full load at most, instead of a thousand."""
+THRESHOLDS = (40_000, 50, 100)
+"""Young collections run only while the data grows. Each takes up to a microsecond per new object."""
 LONG_ITEMS = 32
 """Shorter dicts and lists count as one object. Garbage is made of such, and must not be taken for data."""
 REFERENCES_MAX = 300_000
