@@ -23,6 +23,7 @@ Measured with a million rows of 16-byte keys and 64-byte values (2 cores, `tools
 """
 
 import struct
+from collections import deque
 from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass
 from itertools import chain, islice
@@ -404,9 +405,9 @@ class CheckpointWriter:
         self._size = 0
         self._held: Ops | None = None
         """While rows are put together: the rows, and the deletions of what they replace."""
-        self._undo: list[tuple[KeyId, Pieces | None, Index | None]] = []
-        """What `large` and `tombstones` had for a key before each change."""
-        self._undo_before_held = 0
+        self._undo: deque[tuple[KeyId, Pieces | None, Index | None]] = deque()
+        """What `large` and `tombstones` had for a key before each change that is not settled."""
+        self._change_count = self._undo_before_held = 0
         self._undo_counts = [0]
         """By number of complete batches, how many of those changes they have."""
         self._pieces: list[_Added] = []
@@ -453,7 +454,7 @@ class CheckpointWriter:
     def put_together(self, keys: Iterable[Iterable[Row] | LongRow]) -> Iterator[None]:
         """The same for several keys, which change on the disk with one batch. Each has one row, or parts."""
         held = self._held = []
-        self._undo_before_held = len(self._undo)
+        self._undo_before_held = self._change_count
         for rows in keys:
             if isinstance(rows, tuple):
                 yield from self._put_long(cast(LongRow, rows))
@@ -549,13 +550,19 @@ class CheckpointWriter:
         self._table.switch(self, checkpoint)
         return self._ops
 
+    def settle(self, written_count: int) -> None:
+        """Forgets how to undo the first so many batches. `abandon` must not be given fewer."""
+        while len(self._undo) > self._change_count - self._undo_counts[written_count]:
+            self._undo.popleft()
+
     def abandon(self, written_count: int) -> Ops:
         """Ends a checkpoint of which only the first so many batches are written, so that another can follow it.
 
         Returns: the deletions of the pieces among them whose row is not.
         """
         kept = self._undo_counts[written_count]
-        for key_id, large, tombstone in reversed(self._undo[kept:]):
+        self.settle(written_count)
+        for key_id, large, tombstone in reversed(self._undo):
             self.large.pop(key_id, None)
             self.tombstones.pop(key_id, None)
             if large is not None:
@@ -573,6 +580,7 @@ class CheckpointWriter:
         """To be called before a key changes in `large` or `tombstones`. Returns: its entry in `large`."""
         large = self.large.get(key_id)
         self._undo.append((key_id, large, self.tombstones.get(key_id)))
+        self._change_count += 1
         return large
 
     def _put_pieces(self, key: bytes, index: Index, first: int, pieces: Iterable[bytes]) -> Iterator[int]:
@@ -582,7 +590,7 @@ class CheckpointWriter:
         """
         note = _note_key(key, index)
         self._add(note, seal(note, first.to_bytes(_PIECE_NUMBER_BYTES, "big")) if first else b"")
-        begun = _Added(key, index, first, first, len(self._undo_counts) - 1, len(self._undo))
+        begun = _Added(key, index, first, first, len(self._undo_counts) - 1, self._change_count)
         self._pieces.append(begun)
         for number, piece in enumerate(pieces, first):
             begun.stop = number + 1
@@ -599,7 +607,9 @@ class CheckpointWriter:
 
     def purge_tombstones(self, replay_after: int) -> Iterator[None]:
         """Deletes, in steps, the tombstones that replay cannot meet any more, because it begins after them."""
-        for count, key_id in enumerate(list(self.tombstones), 1):
+        waiting = deque(self.tombstones)  # taken apart as it goes, or its end would free all names in one step
+        for count in range(1, len(waiting) + 1):
+            key_id = waiting.popleft()
             if self.tombstones[key_id] <= replay_after:
                 self._remember(key_id)
                 del self.tombstones[key_id]
@@ -642,7 +652,7 @@ class CheckpointWriter:
             self._full.append(self._ops)
             self._ops = []
             self._size = 0
-            self._undo_counts.append(len(self._undo) if self._held is None else self._undo_before_held)
+            self._undo_counts.append(self._change_count if self._held is None else self._undo_before_held)
 
 
 def _tombstone_bytes(tombstones: dict[KeyId, Index]) -> int:

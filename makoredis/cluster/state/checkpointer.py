@@ -297,15 +297,16 @@ class ShardCheckpointer:
             self.pages.collect()
         if self.replica.is_volatile:
             self._save_unlogged(local.waiting_count())
-        elif not self.is_running and (self.is_requested or self._is_due(log_bytes_max)):
+        elif not self.is_running and (self.is_requested or self.backlog(log_bytes_max) > 1):
             self._begin(local)
         goes_on = self._capture is not None and self._proceed(self._capture)
         self.has_more = goes_on or self._writes.count > 0 or self.cleaner.is_writing() or self.disposal.has_work()
         return goes_on
 
-    def _is_due(self, log_bytes_max: int) -> bool:
+    def backlog(self, log_bytes_max: int) -> float:
+        """Returns what waits for a checkpoint, in the log or as changed keys. Above 1, one is due."""
         changed_count = sum(map(len, self.state().written.changed_keys()))
-        return self.replica.log_size.bytes > log_bytes_max or changed_count > CHANGED_KEYS_MAX
+        return max(self.replica.log_size.bytes / max(1, log_bytes_max), changed_count / CHANGED_KEYS_MAX)
 
     def clean(self) -> bool:
         """Goes on deleting what checkpoints have replaced. Returns whether it can go on at once."""
@@ -440,6 +441,7 @@ class ShardCheckpointer:
         while capture.batches and self._writes.has_room(self.slice):
             ops = capture.batches.popleft()
             capture.handed_count += 1
+            capture.writer.settle(capture.handed_count)
             capture.batch_bytes -= ops_size(ops)
             if before is not None and capture.said_ts < capture.rows_ts:
                 said = finish(before, capture.rows_ts, self.replica.snapshot.knowledge)

@@ -14,7 +14,7 @@ from makoredis.cluster.state.snapshots import Snapshots
 from makoredis.storage.disk import DiskState
 
 BACKLOG_PER_DEBT = 2
-"""A checkpoint has a debt of 1 when its log has grown by this multiple of the length at which it was due."""
+"""A checkpoint has a debt of 1 when its backlog has grown by this multiple of the size at which it was due."""
 INSTALL_DEBT = 0.5
 """The log grows while a snapshot is installed, and may outrun it."""
 
@@ -100,8 +100,7 @@ class Keepers:
         working = [each for each in self.checkpointers() if each.is_running or not each.cleaner.is_clean()]
         if working and self.is_short_of_memory:
             return inf
-        log_bytes = max((each.replica.log_size.bytes for each in working), default=0)
-        return (log_bytes / max(1, self._log_bytes_max) - 1) / BACKLOG_PER_DEBT
+        return (max((each.backlog(self._log_bytes_max) for each in working), default=0) - 1) / BACKLOG_PER_DEBT
 
     def _freeing_debt(self) -> float:
         """Under a memory limit, a deleted value has left the count, and writers may fill its place."""

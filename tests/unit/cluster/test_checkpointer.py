@@ -283,7 +283,8 @@ def test_a_log_that_is_chosen_after_a_checkpoint_began_is_cut_by_the_next() -> N
         world.write_disk()
     assert rows(world, b"l") == 0 and world.replica.log_size.bytes == 0
     count = world.checkpointer.count
+    world.checkpointer.backlog = lambda log_bytes_max: 2
     for _ in range(10):
-        world.checkpointer.tick(-1)
+        world.checkpointer.tick(1000)
     assert world.checkpointer.count == count, "there is nothing that could be cut"
     world.crash()

@@ -13,8 +13,10 @@ import pytest
 from makoredis.base.errors import ClientError
 from makoredis.base.ids import Index, NodeId, ShardId, Term
 from makoredis.cluster.group.log_size import LogSize
+from makoredis.cluster.jobs import Jobs
 from makoredis.cluster.state.budget import CHANGED_KEY_BYTES, Budget
 from makoredis.cluster.state.checkpointer import ShardCheckpointer
+from makoredis.cluster.state.keepers import Keepers
 from makoredis.cluster.state.loading import leftovers, load_replica
 from makoredis.consensus.types import Configuration
 from makoredis.data.keyspace import Keyspace
@@ -194,6 +196,19 @@ def test_many_changed_keys_begin_a_checkpoint_however_short_the_log_is(monkeypat
         world.release()
         world.checkpointer.tick(1 << 60)
         assert world.checkpointer.is_running == is_due
+
+
+def test_keys_that_change_during_a_checkpoint_are_its_debt(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("makoredis.cluster.state.checkpointer.CHANGED_KEYS_MAX", 2)
+    world = World()
+    world.do("SET a 1")
+    world.release()
+    world.checkpoint()
+    world.do("MSET a 2 b 2 c 2 d 2 e 2 f 2")
+    keepers = Keepers(None, jobs := Jobs())
+    monkeypatch.setattr(keepers, "checkpointers", lambda: [world.checkpointer])
+    world.checkpointer.is_running = True
+    assert {job.name: job.debt() for job in list(jobs.ready)[:2]} == {"checkpoint": 1, "cleaning": 1}
 
 
 def crash_everywhere(world: World) -> None:

@@ -125,6 +125,21 @@ def test_a_purge_pauses_among_tombstones_that_stay(store: Store) -> None:
     assert table_of(store)[1] == rows
 
 
+def test_a_writer_keeps_no_undo_for_settled_batches_and_can_abandon_the_others(store: Store) -> None:
+    """A slot migration deletes millions of keys, and their records would be freed in one step."""
+    checkpoint(store, [], 1)
+    writer = table_of(store)[0].writer()
+    for number in range(5000):
+        writer.put(tombstone(b"%05d" % number, 2))
+    batches = writer.take_batches()
+    written = sum(map(len, batches[:3]))
+    writer.settle(2)
+    writer.settle(3)
+    assert 0 < len(writer._undo) == 5000 - written
+    writer.abandon(4)
+    assert [key for _, _, key in writer.tombstones] == [b"%05d" % n for n in range(written + len(batches[3]))]
+
+
 def test_a_key_created_again_is_not_purged(store: Store) -> None:
     checkpoint(store, [tombstone(b"a", 2)], 3)
     writer = table_of(store)[0].writer()
