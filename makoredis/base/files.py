@@ -19,11 +19,11 @@ class _SyncedOften(FileIO):
     _unsynced_bytes = 0
 
     def write(self, data: "ReadableBuffer", /) -> int:
-        count = super().write(memoryview(data)[: UNSYNCED_BYTES_MAX - self._unsynced_bytes])
-        self._unsynced_bytes += count
-        if self._unsynced_bytes == UNSYNCED_BYTES_MAX:
+        if self._unsynced_bytes == UNSYNCED_BYTES_MAX:  # first, so that an error leaves the position as it was
             os.fdatasync(self.fileno())
             self._unsynced_bytes = 0
+        count = super().write(memoryview(data)[: UNSYNCED_BYTES_MAX - self._unsynced_bytes])
+        self._unsynced_bytes += count
         return count
 
 

@@ -24,6 +24,7 @@ from typing import BinaryIO
 
 from makoredis.base import console
 from makoredis.base.errors import StorageError
+from makoredis.base.files import UNSYNCED_BYTES_MAX, open_large
 from makoredis.base.ids import Index
 from makoredis.cluster.directory.shard_set import METADATA
 from makoredis.cluster.group.log_owner import Written
@@ -236,7 +237,7 @@ class SnapshotReceiver:
         try:
             if chunk.offset == 0:
                 self.close()
-                self._file = self._path.open("w+b")
+                self._file = open_large(self._path)
                 self._report_due = self.host.now() + REPORT_SECONDS
             assert self._file is not None, "the first chunk has offset 0"
             self._file.seek(chunk.offset)
@@ -304,6 +305,10 @@ class SnapshotReceiver:
             host.core.snapshot_rejected(metadata)
             return
         self._hand_over(writer)
+        for left in range(size - UNSYNCED_BYTES_MAX, 0, -UNSYNCED_BYTES_MAX):  # a gigabyte takes 0.6 s to delete
+            with suppress(OSError):
+                file.truncate(left)
+            yield None
         self.close()
         ops = writer.finish(metadata, blob) + host.log.reset_ops(metadata.index, metadata.term)
         host.disk.submit(ops, Written(lambda: self._switch_memory(loader, metadata)))

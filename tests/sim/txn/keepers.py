@@ -4,6 +4,7 @@ from collections.abc import Iterator
 from io import BytesIO
 from random import Random
 from typing import Any
+from unittest.mock import patch
 
 from makoredis.cluster.group.replica import ShardReplica
 from makoredis.cluster.jobs import Slice
@@ -31,10 +32,6 @@ class _File:
 
     def unlink(self, *, missing_ok: bool) -> None:
         assert missing_ok
-
-    def open(self, mode: str) -> BytesIO:
-        assert mode == "w+b"
-        return BytesIO()
 
 
 class _Directory:
@@ -86,6 +83,8 @@ class Keeper:
         checkpointer.slice = Steps(rng)
         self.snapshots = Snapshots(checkpointer)
         self.receiver = self.snapshots.receiver
+        in_memory = patch("makoredis.cluster.state.snapshots.open_large", lambda path: BytesIO())
+        self.receiver.write = in_memory(self.receiver.write)
         self._done = (0, 0)
 
     def tick(self, chance: float) -> Iterator[str]:

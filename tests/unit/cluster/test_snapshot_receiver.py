@@ -7,6 +7,7 @@ from typing import Any
 
 import pytest
 
+from makoredis.base.files import UNSYNCED_BYTES_MAX, open_large
 from makoredis.base.ids import Index, NodeId, ShardId, Term
 from makoredis.cluster.jobs import Slice
 from makoredis.cluster.state.checkpointer import ShardCheckpointer
@@ -93,6 +94,18 @@ def test_a_snapshot_is_installed_when_the_store_is_open_again(disk: Disk) -> Non
     assert StateTable(disk.store.engine, SHARD).checkpoint.metadata == METADATA
 
 
+def test_a_large_snapshot_is_synced_and_deleted_in_pieces(disk: Disk, monkeypatch: pytest.MonkeyPatch) -> None:
+    replica, table, synced, sizes = owner(disk), StateTable(disk.store.engine, SHARD), [], []
+    receiver = SnapshotReceiver(replica, disk.store, table, ShardCheckpointer(replica, disk.store, table))
+    monkeypatch.setattr("os.fdatasync", synced.append)
+    receiver.write(ChunkWrite(1, METADATA, 0, bytes(3 * UNSYNCED_BYTES_MAX), is_last=True))
+    assert len(synced) == 2
+    receiver.install(METADATA)
+    while receiver.tick():
+        sizes += [file.stat().st_size for file in disk.store.directory.path.glob("snapshot.receiving*")]
+    assert sizes == [2 * UNSYNCED_BYTES_MAX, UNSYNCED_BYTES_MAX] and receiver.installed_count == 1
+
+
 def test_garbage_stays_until_the_store_is_open_again(disk: Disk) -> None:
     cleaner = ShardCheckpointer(owner(disk), disk.store, StateTable(disk.store.engine, SHARD)).cleaner
     cleaner.restart()
@@ -110,8 +123,7 @@ def test_a_chunk_that_does_not_fit_is_dropped_at_the_end(disk: Disk, monkeypatch
     receiver = SnapshotReceiver(replica, disk.store, table, ShardCheckpointer(replica, disk.store, table))
     kept: list[int] = []
     replica.core.chunk_stored = lambda receipt, received: kept.append(received)
-    open_file = Path.open
-    monkeypatch.setattr(Path, "open", lambda path, mode: open_file(Path("/dev/full"), mode))
+    monkeypatch.setattr("makoredis.cluster.state.snapshots.open_large", lambda path: open_large(Path("/dev/full")))
     receiver.write(ChunkWrite(1, METADATA, 0, b"chunk", is_last=True))
     assert not receiver.received_bytes and kept == [0]
     receiver.close()
