@@ -35,7 +35,14 @@ def small_disk(tmp_path: Path) -> Iterator[Path]:
 
 
 def fill(disk: Path, leave: int) -> Path:
-    """Takes all space but some bytes."""
+    """Takes all space but some bytes, once the stores are quiet: a flush or a compaction would take or free some."""
+
+    def is_quiet() -> bool:
+        before = set(disk.glob("**/db/*"))
+        time.sleep(0.5)
+        return before == set(disk.glob("**/db/*"))
+
+    wait_for(is_quiet, "the compactions end")
     file = disk / "filler"
     status = os.statvfs(disk)
     with file.open("wb") as stream:
