@@ -43,7 +43,7 @@ def as_text(data: bytes) -> str:
 
 
 class _Loader(yaml.SafeLoader):
-    def compose_mapping_node(self, anchor: dict[Any, yaml.Node]) -> yaml.MappingNode:
+    def compose_mapping_node(self, anchor: Any) -> yaml.MappingNode:
         """Refuses a key that stands twice: of two nodes with one name the first would be missing, and nobody be told.
 
         Raises: MarkedYAMLError.
@@ -67,7 +67,7 @@ def _text(loader: yaml.SafeLoader, node: yaml.ScalarNode) -> str:
 
 def _null(loader: yaml.SafeLoader, node: yaml.ScalarNode) -> Null:
     null = Null(node.value)
-    null.is_swallowed = _SWALLOWED.match(node.start_mark.buffer or "", node.start_mark.pointer) is not None
+    null.is_swallowed = _SWALLOWED.match(node.start_mark.buffer or "", node.start_mark.pointer or 0) is not None
     return null
 
 
