@@ -10,7 +10,7 @@ What LevelDB and plyvel need to be trusted (each point is held by a test):
 * plyvel's iterator ends without an error when damage leaves LevelDB's iterator with nothing behind it: a scan that
   hit a bad last block looks complete. A `scan` that finds no row behind its range therefore asks once more.
 * One step of an iterator goes over all deleted rows up to the next live one, also beyond the end of its range: a second
-  for five million. `key_batches` is for ranges where that is to be expected.
+  for five million. `key_batches` and `row_batches` are for ranges where that is to be expected.
 * After one failed write every later write on the same handle fails, also when there is space again. `DiskFull` says
   so; the handle has to be closed and opened anew.
 * A synced write does not cover the previous log file or a new file's directory entry; `wal.py` syncs those.
@@ -24,9 +24,9 @@ import errno
 import os
 import re
 import threading
-from collections.abc import Generator, Iterable, Iterator, Sequence
-from concurrent.futures import Future, wait
+from collections.abc import Callable, Generator, Iterable, Iterator, Sequence
 from contextlib import AbstractContextManager, ExitStack, contextmanager
+from functools import partial
 from itertools import islice, pairwise
 from pathlib import Path
 from typing import TYPE_CHECKING, Final, Protocol, cast
@@ -35,6 +35,7 @@ from makoredis.base.errors import StorageError
 from makoredis.storage.errors import Damaged, DirectoryRefused, DiskFull
 from makoredis.storage.leveldb import binding
 from makoredis.storage.pins import Pins
+from makoredis.storage.searches import Search
 from makoredis.storage.wal import WriteAheadLog
 
 if TYPE_CHECKING:
@@ -43,6 +44,8 @@ if TYPE_CHECKING:
 Op = tuple[bytes, bytes | None]
 """One change: key and value, or key and None to delete it."""
 Ops = list[Op]
+Rows = list[tuple[bytes, bytes]]
+_Guard = Callable[[], AbstractContextManager[None]]
 
 WRITE_BUFFER_BYTES = 12 << 20
 """How much LevelDB gathers in memory before it writes a table.
@@ -64,8 +67,8 @@ OP_OVERHEAD_BYTES: Final = 16
 """What an operation counts for in limits beside its key and value."""
 COMPACTION_STEP_BYTES = 64 << 20
 """One step of `compact` covers about this much of the tables. It bounds how long `close` waits."""
-SEARCH_WAIT_SECONDS = 0.005
-"""How long `key_batches` blocks at a time."""
+BATCH_BYTES = 256 << 10
+"""A batch of `row_batches` ends with the row that reaches this size."""
 _BOUND_BYTES = 32
 """The steps of a compaction are bounded by keys of this length."""
 _LAST_KEY = b"\xff" * _BOUND_BYTES
@@ -95,6 +98,9 @@ class Reader(Getter, Protocol):
 
 class Snapshot(Reader, Protocol):
     """The engine as it was at one moment. Holds disk space and the write buffers of that moment until closed."""
+
+    def row_batches(self, start: bytes, stop: bytes, count: int) -> Iterator[Rows]:
+        """Returns the rows of a range, up to `count` at a time. An empty batch means that it is still searching."""
 
     def close(self) -> None:
         """Lets the engine forget this moment."""
@@ -216,13 +222,16 @@ EMPTY_BYTES = 4104
 class _LevelDbView:
     """A frozen view: one LevelDB iterator, which pins the tables and write buffers of the moment it was made.
 
-    All reads share the iterator, so a scan seeks back to its row after another read has moved it. For one thread.
+    All reads share the iterator, so a scan seeks back to its row after another read has moved it. For one thread,
+    whose other calls wait while a search has the iterator.
     """
 
-    def __init__(self, db: "plyvel.DB", place: str, pins: Pins, errors: _MappedErrors) -> None:
+    def __init__(self, db: "plyvel.DB", place: str, pins: Pins, errors: _MappedErrors, in_use: _Guard) -> None:
         self.place = place
         self.is_open = True
         self._errors = errors
+        self._in_use = in_use
+        self._search: Search[tuple[Rows, bool]] | None = None
         self._cursor = db.raw_iterator(verify_checksums=True, fill_cache=False)
         self._seeks = 0
         self._pinned = ExitStack()
@@ -247,12 +256,46 @@ class _LevelDbView:
                     seeks = self._seek(key)
                 cursor.next()
 
-    def _seek(self, key: bytes) -> int:
+    def row_batches(self, start: bytes, stop: bytes, count: int) -> Iterator[Rows]:
+        while True:
+            self._take_cursor()
+            search = self._search = Search(partial(self._first_rows, start, stop, count))
+            while not search.is_done():
+                yield []
+            rows, is_last = search.result()
+            if rows:
+                yield rows
+            if is_last:
+                return
+            start = rows[-1][0] + b"\0"
+
+    def _first_rows(self, start: bytes, stop: bytes, count: int) -> tuple[Rows, bool]:
+        """Returns a batch, and whether the range ends with it. It runs in a search's thread."""
+        rows: Rows = []
+        cursor, size = self._cursor, 0
+        with self._in_use(), self._errors:
+            cursor.seek(start)
+            while cursor.valid() and (key := cursor.key()) < stop:
+                rows.append((key, value := cursor.value()))
+                size += len(key) + len(value)
+                if len(rows) >= count or size >= BATCH_BYTES:
+                    return rows, False
+                cursor.next()
+        return rows, True
+
+    def _take_cursor(self) -> None:
         self._seeks += 1
+        while self._search is not None and not self._search.is_done():
+            continue
+        self._search = None
+
+    def _seek(self, key: bytes) -> int:
+        self._take_cursor()
         self._cursor.seek(key)
         return self._seeks
 
     def close(self) -> None:
+        self._take_cursor()
         self.is_open = False
         self._cursor.close()
         self._pinned.close()
@@ -334,29 +377,30 @@ class LevelDbEngine:
 
     def key_batches(self, start: bytes, stop: bytes, count: int) -> Iterator[list[bytes]]:
         while True:
-            found: Future[list[bytes]] = Future()
-            threading.Thread(target=self._search, args=(start, stop, count, found), name="search", daemon=True).start()
-            while not wait([found], SEARCH_WAIT_SECONDS).done:
+            search = Search(partial(self._first_keys, start, stop, count))
+            while not search.is_done():
                 yield []
-            keys = found.result()
+            keys = search.result()
             if keys:
                 yield keys
             if len(keys) < count:
                 return
             start = keys[-1] + b"\0"
 
-    def _search(self, start: bytes, stop: bytes, count: int, found: Future[list[bytes]]) -> None:
-        """Finds the first keys of a range, in a thread of its own."""
-        try:
-            with self.kept_open() as is_open:
-                if not is_open:
-                    raise StorageError(f"{self.place}: it was closed, probably after an earlier failure")
-                rows = self.scan(start, stop)
-                keys = [key for key, _ in islice(rows, count)]
-                rows.close()
-            found.set_result(keys)
-        except Exception as error:  # noqa: BLE001 -- the thread ends here; `key_batches` raises it
-            found.set_exception(error)
+    def _first_keys(self, start: bytes, stop: bytes, count: int) -> list[bytes]:
+        """Finds the first keys of a range, in a search's thread."""
+        with self._in_use():
+            rows = self.scan(start, stop)
+            keys = [key for key, _ in islice(rows, count)]
+            rows.close()
+        return keys
+
+    @contextmanager
+    def _in_use(self) -> Iterator[None]:
+        with self.kept_open() as is_open:
+            if not is_open:
+                raise StorageError(f"{self.place}: it was closed, probably after an earlier failure")
+            yield
 
     def _check_end(self, last_key: bytes) -> None:
         """Raises if a scan ended at `last_key` because of damage and not because nothing more was there."""
@@ -405,7 +449,7 @@ class LevelDbEngine:
 
     def snapshot(self) -> _LevelDbView:
         with self._errors:
-            view = _LevelDbView(self._db, self.place, self._pins, self._errors)
+            view = _LevelDbView(self._db, self.place, self._pins, self._errors, self._in_use)
         self._views = [*(each for each in self._views if each.is_open), view]
         return view
 

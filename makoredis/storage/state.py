@@ -24,7 +24,7 @@ Measured with a million rows of 16-byte keys and 64-byte values (2 cores, `tools
 
 import struct
 from collections import deque
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Generator, Iterable, Iterator
 from dataclasses import dataclass
 from itertools import chain, islice
 from typing import NamedTuple, cast
@@ -36,13 +36,15 @@ from makoredis.base.ids import Index, ShardId, Slot
 from makoredis.base.record import Wire, wire_decoder, wire_encode
 from makoredis.consensus.types import SnapshotMetadata
 from makoredis.storage import pages
-from makoredis.storage.engine import OP_OVERHEAD_BYTES, Engine, Getter, Ops, Reader
+from makoredis.storage.engine import OP_OVERHEAD_BYTES, Engine, Getter, Ops, Reader, Snapshot
 from makoredis.storage.errors import Damaged
 from makoredis.storage.layout import checkpoint_key, describe_key, prefix_end, seal, shard_range, unseal
 
 PIECE_BYTES_MAX = 64 << 10
 CHECKPOINT_BATCH_BYTES = 32 << 10
 """A checkpoint's batches are closed above this, so that they fit between the turns' batches."""
+READ_ROWS = 256
+"""How many rows a job reads at a time."""
 DELETE_ROWS = 512
 """How many rows one batch of a sweep deletes, and how many tombstones one step of a purge passes."""
 
@@ -81,6 +83,7 @@ _LENGTH = struct.Struct(">Q")
 
 KeyId = tuple[int, int, bytes]
 """Database, slot and key."""
+Listed = tuple[list[tuple[int, bytes]], bytes]
 Pieces = tuple[Index, int, bytes]
 """Of one row: the index or sequence in their keys, their count, and the packed numbers of the pages that they list."""
 
@@ -225,10 +228,22 @@ class StateTable:
             is_cold: gives summaries in place of values, and references in place of pages.
         """
         start = _rows_prefix(b"s", self.shard, self.checkpoint.generation)
+        yield from self._decoded(reader, reader.scan(start, prefix_end(start)), is_joined=is_joined, is_cold=is_cold)
+        self._is_loaded = True
+
+    def rows_in_steps(self, view: Snapshot) -> Iterator[StreamedRow | None]:
+        """Returns the same for a job, with None while the search for the next row goes on."""
+        start = _rows_prefix(b"s", self.shard, self.checkpoint.generation)
+        for batch in view.row_batches(start, prefix_end(start), READ_ROWS):
+            yield from self._decoded(view, batch) if batch else [None]
+
+    def _decoded(
+        self, reader: Getter, found: Iterable[tuple[bytes, bytes]], *, is_joined: bool = False, is_cold: bool = False
+    ) -> Iterator[StreamedRow]:
         place = reader.place
         unpack_row, unpack_place = _ROW.unpack_from, _PLACE_IN_KEY.unpack_from
         header_bytes, prefix_bytes = _ROW.size, _KEY.size
-        for key, value in reader.scan(start, prefix_end(start)):
+        for key, value in found:
             if len(value) < header_bytes:
                 raise Damaged(f"{place}, {describe_key(key)}", f"only {len(value)} bytes long")
             checksum, index, expiry_ms, type_tag, piece_count = unpack_row(value)
@@ -257,7 +272,6 @@ class StateTable:
             elif type_tag == TOMBSTONE:
                 self._tombstones[db, slot, user_key] = index
             yield db, slot, user_key, index, expiry, type_tag, stored
-        self._is_loaded = True
 
     def rows_of(self, reader: Getter, key_id: KeyId) -> Iterator[Row]:
         """Returns one key's row or its parts, with references in place of pages. Raises: Damaged."""
@@ -277,12 +291,15 @@ class StateTable:
         else:
             yield (*head, tag, body if isinstance(body, bytes) else b"".join(body))
 
-    def keys_after(self, reader: Reader, after: bytes, count: int) -> tuple[list[tuple[int, bytes]], bytes]:
+    def keys_after(self, view: Snapshot, after: bytes, count: int) -> Generator[None, None, Listed]:
         """Returns the databases and keys of some rows behind a position, and the next position. The first is empty."""
         start = _rows_prefix(b"s", self.shard, self.checkpoint.generation)
-        keys = [key for key, _ in islice(reader.scan(start + after, prefix_end(start)), count)]
-        names = [(_PLACE_IN_KEY.unpack_from(key)[0], key[_KEY.size :]) for key in keys]
-        return names, keys[-1][len(start) :] + b"\0" if keys else after
+        for rows in view.row_batches(start + after, prefix_end(start), count):
+            if rows:
+                names = [(_PLACE_IN_KEY.unpack_from(key)[0], key[_KEY.size :]) for key, _ in rows]
+                return names, rows[-1][0][len(start) :] + b"\0"
+            yield
+        return [], after
 
     def _parts(self, reader: Getter, key: bytes, key_id: KeyId) -> Iterator[bytes]:
         """Notes the pages that they list."""

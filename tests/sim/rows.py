@@ -22,6 +22,10 @@ class Rows:
         keys = [key for key, _ in self.scan(start, stop)]
         return (keys[at : at + count] for at in range(0, len(keys), count))
 
+    def row_batches(self, start: bytes, stop: bytes, count: int) -> Iterator[list[tuple[bytes, bytes]]]:
+        rows = list(self.scan(start, stop))
+        return (rows[at : at + count] for at in range(0, len(rows), count))
+
     def snapshot(self) -> "Rows":
         """As they are now."""
         frozen = Rows(self.place)

@@ -197,7 +197,7 @@ class FrozenShards:
         for part, last in zip(self._parts, self._last):
             shard = ShardId(part.shard)
             yield frame(FrameKind.SHARD, NUMBER.pack(shard))
-            yield from map(row_frame, StateTable(first, shard).streamed_rows(first))
+            yield from map(row_frame, StateTable(first, shard).rows_in_steps(first))
             yield from _entry_frames(first, shard, part.checkpoint_index + 1, part.index)
             yield from _entry_frames(second, shard, part.index + 1, last)
 

@@ -22,8 +22,8 @@ _END = struct.Struct(">QI")
 _EMPTY_BIN, _BIN32 = wire_encode(b""), b"\xc6"
 """In msgpack: an empty byte string, and the start of one with a length of 4 bytes."""
 
-Frame = bytes | Iterator[bytes]
-"""Whole, or in pieces."""
+Frame = bytes | Iterator[bytes] | None
+"""A frame is whole or in pieces. None stands for a step that has found no frame yet."""
 
 
 class FrameKind(IntEnum):
@@ -38,8 +38,10 @@ def frame(kind: FrameKind, body: bytes) -> bytes:
     return _FRAME.pack(len(body), kind) + body
 
 
-def row_frame(row: StreamedRow) -> Frame:
+def row_frame(row: StreamedRow | None) -> Frame:
     """A long value is not joined, and reads back as if it had been."""
+    if row is None:
+        return None
     value = row[-1]
     if isinstance(value, bytes):
         return frame(FrameKind.ROW, wire_encode(row))
@@ -64,8 +66,11 @@ class Chunks:
 
     def _pieces_of(self, frames: Iterator[Frame]) -> Iterator[bytes]:
         for each in frames:
-            self.frame_count += 1
-            yield from (each,) if isinstance(each, bytes) else each
+            if each is None:
+                yield b""
+            else:
+                self.frame_count += 1
+                yield from (each,) if isinstance(each, bytes) else each
 
     def _with_ending(self, pieces: Iterator[bytes]) -> Iterator[bytes]:
         crc = 0

@@ -34,15 +34,15 @@ _decode_part = wire_decoder(LogPart)
 class StreamWriter:
     """Makes the stream as its chunks are read."""
 
-    def __init__(self, blob: bytes, rows: Iterable[StreamedRow], log: Iterable[LogPart] = ()) -> None:
+    def __init__(self, blob: bytes, rows: Iterable[StreamedRow | None], log: Iterable[LogPart] = ()) -> None:
         self.key_count = 0
         """Of the keys that have been read so far."""
         self.chunks = Chunks(self._frames(blob, rows, log), has_ending=True)
 
-    def _frames(self, blob: bytes, rows: Iterable[StreamedRow], log: Iterable[LogPart]) -> Iterator[Frame]:
+    def _frames(self, blob: bytes, rows: Iterable[StreamedRow | None], log: Iterable[LogPart]) -> Iterator[Frame]:
         yield frame(FrameKind.HEAD, wire_encode(StreamHeader(STREAM_VERSION, blob)))
         for row in rows:
-            self.key_count += row[5] not in (TOMBSTONE, NEXT_PART)
+            self.key_count += row is not None and row[5] not in (TOMBSTONE, NEXT_PART)
             yield row_frame(row)
         for part in log:
             yield frame(FrameKind.ENTRY, wire_encode(part))

@@ -190,7 +190,7 @@ class SnapshotSender:
         if metadata is not None and metadata.index >= max(index_min, 1):
             kept = KeptLog(self.host.log.base_index, metadata.index)
             log = self.checkpoints.retention.unfetched(snapshot, self.host.shard, kept)
-            stream = StreamWriter(table.checkpoint.blob, table.streamed_rows(snapshot), log)
+            stream = StreamWriter(table.checkpoint.blob, table.rows_in_steps(snapshot), log)
             return _Outgoing(engine, snapshot, stream, metadata)
         snapshot.close()
         if not self.checkpoints.is_running:

@@ -198,18 +198,18 @@ class Responder:
 
     def _listed(self, task: _Task, cursor: Cursor) -> Generator[None, None, tuple[list[Name], Cursor | None]]:
         """Lists the names for one response in steps, up to the end of the cursor's source."""
-        names, behind = self._names(task, cursor)
+        names, behind = yield from self._names(task, cursor)
         size = _name_bytes(names)
         while behind is not None and behind.source == cursor.source and size < LISTED_BYTES:
             yield None
-            more, behind = self._names(task, behind)
+            more, behind = yield from self._names(task, behind)
             names, size = names + more, size + _name_bytes(more)
         return names, behind
 
-    def _names(self, task: _Task, cursor: Cursor) -> tuple[list[Name], Cursor | None]:
+    def _names(self, task: _Task, cursor: Cursor) -> Generator[None, None, tuple[list[Name], Cursor | None]]:
         stored = task.stored
         if stored is not None and cursor.source == IN_ROWS:
-            return stored.row_names(cursor)
+            return (yield from stored.row_names(cursor))
         space = self._shards.snapshot.local[task.request.shard].space
         names, behind = next_names(stored.replica.space if stored and cursor.source == IN_LOG else space, cursor)
         if behind is None and stored is not None:

@@ -129,7 +129,7 @@ class StoredReplica(Sampler):
         if not is_loaded:
             self._loader.forget(*sample.name)
 
-    def row_names(self, cursor: Cursor) -> tuple[list[Name], Cursor | None]:
+    def row_names(self, cursor: Cursor) -> Generator[None, None, tuple[list[Name], Cursor | None]]:
         """Returns the keys of some rows, and the cursor behind them; None if there are no more."""
-        found, after = self._table.keys_after(self._view, cursor.row, NAMES_PER_STEP)
+        found, after = yield from self._table.keys_after(self._view, cursor.row, NAMES_PER_STEP)
         return [name for name in found if name[0] != SLOT_TABLE_DB], changed(cursor, row=after) if found else None
