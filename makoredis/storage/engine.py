@@ -35,7 +35,7 @@ from makoredis.base.errors import StorageError
 from makoredis.storage.errors import Damaged, DirectoryRefused, DiskFull
 from makoredis.storage.leveldb import binding
 from makoredis.storage.pins import Pins
-from makoredis.storage.searches import Search
+from makoredis.storage.searches import Searcher
 from makoredis.storage.wal import WriteAheadLog
 
 if TYPE_CHECKING:
@@ -231,7 +231,7 @@ class _LevelDbView:
         self.is_open = True
         self._errors = errors
         self._in_use = in_use
-        self._search: Search[tuple[Rows, bool]] | None = None
+        self._searcher: Searcher | None = None
         self._cursor = db.raw_iterator(verify_checksums=True, fill_cache=False)
         self._seeks = 0
         self._pinned = ExitStack()
@@ -257,10 +257,11 @@ class _LevelDbView:
                 cursor.next()
 
     def row_batches(self, start: bytes, stop: bytes, count: int) -> Iterator[Rows]:
+        searcher = self._searcher = self._searcher or Searcher()
         while True:
-            self._take_cursor()
-            search = self._search = Search(partial(self._first_rows, start, stop, count))
-            while not search.is_done():
+            self._seeks += 1
+            search = searcher.start(partial(self._first_rows, start, stop, count))
+            while not searcher.is_idle():
                 yield []
             rows, is_last = search.result()
             if rows:
@@ -285,9 +286,8 @@ class _LevelDbView:
 
     def _take_cursor(self) -> None:
         self._seeks += 1
-        while self._search is not None and not self._search.is_done():
+        while self._searcher is not None and not self._searcher.is_idle():
             continue
-        self._search = None
 
     def _seek(self, key: bytes) -> int:
         self._take_cursor()
@@ -296,7 +296,7 @@ class _LevelDbView:
 
     def close(self) -> None:
         self._take_cursor()
-        self.is_open = False
+        self.is_open, self._searcher = False, None
         self._cursor.close()
         self._pinned.close()
 
@@ -376,9 +376,10 @@ class LevelDbEngine:
         return self._errors.damage
 
     def key_batches(self, start: bytes, stop: bytes, count: int) -> Iterator[list[bytes]]:
+        searcher = Searcher()
         while True:
-            search = Search(partial(self._first_keys, start, stop, count))
-            while not search.is_done():
+            search = searcher.start(partial(self._first_keys, start, stop, count))
+            while not searcher.is_idle():
                 yield []
             keys = search.result()
             if keys:

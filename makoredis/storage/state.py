@@ -43,8 +43,8 @@ from makoredis.storage.layout import checkpoint_key, describe_key, prefix_end, s
 PIECE_BYTES_MAX = 64 << 10
 CHECKPOINT_BATCH_BYTES = 32 << 10
 """A checkpoint's batches are closed above this, so that they fit between the turns' batches."""
-READ_ROWS = 256
-"""How many rows a job reads at a time."""
+READ_ROWS = 512
+"""How many rows a job reads at a time. Each batch costs two changes of threads."""
 DELETE_ROWS = 512
 """How many rows one batch of a sweep deletes, and how many tombstones one step of a purge passes."""
 
