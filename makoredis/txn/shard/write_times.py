@@ -18,7 +18,7 @@ from typing import Any, Final
 
 from makoredis.data.effects import AssignSlots, Delete, Effect, ExchangeDatabases, FlushDatabase
 from makoredis.data.keyspace import Keyspace
-from makoredis.data.slot_table import SLOT_TABLE_DB, position_of
+from makoredis.data.slot_table import POSITION_MAX, SLOT_TABLE_DB, position_of
 from makoredis.txn.state.journal import Journals
 
 WRITES_MAX: Final = 200_000
@@ -54,6 +54,8 @@ class WriteTimes:
         "_old",
         "_old_bytes",
         "_runs",
+        "_runs_first",
+        "_runs_last",
         "_taken_ts",
         "_watched",
         "_watched_bytes",
@@ -84,6 +86,8 @@ class WriteTimes:
         """Of all that were noted."""
         self._runs: list[tuple[int, int, int]] = []
         """First and last position, and when all between them changed hands last."""
+        self._runs_first, self._runs_last = 0, POSITION_MAX
+        """No run has a position outside these. A migration's last runs are close together, so most keys are outside."""
         self._changed: dict[int, dict[bytes, None]] | None = None
         """Since `take_changed`, in order, so that simulated runs repeat; None: any key may have."""
         self._taken_ts = 0
@@ -194,6 +198,8 @@ class WriteTimes:
         self.copied.note_rolled_back(effects)
 
     def _handed_over(self, position: int) -> int:
+        if not self._runs_first <= position <= self._runs_last:
+            return 0
         return max((ts for first, last, ts in self._runs if first <= position <= last), default=0)
 
     def note(self, effects: list[Effect], ts: int) -> None:
@@ -228,6 +234,8 @@ class WriteTimes:
                     self._young_bytes += DELETED_BYTES
             if db == SLOT_TABLE_DB and isinstance(effect, AssignSlots):
                 self._runs.append((effect.first, effect.last, ts))
+                self._runs_first = min([run[0] for run in self._runs])
+                self._runs_last = max([run[1] for run in self._runs])
                 self._watched = {}
         if self._runs:
             self._forget_runs(ts)

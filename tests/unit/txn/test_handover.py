@@ -57,6 +57,13 @@ def test_what_has_arrived_counts_as_written_then() -> None:
     assert written.of(0, b"another") == 0
 
 
+def test_each_of_several_runs_keeps_its_time_in_any_order() -> None:
+    written, keys = WriteTimes(), [b"key:%d" % number for number in range(20)]
+    for ts, key in enumerate(keys, 1):
+        written.note([AssignSlots(position_of(key), position_of(key), 1)], ts)
+        assert [written.of(0, each) for each in keys] == [*range(1, ts + 1), *[0] * (len(keys) - ts)]
+
+
 def test_the_keys_of_a_run_are_found_in_order_however_many_a_slot_has() -> None:
     space = Keyspace()
     names = [b"{tag}%d" % number for number in range(3000)] + [b"key:%d" % number for number in range(300)]
