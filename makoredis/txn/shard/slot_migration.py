@@ -33,7 +33,6 @@ from makoredis.data.slot_table import (
     SLOT_TABLE_DB,
     SLOT_TABLE_KEY,
     Run,
-    SlotTable,
 )
 from makoredis.data.staging import Copy, Stamp, stamp_key
 from makoredis.data.values.scan_dict import ScanDict
@@ -305,17 +304,15 @@ def _describe(space: Keyspace, operation: Describe) -> Described:
     if table is None:
         return Described(b"", keys, [])
     notes = staging.outgoing(space).notes() if operation.has_notes and table.goals else []
-    return Described(table.encode(), keys, [_left(space, table, shard, goal) for goal in table.goals], notes)
+    return Described(table.encode(), keys, [_left(space, shard, goal) for goal in table.goals], notes)
 
 
-def _left(space: Keyspace, table: SlotTable, shard: int, goal: Goal) -> tuple[int, int]:
+def _left(space: Keyspace, shard: int, goal: Goal) -> tuple[int, int]:
     """How many slots and keys are still to go. A slot that has gone in part counts whole."""
-    slots = [
-        slot
-        for slot in range(goal.first, goal.last + 1)
-        if table.at((slot + 1 << HASH_BITS) - 1) == shard or table.at(slot << HASH_BITS) == shard
-    ]
-    return len(slots), sum(len(database.slots[slot]) for database in space.by_id if database.size for slot in slots)
+    slots: set[int] = set()
+    for first, last, _ in runs_left(space, shard, goal):
+        slots.update(range(first >> HASH_BITS, (last >> HASH_BITS) + 1))
+    return len(slots), sum(sum(map(len, map(each.slots.__getitem__, slots))) for each in space.by_id if each.size)
 
 
 def runs_left(space: Keyspace, shard: int, goal: Goal) -> Iterator[Run]:
