@@ -72,6 +72,10 @@ class Copy:
         """Returns False if the copy cannot be completed, and has to begin again."""
         return True
 
+    def step_weight(self) -> float:
+        """Returns the share of a full step that the unconfirmed one counts for."""
+        return 1.0
+
     def is_between_passes(self) -> bool:
         return not self._edits and not self.unconfirmed
 

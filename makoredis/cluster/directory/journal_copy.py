@@ -40,6 +40,10 @@ class JournalCopy(staging.Copy):
     def is_valid(self) -> bool:
         return self._journals.get(self.db, self.key) is self._journal
 
+    def step_weight(self) -> float:
+        size = sum([len(effect.part) for effect in self.unconfirmed if isinstance(effect, StageElements)])
+        return min(1.0, size / staging.STEP_BYTES)
+
     def is_between_passes(self) -> bool:
         return False
 

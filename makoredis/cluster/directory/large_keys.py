@@ -4,10 +4,9 @@ Nothing of a copy outlives its source's leadership: the next leader begins again
 advanced for a while, so no failure has to be reported to it.
 
 A target pages out what arrives, and declines steps while it is behind with that or its disk is full. Replicas
-have a step in memory until the global watermark passes it, so only a few steps are sent ahead of that.
+have a step in memory until the global watermark passes it, so only a few full steps are sent ahead of that.
 """
 
-from collections import deque
 from math import inf
 from typing import cast
 
@@ -116,8 +115,8 @@ class Sender:
         self._least_bytes: float = inf
         """That have been missing when a pass began."""
         self._vain_passes = self._declined_steps = 0
-        self._sent: deque[int] = deque(maxlen=STEPS_AHEAD_MAX)
-        """The timestamps of the last steps."""
+        self._sent: list[tuple[int, float]] = []
+        """The timestamp and weight of each step that the global watermark may not have passed."""
 
     def is_current(self, replica: ShardReplica | None) -> bool:
         """Whether its shard is still led here, and has slots to move."""
@@ -171,7 +170,8 @@ class Sender:
         """Whether there is a step, and room for it."""
         pages = _writable_pages(self._replica)
         room = 1.0 if pages is None else pages.reads.value_bytes_max / (AHEAD_SHARE * staging.STEP_BYTES)
-        if sum([ts > global_ts for ts in self._sent]) >= min(room, STEPS_AHEAD_MAX):
+        self._sent = [step for step in self._sent if step[0] > global_ts]
+        if sum([weight for _, weight in self._sent]) >= min(room, STEPS_AHEAD_MAX):
             self._note_declined(copy, _SHARD_IS_DOWN)
             return False
         return len(copy.unconfirmed) > 0
@@ -183,8 +183,8 @@ class Sender:
         elif copy is not None and answer == BUSY:
             self._note_declined(copy, _TARGET_IS_BUSY)
         elif copy is not None:
+            self._sent.append((ts, copy.step_weight()))
             copy.unconfirmed, self._declined_steps = [], 0
-            self._sent.append(ts)
             if self.outgoing.delay in (_TARGET_IS_BUSY, _SHARD_IS_DOWN):
                 self.outgoing.delay = ""
 

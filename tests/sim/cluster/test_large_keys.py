@@ -9,7 +9,7 @@ from makoredis.base.levels import LEVEL_MAX
 from makoredis.cluster.directory import large_keys, slot_migration
 from makoredis.cluster.directory.journal_copy import JournalCopy
 from makoredis.cluster.state.page_store import PageStore
-from makoredis.data import staging
+from makoredis.data import parts, staging
 from makoredis.data.effects import StageElements, StageValue
 from makoredis.data.encoding import encode_value
 from makoredis.data.slots import slot_of
@@ -23,11 +23,13 @@ ELEMENTS = [f"{number:030}" for number in range(150)]
 MOVE = f"MAKO MOVE SLOTS {slot_of(b'b')} {slot_of(b'b')} TO 2"
 
 
-@pytest.mark.parametrize("seed", [0, 1, *(pytest.param(seed, marks=pytest.mark.long) for seed in range(2, 30))])
-def test_twins_stay_equal(seed):
-    run = World(seed, seconds=6 if seed > 1 else 1)
+@pytest.mark.parametrize(
+    ("seed", "seconds"), [(0, 1), (9, 1), *(pytest.param(seed, 6, marks=pytest.mark.long) for seed in range(1, 30))]
+)
+def test_twins_stay_equal(seed, seconds):
+    run = World(seed, seconds=seconds)
     run.run()
-    assert seed > 1 or run.world.counts["last steps"] > 4
+    assert seconds > 1 or run.world.counts["last steps"] > 4
 
 
 @pytest.mark.long
@@ -79,6 +81,20 @@ def test_a_collection_in_memory_moves_in_steps_across_a_restart_of_the_target(ki
         world.node(2).start()
         finish(world, read)
     assert not world.participant(1).written.copied.by_db
+
+
+def test_short_steps_do_not_each_wait_for_the_watermark(monkeypatch):
+    """The source shard is idle, so its watermark follows only once in a tick or two."""
+    with small_steps(is_cold=False), monkeypatch.context() as smaller:
+        smaller.setattr(parts, "PART_LENGTH", 1)
+        smaller.setattr(staging, "STEP_BYTES", 3000)
+        world = SpreadWorld()
+        world.ask(1, FILLS["set"][0])
+        world.send(3, MOVE)
+        world.until(lambda: len(staged(world, 2)) > 0)
+        world.run(2000)
+        assert has_moved(world), len(staged(world, 2))
+        finish(world, "SMEMBERS b")
 
 
 def test_a_collection_that_is_replaced_all_the_time_still_moves():
