@@ -23,8 +23,9 @@ from makoredis.data.digest import MISSING, Terms, key_terms, total
 from makoredis.txn.shard.participant import Participant
 
 BATCH_KEYS = 256
-BATCHES_MAX = 32
-"""This many batches are in flight at most, which bounds the memory on both sides."""
+BATCHES_MAX, KEYS_MAX = 512, 8192
+"""This much is in flight at most, which bounds the memory on both sides. A batch often ends with its slice after ten
+keys, and waits a tick or two for the watermark."""
 TERMS_AT_ONCE = 8
 """A value with more terms ends its batch, and is hashed in steps after the request has left."""
 SILENCE_SECONDS = 3.0
@@ -105,7 +106,7 @@ class Comparison:
         """Where the listing goes on, for each replica that has no request for names in flight."""
         self._batches: dict[int, _Batch] = {}
         self._retries: deque[_Batch] = deque()
-        self._batch_count = 0
+        self._batch_count = self._keys_in_flight = 0
         self._heard_at: dict[NodeId, float] = {}
 
     def is_led(self) -> bool:
@@ -132,7 +133,7 @@ class Comparison:
             self._collect()
             if self._retries and self._group.now() >= self._retries[0].sent_at + RETRY_SECONDS:
                 yield from self._ask(self._retries.popleft(), slice_)
-            elif len(self._batches) + len(self._retries) >= BATCHES_MAX:
+            elif len(self._batches) + len(self._retries) >= BATCHES_MAX or self._keys_in_flight >= KEYS_MAX:
                 yield WAIT
             elif self._names:
                 some = [self._names.popleft() for _ in range(min(BATCH_KEYS, len(self._names)))]
@@ -176,6 +177,7 @@ class Comparison:
     def _request(self, batch: _Batch, keys: list[tuple[int, bytes, int]]) -> None:
         participant = self._participant
         self._batch_count += 1
+        self._keys_in_flight += len(batch.names)
         self._batches[self._batch_count] = batch
         batch.ts = max([participant.closed_ts, *(ts for _, _, ts in keys)])
         batch.sent_at, batch.voided_count = self._group.now(), participant.voided_count
@@ -207,6 +209,7 @@ class Comparison:
             if not is_final and now < batch.sent_at + SILENCE_SECONDS:
                 return
             del self._batches[number]
+            self._keys_in_flight -= len(batch.names)
             answers = {node: each for node, each in responses.items() if each is not None and each.digests is not None}
             unable = [node for node in responses if node not in answers]
             if not is_final or batch.digests is None or batch.voided_count != participant.voided_count:

@@ -20,7 +20,7 @@ PATIENCE_SECONDS = 5.0
 """A request is given up if the replica has not reached its timestamps by then, and so is an unused stored replica."""
 ALIVE_SECONDS = 1.0
 """While a request takes long, the leader hears this often that it is being worked on."""
-REQUESTS_MAX = 256
+REQUESTS_MAX = 4096
 """More requests are dropped, and the leader repeats them."""
 LISTED_BYTES, NAME_OVERHEAD_BYTES = 64 << 10, 16
 """A response lists names of about this size. The next request waits for it, and often for a tick too."""

@@ -56,6 +56,23 @@ def test_a_key_that_only_a_follower_has_is_found_among_those_of_a_large_slot():
     assert list(comparison.differences) == [(3, b"{tag}more")] and comparison.key_count == 1500
 
 
+def test_short_batches_fill_the_window_by_their_keys(monkeypatch):
+    """In a large keyspace, a slice is over after a few keys."""
+    monkeypatch.setattr("makoredis.cluster.verify.comparison.BATCH_KEYS", 2)
+    monkeypatch.setattr("makoredis.cluster.verify.comparison.KEYS_MAX", 200)
+    world, request, in_flight = filled(), Comparison._request, []
+
+    def counted(comparison, *arguments):
+        request(comparison, *arguments)
+        in_flight.append(sum(len(batch.names) for batch in comparison._batches.values()))
+
+    monkeypatch.setattr(Comparison, "_request", counted)
+    collect, until = Comparison._collect, world.clock.now + 1000 * MS
+    monkeypatch.setattr(Comparison, "_collect", lambda comparison: world.clock.now > until and collect(comparison))
+    (comparison,) = verifying.compare(world).values()
+    assert comparison.key_count == 601 and not comparison.differences and 200 <= max(in_flight) <= 201
+
+
 def keep_writing(world, words="RPUSH list x"):
     world.send(world.leader().id, words)
     world.clock.after(2 * MS, lambda: keep_writing(world, words))
