@@ -6,31 +6,34 @@ The caller blocks for a moment at a time. So a short search has the interpreter 
 import threading
 from collections.abc import Callable
 from concurrent.futures import Future, wait
-from queue import SimpleQueue
+from contextlib import suppress
+from queue import Empty, SimpleQueue
 from typing import Any, TypeVar
 
 WAIT_SECONDS = 0.005
+IDLE_SECONDS = 0.2
 
 T = TypeVar("T")
-_Search = tuple[Callable[[], Any], Future[Any]]
 
 
 class Searcher:
-    """A thread for a series of searches: a new one for each can take a millisecond. It ends with this object."""
+    """A thread for a series of searches: a new one for each can take a millisecond. It ends when it is idle."""
 
     def __init__(self) -> None:
-        self._searches: SimpleQueue[_Search | None] = SimpleQueue()
+        self._searches: SimpleQueue[tuple[Callable[[], Any], Future[Any]]] = SimpleQueue()
         self._last: list[Future[Any]] = []
-        threading.Thread(target=_serve, args=(self._searches,), name="search", daemon=True).start()
-
-    def __del__(self) -> None:
-        self._searches.put(None)
+        self._lock = threading.Lock()
+        self._has_thread = False
 
     def start(self, call: Callable[[], T]) -> Future[T]:
         """Queues a search."""
         found: Future[T] = Future()
         self._last = [found]
-        self._searches.put((call, found))
+        with self._lock:
+            self._searches.put((call, found))
+            if not self._has_thread:
+                threading.Thread(target=self._serve, name="search", daemon=True).start()
+                self._has_thread = True
         return found
 
     def is_idle(self) -> bool:
@@ -39,17 +42,19 @@ class Searcher:
             self._last = []
         return not self._last
 
+    def _serve(self) -> None:
+        while True:
+            with suppress(Empty):
+                _run(*self._searches.get(timeout=IDLE_SECONDS))
+                continue
+            with self._lock:
+                if self._searches.empty():
+                    self._has_thread = False
+                    return
 
-def _serve(searches: SimpleQueue[_Search | None]) -> None:
-    while _run(searches.get()):
-        continue
 
-
-def _run(search: _Search | None) -> bool:
-    if search is not None:
-        call, found = search
-        try:
-            found.set_result(call())
-        except Exception as error:  # noqa: BLE001 -- the future raises it in the caller
-            found.set_exception(error)
-    return search is not None
+def _run(call: Callable[[], T], found: Future[T]) -> None:
+    try:
+        found.set_result(call())
+    except Exception as error:  # noqa: BLE001 -- the future raises it in the caller
+        found.set_exception(error)

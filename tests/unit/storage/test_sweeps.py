@@ -81,17 +81,14 @@ def test_other_calls_of_a_view_wait_for_its_search(engine, use):
     assert [key for batch in batches for key, _ in batch] == KEYS
 
 
-def test_the_threads_end_with_a_closed_view_and_with_an_abandoned_sweep(engine):
+def test_an_idle_search_has_no_thread_and_can_go_on(engine):
+    before, sweep = set(threading.enumerate()), engine.key_batches(b"b", b"c", 1)
+    assert next(sweep) == []
+    [thread] = [each for each in set(threading.enumerate()) - before if each.name == "search"]
     engine.may_scan.set()
-    before, view, sweep = set(threading.enumerate()), engine.snapshot(), engine.key_batches(b"b", b"c", 1)
-    assert any(view.row_batches(b"b", b"c", 1)) and any(sweep)
-    threads = [each for each in set(threading.enumerate()) - before if each.name == "search"]
-    assert len(threads) == 2
-    view.close()
-    del sweep
-    for thread in threads:
-        thread.join(30)
-        assert not thread.is_alive()
+    thread.join(30)
+    assert not thread.is_alive()
+    assert [key for batch in sweep for key in batch] == KEYS
 
 
 def checkpointed(engine):
