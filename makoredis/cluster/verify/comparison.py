@@ -106,7 +106,7 @@ class Comparison:
         """Where the listing goes on, for each replica that has no request for names in flight."""
         self._batches: dict[int, _Batch] = {}
         self._retries: deque[_Batch] = deque()
-        self._batch_count = self._keys_in_flight = 0
+        self._batch_count = 0
         self._heard_at: dict[NodeId, float] = {}
 
     def is_led(self) -> bool:
@@ -133,7 +133,7 @@ class Comparison:
             self._collect()
             if self._retries and self._group.now() >= self._retries[0].sent_at + RETRY_SECONDS:
                 yield from self._ask(self._retries.popleft(), slice_)
-            elif len(self._batches) + len(self._retries) >= BATCHES_MAX or self._keys_in_flight >= KEYS_MAX:
+            elif self._is_window_full():
                 yield WAIT
             elif self._names:
                 some = [self._names.popleft() for _ in range(min(BATCH_KEYS, len(self._names)))]
@@ -149,6 +149,10 @@ class Comparison:
             else:
                 break
         self.is_done = self.is_led()
+
+    def _is_window_full(self) -> bool:
+        batches = [*self._batches.values(), *self._retries]
+        return len(batches) >= BATCHES_MAX or sum([len(batch.names) for batch in batches]) >= KEYS_MAX
 
     # -- asking
 
@@ -177,7 +181,6 @@ class Comparison:
     def _request(self, batch: _Batch, keys: list[tuple[int, bytes, int]]) -> None:
         participant = self._participant
         self._batch_count += 1
-        self._keys_in_flight += len(batch.names)
         self._batches[self._batch_count] = batch
         batch.ts = max([participant.closed_ts, *(ts for _, _, ts in keys)])
         batch.sent_at, batch.voided_count = self._group.now(), participant.voided_count
@@ -209,7 +212,6 @@ class Comparison:
             if not is_final and now < batch.sent_at + SILENCE_SECONDS:
                 return
             del self._batches[number]
-            self._keys_in_flight -= len(batch.names)
             answers = {node: each for node, each in responses.items() if each is not None and each.digests is not None}
             unable = [node for node in responses if node not in answers]
             if not is_final or batch.digests is None or batch.voided_count != participant.voided_count:

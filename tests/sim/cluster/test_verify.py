@@ -73,6 +73,23 @@ def test_short_batches_fill_the_window_by_their_keys(monkeypatch):
     assert comparison.key_count == 601 and not comparison.differences and 200 <= max(in_flight) <= 201
 
 
+def test_batches_that_wait_for_a_retry_stay_in_the_window(monkeypatch):
+    monkeypatch.setattr("makoredis.cluster.verify.comparison.BATCH_KEYS", 10)
+    monkeypatch.setattr("makoredis.cluster.verify.comparison.KEYS_MAX", 100)
+    world, judge, waiting = filled(), Comparison._judge, []
+    until = world.clock.now + 1000 * MS
+
+    def unable_at_first(comparison, batch, answers):
+        if world.clock.now > until:
+            return judge(comparison, batch, answers)
+        comparison._retries.append(batch)
+        waiting.append(sum(len(each.names) for each in comparison._retries))
+
+    monkeypatch.setattr(Comparison, "_judge", unable_at_first)
+    (comparison,) = verifying.compare(world).values()
+    assert comparison.key_count == 601 and 100 <= max(waiting) < 110
+
+
 def keep_writing(world, words="RPUSH list x"):
     world.send(world.leader().id, words)
     world.clock.after(2 * MS, lambda: keep_writing(world, words))
