@@ -26,7 +26,9 @@ from makoredis.admin.ctl.makoctl import table
 from makoredis.admin.feed import feed as feed_module
 from makoredis.admin.feed.feed import Feed, Subscription
 from makoredis.admin.feed.position import parse_position
-from makoredis.server.transfer.archives import CONSUMERS_MAX
+from makoredis.base.record import wire_encode
+from makoredis.cluster.state.log_retention import Hold
+from makoredis.server.transfer.archives import CONSUMERS_MAX, HoldRequest
 from tests.cluster.archiving import ctl
 from tests.cluster.following import everything, makoctl, replay, until_now
 from tests.cluster.processes import ROOT, WAIT_SECONDS, Cluster, wait_for
@@ -289,7 +291,7 @@ def test_a_database_of_this_process(tmp_path):
         db.changes()
 
 
-def test_the_log_is_kept_within_the_bound_and_a_temporary_hold_ends(tmp_path, monkeypatch):
+def test_the_log_is_kept_within_the_bound(tmp_path):
     def write(count):
         for number in range(count):
             client.set(f"key:{number}", b"x" * 5000)
@@ -316,12 +318,19 @@ def test_the_log_is_kept_within_the_bound_and_a_temporary_hold_ends(tmp_path, mo
             changes = until_now(feed, client)
         assert {command[1] for change in changes for command in change.commands} == {*client.keys()}
         client.execute_command("MAKO", "ARCHIVE", "FORGET", "slow")
+        assert node.info("mako")["feed_consumers"] == 0
 
-        monkeypatch.setattr(feed_module, "TEMPORARY_US", 500_000)
-        ctl("-p", node.port, "snapshot")
+
+def test_a_temporary_hold_ends(tmp_path, monkeypatch):
+    """An archive's hold keeps the log, so that a checkpoint cannot be what makes the position too old."""
+    monkeypatch.setattr(feed_module, "TEMPORARY_US", 500_000)
+    cluster = Cluster(tmp_path, 1, disk_ballast_bytes=0)
+    with cluster.start(), makoredis.connect(f"redis://127.0.0.1:{cluster[1].port}") as db, db.redis() as client:
+        client.execute_command("MAKO", "ARCHIVE", "HOLD", wire_encode(HoldRequest("", "/backups", Hold(1 << 30), "id")))
         with db.changes() as feed:
             position = feed.position
-        wait_for(lambda: not node.info("mako")["feed_consumers"], "the hold ends")
+        wait_for(lambda: not cluster[1].info("mako")["feed_consumers"], "the hold ends")
+        ctl("-p", cluster[1].port, "snapshot")
         client.pipeline().rpush("list", 1, 2).lrem("list", 1, 1).execute()
         with pytest.raises(makoredis.PositionLost, match="too old: b'list' has changed"):
             until_now(db.changes(after=position), client)

@@ -342,6 +342,8 @@ def test_deleting_many_expired_fields_of_one_key_is_a_sample_of_latency(client: 
 def test_memory_stats_has_the_fields_of_redis(client: redis.Redis, redis_server: Path) -> None:
     theirs = redis.Redis(unix_socket_path=str(redis_server))
     theirs.flushall()
+    # A follower applies the flush after its reply.
+    wait_until(lambda: not any(name.startswith("db.") for name in client.memory_stats()))
     ours, real = client.memory_stats(), theirs.memory_stats()
     assert list(ours) == list(real)
     assert {name: type(value) for name, value in ours.items()} == {name: type(value) for name, value in real.items()}
