@@ -1,5 +1,6 @@
 """Real servers with several times more data than `maxmemory`."""
 
+import json
 import time
 from operator import itemgetter
 from pathlib import Path
@@ -8,6 +9,7 @@ import pytest
 import redis
 
 from makoredis.data.rdb.file import Entry, read_file
+from makoredis.server.memory.cold_values import IN_USE_MS
 from makoredis.storage.engine import LevelDbEngine
 from tests.cluster.processes import Cluster, wait_for
 from tests.compat.test_redis_files import configured  # noqa: F401
@@ -117,6 +119,26 @@ def test_very_large_values_come_back(new_server):
     client.save()
     client.execute_command("SELECT", 0)
     assert client.hgetall("hash") == fields and client.getrange("string", -4, -1) == b"xyyy"
+
+
+def test_large_values_stay_only_while_they_are_in_use(new_server):
+    server = new_server(durability="interval", parameters={"cold-values": "yes"}).start()
+    client, members = server.client(), [b"%01000d" % number for number in range(5000)]
+    client.set("string", b"x" * 5_000_000)
+    client.hset("hash", mapping=dict.fromkeys(members, 1))
+    client.sadd("set", *members)
+    client.zadd("sorted set", dict.fromkeys(members, 1))
+    client.execute_command("JSON.SET", "document", "$", json.dumps("x" * 5_000_000))
+    time.sleep(IN_USE_MS / 1000)
+    client.sadd("used", *members)
+    client.config_set("maxmemory", LIMIT // 2)
+
+    def on_disk():
+        assert client.scard("used") == len(members)
+        return client.info("memory")["values_on_disk"]
+
+    wait_for(lambda: on_disk() == 5, "the unused values are dropped")
+    assert client.info("memory")["mem_account_values"] > 5_000_000 and client.set("other", 1)
 
 
 @pytest.mark.parametrize("is_at_stop", [False, True])

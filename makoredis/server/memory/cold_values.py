@@ -109,7 +109,7 @@ class ColdValues:
 
     def _spare(self, room: int) -> int:
         """Chooses the large values that stay, the most recently used first. Returns their memory."""
-        found, since_ms = list[tuple[int, int, Place]](), self._node.shards.roster.wall_us // 1000 - IN_USE_MS
+        found, since_ms = list[tuple[int, int, Place]](), self._in_use_since_ms()
         for place, checkpointer in list(self._large.items()):
             size = _droppable_bytes(place[0].stored(place[1])) if self._node.keepers.has(checkpointer) else 0
             if size >= self._large_bytes_min and (used_ms := _used_ms(checkpointer, *place)) > since_ms:
@@ -122,6 +122,9 @@ class ColdValues:
                 self._spared.add(place)
                 total += size
         return total
+
+    def _in_use_since_ms(self) -> int:
+        return self._node.shards.roster.wall_us // 1000 - IN_USE_MS
 
     def drop_all(self) -> None:
         """Before each turn while `is_eager`."""
@@ -229,7 +232,8 @@ class ColdValues:
         values, pages = {key: database.stored(key) for key in keys}, checkpointer.used_pages()
         suited = {key for key, each in values.items() if isinstance(each, Paged) and pages and pages.suits(each)}
         for key in [key for key, each in values.items() if _droppable_bytes(each) >= self._large_bytes_min]:
-            if key not in suited and (database, key) not in self._large:
+            is_in_use = _used_ms(checkpointer, database, key) > self._in_use_since_ms()
+            if is_in_use and key not in suited and (database, key) not in self._large:
                 self._large[database, key] = checkpointer
                 self._spared.add((database, key))  # until the next decision
         keys = checkpointer.droppable(database, keys)
