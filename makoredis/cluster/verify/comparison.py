@@ -106,6 +106,8 @@ class Comparison:
         """Where the listing goes on, for each replica that has no request for names in flight."""
         self._batches: dict[int, _Batch] = {}
         self._retries: deque[_Batch] = deque()
+        self._window_keys = 0
+        """The number of keys in the batches that are in flight or wait for a retry."""
         self._batch_count = 0
         self._heard_at: dict[NodeId, float] = {}
 
@@ -132,8 +134,9 @@ class Comparison:
         while self.is_led() and self._own in self.nodes:
             self._collect()
             if self._retries and self._group.now() >= self._retries[0].sent_at + RETRY_SECONDS:
+                self._window_keys -= len(self._retries[0].names)
                 yield from self._ask(self._retries.popleft(), slice_)
-            elif self._is_window_full():
+            elif len(self._batches) + len(self._retries) >= BATCHES_MAX or self._window_keys >= KEYS_MAX:
                 yield WAIT
             elif self._names:
                 some = [self._names.popleft() for _ in range(min(BATCH_KEYS, len(self._names)))]
@@ -149,10 +152,6 @@ class Comparison:
             else:
                 break
         self.is_done = self.is_led()
-
-    def _is_window_full(self) -> bool:
-        batches = [*self._batches.values(), *self._retries]
-        return len(batches) >= BATCHES_MAX or sum([len(batch.names) for batch in batches]) >= KEYS_MAX
 
     # -- asking
 
@@ -182,6 +181,7 @@ class Comparison:
         participant = self._participant
         self._batch_count += 1
         self._batches[self._batch_count] = batch
+        self._window_keys += len(batch.names)
         batch.ts = max([participant.closed_ts, *(ts for _, _, ts in keys)])
         batch.sent_at, batch.voided_count = self._group.now(), participant.voided_count
         asked = [node for node in self.nodes if node != self._own or self._is_stored]
@@ -219,6 +219,7 @@ class Comparison:
             if unable:
                 self._retry(batch, unable, now)
             else:
+                self._window_keys -= len(batch.names)
                 self._judge(batch, answers)
 
     def _retry(self, batch: _Batch, unable: list[NodeId], now: float) -> None:

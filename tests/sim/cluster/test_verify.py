@@ -3,6 +3,7 @@
 import hiredis
 import pytest
 
+from makoredis.base.record import changed
 from makoredis.cluster.jobs import Jobs
 from makoredis.cluster.verify import driver
 from makoredis.cluster.verify.comparison import Comparison
@@ -76,16 +77,15 @@ def test_short_batches_fill_the_window_by_their_keys(monkeypatch):
 def test_batches_that_wait_for_a_retry_stay_in_the_window(monkeypatch):
     monkeypatch.setattr("makoredis.cluster.verify.comparison.BATCH_KEYS", 10)
     monkeypatch.setattr("makoredis.cluster.verify.comparison.KEYS_MAX", 100)
-    world, judge, waiting = filled(), Comparison._judge, []
+    world, take, waiting = filled(), Comparison.take, []
     until = world.clock.now + 1000 * MS
 
-    def unable_at_first(comparison, batch, answers):
-        if world.clock.now > until:
-            return judge(comparison, batch, answers)
-        comparison._retries.append(batch)
-        waiting.append(sum(len(each.names) for each in comparison._retries))
+    def unable_at_first(comparison, sender, response):
+        take(comparison, sender, response if world.clock.now > until else changed(response, digests=None))
+        held = [*comparison._batches.values(), *comparison._retries]
+        waiting.append(sum(len(each.names) for each in held))
 
-    monkeypatch.setattr(Comparison, "_judge", unable_at_first)
+    monkeypatch.setattr(Comparison, "take", unable_at_first)
     (comparison,) = verifying.compare(world).values()
     assert comparison.key_count == 601 and 100 <= max(waiting) < 110
 
