@@ -9,6 +9,7 @@ import sys
 from collections.abc import Callable, Iterable, Sequence
 from typing import Any, Protocol
 
+from makoredis.admin.common.progress import Progress
 from makoredis.admin.common.wire import Refused
 from makoredis.base.ids import SLOT_COUNT
 from makoredis.base.record import record
@@ -93,7 +94,7 @@ def run(client: Caller, options: argparse.Namespace) -> Facts:
     for each in words:
         client.call("MAKO", "MOVE", *each)
     if not options.no_wait:
-        facts = _wait(client, sum(move.count for move in moves), is_shown=not options.json)
+        facts = _wait(client, sum(move.count for move in moves), _slots_moving, is_shown=not options.json)
         _check_moved(facts, moves)
     return {**facts, "text": text(facts)}
 
@@ -117,17 +118,10 @@ def _remove_shard(client: Caller, options: argparse.Namespace) -> Facts:
     if options.no_wait:
         return {"shard": shard, "text": f"shard {shard} is being removed"}
 
-    def slots_left(facts: Facts) -> int:
-        return sum(each["slots"] for each in facts["shards"] if each["id"] == shard)
+    def slots_left(facts: Facts) -> int | None:
+        return sum(each["slots"] for each in facts["shards"] if each["id"] == shard) or None
 
-    def is_empty(facts: Facts) -> bool:
-        left = slots_left(facts)
-        if total and not options.json:
-            print("\r" + bar(max(0, total - left), total), end="" if left else "\n", file=sys.stderr, flush=True)
-        return not left
-
-    total = slots_left(client.call("MAKO", "SLOTS"))
-    _wait_for_slots(client, is_empty)
+    _wait(client, slots_left(client.call("MAKO", "SLOTS")) or 0, slots_left, is_shown=not options.json)
     _wait_for_set(client, lambda known: shard not in (*known["shards"], known["removing"]), "the shard is closing")
     facts: Facts = client.call("MAKO", "SLOTS")
     return {**facts, "shard": shard, "text": f"shard {shard} is removed\n{text(facts)}"}
@@ -155,14 +149,28 @@ def _check_moved(facts: Facts, moves: Iterable[Move]) -> None:
         raise Refused(f"the migration was stopped or replaced, and {count} slots did not move; see `makoctl slots`")
 
 
-def _wait(client: Caller, total: int, *, is_shown: bool) -> Facts:
-    def is_done(facts: Facts) -> bool:
-        left = min(total, sum(move["slots_left"] for move in facts["moves"]))
-        if is_shown and total:
-            print("\r" + bar(total - left, total), end="\n" if not facts["moves"] else "", file=sys.stderr, flush=True)
-        return not facts["moves"]
+def _slots_moving(facts: Facts) -> int | None:
+    """Returns None once there is no migration. One without slots left may still have to end."""
+    return sum(move["slots_left"] for move in facts["moves"]) if facts["moves"] else None
 
-    return _wait_for_slots(client, is_done)
+
+def _wait(client: Caller, total: int, slots_left: Callable[[Facts], int | None], *, is_shown: bool) -> Facts:
+    """Waits until `slots_left` returns None. Only a terminal gets the bar before it is full."""
+    progress = Progress(sys.stderr, 0)
+
+    def is_done(facts: Facts) -> bool:
+        left = slots_left(facts)
+        if is_shown and total and left is not None:
+            progress.show(0, bar(max(0, total - left), total))
+        return left is None
+
+    try:
+        facts = _wait_for_slots(client, is_done)
+    finally:
+        progress.end()
+    if is_shown and total:
+        print(bar(total, total), file=sys.stderr, flush=True)
+    return facts
 
 
 def _wait_for_slots(client: Caller, is_done: Callable[[Facts], bool]) -> Facts:

@@ -2,9 +2,12 @@
 
 import argparse
 import secrets
+import sys
 import time
 from collections.abc import Callable, Iterator
 from typing import Any, Protocol
+
+from makoredis.admin.common.progress import Progress
 
 POLL_SECONDS = 0.1
 
@@ -31,20 +34,29 @@ def run(client: Caller, options: argparse.Namespace) -> Facts:
     shards = [options.shard]
     if options.shard.lower() == "all":
         shards = [str(shard["id"]) for shard in client.call("MAKO", "STATUS")["shards"]]
-    name, reports = secrets.token_hex(8), []
-    for shard in shards:
-        key_count = -1
-        while not (report := client.call("MAKO", "VERIFY", shard, name, *["STORED"] * options.stored))["is_done"]:
-            if report["keys"] > key_count:
-                key_count, client.deadline = report["keys"], time.monotonic() + options.timeout
-            elif time.monotonic() + 2 * POLL_SECONDS > client.deadline:
-                raise TimeoutError(f"the comparison of shard {shard} makes no progress; check with `makoctl health`")
-            time.sleep(POLL_SECONDS)
-        client.deadline = time.monotonic() + options.timeout
-        reports.append(report)
+    name = secrets.token_hex(8)
+    reports = [_compare(client, shard, name, options) for shard in shards]
     agrees = not any(report["differing_keys"] or report["left_out"] for report in reports)
     lines = [line for report in reports for line in _lines(report, is_stored=options.stored)]
     return {"agrees": agrees, "shards": reports, "text": "\n".join(lines)}
+
+
+def _compare(client: Caller, shard: str, name: str, options: argparse.Namespace) -> Facts:
+    """Returns one shard's report. A terminal shows how many keys have been compared."""
+    key_count, progress = -1, Progress(sys.stderr, 0)
+    report: Facts
+    try:
+        while not (report := client.call("MAKO", "VERIFY", shard, name, *["STORED"] * options.stored))["is_done"]:
+            if report["keys"] > key_count:
+                key_count, client.deadline = report["keys"], time.monotonic() + options.timeout
+                progress.show(0, f"shard {shard}: {key_count:,} keys compared")
+            elif time.monotonic() + 2 * POLL_SECONDS > client.deadline:
+                raise TimeoutError(f"the comparison of shard {shard} makes no progress; check with `makoctl health`")
+            time.sleep(POLL_SECONDS)
+    finally:
+        progress.end()
+    client.deadline = time.monotonic() + options.timeout
+    return report
 
 
 def _lines(report: Facts, *, is_stored: bool) -> Iterator[str]:
