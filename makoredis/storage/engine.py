@@ -25,7 +25,7 @@ import os
 import re
 import threading
 from collections.abc import Callable, Generator, Iterable, Iterator, Sequence
-from contextlib import AbstractContextManager, ExitStack, contextmanager
+from contextlib import AbstractContextManager, ExitStack, contextmanager, suppress
 from functools import partial
 from itertools import islice, pairwise
 from pathlib import Path
@@ -35,6 +35,7 @@ from makoredis.base.errors import StorageError
 from makoredis.storage.errors import Damaged, DirectoryRefused, DiskFull
 from makoredis.storage.leveldb import binding
 from makoredis.storage.pins import Pins
+from makoredis.storage.replaced_tables import release_tables
 from makoredis.storage.searches import Searcher
 from makoredis.storage.wal import WriteAheadLog
 
@@ -226,11 +227,20 @@ class _LevelDbView:
     whose other calls wait while a search has the iterator.
     """
 
-    def __init__(self, db: "plyvel.DB", place: str, pins: Pins, errors: _MappedErrors, in_use: _Guard) -> None:
+    def __init__(
+        self,
+        db: "plyvel.DB",
+        place: str,
+        pins: Pins,
+        errors: _MappedErrors,
+        in_use: _Guard,
+        find_replaced: Callable[[], set[str]],
+    ) -> None:
         self.place = place
         self.is_open = True
         self._errors = errors
         self._in_use = in_use
+        self._find_replaced = find_replaced
         self._searcher: Searcher | None = None
         self._cursor = db.raw_iterator(verify_checksums=True, fill_cache=False)
         self._seeks = 0
@@ -274,6 +284,7 @@ class _LevelDbView:
         """Returns a batch, and whether the range ends with it. It runs in a search's thread."""
         rows: Rows = []
         cursor, size = self._cursor, 0
+        self._require_open()
         with self._in_use(), self._errors:
             cursor.seek(start)
             while cursor.valid() and (key := cursor.key()) < stop:
@@ -291,13 +302,24 @@ class _LevelDbView:
 
     def _seek(self, key: bytes) -> int:
         self._take_cursor()
+        self._require_open()
         self._cursor.seek(key)
         return self._seeks
 
+    def _require_open(self) -> None:
+        """Another thread may be closing the cursor of a closed view."""
+        if not self.is_open:
+            raise StorageError(f"{self.place}: the view was closed")
+
     def close(self) -> None:
         self._take_cursor()
-        self.is_open, self._searcher = False, None
-        self._cursor.close()
+        if self.is_open:
+            self.is_open, self._searcher = False, None
+            release_tables(self._find_replaced, self._close_cursor)
+
+    def _close_cursor(self) -> None:
+        with suppress(StorageError), self._in_use():  # closing the store has closed the cursor
+            self._cursor.close()
         self._pinned.close()
 
 
@@ -450,7 +472,7 @@ class LevelDbEngine:
 
     def snapshot(self) -> _LevelDbView:
         with self._errors:
-            view = _LevelDbView(self._db, self.place, self._pins, self._errors, self._in_use)
+            view = _LevelDbView(self._db, self.place, self._pins, self._errors, self._in_use, self._replaced_tables)
         self._views = [*(each for each in self._views if each.is_open), view]
         return view
 
@@ -473,13 +495,25 @@ class LevelDbEngine:
             return int(self._db.get_property(b"leveldb.num-files-at-level0") or 0)
 
     def is_writing_table(self) -> bool:
+        newest = max(self._table_numbers(), default=0)
+        return any(int(name[:-4]) > newest for name in self._table_files())
+
+    def _replaced_tables(self) -> set[str]:
+        """Returns the paths of the tables that only iterators keep, and of those that are being written."""
+        numbers = self._table_numbers()
+        names = [] if self._is_closing else self._table_files()
+        return {os.path.join(self.place, name) for name in names if int(name[:-4]) not in numbers}
+
+    def _table_numbers(self) -> set[int]:
         with self.kept_open() as is_open:
             listing = (self._db.get_property(b"leveldb.sstables") or b"") if is_open else b""
-        newest = max([int(number) for number in _TABLE_NUMBER.findall(listing)], default=0)
+        return {int(number) for number in _TABLE_NUMBER.findall(listing)}
+
+    def _table_files(self) -> list[str]:
         try:
-            return any(int(name[:-4]) > newest for name in os.listdir(self.place) if _TABLE_FILE.fullmatch(name))
+            return [name for name in os.listdir(self.place) if _TABLE_FILE.fullmatch(name)]
         except OSError:
-            return False
+            return []
 
     def has_views(self) -> bool:
         return any(view.is_open for view in self._views)
