@@ -44,9 +44,12 @@ def run(client: Caller, options: argparse.Namespace) -> Facts:
 def _compare(client: Caller, shard: str, name: str, options: argparse.Namespace) -> Facts:
     """Returns one shard's report. A terminal shows how many keys have been compared."""
     key_count, progress = -1, Progress(sys.stderr, 0)
-    report: Facts
     try:
-        while not (report := client.call("MAKO", "VERIFY", shard, name, *["STORED"] * options.stored))["is_done"]:
+        while True:
+            report: Facts = client.call("MAKO", "VERIFY", shard, name, *["STORED"] * options.stored)
+            if report["is_done"]:
+                client.deadline = time.monotonic() + options.timeout
+                return report
             if report["keys"] > key_count:
                 key_count, client.deadline = report["keys"], time.monotonic() + options.timeout
                 progress.show(0, f"shard {shard}: {key_count:,} keys compared")
@@ -55,8 +58,6 @@ def _compare(client: Caller, shard: str, name: str, options: argparse.Namespace)
             time.sleep(POLL_SECONDS)
     finally:
         progress.end()
-    client.deadline = time.monotonic() + options.timeout
-    return report
 
 
 def _lines(report: Facts, *, is_stored: bool) -> Iterator[str]:
