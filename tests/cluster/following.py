@@ -10,7 +10,7 @@ import redis
 from makoredis.admin.from_redis.held_deadlines import field_deadlines
 from makoredis.admin.from_redis.verify import _content
 from makoredis.data.rdb.payload import restore
-from tests.cluster.processes import ROOT
+from tests.cluster.processes import ROOT, WAIT_SECONDS
 from tests.forked_process import MAKOCTL, start_forked
 
 _MARKS = count()
@@ -53,7 +53,7 @@ def until_now(feed, client):
 
 
 def replay(changes, port):
-    with redis.Redis(port=port, single_connection_client=True) as client:
+    with redis.Redis(port=port, single_connection_client=True, socket_timeout=WAIT_SECONDS) as client:
         client.response_callbacks.clear()
         for change in changes:
             for command in change.commands:
@@ -63,7 +63,7 @@ def replay(changes, port):
 def everything(port):
     """All keys by content, whatever their encoding, with their deadlines; and the number of function libraries."""
     found = {}
-    with redis.Redis(port=port, max_connections=1) as client:
+    with redis.Redis(port=port, max_connections=1, socket_timeout=WAIT_SECONDS) as client:
         for db in (0, 1, 2):
             client.select(db)
             keys, pipeline = client.keys("*"), client.pipeline(transaction=False)
