@@ -54,6 +54,9 @@ PACED_TABLES = 7
 PACED_BYTES_PER_SECOND = 32 << 20
 """With `PACED_TABLES` unmerged tables the thread writes at this rate, and with each further one at half the last.
 LevelDB's own brake costs a millisecond per write of any size, so large writes would run into its stop of seconds."""
+PACE_DOUBLING_SECONDS = 4.0
+"""The rate takes this long to double again. LevelDB merges all those tables at once, though its deeper levels are still
+behind. At full speed the next ones would pile up within a second, and the lowest rate would follow."""
 PACED_BYTES_MIN = 64 << 10
 """Smaller writes are paced together."""
 
@@ -135,6 +138,8 @@ class DiskThread(Generic[T]):
         self._unwritten: deque[_Submission[T]] = deque()
         self._unsynced_since: float | None = None
         self._direct_bytes = self._unpaced_bytes = 0
+        self._halvings, self._halvings_at = -1.0, time.monotonic()
+        """How often the paced rate was halved at that time. Below 0, writes are not paced."""
         self.write_count = 0
         self.syncs = Histogram()
         """How long each sync took, with the write that it belongs to."""
@@ -327,9 +332,11 @@ class DiskThread(Generic[T]):
         self._unpaced_bytes += size
         if self._unpaced_bytes >= PACED_BYTES_MIN:
             size, self._unpaced_bytes = min(self._unpaced_bytes, WRITE_BYTES_MAX), 0
-            excess = self._store.engine.unmerged_tables() - PACED_TABLES
-            if excess >= 0:
-                time.sleep((size << min(excess, 4)) / PACED_BYTES_PER_SECOND)
+            now, excess = time.monotonic(), self._store.engine.unmerged_tables() - PACED_TABLES
+            remaining = self._halvings - abs(now - self._halvings_at) / PACE_DOUBLING_SECONDS
+            self._halvings, self._halvings_at = max(float(min(excess, 4)), remaining), now
+            if self._halvings >= 0:
+                time.sleep(size * 2**self._halvings / PACED_BYTES_PER_SECOND)
 
     def _write_group(self, group: list[_Submission[T]]) -> None:
         """One write for all that have operations."""

@@ -377,6 +377,18 @@ def test_writes_slow_down_while_compactions_are_behind(bench, monkeypatch, exces
     assert slept == pytest.approx(seconds, rel=0.01) and stored(bench.store) == [0, 1]
 
 
+@pytest.mark.parametrize("tables_later, seconds", [(0, [1 / 8]), (1, [1 / 16]), (2, [1 / 32]), (2.1, [])])
+def test_writes_speed_up_gradually_when_the_tables_are_merged(bench, monkeypatch, tables_later, seconds):
+    disk, slept, start = bench.thread(), [], time.monotonic()
+    monkeypatch.setattr(time, "sleep", slept.append)
+    for number, (tables, now) in enumerate([(PACED_TABLES + 2, start), (0, start + 4 * tables_later - 0.001)]):
+        monkeypatch.setattr(FaultyEngine, "unmerged_tables", lambda engine, tables=tables: tables)
+        monkeypatch.setattr(time, "monotonic", lambda now=now: now)
+        disk.submit(put(number, 1 << 20), number)
+        assert completed(disk, 1) == [number]
+    assert slept == pytest.approx([1 / 8, *seconds], rel=0.01)
+
+
 def test_a_flushed_buffer_is_an_unmerged_table(bench):
     for _ in range(4):  # the first two overlap nothing, and go to deeper levels
         bench.store.write_ops(put(0), sync=False)
