@@ -150,7 +150,7 @@ def test_a_backup_waits_no_longer_than_it_may(tmp_path: Path, makoctl: Makoctl) 
         begun = time.monotonic()
         said = makoctl(cluster[1], "--timeout", "2", "backup", str(tmp_path / "never.backup"), status=1)
         assert time.monotonic() - begun < 10, "a node without a majority answers after 30 s"
-        assert "timed out" in said
+        assert f"timed out waiting for 127.0.0.1:{cluster[1].port} " in said
         assert not list(tmp_path.glob("never*"))
 
 

@@ -93,6 +93,7 @@ class Wire:
     def __init__(self, address: Address | socket.socket, timeout_seconds: float = TIMEOUT_SECONDS) -> None:
         """Connects, or takes over a connection. Raises: Refused."""
         self._parser = ReplyParser()
+        self._place = "the node" if isinstance(address, socket.socket) else address.place
         if isinstance(address, socket.socket):
             self._socket = address
             self.set_timeout(timeout_seconds)
@@ -136,7 +137,8 @@ class Wire:
                     raise Refused("the server has closed the connection")
                 replies += self._parser.parse(data)
         except TimeoutError:
-            raise Refused("timed out (run `makoctl status` to see whether there is a leader)") from None
+            advice = "run `makoctl status` to see whether there is a leader"
+            raise Refused(f"timed out waiting for {self._place} ({advice})") from None
         except (OSError, ReplyError) as error:
             raise Refused(f"connection lost: {error}") from None
         return replies
