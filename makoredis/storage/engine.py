@@ -154,7 +154,7 @@ class Engine(Reader, Protocol):
         """Returns what a read or a write has found damaged since the store was opened; empty if nothing has."""
 
     def has_views(self) -> bool:
-        """Whether a snapshot is open."""
+        """Returns whether a snapshot keeps tables. A closed one may do so for another moment."""
 
     def flush(self) -> None:
         """Turns the write buffer into a table, which frees its memory. Blocks; does nothing once closed."""
@@ -237,7 +237,7 @@ class _LevelDbView:
         find_replaced: Callable[[], set[str]],
     ) -> None:
         self.place = place
-        self.is_open = True
+        self.is_open = self.keeps_tables = True
         self._errors = errors
         self._in_use = in_use
         self._find_replaced = find_replaced
@@ -321,6 +321,7 @@ class _LevelDbView:
         with suppress(StorageError), self._in_use():  # closing the store has closed the cursor
             self._cursor.close()
         self._pinned.close()
+        self.keeps_tables = False
 
 
 class LevelDbEngine:
@@ -473,7 +474,7 @@ class LevelDbEngine:
     def snapshot(self) -> _LevelDbView:
         with self._errors:
             view = _LevelDbView(self._db, self.place, self._pins, self._errors, self._in_use, self._replaced_tables)
-        self._views = [*(each for each in self._views if each.is_open), view]
+        self._views = [*(each for each in self._views if each.keeps_tables), view]
         return view
 
     def approximate_size(self, start: bytes, stop: bytes) -> int:
@@ -516,7 +517,7 @@ class LevelDbEngine:
             return []
 
     def has_views(self) -> bool:
-        return any(view.is_open for view in self._views)
+        return any(view.keeps_tables for view in self._views)
 
     def flush(self) -> None:
         self._compact_range(_LAST_KEY, _LAST_KEY)  # no table is in this range

@@ -16,7 +16,7 @@ any, so it then begins only if that space is there, or the ballast provides it.
 
 import errno
 from collections import deque
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Generator, Iterator
 from threading import Thread
 
 from makoredis.cluster.group.log_owner import Written, nothing
@@ -229,14 +229,19 @@ class Reclaimer:
         share = 0 if self._is_short() else (self._data_bytes + self._cold_bytes) // 2
         enough = max(EXCESS_BYTES_MIN, share, HORIZON_SECONDS * max(self._rates))
         is_memory_due = self._memory.growth(self._resident_bytes(), self._data_bytes) > enough
-        is_disk_due = self._disk.growth(node.store.disk_bytes()[0], self._data_bytes + self._cold_bytes) > enough
+        is_disk_due = self._disk_growth() > enough
         if not (is_memory_due or is_disk_due or self._is_requested):
             self._yields_until = None
         elif not self._yields(now) and (not self._is_short() or self._has_room_for_checkpoints()):
-            self._steps = self._reclaim(compacts=is_disk_due or self.eviction.disk.is_tight)
+            is_tight = self.eviction.disk.is_tight
+            growth_min = 0 if is_tight or self._is_short() else enough / 2
+            self._steps = self._reclaim(growth_min, compacts=is_disk_due or is_tight)
             self._is_requested = False
         elif self._is_short():
             self.eviction.disk.note_reclaim()
+
+    def _disk_growth(self) -> int:
+        return self._disk.growth(self.node.store.disk_bytes()[0], self._data_bytes + self._cold_bytes)
 
     def _look_for_garbage(self) -> None:
         """Collects at the look after a leadership or a replica has ended; its last users are gone by then."""
@@ -251,7 +256,7 @@ class Reclaimer:
     def _resident_bytes(self) -> int:
         return resident_bytes() - (mapped_bytes() if self._has_cold else 0)
 
-    def _reclaim(self, *, compacts: bool) -> Iterator[None]:
+    def _reclaim(self, growth_min: float, *, compacts: bool) -> Iterator[None]:
         """One step for each tick."""
         node = self.node
         keepers, before = node.keepers, self._data_bytes
@@ -271,7 +276,7 @@ class Reclaimer:
         engine = node.store.engine
         yield from _run(release_free_pages, engine.flush)
         if compacts:
-            yield from self._compact()
+            compacts = yield from self._compact(growth_min)
         yield from _run(release_free_pages, *([] if self._has_cold else [self._release_tables]))
         # What was deleted meanwhile may not be freed yet: compare with the larger amount, so that it counts as excess.
         self._count()
@@ -286,14 +291,20 @@ class Reclaimer:
                 yield from database.shrink(self.clock.now_ms)
         shrunk.append(True)
 
-    def _compact(self) -> Iterator[None]:
+    def _compact(self, growth_min: float) -> Generator[None, None, bool]:
+        """Compacts the store and returns True, unless views have caused most of its growth."""
         node = self.node
-        while node.store.engine.has_views():  # they keep the old tables
-            yield
+        if node.store.engine.has_views():  # they keep the old tables, until the first flush after they are closed
+            while node.store.engine.has_views():
+                yield
+            yield from _run(node.store.engine.flush)
+        if growth_min and self._disk_growth() < growth_min:
+            return False
         # LevelDB rewrites a table of its last level only if a newer one overlaps it. Every write has the batch number.
         yield from self._write()
         yield from _run(node.store.engine.compact)
         yield from self._write()  # only a write shows that the compaction has failed
+        return True
 
     def _write(self) -> Iterator[None]:
         written: list[bool] = []

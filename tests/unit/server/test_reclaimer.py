@@ -5,6 +5,7 @@ from unittest.mock import MagicMock
 import pytest
 
 from makoredis.server.memory.reclaimer import BUSY_COMMANDS, HORIZON_SECONDS, Reclaimer
+from tests.cluster.processes import wait_for
 
 
 class Wasteful:
@@ -28,7 +29,7 @@ class Wasteful:
         self.reclaimer = Reclaimer(node, server.clock, server.eviction, server.rates)
 
     def run(self, seconds):
-        for _ in range(10 * seconds):
+        for _ in range(round(10 * seconds)):
             self.now += 0.1
             self.reclaimer.tick()
 
@@ -73,3 +74,26 @@ def test_the_next_stage_waits_when_the_clients_return(node):
     node.commands = 0
     with pytest.raises(InterruptedError):
         node.run(1)
+
+
+@pytest.mark.parametrize("is_open", [True, False], ids=["open", "just closed"])
+@pytest.mark.parametrize(("left_mb", "is_tight", "compactions"), [(1, False, 0), (100, False, 1), (1, True, 1)])
+def test_tables_that_a_view_has_kept_need_no_compaction(node, is_open, left_mb, is_tight, compactions):
+    """LevelDB deletes them at the first flush after the view has closed."""
+    reclaimer, store = node.reclaimer, node.reclaimer.node.store
+
+    def flush():
+        if not store.engine.has_views():
+            store.disk_bytes.return_value = (left_mb << 20, 0)
+
+    store.engine.flush, store.engine.has_views.return_value = flush, is_open
+    reclaimer.node.jobs.start = lambda name, steps: list(steps)
+    reclaimer.node.disk.submit = lambda ops, token: token.then()
+    reclaimer.eviction.disk.is_tight, node.commands = is_tight, 0
+    node.run(2)
+    node.keepers.is_busy.return_value = False
+    if is_open:
+        wait_for(lambda: node.run(1) or store.engine.has_views.call_count > 20, "it waits for the view")
+        store.engine.has_views.return_value = False
+    wait_for(lambda: node.run(0.1) or not reclaimer.is_running, "the reclaim ends")
+    assert store.engine.compact.call_count == compactions and node.keepers.request.call_count == 1

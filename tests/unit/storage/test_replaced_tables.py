@@ -92,3 +92,13 @@ def test_a_view_is_not_read_while_a_thread_closes_it(engine, polls, monkeypatch)
     for read in (lambda: view.get(b"0"), lambda: next(rows), lambda: list(batches)):
         with pytest.raises(StorageError, match="the view was closed"):
             read()
+
+
+def test_a_view_counts_until_it_has_let_go_of_its_tables(engine, polls, monkeypatch):
+    view, may_map = engine.snapshot(), threading.Event()
+    replace_tables(engine)
+    monkeypatch.setattr(replaced_tables, "_map", lambda path: None if may_map.wait(60) else 0)
+    view.close()
+    assert engine.has_views()
+    may_map.set()
+    wait_for(lambda: not engine.has_views(), "its cursor is closed")
