@@ -78,5 +78,8 @@ STREAM_READERS: Final = 6
 USE_COUNTS: Final = 6
 """An LFU counter goes with a value that is fetched, and with one that is renamed or restored across shards."""
 
-LEVEL_MAX: Final = 6
+DELAYS: Final = 7
+"""Nodes report how long they wait for their disk and for a CPU, so that a slow one gives up its leaderships."""
+
+LEVEL_MAX: Final = 7
 """CONTRIBUTING.md says how to add a level."""

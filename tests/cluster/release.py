@@ -17,6 +17,7 @@ THIRD_RELEASE = "425cd0b5ab1ea2bda78a458edbc9705f49acbb99"
 FOURTH_RELEASE = "757a84f2ec21baf2b1a923baac56d43684c9b2fc"
 FIFTH_RELEASE = "414776bcc730510d001547c8f2c09a6c879b8321"
 SIXTH_RELEASE = "5018f783daa8d8f46360948a207e63f58570951a"
+SEVENTH_RELEASE = "c56b42c5d2084bd679be1d4cbb49c12613929fee"
 ROLLING_FROM = "933dc0ce0896a36f1650f3d6036155d6b00d3d10"
 """Every later version runs beside this one in a cluster. It supports only feature level 1."""
 

@@ -23,6 +23,7 @@ from tests.cluster.release import (
     FOURTH_RELEASE,
     RELEASE,
     SECOND_RELEASE,
+    SEVENTH_RELEASE,
     SIXTH_RELEASE,
     THIRD_RELEASE,
     UpgradableCluster,
@@ -43,6 +44,7 @@ DEPLOYMENTS = {
     "level3-three-shards": (FOURTH_RELEASE, 3, 3),
     "level4-three-shards": (FIFTH_RELEASE, 3, 3),
     "level5-three-shards": (SIXTH_RELEASE, 3, 3),
+    "level6-three-shards": (SEVENTH_RELEASE, 3, 3),
 }
 """The commit, nodes and shards."""
 RELEASES = {name.partition("-")[0]: commit for name, (commit, _, _) in DEPLOYMENTS.items()}
@@ -212,7 +214,7 @@ def test_directories_open_whole_and_interfaces_remain(released: Released) -> Non
 
         # The release refuses what the present code has used.
         refusal = f"format version {FORMAT_VERSION}, this makoredis reads"
-        if released.commit in (THIRD_RELEASE, FOURTH_RELEASE, FIFTH_RELEASE, SIXTH_RELEASE):  # the format is the same
+        if released.commit not in (RELEASE, SECOND_RELEASE):  # the format is the same
             makoctl(ROOT, cluster[1], "finalize")
             refusal = f"feature level {LEVEL_MAX}"
             write_round(cluster.leader(), ROUNDS + 2)

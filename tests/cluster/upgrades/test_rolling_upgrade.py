@@ -23,6 +23,7 @@ from tests.cluster.release import (
     FIFTH_RELEASE,
     FOURTH_RELEASE,
     ROLLING_FROM,
+    SEVENTH_RELEASE,
     SIXTH_RELEASE,
     THIRD_RELEASE,
     UpgradableCluster,
@@ -241,8 +242,8 @@ def home_last_requests(cluster: UpgradableCluster) -> int:
 
 @pytest.mark.parametrize(
     ("commit", "level"),
-    [(THIRD_RELEASE, 2), (FOURTH_RELEASE, 3), (FIFTH_RELEASE, 4), (SIXTH_RELEASE, 5)],
-    ids=["0.2.0", "0.3.0", "0.4.0", "0.5.0"],
+    [(THIRD_RELEASE, 2), (FOURTH_RELEASE, 3), (FIFTH_RELEASE, 4), (SIXTH_RELEASE, 5), (SEVENTH_RELEASE, 6)],
+    ids=["0.2.0", "0.3.0", "0.4.0", "0.5.0", "0.6.0"],
 )
 def test_the_commit_protocol_of_a_release_is_upgraded_under_cross_shard_load(
     commit: str,
