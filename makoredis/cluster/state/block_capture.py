@@ -7,6 +7,9 @@ rows of all keys that the new one stands for. The other keys are *apart*, and ha
 * one with a write above the block's timestamp, or with a straggler's write, whether it exists or not;
 * both ends of a move (`data.moves`).
 
+Invariant: that row is *current*, which means that it shows every change of its key before the checkpoint began, because
+replay begins there. A flush changes keys without naming them, so no row of an emptied database is current.
+
 Databases are named by their stored ids here, because SWAPDB may run between any two steps.
 """
 
@@ -116,7 +119,7 @@ class BlockCapture:
                 if self._engine is not None:
                     own.look_at(self._writer, self._engine, stored, first, last)
                 while first <= last:
-                    first = 1 + (yield from self._write_block(stored, first, last, keys))
+                    first = 1 + (yield from self._write_block(stored, first, last, keys, is_emptied=stored in emptied))
                     yield
             del self._own[stored]
 
@@ -142,7 +145,9 @@ class BlockCapture:
                 yield
         return ranges, singles
 
-    def _write_block(self, stored: int, first: int, last: int, changed: Keys) -> Generator[None, None, int]:
+    def _write_block(
+        self, stored: int, first: int, last: int, changed: Keys, *, is_emptied: bool
+    ) -> Generator[None, None, int]:
         """Writes the block that begins at `first`, and returns its last position."""
         space, own = self._space, self._own[stored]
         if len(space.moves.partners) > PARTNERS_MAX:
@@ -151,7 +156,8 @@ class BlockCapture:
         found = self._cut(stored, first, last)
         has_paused = self._engine is not None and (yield from own.read_to(found.last))
         kept = self._own_rows(stored, first, found.last)
-        early = dict.fromkeys(key for key in found.others if key in changed or key not in kept)
+        current = set() if is_emptied else {key for key in kept if key not in changed}
+        early = dict.fromkeys(key for key in found.others if key not in current)
         if early:  # one by one, so that the block's own step stays short
             yield from self._rows.write((stored, key) for key in early)
             own.names.update([(position_of(key), key) for key in early])
@@ -164,7 +170,9 @@ class BlockCapture:
         apart.update(moved)
         block = blocks.capture(space.by_id[db], found, apart)
         apart.update(dict.fromkeys(found.others))
-        due = [key for key in apart if key in moved or key not in kept or (key in changed and key not in early)]
+        due = [key for key in apart if key in moved or not (key in current or key in early)]
+        untouched = apart.keys() - due - early.keys()
+        assert all(key in kept and key not in changed and not is_emptied for key in untouched), "a row is not current"
         stale = [(stored, position >> HASH_BITS, key) for key, position in kept.items() if key not in apart]
         row = block_row(stored, Head(first, found.last, len(block.keys), len(apart)), ts, block.encode())
         own.forget_to(found.last)

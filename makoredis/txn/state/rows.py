@@ -9,13 +9,25 @@ both. Databases are named by their stored ids, so a replayed swap takes these ti
 from bisect import bisect_left
 from collections.abc import Mapping
 
+from makoredis.data import effects
 from makoredis.data.effects import Effect, ExchangeDatabases, FlushDatabase
 from makoredis.data.effects.base import PutBack
-from makoredis.data.keyspace import Content, Keyspace
+from makoredis.data.keyspace import Content, Database, Keyspace, kind_of
 from makoredis.data.slot_table import position_of
+from makoredis.data.values import TYPE_NAMES
 
 RowTimes = Mapping[tuple[int, bytes], int]
 """By stored id and key: how far the row that the key was loaded from goes."""
+_CREATED_TYPES: dict[type, bytes] = {
+    effects.SetRange: b"string",
+    effects.ListPush: b"list",
+    effects.HashSet: b"hash",
+    effects.SetAdd: b"set",
+    effects.SortedSetPut: b"zset",
+    effects.StreamAdd: b"stream",
+    effects.StreamPutInfo: b"stream",
+}
+"""These effects create a key of this type if it is missing."""
 
 
 class BlockTimes:
@@ -50,12 +62,22 @@ def apply_unless_included(
         state_at: how far everything goes that is no row: database numbers, function libraries.
     """
     if effect.key is not None:
-        if _loaded_at(space.stored_ids.of(effect.db), effect.key, rows, blocks) < at:
+        stored = space.stored_ids.of(effect.db)
+        if _loaded_at(stored, effect.key, rows, blocks) < at:
+            if type(effect) in _CREATED_TYPES and at <= state_at and (stored, effect.key) in rows:
+                _drop_flushed_row(space.database(effect.db), effect.key, _CREATED_TYPES[type(effect)])
             effect.apply(space)
     elif isinstance(effect, FlushDatabase):
         _flush_older(space, effect, at, rows, blocks)
     elif isinstance(effect, ExchangeDatabases) or at > state_at:
         effect.apply(space)
+
+
+def _drop_flushed_row(database: Database, key: bytes, created_type: bytes) -> None:
+    """Removes a value that 0.6.0 has kept past a flush. Only a later write of another type gives such a row away."""
+    value = database.stored(key)
+    if value is not None and key not in database.marked and TYPE_NAMES[kind_of(value)] != created_type:
+        database.remove(key)
 
 
 def _loaded_at(stored: int, key: bytes, rows: RowTimes, blocks: BlockTimes) -> int:

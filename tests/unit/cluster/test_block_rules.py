@@ -19,6 +19,7 @@ from tests.unit.cluster.test_blocks import filled, settled, tiny_blocks  # noqa:
 from tests.unit.cluster.test_large_collections import Shard as World
 
 KEYS = [f"key{number}" for number in range(12)]
+LARGE = [f"large{number}" for number in range(6)]
 APPENDS = [f"RPUSH {key} w" for key in KEYS]
 
 
@@ -102,6 +103,29 @@ def flushes():
     settled(lists(), "FLUSHDB").twin()
 
 
+def refill(*requests, between=(), is_final=True):
+    """Flushes keys that have rows, and writes them again only when the next checkpoint has begun."""
+    world = settled(lists(), *(f"RPUSH {name} {'x' * 2000}" for name in LARGE), f"EXPIRE {LARGE[0]} 1000")
+    world.do("FLUSHDB", *between)
+    return during(world, *(request.format(name) for name in LARGE for request in requests), is_final=is_final).twin()
+
+
+def large_after_flush():
+    refill("RPUSH {} " + "y" * 2000)
+
+
+def pending_after_flush():
+    refill("RPUSH {} y", is_final=False)
+
+
+def deleted_after_flush():
+    refill("RPUSH {} y", "LPOP {}", is_final=False)
+
+
+def swapped_after_flush():
+    refill("SWAPDB 0 1", "RPUSH {} " + "y" * 2000, "SWAPDB 0 1", between=["SWAPDB 0 1"])
+
+
 def swaps():
     during(lists(), "SWAPDB 0 1", "RPUSH key1 other")
 
@@ -153,6 +177,11 @@ def forget_flush(monkeypatch):
     monkeypatch.setattr(WriteTimes, "_changed_behind", lambda times, changed, effect: changed)
 
 
+def keep_flushed_rows(monkeypatch, write=BlockCapture._write_block):
+    """This is the rule of 0.6.0."""
+    monkeypatch.setattr(BlockCapture, "_write_block", lambda *given, is_emptied: write(*given, is_emptied=False))
+
+
 def flush_newer_blocks(monkeypatch):
     monkeypatch.setattr(rows, "_flush_older", lambda space, effect, *_: effect.apply(space))
 
@@ -175,13 +204,15 @@ MUTATIONS = {
     tombstone_under_block: deletes,
     move_in_block: renames,
     forget_flush: flushes,
+    keep_flushed_rows: large_after_flush,
     flush_newer_blocks: flushes,
     swap_without_ids: swaps,
     overlapping_blocks: grows_in_one_run,
 }
+OTHER_STORIES = [grows_large, pending_after_flush, deleted_after_flush, swapped_after_flush]
 
 
-@pytest.mark.parametrize("story", dict.fromkeys([*MUTATIONS.values(), grows_large]))
+@pytest.mark.parametrize("story", dict.fromkeys([*MUTATIONS.values(), *OTHER_STORIES]))
 def test_a_restart_loads_what_the_log_leads_to(story):
     story()
 
@@ -191,6 +222,12 @@ def test_mutation_is_noticed(monkeypatch, mutation):
     mutation(monkeypatch)
     with pytest.raises(AssertionError):
         MUTATIONS[mutation]()
+
+
+@pytest.mark.parametrize("write", ["SADD {}", "HSET {} f", "ZADD {} 1", "XADD {} 1-1 f", "SETRANGE {} 1"])
+def test_a_flushed_row_of_another_type_is_recognised(monkeypatch, write):
+    keep_flushed_rows(monkeypatch)
+    refill(f"{write} {'y' * 2000}")
 
 
 @reaches("checkpoint: many moves get their rows before a block")
