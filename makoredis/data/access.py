@@ -220,6 +220,7 @@ class Access:
             self.expire_fields(key, value, count)
         elif is_gone and not self.is_replica:
             self.apply(Delete(self.database.id, key))
+            self.space.expired_field_count += count
             self.notify(events.HASH, b"hexpired", key)
         if is_gone and not self.is_replica:
             self.notify(events.GENERIC, b"del", key)
@@ -245,6 +246,7 @@ class Access:
     def _delete_expired(self, key: bytes, fields: _Fields) -> None:
         if len(fields) > 0:
             self.apply(HashDelete(self.database.id, key, fields))
+            self.space.expired_field_count += len(fields)
             self.notify(events.HASH, b"hexpired", key)
 
     def unexpired(self, value: Hash, fields: Iterable[bytes] | None = None) -> Hash:

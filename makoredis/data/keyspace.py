@@ -598,6 +598,7 @@ class Keyspace:
         "databases",
         "exchanged_count",
         "expired_count",
+        "expired_field_count",
         "has_frozen",
         "libraries",
         "moves",
@@ -614,9 +615,11 @@ class Keyspace:
         database_count: int = DATABASE_COUNT_DEFAULT,
         config: DataConfig | None = None,
         begins_long: Callable[[int], None] = _nobody_waits,
+        has_keys: bool = True,
     ) -> None:
+        """A keyspace that has only definitions, and never keys, does without an object for each database."""
         self._census = Census()
-        own_count = min(database_count, SLOT_TABLE_DB + 1)
+        own_count = min(database_count, SLOT_TABLE_DB + 1 if has_keys else DATABASE_COUNT_DEFAULT)
         self.by_id: list[Database] = [Database(id, self._census) for id in range(own_count)]
         self.by_id += self.by_id[-1:] * (database_count - own_count)  # refused, but an older log may name them
         self.databases: list[Database] = list(self.by_id)
@@ -624,8 +627,8 @@ class Keyspace:
         self.config = DataConfig() if config is None else config
         self.exchanged_count = 0
         """How often databases have exchanged their content, or taken that back; for who reads them bit by bit."""
-        self.expired_count = 0
-        """Keys that were deleted here because their deadline had passed: a statistic."""
+        self.expired_count = self.expired_field_count = 0
+        """Keys and fields that were deleted here because their deadline had passed: a statistic."""
         self.libraries: dict[bytes, bytes] = {}
         """FUNCTION LOADed libraries: name → source."""
         self.catalog: dict[bytes, bytes] = {}
@@ -659,6 +662,20 @@ class Keyspace:
             self.staged = Database(id)
         return self.staged
 
+    def count_expired(self, id: int, key: bytes, fields: list[bytes] | None, now_ms: int) -> None:
+        """Counts what has expired of a key, or of some fields, that the log deletes. The log does not say why."""
+        database = self.by_id[id]
+        if fields is None and database.is_expired(key, now_ms):
+            self.expired_count += 1
+            return
+        value = database.stored(key) if key in database.hash_deadlines.by_name else None
+        if isinstance(value, Hash) and value.deadlines is not None:
+            by_name = value.deadlines.by_name
+            if fields is not None:
+                self.expired_field_count += len([field for field in fields if 0 < by_name.get(field, 0) <= now_ms])
+            elif value.deadlines.due_count(now_ms) == len(value):
+                self.expired_field_count += len(value)
+
     def freeze(self, buffer: Buffer) -> FrozenBuffer:
         """A view of a value's buffer, which ends with its last reference."""
         view = FrozenBuffer(buffer)
@@ -685,7 +702,7 @@ class Keyspace:
 
     def distinct(self) -> list[Database]:
         """Returns each database once. All ids that cannot be stored share the last one."""
-        return self.by_id[: SLOT_TABLE_DB + 1]
+        return self.by_id[: self.by_id[-1].id + 1] if self.by_id else []
 
     def used(self) -> list[Database]:
         """Returns the databases that have keys, in the order of their ids."""

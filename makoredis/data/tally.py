@@ -8,7 +8,7 @@ from typing import Final
 
 from makoredis.data.sizes import STRING_BYTES, can_be_cold, is_droppable, memory_bytes
 from makoredis.data.slot_array import DENSE_FROM
-from makoredis.data.values import List, Stream, Value
+from makoredis.data.values import Hash, List, Stream, Value
 
 KEY_BYTES: Final = STRING_BYTES + 45
 DEADLINE_BYTES: Final = 130
@@ -28,6 +28,10 @@ def keys_bytes(count: int, slots_used: int) -> int:
     return max(KEY_BYTES * count, STRING_BYTES * count + 224 * slots_used)
 
 
+def _has_field_deadlines(value: Value | None) -> bool:
+    return isinstance(value, Hash) and value.deadlines is not None and len(value.deadlines.by_name) > 0
+
+
 class Tally:
     """The sums of one database. It keeps `name_bytes` itself."""
 
@@ -36,6 +40,7 @@ class Tally:
         self.index_bytes = 0
         self.indexed_count = 1
         """The memory of the search indexes, and how many keys there were when it was taken."""
+        self._volatile_hashes = 0
         self._pinned_bytes = 0
         self._droppable_bytes = 0
         """With `_pinned_bytes`, all values except `_edited` and `_paged`."""
@@ -86,7 +91,13 @@ class Tally:
             self._droppable_bytes += size if sign > 0 else -size
         else:
             self._pinned_bytes += size if sign > 0 else -size
+            if _has_field_deadlines(value):
+                self._volatile_hashes += sign
         return size
+
+    def volatile_hash_count(self) -> int:
+        """Returns how many hashes have a field with a deadline."""
+        return self._volatile_hashes + int(_has_field_deadlines(self._edited))
 
     def changes_unseen(self) -> bool:
         """Returns whether `counts` may change without an effect."""
