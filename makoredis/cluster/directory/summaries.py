@@ -27,6 +27,7 @@ class ShardSummaries:
         self._sent: dict[NodeId, dict[int, ShardSummary]] = {}
         """On the present connection to each peer."""
         self._due = 0.0
+        self.sends_field_counts = False
         self.expired_count = 0
         """How many keys have expired in the shards that this node lacks, as far as their leaders have told."""
         self._expired_before: dict[int, int] = {}
