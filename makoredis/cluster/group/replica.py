@@ -59,7 +59,7 @@ class Roster:
         self.role_changes = 0
         """Of all replicas, since the start."""
         self.is_archived = False
-        """Whether timestamps have to follow real time closely. It implies the feature level `ARCHIVE`."""
+        """Whether timestamps have to follow real time closely."""
         self.reports_clocks = False
         """Whether the feature level has the reports of `succession`."""
         self.take_over_us = 0
@@ -95,8 +95,7 @@ class ShardReplica(LogOwner):
     ) -> None:
         """
         Args:
-            clock_offset_us: how far two nodes' clocks may differ. A new leader begins up to so far ahead of its
-                own (`succession`).
+            clock_offset_us: how far two nodes' clocks may differ. A new leader waits up to so long (`succession`).
         """
         super().__init__(shard, core, log, disk, send, host)
         self.roster = roster
@@ -331,7 +330,7 @@ class ShardReplica(LogOwner):
             return False
         participant = self.participant
         if participant is None:
-            return not self.is_commit_deferred and not (self.is_leader and self.roster.is_archived)
+            return not self.is_commit_deferred and not self.is_leader
         if participant.held.is_wanted or not participant.output.is_empty():
             return False
         if self.gathering.is_on:
@@ -365,8 +364,6 @@ class ShardReplica(LogOwner):
 
     def _may_take_over(self) -> bool:
         roster = self.roster
-        if not roster.is_archived:
-            return True
         wait_us = self.succession.due_us(self._following(), self.clock_offset_us) - roster.time_us
         if wait_us > 0 and not roster.wall_us < roster.take_over_us < roster.wall_us + wait_us:
             roster.take_over_us = roster.wall_us + wait_us
@@ -490,8 +487,8 @@ class ShardReplica(LogOwner):
             self._serves_from = self.core.status().last_index
             self.elections_won += 1
             self.succession.elected_us = self.roster.time_us
-        if (self.roster.reports_clocks or self.roster.is_archived) and (was_leader or self.term != old_term):
-            self.succession.report(self.clock_offset_us, self.roster.time_us)
+        if was_leader or self.term != old_term:
+            self.succession.report(self.clock_offset_us, self.roster.time_us, may_send=self.roster.reports_clocks)
         if self.fast is not None:
             self.fast.change_role()
 
@@ -510,9 +507,7 @@ class ShardReplica(LogOwner):
 
     def _first_ts(self) -> int:
         """For a new leader's clock: at least what its predecessors have promised."""
-        roster = self.roster
-        wait_us = self.succession.due_us(self._following(), self.clock_offset_us) - roster.time_us
-        return max(roster.wall_us + max(0, wait_us), self.succession.clock_ts())
+        return max(self.roster.wall_us, self.succession.clock_ts())
 
     def _recover(self) -> Participant:
         knowledge = self.snapshot.knowledge

@@ -1,9 +1,9 @@
-"""Where a new leader's clock starts, and when it may take over in an archived cluster (docs/adr/0119).
+"""Decides when a new leader may take over, and where its clock starts.
 
 A read has a time, and perhaps a timestamp, that no log has, and its leader *promises* that later transactions get
 higher ones. A new leader's wall clock may be behind those promises by `max_clock_offset_ms`. It is past them once one
-of the following holds. Until then the leader starts its clock ahead by the time that is left, or waits for that time
-if the cluster is archived: an archive is cut by timestamps, so there they must not be ahead of real time.
+of the following holds. The leader waits until then: a clock that started ahead would expire locks early, and an archive
+is cut by timestamps.
 
 * The leader of the log's last epoch has stepped down and reported its clock. A leadership transfer ends so.
 * A quorum has supported no earlier leader for that offset. Every promise needs a quorum's support, by a lease or by a
@@ -43,14 +43,14 @@ class Succession:
         self._reports: dict[NodeId, tuple[LastPromise, int]] = {}
         """Each with the time at which its wait is over."""
 
-    def report(self, offset_us: int, now_us: int) -> None:
+    def report(self, offset_us: int, now_us: int, *, may_send: bool) -> None:
         """This replica has left a term or a leadership: tells every voter, since any may be the next leader."""
         owner, state = self._owner, self._owner.core.state
         silent = 0.0 if state.heard_at >= state.now else max(0.0, owner.now() - self.silent_since)
         lease = CLOCK_RATE_MAX * self.tick_seconds * max(0, lease_ticks(state.config.election_ticks))
         message = LastPromise(owner.shard, owner.term, *self.led, max(0, int(1e6 * (lease - silent)) + offset_us))
         self.hear(state.node, message, now_us)
-        for voter in other_voters(state):
+        for voter in other_voters(state) if may_send else ():
             self._send(voter, message)
 
     def hear(self, sender: NodeId, message: LastPromise, now_us: int) -> None:

@@ -173,7 +173,7 @@ class Process(Host):
         )  # fmt: skip
         self.shards = SimulatedShards(NodeId(self.id), incarnation, slots, outside, Random(0), uses_fast_path=False)
         self.shards.world = world
-        self.shards.roster.is_archived = world.options.is_archived
+        self.shards.roster.reports_clocks = world.options.reports_clocks
         self.held = [shard for shard in slots.shards if self.id in world.members(shard)]
         self._use(world.machines)
         self.shards.resolve_after_us = world.options.resolve_after_us
@@ -233,8 +233,7 @@ class Process(Host):
             offset_us,
         )
         replica.writes_directly = True
-        if options.is_archived:
-            replica.now = lambda: self.world.now_us / 1e6
+        replica.now = lambda: self.world.now_us / 1e6
         replica.succession.tick_seconds = CORE_TICK_US / 1e6
         replica.is_synchronous = self.world.options.is_synchronous
         replica.note_log(loaded.entries, table.checkpoint.index)

@@ -19,7 +19,7 @@ class Options:
     """Whether the last participant never gets a commit with effects from its coordinator (only in the model)."""
     duplication: float = 0.0
     delay_us: int = 1000
-    is_archived: bool = False
+    reports_clocks: bool = True
     skew_us: int = 0
     crash_every_us: int = 0
     cut_every_us: int = 0

@@ -321,7 +321,7 @@ class Simulation:
             self.options.skipped_ticks = self.lulls.choice([0, 4, 8])
             self.options.election_rule = Random(f"protocol {seed}").choice(list(ElectionRule))
             self.options.is_far = Random(f"far {seed}").random() < 0.5
-            self.options.is_archived = Random(f"archived {seed}").random() < 0.3
+            self.options.reports_clocks = Random(f"clocks {seed}").random() < 0.8
         self.options.hang_up = Random(f"sessions {seed}").choice([0.0, 0.02, 0.2])
         self.options.others = Random(f"others {seed}").choice([0, 1, 3])
         self.options.patience_seconds = Random(f"patience {seed}").choice([2.0, 0.08, 0.02, 0.005])

@@ -1,4 +1,4 @@
-"""In an archived cluster, a new leader keeps its predecessors' promises, and its clock is not ahead of real time."""
+"""A new leader keeps its predecessors' promises, and its clock is not ahead of real time."""
 
 from typing import Any
 
@@ -39,7 +39,7 @@ def problems_of(seed: int, focus: dict[str, Any]) -> list[str]:
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(Voting, "tell_released", released)
         patch.setattr(Replica, "_recover", recovered)
-        simulation = Simulation(seed, is_cluster=True, focus={"is_archived": True, "shards": 2, **focus})
+        simulation = Simulation(seed, is_cluster=True, focus={"shards": 2, **focus})
         problems = simulation.run()
     for shard, epoch, ts, now_us in starts:
         if any(each[0] == shard and each[1] < epoch and each[2] > ts + TICKS_US for each in promises):
@@ -57,7 +57,7 @@ def test_random_faults(seed: int) -> None:
 def read_and_lose_leader(*, is_crash: bool) -> tuple[int, int]:
     """A leader with a fast clock promises until it is replaced. Returns by how much its successor's clock starts above
     the last promise, and how long after that promise."""
-    world = ClusterWorld(1, Options(shards=2, skew_us=SKEW_US, is_archived=True), Machines())
+    world = ClusterWorld(1, Options(shards=2, skew_us=SKEW_US), Machines())
     for node in world.nodes:
         node.skew_us = -SKEW_US
     world.run_until(1_500_000)

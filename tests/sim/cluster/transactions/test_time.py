@@ -3,6 +3,7 @@
 import pytest
 
 from makoredis.base.clock import HybridClock
+from makoredis.base.levels import FIRST_LEVEL, LEVEL_MAX
 from makoredis.server.memory.expiry import GROWTH_KEYS
 from tests.sim.cluster import deadlines
 from tests.sim.cluster.node import EPOCH_US
@@ -132,6 +133,23 @@ def test_a_leadership_transfer_lets_no_key_expire_early():
     world.transfer(successor)
     world.run(50)
     assert world.leader() is successor and 100 < world.ask(successor.id, "PTTL lock") <= 150
+
+
+def shown_ahead_ms(world, node, keys):
+    """Returns how far a script's time is ahead of the real time at its reply."""
+    script = "local now = redis.call('TIME') redis.call('INCR', KEYS[1]) return now[1] * 1e6 + now[2]"
+    client = world.send(node, ["EVAL", script, str(len(keys)), *keys])
+    world.until(lambda: replies(client))
+    return (replies(client)[0] - EPOCH_US - world.clock.now) / MS
+
+
+@pytest.mark.parametrize("level_max", [FIRST_LEVEL, LEVEL_MAX])
+@pytest.mark.parametrize("seed", few_of(12, 3))
+def test_a_failover_lets_no_key_expire_early(seed, level_max):
+    world = World(seed, level_max=level_max)
+    survivor = world.follower()
+    world.leader().crash()
+    assert shown_ahead_ms(world, survivor.id, "a") < 1
 
 
 def test_deadlines_follow_a_clock_that_was_set_far_back():
