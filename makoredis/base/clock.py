@@ -12,18 +12,36 @@ AHEAD_US_MIN: Final = 10_000
 PLACED_MAX: Final = 64
 
 
+class Skew:
+    """Tells timestamps that are ahead by the skew between nodes from those of a wall clock that has been set back."""
+
+    def __init__(self, offset_us: int = 0) -> None:
+        self.ahead_us_max = 2 * offset_us + AHEAD_US_MIN
+        """Skew explains this much. A leader of an earlier release may start one offset ahead of its own clock."""
+        self.set_back_ts = 0
+        """The highest timestamp that was further ahead. Time must not jump when the wall clock comes near to it."""
+
+    def observe(self, ts: int, wall_us: int) -> None:
+        if ts > wall_us + self.ahead_us_max:
+            self.set_back_ts = max(self.set_back_ts, ts)
+
+    def time_us(self, ts: int, wall_us: int) -> int:
+        """Returns the time that commands see at a timestamp."""
+        return wall_us if ts > wall_us + self.ahead_us_max or wall_us < self.set_back_ts else ts
+
+
 class HybridClock:
     """One shard's clock on one node. Invariant: `last` never decreases, and no two `tick`s return the same.
 
     It also gives commands their time, which therefore follows the order of timestamps (docs/protocol.md, "Time").
     """
 
-    __slots__ = ("_placed", "ahead_us_max", "fixed_ts", "last", "now_us", "shown_us")
+    __slots__ = ("_placed", "fixed_ts", "last", "now_us", "shown_us", "skew")
 
     def __init__(self, last: int = 0) -> None:
         self.last = last
-        self.ahead_us_max = AHEAD_US_MIN
-        """Commands see no time further ahead of the wall clock. Beyond that, the wall clock has been set back."""
+        self.skew = Skew()
+        """A node replaces it with the one that all its clocks share."""
         self.fixed_ts = 0
         """The timestamp of the running transaction, if it had one before its run."""
         self.now_us = 0
@@ -32,10 +50,6 @@ class HybridClock:
         """The last time that TIME has given a script."""
         self._placed: list[tuple[int, int]] = []
         """(timestamp, last time shown) of the latest transactions that had a timestamp before their run."""
-
-    def allow_offset(self, offset_us: int) -> None:
-        """Wall clocks may differ by so much, and a new leader may start as far ahead of its own."""
-        self.ahead_us_max = 2 * offset_us + AHEAD_US_MIN
 
     def tick(self, wall_us: int) -> Timestamp:
         """A new timestamp: wall time in microseconds, or one more than the last if the wall is behind."""
@@ -54,13 +68,13 @@ class HybridClock:
         """Begins a transaction, and returns its time. Later timestamps are above it."""
         if wall_us > self.last and not self.fixed_ts:
             self.last = wall_us
-        self.now_us = min(self.fixed_ts or self.last, wall_us + self.ahead_us_max)
+        self.now_us = self.skew.time_us(self.fixed_ts or self.last, wall_us)
         return self.now_us // 1000
 
     def show_us(self) -> int:
         """The time for one script of that transaction: a later microsecond than the scripts before it have seen."""
         before_us = self.shown_before_us()
-        shown_us = before_us + 1 if self.now_us <= before_us <= self.now_us + self.ahead_us_max else self.now_us
+        shown_us = before_us + 1 if self.now_us <= before_us <= self.now_us + self.skew.ahead_us_max else self.now_us
         if self.fixed_ts:
             self.note_shown(shown_us, self.fixed_ts)
         else:

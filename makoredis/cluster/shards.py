@@ -337,6 +337,7 @@ class Shards:
     def tick(self) -> None:
         """One heartbeat has passed."""
         self.stir()
+        self.roster.skew.observe(self.snapshot.ts, self.wall_us)
         for replica in self.groups.values():
             participant = replica.participant
             if participant is not None:
@@ -344,6 +345,7 @@ class Shards:
                 participant.resolve_after_us = self.resolve_after_us
                 participant.first_table = self._first_table(replica)
                 participant.tick(self.time_us)
+                self.roster.skew.observe(participant.clock.last, self.wall_us)
                 end_epoch_if_in_doubt(replica)
             self.leaders.tick(replica)
         self.coordinator.suspect(self.leaders.silent())

@@ -11,6 +11,7 @@ from random import Random
 from typing import Final
 
 from makoredis.base import console
+from makoredis.base.clock import Skew
 from makoredis.base.errors import ClientError, Retryable
 from makoredis.base.ids import NodeId, ShardId
 from makoredis.cluster.directory.shard_set import METADATA
@@ -56,6 +57,7 @@ class Roster:
         self.time_us = 0
         """The wall clock as it would be had nobody set it since the start."""
         self.wall_us = 0
+        self.skew = Skew()
         self.role_changes = 0
         """Of all replicas, since the start."""
         self.is_archived = False
@@ -515,7 +517,7 @@ class ShardReplica(LogOwner):
 
     def _take_over(self) -> None:
         participant = self._recover()
-        participant.clock.allow_offset(self.clock_offset_us)
+        participant.clock.skew = self.roster.skew
         participant.is_synchronous = self.is_synchronous
         participant.set_version = self.set_version
         self.participant = self.snapshot.local[self.shard] = participant

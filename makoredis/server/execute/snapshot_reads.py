@@ -57,8 +57,9 @@ class SnapshotReads:
         """Whether these keys can be read here: a shard that this node leads may be ahead of the snapshot, and where a
         key is may be known here before the snapshot shows it there. Only the leader knows whether a key is alive if its
         deadline is later than the snapshot and any node's clock may have passed it."""
-        slots, shown_ms = self.shards.slots, self.shards.snapshot.ts // 1000
-        latest_ms = (self.clock.wall_us + self._time.ahead_us_max) // 1000
+        slots, skew = self.shards.slots, self._time.skew
+        shown_ms = 0 if self.clock.wall_us < skew.set_back_ts else self.shards.snapshot.ts // 1000
+        latest_ms = (self.clock.wall_us + skew.ahead_us_max) // 1000
         for number, key in names:
             shard = slots.shard_of(key)
             if not self.shards.holds(shard) or not slots.claims(shard, self.shards.snapshot.local[shard].space, key):

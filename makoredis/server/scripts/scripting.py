@@ -176,7 +176,8 @@ class Scripting(Surroundings):
         if clock is None:
             return self.clock.wall_us
         if run is None:
-            return max(clock.now_us, min(clock.shown_before_us(), clock.now_us + clock.ahead_us_max))
+            before_us = clock.shown_before_us()
+            return before_us if clock.now_us < before_us <= clock.now_us + clock.skew.ahead_us_max else clock.now_us
         self._time_us = self._time_us or clock.show_us()
         return self._time_us
 

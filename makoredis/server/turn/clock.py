@@ -16,7 +16,6 @@ class TurnClock:
     def __init__(self, node: Node) -> None:
         self._node = node
         self._roster = node.shards.roster
-        self._offset_us = node.settings.max_clock_offset_ms * 1000 if node.settings.is_replicated else 0
         self._checked_us = 0
         self.now = 0.0
         self.now_ms = 0
@@ -27,7 +26,7 @@ class TurnClock:
     def new_hybrid(self) -> HybridClock:
         """A clock for transactions that run outside a shard's leader."""
         clock = HybridClock()
-        clock.allow_offset(self._offset_us)
+        clock.skew = self._roster.skew
         return clock
 
     def advance(self) -> None:

@@ -10,6 +10,7 @@ from random import Random
 from types import SimpleNamespace
 from typing import Any
 
+from makoredis.base.clock import Skew
 from makoredis.base.errors import ClientError, Retryable
 from makoredis.base.ids import Index, NodeId, ShardId, Term
 from makoredis.base.levels import LEVEL_MAX
@@ -233,6 +234,7 @@ class Process(Host):
             offset_us,
         )
         replica.writes_directly = True
+        replica.roster.skew = Skew(offset_us)
         replica.now = lambda: self.world.now_us / 1e6
         replica.succession.tick_seconds = CORE_TICK_US / 1e6
         replica.is_synchronous = self.world.options.is_synchronous

@@ -152,6 +152,22 @@ def test_a_failover_lets_no_key_expire_early(seed, level_max):
     assert shown_ahead_ms(world, survivor.id, "a") < 1
 
 
+@pytest.mark.parametrize("ahead_ms", [1500, 3_600_000])
+def test_commands_see_the_real_time_once_all_clocks_are_set_right(ahead_ms):
+    """The shorter step includes the moment at which the wall clock catches up with the timestamps."""
+    world = SpreadWorld()
+    for skew_ms in (ahead_ms, 0):
+        for process in world.up():
+            process.skew_us = skew_ms * MS
+        world.run(5500 if ahead_ms > 5000 else 200)
+        assert abs(shown_ahead_ms(world, 1, "abc") - skew_ms) < 20
+    for _ in range(10):
+        assert all(-20 < shown_ahead_ms(world, 1, keys) < 1 for keys in ("a", "ac"))
+        seconds, microseconds = world.ask(1, "MULTI", "INCR b", "TIME", "EXEC")[1]
+        assert int(seconds) * 10**6 + int(microseconds) < EPOCH_US + world.clock.now + MS
+        world.run(150)
+
+
 def test_deadlines_follow_a_clock_that_was_set_far_back():
     world = World(size=1)
     world.ask(1, "SET other 1")
