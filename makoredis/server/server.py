@@ -175,7 +175,7 @@ class Server(Stages):
     def _build_shared(self, config: Config, node: Node) -> None:
         self.agenda = Agenda()
         self.clock = TurnClock(node)
-        self.timer = Timer(self, node)
+        self.timer = Timer(self, node, self.clock)
         self.stats = Stats()
         self.rates = Rates()
         self.slowlog = SlowLog()
@@ -395,7 +395,7 @@ class Server(Stages):
         """Fixes the time for everything in this turn, as long as nothing in it takes long (`Accounts.note_slow`)."""
         self.clock.advance()
         self.stats.turns += 1
-        now = self.node.now()
+        now = self.clock.uptime
         if now >= self.node.shards.tick_due:
             self.node.account_time()
         self.node.shards.set_time(self.clock.wall_us, now)
@@ -541,10 +541,10 @@ class Server(Stages):
         return due_ms is None or due_ms > self.clock.now_ms + 1000 * IDLE_TICK_SECONDS
 
     def next_deadline_ms(self) -> int | None:
-        """When a stage next has something to do, Unix milliseconds."""
-        take_over_us = self.node.shards.roster.take_over_us
+        """When a stage next has something to do, by `TurnClock.steady_ms`."""
+        wait_us = self.node.shards.roster.take_over_us - self.node.shards.time_us
         deadlines = [
-            take_over_us // 1000 + 1 if take_over_us > self.clock.wall_us else None,
+            self.clock.steady_ms + wait_us // 1000 + 1 if wait_us > 0 else None,
             self.waiting.next_deadline_ms(),
             self.waits.next_deadline_ms(),
             self.eviction.next_deadline_ms(),
@@ -556,7 +556,7 @@ class Server(Stages):
     def new_session(self, sock: socket.socket, address: str, laddress: str) -> Session:
         self._last_session_id += 1
         self.stats.connections_received += 1
-        session = Session(self._last_session_id, sock, address, laddress, self.clock.now, self.config.request_limits)
+        session = Session(self._last_session_id, sock, address, laddress, self.clock.steady, self.config.request_limits)
         session.is_cluster_client, session.is_at_replica_port = self.listeners.kind_of(laddress)
         self.acl.log_out(session)
         self.by_id[session.id] = session

@@ -1,6 +1,5 @@
 """Reads a running node's state for the console. Everything here runs on the node's loop, and wakes no group."""
 
-import time
 from heapq import nlargest
 from itertools import islice
 
@@ -157,7 +156,7 @@ def node_state(server: Server, memory_bytes: int, watermark_lag_us: int, vitals:
     return NodeState(
         node=node.settings.id,
         version=VERSION,
-        uptime_seconds=int(time.time() - server.clock.started),
+        uptime_seconds=int(server.clock.steady - server.clock.started),
         clients=len(server.reactor.sessions),
         memory_bytes=memory_bytes,
         disk_free_bytes=node.store.space.free_bytes(),

@@ -65,7 +65,7 @@ class Roster:
         self.reports_clocks = False
         """Whether the feature level has the reports of `succession`."""
         self.take_over_us = 0
-        """The wall clock at which a new leader that waits may take over."""
+        """The `time_us` at which a new leader that waits may take over."""
 
     def advance_wall(self, wall_us: int) -> None:
         """Within a turn: a request that came after its start must not get an earlier timestamp."""
@@ -366,10 +366,10 @@ class ShardReplica(LogOwner):
 
     def _may_take_over(self) -> bool:
         roster = self.roster
-        wait_us = self.succession.due_us(self._following(), self.clock_offset_us) - roster.time_us
-        if wait_us > 0 and not roster.wall_us < roster.take_over_us < roster.wall_us + wait_us:
-            roster.take_over_us = roster.wall_us + wait_us
-        return wait_us <= 0
+        due_us = self.succession.due_us(self._following(), self.clock_offset_us)
+        if due_us > roster.time_us and not roster.time_us < roster.take_over_us < due_us:
+            roster.take_over_us = due_us
+        return due_us <= roster.time_us
 
     def defer_commit(self) -> None:
         """At the end of a turn, before anything else: among several clients the next entry is near, and followers hear

@@ -115,7 +115,7 @@ def _kill_filter(server: "Server", session: Session, name: bytes, value: bytes) 
         age = int64(value, ClientError("ERR maxage is not an integer or out of range"))
         if age <= 0:
             raise ClientError("ERR maxage should be greater than 0")
-        return lambda each: server.clock.now - each.connected_at >= age
+        return lambda each: server.clock.steady - each.connected_at >= age
     if name == b"SKIPME" and value.lower() in (b"yes", b"no"):
         return lambda each: each is not session or value.lower() == b"no"
     raise SYNTAX_ERROR
@@ -157,7 +157,7 @@ def client_pause(server: "Server", session: Session, timeout: bytes, *mode: byte
     what = mode[0].upper() if mode else b"ALL"
     if what not in (b"WRITE", b"ALL"):
         raise ClientError("ERR CLIENT PAUSE mode must be WRITE or ALL")
-    server.pause.start(server.now_ms + timeout_in_ms(timeout), writes_only=what == b"WRITE")
+    server.pause.start(server.clock.steady_ms + timeout_in_ms(timeout), writes_only=what == b"WRITE")
     return OK
 
 

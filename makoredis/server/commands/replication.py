@@ -53,7 +53,7 @@ def waitaof(server: "Server", session: Session, local: bytes, replicas: bytes, t
 def _wait(server: "Server", session: Session, replicas: int, timeout: bytes, *, disks: int | None) -> Reply:
     milliseconds = timeout_in_ms(timeout)
     is_within = server.scripting.answers_within(session)
-    deadline = server.now_ms + milliseconds if milliseconds else 0
+    deadline = server.clock.steady_ms + milliseconds if milliseconds else 0
     needs_sync = server.waits.needs_sync(disks)
     waiting = Waiting(session, replicas, deadline, disks, needs_sync)
     # What a client has been told is on the disks of a majority.

@@ -66,6 +66,5 @@ class Causes:
         led = [replica.participant for replica in self._node.shards.replicas.values()]
         waits = [self._contention.oldest_wait()]
         for each in filter(None, led):
-            placed = each.order.oldest_wait()
-            waits += [each.locks.oldest_wait(), placed and (placed[0] - each.wall_ahead_us, placed[1])]
+            waits += [each.locks.oldest_wait(), each.order.oldest_wait()]
         return [wait for wait in waits if wait is not None]

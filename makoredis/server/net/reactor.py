@@ -325,7 +325,7 @@ class Reactor:
         if session.close_after_reply or session.has_ended:
             session.is_discarding = True
             return
-        session.last_active = self.clock.now
+        session.last_active = self.clock.steady
         if session.blocked is not None:
             session.backlog_bytes += len(data)
             if session.backlog_bytes > self.config.request_limits.query_buffer_bytes_max:
@@ -537,7 +537,7 @@ class Reactor:
                 self.abort(session)
             if session.sent_bytes:
                 sent_bytes += session.sent_bytes
-                session.sent_bytes, session.last_active = 0, self.clock.now
+                session.sent_bytes, session.last_active = 0, self.clock.steady
         self.stats.output_bytes += sent_bytes
 
     def _send(self, session: Session, bytes_free: int) -> None:
@@ -580,22 +580,22 @@ class Reactor:
         for session in list(self.clients.by_id.values()):
             session.last_command = session.last_command[:2]  # its name: values are long
             waits = session.blocked is not None or session.subscription_count() or session.is_monitor
-            if timeout and not (waits or session.is_internal) and self.clock.now - session.last_active > timeout:
+            if timeout and not (waits or session.is_internal) and self.clock.steady - session.last_active > timeout:
                 self.close(session, "idle")
             elif session.has_ended and session.blocked in (Wait.SETTINGS, Wait.DEFINITIONS):
                 self._drop_if_abandoned(session)
-            elif self._has_sent_too_much(session) and self.clock.now - session.last_active > STALL_SECONDS:
+            elif self._has_sent_too_much(session) and self.clock.steady - session.last_active > STALL_SECONDS:
                 self._end_with(session, _PIPELINE_TOO_LONG)
                 self._update_events(session)
             elif session.unsent_bytes:
                 self.check_output_limit(session)
-            elif session.is_discarding and self.clock.now - session.last_active > STALL_SECONDS:
+            elif session.is_discarding and self.clock.steady - session.last_active > STALL_SECONDS:
                 session.is_discarding = False
                 session.want_flush()
 
     def _drop_if_abandoned(self, session: Session) -> None:
         """A closed client's commands wait for the metadata leader, and it may have sent them again (`in_flight`)."""
-        if self.clock.now - session.last_active > PATIENCE_SECONDS:
+        if self.clock.steady - session.last_active > PATIENCE_SECONDS:
             self._end_with(session, timeout_error(may_have_effect=False))
 
     def _go_on(self, session: Session) -> None:

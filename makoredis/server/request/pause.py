@@ -98,7 +98,7 @@ class Pause:
     def end_if_over(self) -> None:
         """Ends a pause whose time has come."""
         until_ms = self.conditions.paused_until_ms
-        if until_ms <= self.clock.now_ms and (until_ms or (self._parked and not self.conditions.holds_writes)):
+        if until_ms <= self.clock.steady_ms and (until_ms or (self._parked and not self.conditions.holds_writes)):
             self.end()
 
 

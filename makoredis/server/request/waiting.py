@@ -234,9 +234,10 @@ class Waiting:
     def _on_blocked(self, waiter: BlockedClient, blocked: Blocked) -> None:
         session = waiter.session
         if waiter.blocked is None and blocked.timeout_ms:
-            waiter.deadline_ms = self.clock.now_ms + blocked.timeout_ms
+            waiter.deadline_ms = self.clock.steady_ms + blocked.timeout_ms
             self._look_at(waiter, waiter.deadline_ms)
-        if blocked.again_ms:
+        if blocked.again_ms:  # a stream has named it by the wall clock
+            blocked = changed(blocked, again_ms=blocked.again_ms - self.clock.now_ms + self.clock.steady_ms)
             self._look_at(waiter, blocked.again_ms)
         waiter.blocked, waiter.argv = blocked, blocked.words or waiter.argv
         if session.id in self.waiters:
@@ -338,7 +339,7 @@ class Waiting:
 
     def tick(self) -> None:
         """Ends what has waited long enough, and registers with new leaders."""
-        while self._times and self._times[0][0] <= self.clock.now_ms:
+        while self._times and self._times[0][0] <= self.clock.steady_ms:
             when_ms, _, session_id = heappop(self._times)
             if self._is_awaited(when_ms, session_id):
                 waiter = self.waiters[session_id]
@@ -346,7 +347,7 @@ class Waiting:
                     self.finish(waiter.session, _AS_TIMEOUT)
                 elif self.conditions.is_paused():  # the try would write
                     assert waiter.blocked is not None
-                    waiter.blocked = changed(waiter.blocked, again_ms=self.clock.now_ms + _PAUSED_MS)
+                    waiter.blocked = changed(waiter.blocked, again_ms=self.clock.steady_ms + _PAUSED_MS)
                     self._look_at(waiter, waiter.blocked.again_ms)
                 else:
                     self._wake(waiter)

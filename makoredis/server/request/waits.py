@@ -97,7 +97,7 @@ class Waits:
 
     def end_turn(self) -> None:
         """Answers those who have waited enough: for replicas, or for their time."""
-        now_ms = self.clock.now_ms
+        now_ms = self.clock.steady_ms
         for waiting in self.waiting[:]:
             session = waiting.session
             count = self._count(waiting)

@@ -86,7 +86,7 @@ class Conditions:
             self.refresh()
 
     def is_paused(self) -> bool:
-        return self.paused_until_ms > self.clock.now_ms
+        return self.paused_until_ms > self.clock.steady_ms
 
     def may_delete(self) -> bool:
         """While nothing can or may be written, a key past its deadline is hidden instead of deleted."""

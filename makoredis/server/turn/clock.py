@@ -20,8 +20,21 @@ class TurnClock:
         self.now = 0.0
         self.now_ms = 0
         self.wall_us = 0
+        self.uptime = 0.0
+        """The node's monotonic clock."""
+        self._origin = time() - node.now()
+        self.steady = 0.0
+        """Unix seconds as if nobody had set the clock since the start. All durations and timeouts use it."""
         self.advance()
-        self.started = self.now
+        self.started = self.steady
+
+    @property
+    def steady_ms(self) -> int:
+        return int(self.steady * 1000)
+
+    def seconds_until(self, steady_ms: int) -> float:
+        """Returns the time that is left now, not at the start of the turn."""
+        return max(0.0, steady_ms / 1000 - self._origin - self._node.now())
 
     def new_hybrid(self) -> HybridClock:
         """A clock for transactions that run outside a shard's leader."""
@@ -31,9 +44,11 @@ class TurnClock:
 
     def advance(self) -> None:
         """Reads the system's clock."""
+        self.uptime = self._node.now()
+        self.steady = self._origin + self.uptime
         now_us = int(time() * 1e6 + 0.5)  # `time_ns` would allocate a long integer
         if not 0 <= now_us - self._checked_us < CHECK_US:
-            now_us = self._checked_us = self._node.clocks.trusted_us(now_us, self._node.now())
+            now_us = self._checked_us = self._node.clocks.trusted_us(now_us, self.uptime)
         self.now = now_us / 1e6
         self.now_ms = now_us // 1000
         self.wall_us = now_us

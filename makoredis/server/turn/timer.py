@@ -8,6 +8,7 @@ from typing import Protocol
 import trio
 
 from makoredis.cluster.node import Node
+from makoredis.server.turn.clock import TurnClock
 
 TICK_SECONDS = 0.1
 IDLE_TICK_SECONDS = 1.0
@@ -33,8 +34,9 @@ class Timer:
     hears its leader as often, waking a task up through trio was a third of what a node without load cost.
     """
 
-    def __init__(self, schedule: Schedule, node: Node) -> None:
+    def __init__(self, schedule: Schedule, node: Node, clock: TurnClock) -> None:
         self.schedule = schedule
+        self.clock = clock
         self.node = node
         self._scope: trio.CancelScope | None = None
         self.due = 0.0
@@ -49,10 +51,10 @@ class Timer:
         """Whether any turn may leave a frame that is due before the next tick."""
 
     def wake_at(self, when_ms: int) -> None:
-        """Makes sure that deadlines are looked at at a moment, Unix milliseconds."""
+        """Makes sure that deadlines are looked at at a moment of `TurnClock.steady_ms`."""
         scope = self._scope
         if scope is not None:
-            at = trio.current_time() + max(0, when_ms - self._wall_ms()) / 1000
+            at = trio.current_time() + self.clock.seconds_until(when_ms)
             self._set_deadline(scope, min(scope.deadline, at))
 
     async def run(self) -> None:
@@ -105,9 +107,6 @@ class Timer:
             self._next_tick = min(self._next_tick, trio.current_time() + tick_seconds)
         self.rearm()
 
-    def _wall_ms(self) -> float:
-        return time.time() * 1000 - self.node.clocks.excess_us / 1000
-
     def rearm(self) -> None:
         """Something may be due earlier than before."""
         if self._scope is not None:
@@ -120,4 +119,4 @@ class Timer:
             due = self.node.transport.next_due()
             at = at if due is None else min(at, now + max(0.0, due - self.node.now()))
         deadline = self.schedule.next_deadline_ms()
-        return at if deadline is None else min(at, now + max(0, deadline - self._wall_ms()) / 1000)
+        return at if deadline is None else min(at, now + self.clock.seconds_until(deadline))

@@ -81,10 +81,10 @@ class History:
             elif (kept := self._keys.get((effect.db, effect.key))) is not None:
                 kept.note(record.ts, effect)
 
-    def since(self, name: tuple[int, bytes], ts: int, wall_us: int) -> tuple[int, list[Change]]:
+    def since(self, name: tuple[int, bytes], ts: int, now_us: int) -> tuple[int, list[Change]]:
         """Of a key that is kept: `ts`, or a later timestamp if not all is known since then, and the changes above."""
         kept = self._keys[name] = self._keys.pop(name)
-        kept.asked_us = wall_us
+        kept.asked_us = now_us
         ts = max(ts, kept.floor)
         found: list[Change] = []
         for change in reversed(kept.changes):
@@ -94,10 +94,10 @@ class History:
         found.reverse()
         return ts, found
 
-    def forget(self, wall_us: int, snapshot_ts: int) -> None:
+    def forget(self, now_us: int, snapshot_ts: int) -> None:
         """Drops what is old."""
         for name, kept in list(self._keys.items()):
-            if kept.asked_us < wall_us - KEYS_KEEP_US:
+            if kept.asked_us < now_us - KEYS_KEEP_US:
                 del self._keys[name]
             while kept.changes and kept.changes[0][0] < snapshot_ts - LAG_MAX_US:
                 kept.drop_oldest()

@@ -116,9 +116,9 @@ class Order:
 
     # -- places
 
-    def add(self, place: Place, wall_us: int) -> None:
+    def add(self, place: Place, wall_us: int, now_us: int) -> None:
         """Queues a place at a new proposal. `advance` has to follow if it is fixed."""
-        place.ts, place.added_us = self.propose(wall_us), wall_us
+        place.ts, place.added_us = self.propose(wall_us), now_us
         self.unfixed_count += not place.is_fixed
         self._enter(place)
         self._push(place)
@@ -130,12 +130,12 @@ class Order:
         self.clock.observe(ts)
         return ts
 
-    def fix(self, place: Place, ts: int, wall_us: int) -> None:
+    def fix(self, place: Place, ts: int, now_us: int) -> None:
         """The participants have agreed on a place's timestamp. `advance` has to follow."""
         assert ts >= place.ts and not place.is_fixed
         self.clock.observe(ts)
         self.unfixed_count -= 1
-        self.agreement_us += (max(0, wall_us - place.added_us) - self.agreement_us) // AVERAGED_PLACES
+        self.agreement_us += (now_us - place.added_us - self.agreement_us) // AVERAGED_PLACES
         place.is_fixed = True
         if ts > place.ts:
             place.ts = ts

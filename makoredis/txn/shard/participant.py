@@ -84,7 +84,7 @@ class Participant(ShardState):
         """Time has passed. Asks about silent coordinators' transactions; follows the others' watermarks when idle."""
         self.now_us = now_us
         self.two_phase.tick(now_us)
-        self.history.forget(self.wall_us, self.pending.kept_ts)
+        self.history.forget(self.now_us, self.pending.kept_ts)
         if now_us - self._last_entry_us >= IDLE_ADVANCE_US and self.knowledge.highest_ts > self.closed_ts:
             self.want(self.knowledge.highest_ts)
 
@@ -527,7 +527,7 @@ class Participant(ShardState):
             return written_ts, []
         if not self.history.has((db, key)):
             self.history.begin((db, key), self.pending.kept_ts, [item.record for item in self.pending.items])
-        base_ts, changes = self.history.since((db, key), ts, self.wall_us)
+        base_ts, changes = self.history.since((db, key), ts, self.now_us)
         return (base_ts, changes) if base_ts <= likely_ts else None
 
     # -- voiding

@@ -168,7 +168,7 @@ class ShardState:
         """Queues a transaction of this shard alone, behind all places that are fixed by now."""
         place.is_fixed = True
         self.clock.observe(after_ts)
-        self.order.add(place, self.wall_us)
+        self.order.add(place, self.wall_us, self.now_us)
         self.order.advance()
 
     def execute(

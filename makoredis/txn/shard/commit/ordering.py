@@ -67,7 +67,7 @@ class Ordering:
             return
         transaction.stage, transaction.place = Stage.PROPOSED, place
         state.clock.observe(prepare.part.after_ts)
-        state.order.add(place, state.wall_us)
+        state.order.add(place, state.wall_us, state.now_us)
         self.propose(transaction)
 
     def new_place(self, transaction: Undecided) -> Place:
@@ -155,7 +155,7 @@ class Ordering:
         self._fix(place, decision.ts)
 
     def _fix(self, place: Place, ts: int) -> None:
-        self.state.order.fix(place, ts, self.state.wall_us)
+        self.state.order.fix(place, ts, self.state.now_us)
         self.state.advance_order()
 
     # -- at the place
