@@ -386,11 +386,6 @@ class Server(Stages):
 
     # -- the turn
 
-    @property
-    def now_ms(self) -> int:
-        """The time of the turn, Unix milliseconds."""
-        return self.clock.now_ms
-
     def begin_turn(self) -> None:
         """Fixes the time for everything in this turn, as long as nothing in it takes long (`Accounts.note_slow`)."""
         self.clock.advance()

@@ -77,6 +77,8 @@ class Layout:
     """A sentence on each node that is damaged or being repaired, and on each shard whose copies differ."""
     standby_of: str = ""
     standby_problem: str = ""
+    clocks_behind: list[int] = field(default_factory=list)
+    """The nodes whose clocks look too far behind this one's. A delayed message looks the same."""
 
     def voters_wanted(self, shard: int) -> int:
         if shard and self.replication_factor and not self.is_standalone:
@@ -270,13 +272,23 @@ def _defects(layout: Layout, nodes: list[Facts], shards: list[Facts], states: St
         yield layout.standby_problem
     if layout.out_of_memory and not layout.standby_of:
         yield f"writes are refused, because the data is at maxmemory on {_names('node', layout.out_of_memory)}"
-    if ids := sorted({node for state in states.values() for node in state.refused_clocks} - states.keys()):
-        yield f"the clock is too far ahead on {_names('node', ids)}"
+    yield from _wrong_clocks(layout, states)
     if (lag_us := min(state.watermark_lag_us for state in states.values())) > STALLED_US:
         yield f"writes have not become final for {lag_us // 1_000_000} s"
     if ids := [shard["id"] for shard in shards if shard["health"] == "under-replicated"]:
         yield f"{shard_names(ids)} {'is' if len(ids) == 1 else 'are'} under-replicated"
     yield from _lack_of_machines(layout, nodes)
+
+
+def _wrong_clocks(layout: Layout, states: States) -> Iterator[str]:
+    """Nodes whose clocks differ do not exchange reports. The minority is taken to be wrong."""
+    ahead = {node for state in states.values() for node in state.refused_clocks}
+    for nodes, way, opposite in ((ahead, "ahead", "behind"), ({*layout.clocks_behind}, "behind", "ahead")):
+        ids = sorted(nodes - states.keys())
+        if 2 * len(ids) > len(layout.members):
+            yield f"the clock is too far {opposite} on {_names('node', sorted(states))}"
+        elif ids:
+            yield f"the clock is too far {way} on {_names('node', ids)}"
 
 
 def _lack_of_machines(layout: Layout, nodes: list[Facts]) -> Iterator[str]:

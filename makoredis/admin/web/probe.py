@@ -148,6 +148,7 @@ def layout(server: Server) -> Layout:
         standby_of="" if server.standby.mark is None else server.standby.mark.source,
         standby_problem=server.standby.problem(),
         out_of_memory=server.eviction.pressure.full_nodes(),
+        clocks_behind=node.clocks.behind(node.now()),
     )
 
 

@@ -4,8 +4,8 @@ A new leader starts its clock above every timestamp that its predecessor can hav
 which rests on clocks that are at most `max_clock_offset_ms` apart. A message takes time, so what it
 says of a clock is always behind: a peer that looks ahead is ahead. Who is behind itself refuses everybody else.
 
-A clock that jumps ahead is refused only at its next message, and a key that it has expired by then is gone. So a node
-that is far ahead of most others goes by their time.
+A clock that jumps is noticed only at the next message. By then it may have expired keys, or given them deadlines in the
+past. So a node that is far from most others goes by their time.
 """
 
 from collections.abc import Callable
@@ -13,7 +13,7 @@ from collections.abc import Callable
 from makoredis.base.ids import NodeId
 
 EXCESS_US_MAX = 5_000_000
-"""A node trusts its own clock up to so far ahead of the others'. It is above any delay of a message."""
+"""A node trusts its own clock up to so far from the others'. It is above any delay of a message."""
 SAMPLE_SECONDS = 60.0
 """For so long a peer's clock counts after it was last heard of."""
 
@@ -28,20 +28,35 @@ class PeerClocks:
         """By how much a clock was ahead when it was last heard of, the time that the message took subtracted."""
         self.ahead: set[NodeId] = set()
         """Refused, and not heard of with a better clock since."""
-        self.excess_us = 0
-        """What `trusted_us` has last taken off this node's clock."""
-        self._samples: dict[NodeId, tuple[int, float]] = {}
+        self.is_in_doubt = False
+        """Whether `trusted_us` has overruled this node's clock since that was last sent to the peers."""
+        self._samples: dict[NodeId, tuple[int, float, float]] = {}
 
-    def sample(self, node: NodeId, clock_us: int, since: float) -> None:
-        """A peer's clock showed this at some moment after `since`, monotonic seconds."""
-        self._samples[node] = (clock_us, since)
+    def sample(self, node: NodeId, clock_us: int, since: float, now: float) -> None:
+        """A peer's clock showed this at some moment between `since` and `now`, monotonic seconds."""
+        self._samples[node] = (clock_us, since, now)
+
+    def _readings(self, wall_us: int, now: float) -> dict[NodeId, int]:
+        """Returns what each peer's clock shows now: of the possible values, the nearest to this node's."""
+        return {
+            node: max(us + int((now - until) * 1e6), min(wall_us, us + int((now - since) * 1e6)))
+            for node, (us, since, until) in self._samples.items()
+            if now - until < SAMPLE_SECONDS
+        }
+
+    def behind(self, now: float) -> list[int]:
+        """Returns the peers whose clocks look so far behind that they would refuse this node."""
+        wall_us = self.wall_us()
+        return [node for node, us in self._readings(wall_us, now).items() if us < wall_us - self.offset_ms_max * 1000]
 
     def trusted_us(self, wall_us: int, now: float) -> int:
-        """This node's wall clock, or the median of all clocks if it is far ahead of that."""
-        others = [us + int((now - at) * 1e6) for us, at in self._samples.values() if now - at < SAMPLE_SECONDS]
+        """This node's wall clock, or the median of all clocks if it is far from that."""
+        others = self._readings(wall_us, now).values()
         median_us = sorted([wall_us, *others])[len(others) // 2]
-        self.excess_us = wall_us - median_us if wall_us - median_us > EXCESS_US_MAX else 0
-        return wall_us - self.excess_us
+        if abs(wall_us - median_us) <= EXCESS_US_MAX:
+            return wall_us
+        self.is_in_doubt = True
+        return median_us
 
     def refusal(self, node: NodeId, clock_us: int) -> str | None:
         """Takes note of a peer's clock. Returns why it is refused, None if it is not."""

@@ -404,7 +404,7 @@ class Callers:
             )
 
     def _check_clock(self, node: NodeId, clock_us: int) -> None:
-        self.clocks.sample(node, clock_us, self.came_since or self.now())
+        self.clocks.sample(node, clock_us, self.came_since or self.now(), self.now())
         refusal = self.clocks.refusal(node, clock_us)
         if refusal is not None:
             raise _BadPeer(refusal, f"the clock of node {node}")

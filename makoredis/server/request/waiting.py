@@ -237,7 +237,7 @@ class Waiting:
             waiter.deadline_ms = self.clock.steady_ms + blocked.timeout_ms
             self._look_at(waiter, waiter.deadline_ms)
         if blocked.again_ms:  # a stream has named it by the wall clock
-            blocked = changed(blocked, again_ms=blocked.again_ms - self.clock.now_ms + self.clock.steady_ms)
+            blocked = changed(blocked, again_ms=blocked.again_ms + round(1000 * (self.clock.steady - self.clock.now)))
             self._look_at(waiter, blocked.again_ms)
         waiter.blocked, waiter.argv = blocked, blocked.words or waiter.argv
         if session.id in self.waiters:

@@ -240,7 +240,6 @@ class RegisterClient(Client):
         operations = [["write", key, self.simulation.next_written()] if is_write else ["read", key, None]]
         self._send(operations, {}, self.simulation.registers.invoke(self.process, operations, self.world.now_us))
 
-
     def _replace(self, key: str) -> None:
         """Writes if the register has a certain value, perhaps one that it gets a moment later. If not, nothing may ever
         come of it."""

@@ -43,10 +43,12 @@ def test_one_who_waits_for_time_to_pass(server: Server, monkeypatch: pytest.Monk
     server.reactor.turn()
     waiting = server.waiting
     due_ms = waiting.next_deadline_ms()
-    assert due_ms is not None and 0 <= server.now_ms + 60_000 - due_ms < 30_000
+    assert due_ms is not None and 0 <= server.clock.steady_ms + 60_000 - due_ms < 30_000
+    origin = server.clock.steady - server.clock.uptime
 
     def count_at(now_ms: int) -> int:
         monkeypatch.setattr("makoredis.server.turn.clock.time", lambda: now_ms / 1000)
+        monkeypatch.setattr(server.node, "now", lambda: (now_ms + 0.5) / 1000 - origin)
         server.begin_turn()
         waiting.tick()
         server.pause.end_if_over()

@@ -1,7 +1,8 @@
-"""A node whose clock jumps ahead expires nothing early, whether it leads or answers from its replica."""
+"""A node whose clock jumps expires nothing early, whether it leads or answers from its replica."""
 
 import pytest
 
+from tests.sim.cluster.health import health
 from tests.sim.cluster.world import World
 
 HOUR_US = 3600 * 10**6
@@ -31,3 +32,22 @@ def test_clocks_that_are_all_set_forward_count() -> None:
         process.skew_us = 8 * HOUR_US
     world.run(8000)
     assert world.ask(1, "GET key") is None
+
+
+def test_a_leader_whose_clock_jumps_back_sets_no_deadline_in_the_past() -> None:
+    world = World()
+    leader, other = world.leader(), world.follower()
+    leader.skew_us = -HOUR_US
+    assert world.ask(leader.id, "SET lock mine EX 60") == "OK"
+    leader.crash()
+    assert 55 < world.ask(other.id, "TTL lock") <= 60
+
+
+@pytest.mark.parametrize("skew_us", [HOUR_US, -HOUR_US, -(10**6)])
+def test_every_node_names_the_wrong_clock(skew_us: int) -> None:
+    world = World()
+    world.node(2).skew_us = skew_us
+    world.run(6000)
+    for node in (1, 2):
+        named = [reason for reason in health(world, node)[1] if "clock" in reason]
+        assert named == [f"the clock is too far {'ahead' if skew_us > 0 else 'behind'} on node 2"]

@@ -159,7 +159,7 @@ def test_commands_see_the_real_time_once_all_clocks_are_set_right(ahead_ms):
     for skew_ms in (ahead_ms, 0):
         for process in world.up():
             process.skew_us = skew_ms * MS
-        world.run(5500 if ahead_ms > 5000 else 200)
+        world.run(200)
         assert abs(shown_ahead_ms(world, 1, "abc") - skew_ms) < 20
     for _ in range(10):
         assert all(-20 < shown_ahead_ms(world, 1, keys) < 1 for keys in ("a", "ac"))
