@@ -32,7 +32,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Final, Protocol, cast
 
 from makoredis.base.errors import StorageError
-from makoredis.storage.bad_sectors import has_met_bad_sector
+from makoredis.storage.bad_sectors import BAD_PAGES
 from makoredis.storage.errors import Damaged, DirectoryRefused, DiskFull
 from makoredis.storage.leveldb import binding
 from makoredis.storage.pins import Pins
@@ -184,12 +184,31 @@ def ops_size(ops: Ops) -> int:
 class _MappedErrors:
     """Turns plyvel's errors within `with` into ours, with place and advice."""
 
-    __slots__ = ("_place", "damage")
+    __slots__ = ("_first_page", "_folder", "_place", "damage")
 
     def __init__(self, place: str) -> None:
         self._place = place
         self.damage = ""
         """The last corruption that it has seen."""
+        self._folder = Path(place).resolve()
+        self._first_page = len(BAD_PAGES)
+
+    def bad_page(self, known_count: int = 0) -> str:
+        """Describes a bad page that a read may have used unverified; empty if there is none.
+
+        Args:
+            known_count: the length of `BAD_PAGES` when the read began.
+        """
+        for number in range(self._first_page, len(BAD_PAGES)):
+            page = BAD_PAGES[number]
+            if (number >= known_count or not page.is_data) and page.path.parent == self._folder:
+                return f"{page.path.name} cannot be read at byte {page.offset:,}"
+        return ""
+
+    def check_pages(self, known_count: int) -> None:
+        """Has to be called between a read and the use of its result. Raises: Damaged."""
+        if len(BAD_PAGES) > 0 and (what := self.bad_page(known_count)):
+            raise Damaged(self._place, what)
 
     def __enter__(self) -> None:
         pass
@@ -206,6 +225,7 @@ class _MappedErrors:
             text = _text(error)
             if os.strerror(errno.ENOSPC) in text or os.strerror(errno.EDQUOT) in text:
                 raise DiskFull(f"{place}: the disk is full ({text}); free some space to continue") from error
+            self.check_pages(0)  # a bad page makes the manifest unwritable
             raise StorageError(f"{place}: {text}; check the disk and the kernel's log, then start again") from error
         if isinstance(error, RuntimeError):
             raise StorageError(f"{place}: {error}; it was closed, probably after an earlier failure") from error
@@ -243,6 +263,7 @@ class _LevelDbView:
         self._in_use = in_use
         self._find_replaced = find_replaced
         self._searcher: Searcher | None = None
+        self._known_pages = len(BAD_PAGES)
         self._cursor = db.raw_iterator(verify_checksums=True, fill_cache=False)
         self._seeks = 0
         self._pinned = ExitStack()
@@ -252,20 +273,22 @@ class _LevelDbView:
         cursor = self._cursor
         with self._errors:
             self._seek(key)
-            return cursor.value() if cursor.valid() and cursor.key() == key else None
+            value = cursor.value() if cursor.valid() and cursor.key() == key else None
+        self._errors.check_pages(self._known_pages)
+        return value
 
     def scan(self, start: bytes, stop: bytes) -> Iterator[tuple[bytes, bytes]]:
         cursor = self._cursor
         with self._errors:
             seeks = self._seek(start)
-            while cursor.valid():
-                key = cursor.key()
-                if key >= stop:
-                    return
-                yield key, cursor.value()
+            while cursor.valid() and (key := cursor.key()) < stop:
+                value = cursor.value()
+                self._errors.check_pages(self._known_pages)
+                yield key, value
                 if seeks != self._seeks:
                     seeks = self._seek(key)
                 cursor.next()
+        self._errors.check_pages(self._known_pages)
 
     def row_batches(self, start: bytes, stop: bytes, count: int) -> Iterator[Rows]:
         searcher = self._searcher = self._searcher or Searcher()
@@ -275,6 +298,7 @@ class _LevelDbView:
             while not searcher.is_idle():
                 yield []
             rows, is_last = search.result()
+            self._errors.check_pages(self._known_pages)
             if rows:
                 yield rows
             if is_last:
@@ -379,15 +403,19 @@ class LevelDbEngine:
             self._write(self._batch(deletions, sync=True), sync=True)
 
     def get(self, key: bytes) -> bytes | None:
+        known_pages = len(BAD_PAGES)
         with self._errors:
-            return self._db.get(key, verify_checksums=True)
+            value = self._db.get(key, verify_checksums=True)
+        self._errors.check_pages(known_pages)
+        return value
 
     def scan(self, start: bytes, stop: bytes) -> Generator[tuple[bytes, bytes], None, None]:
-        last_key = start
+        last_key, known_pages = start, len(BAD_PAGES)
         with self._errors, self._pins.held():
             rows = self._db.iterator(start=start, verify_checksums=True, fill_cache=False)
             try:
                 for row in rows:
+                    self._errors.check_pages(known_pages)
                     last_key = row[0]
                     if last_key >= stop:
                         return
@@ -395,9 +423,10 @@ class LevelDbEngine:
             finally:
                 rows.close()
             self._check_end(last_key)
+        self._errors.check_pages(known_pages)
 
     def damage(self) -> str:
-        return self._errors.damage
+        return self._errors.bad_page() or self._errors.damage
 
     def key_batches(self, start: bytes, stop: bytes, count: int) -> Iterator[list[bytes]]:
         searcher = Searcher()
@@ -565,7 +594,7 @@ class LevelDbEngine:
             self._is_closing = True
             while self._call_count:
                 self._calls.wait()
-        if has_met_bad_sector() and not self._db.closed:
+        if BAD_PAGES and not self._db.closed:
             # A compaction needs the GIL at a bad sector. `close` would wait for it with the GIL; this waits without.
             self._db.compact_range(start=_LAST_KEY, stop=_LAST_KEY)
         self._db.close()

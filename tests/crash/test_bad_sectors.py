@@ -96,6 +96,66 @@ def test_a_running_node_outlives_a_bad_sector(disk, tmp_path, is_compaction):
         assert "cannot be read at byte" in server.read_output() and "Traceback" not in server.read_output()
 
 
+def spoil_lookup(disk, table, part):
+    """Spoils what LevelDB has verified when it opened the table. The filter's name lies between filter and index."""
+    content = table.read_bytes()
+    name_at = content.rindex(b"filter.leveldb")
+    if b"newnew" in content:
+        disk.spoil(table, {"filter": name_at - 5000, "index": name_at + 5000, "end": len(content) - 60}[part])
+
+
+@LONG
+@pytest.mark.parametrize("part", ["filter", "index"])
+def test_a_bad_sector_of_an_open_table_serves_no_overwritten_value(disk, tmp_path, part):
+    with ServerProcess(tmp_path, data=disk.path / "data", settings=SMALL, parameters=COLD) as server:
+        for value in (b"old" * 400, b"new" * 400):
+            server.client().mset(dict.fromkeys(range(3000), value))
+            saved(server.client())
+            server.stop()
+            if value.startswith(b"old"):
+                compact(server.data)
+            server.start()
+        client = server.client(retry=Retry(NoBackoff(), 0))
+        with pytest.raises(redis.RedisError):
+            for key in range(3000):
+                assert client.get(key) == value
+                for table in server.data.glob("db/*.ldb") if key % 500 == 0 else ():
+                    with suppress(OSError, ValueError):  # it is spoilt already, or a compaction is at work
+                        spoil_lookup(disk, table, part)
+        with suppress(redis.ConnectionError):  # a compaction fails, and stops the node
+            wait_for(lambda: "cannot be read" in str(client.execute_command("MAKO", "HEALTH")), "health names it")
+        wait_for(lambda: "makoredis salvage" in server.read_output(), "the log has the advice")
+        server.kill()
+        assert salvage(server)[:2] == (0, set())
+        assert set(server.start().client().mget(range(3000))) == {value}
+
+
+@pytest.mark.parametrize("action", ["store.compact()", "next(store.scan(b'', b'z'))", "store.get(b'1')"])
+def test_no_compaction_or_read_takes_a_table_with_a_bad_index_for_empty(disk, tmp_path, action):
+    path, keys = disk.path / "db", [b"%d" % number for number in range(300)]
+    for value in (b"old" * 400, b"new" * 400):
+        with closing(LevelDbEngine(path, create=not path.exists())) as engine:
+            engine.write_ops([(key, value) for key in keys], sync=True)
+    source = f"""
+import pathlib
+from makoredis.storage import bad_sectors, engine
+bad_sectors.zero_unreadable_pages()
+store = engine.LevelDbEngine(pathlib.Path("{path}"), create=False)
+input("open\\n")
+try:
+    {action} or store.write_ops([(b"later", b"")], sync=True)
+except engine.Damaged:
+    print(store.damage())
+store.close()
+"""
+    with subprocess.Popen([sys.executable, "-c", source], stdin=subprocess.PIPE, stdout=subprocess.PIPE) as process:
+        process.stdout.readline()
+        spoil_lookup(disk, table := max(path.glob("*.ldb")), "end")
+        assert process.communicate(b"\n", timeout=60)[0].splitlines()[-1].startswith(table.name.encode())
+    with closing(LevelDbEngine(tmp_path / "real/db", create=False)) as engine:
+        assert set(map(engine.get, keys)) == {value}
+
+
 @pytest.mark.parametrize(
     ("name", "offset", "outcome"),
     [
