@@ -1,6 +1,8 @@
 """Started from a redis.conf, makoredis loads the files of a real redis-server, and writes the dump that it names."""
 
 import os
+import re
+import shlex
 import shutil
 import time
 from collections.abc import Callable, Iterator
@@ -15,12 +17,13 @@ from makoredis.admin.start.first_start import take_place_of_redis
 from makoredis.data.rdb.file import Entry, read_file
 from makoredis.server.config.config import Config
 from makoredis.server.config.redis_conf import RedisConf
+from makoredis.server.transfer.redis_files import fingerprint, is_known, write_known
 from resp.encode import encode_command
 from tests.cluster.processes import wait_for
 from tests.compat.test_follow_completeness import LATE, VALKEY
 from tests.compat.test_rdb_tool import LIBRARY, SEARCH, real_server
 from tests.conftest import ServerFactory
-from tests.forked_process import start_forked
+from tests.forked_process import run_forked, start_forked
 from tests.server_process import ServerProcess
 
 
@@ -197,6 +200,29 @@ def test_a_dump_that_came_later_is_reported_and_kept(configured: Configured, tmp
     shutil.rmtree(tmp_path / "makoredis-data")
     client = server.start().client(protocol=2)
     assert client.hpexpiretime("hash", "title") == [LATE] and client.execute_command("FT._LIST") == [b"index"]
+
+
+@pytest.mark.parametrize("line", ["", 'save ""\nappendonly yes'], ids=["an earlier dump", "the last dump"])
+def test_a_dump_that_is_put_back_is_reported_and_kept(configured: Configured, tmp_path: Path, line: str) -> None:
+    server, dump = configured(line).start(), tmp_path / "dump.rdb"
+    assert server.client().set("key", 1) and server.client().save()
+    copy = shutil.copy2(dump, tmp_path / "copy")
+    assert server.client().flushall() and server.stop() == 0
+    os.replace(copy, dump)
+    client = server.start().client()
+    assert f"not loaded, because this is not the first start: {dump}" in server.output
+    client.save()
+    words = shlex.split(re.findall(r"kept as .*`makoredis (.*)`", server.read_output())[0])
+    assert run_forked(*words, "--port", server.port)[0] == 0 and client.get("key") == b"1"
+    dump.chmod(0o640)
+    assert server.stop() == 0 and server.start().client().save()
+    assert "loaded" not in server.read_output() and len(list(tmp_path.glob("dump.rdb*"))) == 2
+
+
+def test_the_dump_before_the_last_of_an_earlier_release_is_not_known(tmp_path: Path) -> None:
+    for fingerprints, expected in ((["0-last", fingerprint(SEARCH)], False), ([fingerprint(SEARCH), "0-before"], True)):
+        write_known(tmp_path, {SEARCH.name: fingerprints})
+        assert is_known(tmp_path, SEARCH) is expected
 
 
 def test_a_dump_is_of_one_moment_or_fails(configured: Configured, tmp_path: Path) -> None:

@@ -1,13 +1,14 @@
 """The files of Redis beside a data directory, and which of them hold nothing that this server has not seen.
 
-The data directory keeps a list of fingerprints: of the files that its first start loaded, and of the dumps that it
-wrote. Any other file may hold the only copy of something, so it is never overwritten. Nor is a dump that Redis wrote:
-it may be the only one that this Redis can read.
+The data directory keeps a list of fingerprints: of the files that its first start loaded, and of the last dump that
+it wrote. Any other file may hold the only copy of something, so it is never overwritten. Nor is a dump that Redis
+wrote: it may be the only one that this Redis can read.
 """
 
 import hashlib
 import json
 import os
+import shlex
 import time
 from pathlib import Path
 
@@ -50,6 +51,17 @@ def fingerprint(path: Path) -> str:
         return f"{size}-{hashlib.sha256(head + file.read()).hexdigest()}"
 
 
+def marks_of(path: Path) -> list[str]:
+    """Returns a file's fingerprint, and what tells it from a copy that was put in its place. Raises: OSError."""
+    status = path.stat()
+    return [fingerprint(path), f"inode {status.st_ino} modified {status.st_mtime_ns}"]
+
+
+def load_advice(dump: Path) -> str:
+    command = f"makoredis import --replace {shlex.quote(str(dump))}"
+    return f"to load its keys, run `{command}` with this server's --port"
+
+
 def read_known(data_directory: Path) -> dict[str, list[str]]:
     """Fingerprints by file name. A list that is missing or damaged is empty, which errs on the safe side."""
     try:
@@ -65,20 +77,20 @@ def write_known(data_directory: Path, known: dict[str, list[str]]) -> None:
 
 
 def is_known(data_directory: Path, path: Path) -> bool:
-    """Raises: OSError."""
-    return fingerprint(path) in read_known(data_directory).get(path.name, ())
+    """Up to 0.6.0, the second mark is the previous dump's fingerprint, which does not count. Raises: OSError."""
+    known, marks = read_known(data_directory).get(path.name, []), marks_of(path)
+    return known == marks or (known[:1] == marks[:1] and not known[-1].startswith("inode"))
 
 
-def keep_unless_own(data_directory: Path, dump: Path) -> bool:
-    """Renames a dump that a new one must not replace. Returns whether it did. Raises: OSError."""
+def keep_unless_own(data_directory: Path, dump: Path) -> None:
+    """Renames a dump that a new one must not replace. Raises: OSError."""
     now_ms = time.time_ns() // 1_000_000
     if not is_known(data_directory, dump):
         aside = dump.rename(dump.with_name(f"{dump.name}.not-loaded-{now_ms}"))
-        console.log("warning", f"{dump} was never loaded here, so it is kept as {aside}")
-        return True
+        console.log("warning", f"{dump} was never loaded here, so it is kept as {aside}; {load_advice(aside)}")
+        return
     with dump.open("rb") as file:
         if _OWN_MARK in file.read(_OWN_MARK_WITHIN_BYTES):
-            return False
+            return
     aside = dump.rename(dump.with_name(f"{dump.name}.original-{now_ms}"))
     console.log("info", f"the {dump.name} that was loaded is kept as {aside}; delete it when you need no way back")
-    return True

@@ -32,7 +32,7 @@ from makoredis.server.config.config import Config
 from makoredis.server.lookup.routes import Routes
 from makoredis.server.state.conditions import Conditions
 from makoredis.server.transfer.cold_feed import ColdFeed
-from makoredis.server.transfer.redis_files import RedisFiles, fingerprint, keep_unless_own, read_known, write_known
+from makoredis.server.transfer.redis_files import RedisFiles, keep_unless_own, marks_of, read_known, write_known
 from makoredis.server.turn.clock import TurnClock
 from makoredis.version import VERSION
 from resp.replies import OK, Error, Reply
@@ -222,15 +222,14 @@ class Saves:
             self._temporary().unlink()
 
     def _install(self) -> None:
-        """Gives the new dump its name. Both dumps are known meanwhile, so a crash may leave either. Raises: OSError."""
+        """Gives the new dump its name. A crash meanwhile leaves an unknown dump, which is kept. Raises: OSError."""
         dump, new, data = self._dump(), self._temporary(), Path(self.config.directory)
         assert dump is not None
-        fingerprints = [fingerprint(new)]
         with suppress(FileNotFoundError):
             copy_access(dump, new)
-        if dump.exists() and not keep_unless_own(data, dump):
-            fingerprints.append(fingerprint(dump))
-        write_known(data, {**read_known(data), dump.name: fingerprints})
+        if dump.exists():
+            keep_unless_own(data, dump)
+        write_known(data, {**read_known(data), dump.name: marks_of(new)})
         new.replace(dump)
         sync_directory(dump.parent)
 
