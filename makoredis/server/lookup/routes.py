@@ -180,6 +180,8 @@ class Routes:
                 self._meant[other] = name
             self.direct.pop(name.encode(), None)
             self.direct.pop(name.lower().encode(), None)
+        if "RESTORE" in self._meant:  # it does the same
+            self._meant.setdefault("MAKO.LOAD", "")
 
     def find(self, argv: Sequence[bytes]) -> Route:
         """The route of a request.

@@ -155,7 +155,9 @@ class Selector:
     # -- questions
 
     def allows_command(self, row: CommandRow, argv: list[bytes]) -> bool:
-        """Whether the command may be run, whatever its keys and channels."""
+        """Whether the command may be run, whatever its keys and channels. MAKO.LOAD also needs RESTORE."""
+        if row.name == "MAKO.LOAD" and not self.commands & BIT["RESTORE"]:
+            return False
         if self.commands & BIT[row.name] or "no_auth" in row.flags:
             return True
         words = self.first_arguments.get(row.name)
