@@ -32,7 +32,7 @@ EXPOSE 6380
 ENV MAKOREDIS_ADDRESS_FILE=/tmp/makoredis-address
 HEALTHCHECK --interval=10s --timeout=3s --start-period=60s CMD ["python", "-m", "makoredis.admin.ping"]
 
-# Where the data is if neither an argument nor a file says otherwise (makoredis/admin/start/container.py).
+# Where the data is if neither an argument nor a file says otherwise (makoredis/admin/start/data_path.py).
 ENV MAKOREDIS_VOLUME=/data
 ENTRYPOINT ["makoredis"]
 CMD ["--bind", "0.0.0.0", "--port", "6380", "--dir", "/data"]

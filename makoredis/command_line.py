@@ -4,29 +4,28 @@ import argparse
 import os
 import signal
 import sys
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from contextlib import contextmanager, nullcontext
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
 
-from makoredis.admin.damage import repair_request, salvage
+from makoredis.admin.damage import salvage
 from makoredis.admin.damage.self_repair import DAMAGE_VARIABLE, SelfRepair, restart
 from makoredis.admin.from_redis import follow, rdb_tool
-from makoredis.admin.start import demo, examples
+from makoredis.admin.start import demo, examples, workers
 from makoredis.admin.start.check_config import describe
-from makoredis.admin.start.container import volume_or
-from makoredis.admin.start.data_path import directory_in_use, expanded
+from makoredis.admin.start.data_path import directory_in_use, expanded, volume_or
+from makoredis.admin.start.decision import Content, Outcome, Peers, Refusal, Request, content_of, decide, withdrawal
 from makoredis.admin.start.joining import NEEDS_FACTOR, Joiner, read_seeds
 from makoredis.admin.start.launcher import launch
 from makoredis.admin.start.lookout import Lookout
-from makoredis.admin.start.member import configured, describes_cluster, founder, has_data
-from makoredis.admin.start.repair import Repair, advice, put_aside
-from makoredis.admin.start.serving import serve
+from makoredis.admin.start.member import Member, configured, describes_cluster, founder
+from makoredis.admin.start.repair import Repair, advice, check_room, recorded
+from makoredis.admin.start.serving import holding_ports, serve
 from makoredis.admin.start.settings import configure, labels_of
 from makoredis.admin.start.survivor import carry_on
 from makoredis.admin.start.worker_setup import WORKERS_MAX
-from makoredis.admin.start.workers import Workers, check_no_save_points, prepare_first_worker, recording, worker_count
 from makoredis.base import console
 from makoredis.base.addresses import Address
 from makoredis.base.config import (
@@ -43,13 +42,13 @@ from makoredis.base.errors import Fatal
 from makoredis.base.ids import NodeId
 from makoredis.base.levels import LEVEL_MAX
 from makoredis.cluster.net.messages import PROTOCOL_VERSION
-from makoredis.cluster.node import Node
-from makoredis.placement.model import Labels
+from makoredis.cluster.settings import NodeSettings
+from makoredis.server.config.config import Config
 from makoredis.server.config.config_file import understood
 from makoredis.server.config.redis_conf import RedisConf, is_redis_conf, split_command_line
 from makoredis.server.server import Server
 from makoredis.storage.bad_sectors import zero_unreadable_pages
-from makoredis.storage.directory import MEMBER_FILE, keeping_owner, worker_directories
+from makoredis.storage.directory import MEMBER_FILE, Intent, keeping_owner, read_intent, worker_directories
 from makoredis.storage.errors import Damaged
 from makoredis.storage.layout import FORMAT_VERSION
 from makoredis.version import VERSION, build_kind
@@ -106,14 +105,12 @@ def main(arguments: list[str] | None = None) -> int:
 
 def _run_node(words: list[str], options: argparse.Namespace, file: FileConfig) -> int:
     """Runs one node, or its workers. Raises: ConfigError, Fatal, OSError."""
-    if damage := os.environ.pop(DAMAGE_VARIABLE, ""):  # the previous process has carried these options out
-        options.repair = options.alone = False
     node = _pick_node(file, options.node)
     in_file = {NodeId(each.id): labels_of(each) for each in file.nodes}
     _override(options, file, node)
     _locate_data(options, file, node)
     _check_recovery(options)
-    check_no_save_points(configure(options, file, node), options.workers)
+    workers.check_no_save_points(configure(options, file, node), options.workers)
     if options.check_config:
         read_seeds(options.join or ())
         placeholder = founder(file, node, node.host, node.peer_port) if options.join or options.workers else None
@@ -121,54 +118,74 @@ def _run_node(words: list[str], options: argparse.Namespace, file: FileConfig) -
         print(f"the configuration is valid\n{describe(file, node, config)}", end="")
         return 0
     directory = Path(configure(options, file, node).directory)
-    can_resume = bool(options.join or (options.node and len(file.nodes) > 1)) and not options.alone
-    options.repair = options.repair or repair_request.is_pending(directory, can_resume=can_resume)
-    with keeping_owner(directory), repair_request.recorded(directory) if options.repair else nullcontext():
-        return _serve_node(words, options, file, node, in_file, directory, damage)
+    damage = os.environ.pop(DAMAGE_VARIABLE, "")
+    with keeping_owner(directory):
+        with _stopped_by_sigterm():
+            outcome = _decide(options, file, node, directory, damage)
+            is_new_repair = options.repair and not damage and read_intent(directory) is not Intent.REPAIR
+            with recorded(directory) if is_new_repair else nullcontext():
+                config, settings, count, first = _prepare(outcome, options, file, node, directory)
+        if describes_cluster(file, node):
+            settings = replace(settings, first_labels=in_file)
+        # With more members the file has all addresses, and no node can found a cluster alone.
+        before_clients = partial(_before_clients, read_seeds(options.join or ()) if len(settings.members) < 2 else None)
+        if count > 1 or worker_directories(directory):
+            supervisor = workers.Workers(config, settings, count)
+            return supervisor.run(partial(before_clients, first, None), stops_with_stdin=options.stop_with_stdin)
+        self_repair = SelfRepair(config, settings, stops_with_stdin=options.stop_with_stdin)
+        watch = partial(before_clients, None, self_repair)
+        run = partial(serve, config, before_clients=watch, stops_with_stdin=options.stop_with_stdin)
+        status = self_repair.run(damage if outcome is Outcome.REPORT else "", run)
+        if self_repair.damage:
+            restart(words, self_repair.damage)
+        return status
 
 
-def _serve_node(
-    words: list[str],
-    options: argparse.Namespace,
-    file: FileConfig,
-    node: NodeConfig,
-    in_file: dict[NodeId, Labels],
-    directory: Path,
-    damage: str,
-) -> int:
-    """Prepares the data directory as the options say, and serves. Raises: ConfigError, Fatal, OSError."""
-    with _stopped_by_sigterm():
-        options.repair = options.repair and not _is_repaired_by_planner(options, file, node, directory)
-        member = Joiner(options, file, node).run() if options.join else None
-    if options.alone:
+def _decide(options: argparse.Namespace, file: FileConfig, node: NodeConfig, directory: Path, damage: str) -> Outcome:
+    """Gathers the facts for `decide`, and changes nothing. Raises: ConfigError, Fatal, OSError."""
+    typed = Request.ALONE if options.alone else Request.REPAIR if options.repair else Request.NONE
+    request = Request.DAMAGE if damage else typed  # the previous process has carried the options out
+    peers = Peers.JOIN if options.join else Peers.LISTED if describes_cluster(file, node) else Peers.NONE
+    joiner, intent = Joiner(options, file, node) if options.join else None, read_intent(directory)
+    outcome = decide(intent, request, peers, content_of(directory))
+    if joiner and outcome is Outcome.REPLACE:
+        check_room(directory)
+    if joiner and outcome in (Outcome.RESUME, Outcome.REPORT) and joiner.was_removed():
+        outcome = decide(intent, request, peers, Content.REMOVED)
+    if isinstance(outcome, Refusal):
+        raise outcome.error(directory)
+    if intent is Intent.REPAIR:
+        console.log("warning", f"resuming an interrupted --repair; {withdrawal(directory)} instead, and restart")
+    return outcome
+
+
+def _prepare(
+    outcome: Outcome, options: argparse.Namespace, file: FileConfig, node: NodeConfig, directory: Path
+) -> tuple[Config, NodeSettings, int, Member | None]:
+    """Carries an outcome out, up to the opening of the store. Raises: ConfigError, Fatal, OSError.
+
+    Returns: what the node runs with, its number of workers, and the member that a standalone node becomes for them.
+    """
+    joined = None
+    if outcome is Outcome.REPAIR and not _is_repaired_by_planner(options, file, node, directory):
+        check_room(directory)
+        outcome = Outcome.REPLACE
+    if outcome is Outcome.ALONE:
         console.log("info", carry_on(file, node, directory))
-    count = worker_count(directory, options.workers)
-    has_workers = count > 1 or bool(worker_directories(directory))
-    new = prepare_first_worker(options, file, node) if has_workers and member is None else None
-    config, settings = configured(options, file, node, member or new)
-    if describes_cluster(file, node):
-        settings = replace(settings, first_labels=in_file)
+    elif outcome in (Outcome.JOIN, Outcome.REPLACE) and options.join:
+        joined = Joiner(options, file, node).join(sets_aside=outcome is Outcome.REPLACE)
+    count = workers.worker_count(directory, options.workers)
+    has_workers = count > 1 or worker_directories(directory)
+    first = workers.prepare_first_worker(options, file, node) if has_workers and joined is None else None
+    config, settings = configured(options, file, node, joined or first)
     if count > 1 and not settings.replication_factor:
         raise ConfigError(NEEDS_FACTOR)
     if options.observer and settings.members:
         raise ConfigError("--observer is for a node that joins; add --join HOST:PORT")
-    prepare = None if new is None else recording(new, directory)
-    if options.repair and not options.join:
-        with _stopped_by_sigterm():
-            prepare = _repair(Repair(file, node, config.tls.of_tools()), directory)
-        settings = replace(settings, members=(), witnesses=())
-    # With more members the file has all addresses, and no node can found a cluster alone.
-    seeds = read_seeds(options.join or ()) if len(settings.members) < 2 else None
-    if has_workers:
-        workers = Workers(config, settings, count)
-        return workers.run(partial(_before_clients, prepare, seeds, None), stops_with_stdin=options.stop_with_stdin)
-    self_repair = SelfRepair(config, settings, stops_with_stdin=options.stop_with_stdin)
-    before_clients = partial(_before_clients, prepare, seeds, self_repair)
-    run = partial(serve, config, before_clients=before_clients, stops_with_stdin=options.stop_with_stdin)
-    status = self_repair.run(damage, run)
-    if self_repair.damage:
-        restart(words, self_repair.damage)
-    return status
+    if outcome is Outcome.REPLACE and not options.join:
+        with holding_ports(config):
+            Repair(file, node, config.tls.of_tools()).replace(directory)
+    return config, settings, count, first
 
 
 class _Stopped(BaseException):
@@ -190,14 +207,14 @@ def _stopped_by_sigterm() -> Iterator[None]:
 
 
 def _before_clients(
-    prepare: Callable[[Node], None] | None, seeds: list[Address] | None, self_repair: SelfRepair | None, server: Server
+    seeds: list[Address] | None, first: Member | None, self_repair: SelfRepair | None, server: Server
 ) -> None:
     if self_repair is not None:
         self_repair.watch(server)
     if seeds is not None:
         server.polls.add(Lookout(server.node, server.config, seeds).poll)
-    if prepare is not None:
-        prepare(server.node)
+    if first is not None:
+        workers.record_first_worker(first, server.node)
 
 
 def _check_recovery(options: argparse.Namespace) -> None:
@@ -348,8 +365,6 @@ def _pick_node(file: FileConfig, name: str | None) -> NodeConfig:
 def _is_repaired_by_planner(options: argparse.Namespace, file: FileConfig, node: NodeConfig, directory: Path) -> bool:
     """Carries out `--repair` for the directory of a member that is one process. Raises: Fatal, OSError, _Stopped."""
     try:
-        if not has_data(directory) or worker_directories(directory) or repair_request.unfinished_moves(directory):
-            return False
         config, settings = configured(options, file, node, None)
     except (ConfigError, Fatal):  # the directory does not say whose it is
         return False
@@ -359,14 +374,3 @@ def _is_repaired_by_planner(options: argparse.Namespace, file: FileConfig, node:
     if is_repaired is None:
         raise _Stopped
     return is_repaired
-
-
-def _repair(repair: Repair, directory: Path) -> Callable[[Node], None] | None:
-    """Puts the directory aside. Returns what has the node added, if it is no member any more."""
-    repair.check(directory)
-    is_member = repair.is_member()
-    aside = put_aside(directory)
-    repair_request.finish_move(directory)  # the configuration file names the cluster
-    if aside is not None:
-        console.log("info", f"the old data is in {aside} now; delete it when you no longer need it")
-    return None if is_member else lambda _: repair.add()

@@ -92,9 +92,8 @@ def configured(
         file.parameters |= {name: str(value) for name, value in parameters.items()}
         file.parameters = understood(file)
         config_path = None if file_path is None else os.path.abspath(file_path)
-        options = Namespace(
-            bind=None, port=port, http_port=None, durability=durability, config=config_path, redis_conf=RedisConf()
-        )
+        unset = dict.fromkeys(("bind", "http_port", "peer_port"))
+        options = Namespace(port=port, durability=durability, config=config_path, redis_conf=RedisConf(), **unset)
         config, settings = member.configured(options, file, node)
         if worker_directories(Path(config.directory)):
             raise ConfigError(f"{config.directory} has several workers; run makoredis --workers 1 on it first")

@@ -4,18 +4,22 @@
   with that one alone was never in use, and initialising it begins again.
 * A directory that holds something but no identity is not ours and is left alone.
 * A directory of another cluster, node or format is refused, because starting on it would mix two histories.
+* An unfinished `Intent` is an empty file. It moves with the old data, because an emptied directory looks new.
 """
 
 import fcntl
+import glob
 import json
 import os
 import re
+import secrets
 import shutil
 import stat
 import time
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
-from dataclasses import field
+from dataclasses import field, replace
+from enum import Enum
 from itertools import chain, count
 from pathlib import Path
 
@@ -25,7 +29,7 @@ from makoredis.base.console import Console
 from makoredis.base.errors import StorageError
 from makoredis.base.files import copy_owner, sync_directory
 from makoredis.base.ids import NodeId
-from makoredis.base.levels import FIRST_LEVEL, LEVEL_MAX
+from makoredis.base.levels import FIRST_LEVEL, LEVEL_MAX, REPAIR
 from makoredis.base.record import record
 from makoredis.storage.bad_sectors import read_with_zeros
 from makoredis.storage.errors import Damaged, DirectoryRefused, failure, read_failure
@@ -36,7 +40,7 @@ MEMBER_FILE = "member.json"
 """Written before the directory is initialised, by a node that joins a cluster (`admin.member`)."""
 WORKER_PREFIX = "worker-"
 """Begins the names of the directories of the second and further workers (`admin.workers`)."""
-_NEW_IDENTITY_FILE = "identity.new"
+NEW_IDENTITY_FILE = "identity.new"
 _LOCK_FILE = "lock"
 _DATABASE_DIRECTORY = "db"
 MARK_FILE = "synced"
@@ -49,7 +53,7 @@ _NOT_DATA = re.compile(
     rf"|{DAMAGED_PREFIX}\d{{8}}-\d{{6}}(-\d+)?"
 )
 """What file systems, file managers, version control and repairs leave in a directory. It is never touched."""
-_OF_OTHERS = re.compile(rf"{re.escape(MEMBER_FILE)}(\.new)?|{WORKER_PREFIX}\d+(\.removed)?")
+_OF_OTHERS = re.compile(rf"{re.escape(MEMBER_FILE)}(\.new)?|{WORKER_PREFIX}\d+(\.removed)?|repair-unfinished")
 """What belongs to the node but not to its store. Initialising leaves it, and a repair moves it."""
 _REPLACING, MEMBER_STANDING = 1, 3
 """Values of the cluster layer's `Standing`."""
@@ -59,6 +63,14 @@ PROCESSES_MAX = 16
 
 class OtherNode(DirectoryRefused):
     """The directory belongs to another node or cluster."""
+
+
+class Intent(Enum):
+    """What a start has begun, and a later one has to finish. The value is the name of its file."""
+
+    NONE = ""
+    REPAIR = "repair-unfinished"
+    ALONE = "alone-unfinished"
 
 
 @record
@@ -130,8 +142,8 @@ class DataDirectory:
 
     def _write_identity(self, identity: Identity) -> None:
         fields = {name: getattr(identity, name) for name in Identity.__slots__}  # type: ignore[attr-defined]
-        _write_synced(self.path / _NEW_IDENTITY_FILE, json.dumps(fields, indent=2) + "\n")
-        copy_owner(self.path / IDENTITY_FILE, self.path / _NEW_IDENTITY_FILE)  # `keeping_owner` goes by it
+        _write_synced(self.path / NEW_IDENTITY_FILE, json.dumps(fields, indent=2) + "\n")
+        copy_owner(self.path / IDENTITY_FILE, self.path / NEW_IDENTITY_FILE)  # `keeping_owner` goes by it
 
     def begin_initialising(self, identity: Identity) -> None:
         """Notes the identity to be, and clears what an interrupted attempt left."""
@@ -154,19 +166,56 @@ class DataDirectory:
             if self.database_path.exists():
                 sync_directory(self.database_path)  # LevelDB leaves that out for the files of a new database
             sync_directory(self.path)
-            os.rename(self.path / _NEW_IDENTITY_FILE, self.path / IDENTITY_FILE)
+            os.rename(self.path / NEW_IDENTITY_FILE, self.path / IDENTITY_FILE)
             sync_directory(self.path)
         except OSError as error:
             raise failure(error, f"{self.path}: {error.strerror}; cannot initialise the directory") from error
 
-    def move_content(self, folder: Path) -> None:
-        """Empties the directory into a new folder. The identity goes last, so that an interrupted move leaves a
-        directory that is still recognised. Raises: OSError."""
-        entries = _content(self.path)
-        folder.mkdir()
-        for entry in sorted(entries, key=lambda each: each.name in (IDENTITY_FILE, _NEW_IDENTITY_FILE)):
-            entry.rename(folder / entry.name)
-            sync_directory(self.path)
+    def note_damage(self, damage: str) -> None:
+        """Changes `Identity.damage` of a stopped node."""
+        if (identity := self.read_identity()) is not None:
+            self.change_identity(replace(identity, damage=damage))
+
+    def record_intent(self, intent: Intent) -> None:
+        """Returns when the record is on the disk. Raises: OSError."""
+        (self.path / intent.value).touch()
+        sync_directory(self.path)
+
+    def finish_intent(self) -> None:
+        """Records that a usual start is safe again. Raises: OSError."""
+        for file in intent_files(self.path):
+            sync_directory(self.path.parent)  # a rename has to last
+            file.unlink()
+            sync_directory(file.parent)
+
+    def put_aside(self) -> Path:
+        """Renames the directory, or else moves its content into a folder within it: a mount point cannot be renamed,
+        and a symbolic link or the working directory must go on naming the same place.
+
+        Returns: where the old data is. Every start resumes the repair until `finish_intent`.
+        Raises: OSError.
+        """
+        self.record_intent(Intent.REPAIR)
+        if not self.path.is_symlink() and not self.path.samefile("."):
+            with suppress(OSError):
+                return self.path.rename(_unused_aside(f"{self.path}."))
+        aside = new_aside(self.path)
+        # The identity goes last, so that an interrupted move leaves a directory that is still recognised.
+        _move(sorted(_content(self.path), key=lambda each: each.name in (IDENTITY_FILE, NEW_IDENTITY_FILE)), aside)
+        return aside
+
+    def begin_replacing(self, cluster: str, node_id: NodeId) -> None:
+        """Ends a repair by giving the emptied directory an identity with which it cannot found a cluster."""
+        self.change_identity(successor_of(Identity(FORMAT_VERSION, cluster, node_id, 0)))
+        self.finish_intent()
+
+    def clear_unwritten_replacement(self) -> bool:
+        """Returns whether a repair's new store is yet to be created, and deletes what a power cut has left of it."""
+        data = (each for each in self.database_path.glob("*") if each.suffix in (".log", ".ldb"))
+        if not is_replacing(self.path) or any(each.stat().st_size for each in data):
+            return False
+        shutil.rmtree(self.database_path, ignore_errors=True)
+        return True
 
     def put_store_aside(self, successor: Identity) -> Path:
         """Moves the store into a new folder, and returns that. The workers and the member file stay.
@@ -175,13 +224,11 @@ class DataDirectory:
 
         Raises: OSError, StorageError.
         """
-        entries = [each for each in _stored(self.path) if each.name not in (IDENTITY_FILE, _NEW_IDENTITY_FILE)]
+        entries = [each for each in _stored(self.path) if each.name not in (IDENTITY_FILE, NEW_IDENTITY_FILE)]
         aside = new_aside(self.path)
         shutil.copyfile(self.path / IDENTITY_FILE, aside / IDENTITY_FILE)
-        for entry in sorted(entries, key=lambda each: each != self.database_path):
-            entry.rename(aside / entry.name)
-            sync_directory(aside)
-            sync_directory(self.path)
+        _move(sorted(entries, key=lambda each: each != self.database_path), aside)
+        self.finish_intent()
         self.change_identity(successor)
         return aside
 
@@ -242,6 +289,38 @@ def read_identity(path: Path) -> Identity | None:
     return identity
 
 
+def has_data(path: Path) -> bool:
+    """Returns whether a node has ever run on a directory."""
+    return (path / IDENTITY_FILE).exists()
+
+
+def intent_files(path: Path) -> list[Path]:
+    """Returns the records of an unfinished intent, wherever a move has left them. 0.6.0 also wrote one into `db`."""
+    moved = f"{DAMAGED_PREFIX}*/{Intent.REPAIR.value}"
+    places = (f"/{Intent.REPAIR.value}", f"/{moved}", f".{moved}", "/db/repair-requested", f"/{Intent.ALONE.value}")
+    return [Path(file) for place in places for file in glob.glob(glob.escape(str(path)) + place)]
+
+
+def read_intent(path: Path) -> Intent:
+    """Returns what an earlier start has left unfinished."""
+    names = {file.name for file in intent_files(path)}
+    return Intent.REPAIR if names - {Intent.ALONE.value} else Intent.ALONE if names else Intent.NONE
+
+
+def repairable_identity(path: Path) -> Identity | None:
+    """Returns a directory's identity if that proves to the planner whose it is."""
+    with suppress(StorageError):
+        if (found := read_identity(path)) is not None and found.standing == MEMBER_STANDING and found.level >= REPAIR:
+            return found
+    return None
+
+
+def successor_of(old: Identity) -> Identity:
+    """Returns the identity of an emptied directory. It takes part in no group until the cluster has recorded its id."""
+    fresh = Identity(FORMAT_VERSION, old.cluster, old.node_id, time.time_ns() // 1_000_000, secrets.token_hex(16))
+    return replace(fresh, cluster_id=old.cluster_id, standing=_REPLACING, level=old.level)
+
+
 def is_replacing(path: Path) -> bool:
     """Returns whether a directory takes the place of a lost or damaged one, and the cluster has yet to admit it."""
     with suppress(StorageError):  # the start reports it
@@ -276,11 +355,22 @@ def _give_away(path: Path, user: int, group: int) -> None:
 
 def new_aside(path: Path) -> Path:
     """Creates a folder for damaged data within a data directory. Raises: OSError."""
-    name = f"{DAMAGED_PREFIX}{time.strftime('%Y%m%d-%H%M%S')}"
-    names = chain([name], (f"{name}-{number}" for number in count(2)))
-    aside = next(path / each for each in names if not (path / each).exists())
+    aside = _unused_aside(f"{path}/")
     aside.mkdir(mode=0o700)
     return aside
+
+
+def _unused_aside(prefix: str) -> Path:
+    name = f"{prefix}{DAMAGED_PREFIX}{time.strftime('%Y%m%d-%H%M%S')}"
+    names = chain([name], (f"{name}-{number}" for number in count(2)))
+    return next(each for each in map(Path, names) if not each.exists())
+
+
+def _move(entries: list[Path], folder: Path) -> None:
+    for entry in entries:
+        entry.rename(folder / entry.name)
+        sync_directory(folder)
+        sync_directory(entry.parent)
 
 
 def check_identity(path: Path, found: Identity, cluster: str, node_id: NodeId) -> None:
@@ -294,7 +384,7 @@ def check_identity(path: Path, found: Identity, cluster: str, node_id: NodeId) -
 
 def is_empty(path: Path) -> bool:
     """Whether there is nothing in a directory that anybody could miss."""
-    return not _content(path)
+    return not path.exists() or not _content(path)
 
 
 def _content(path: Path) -> list[Path]:
@@ -327,7 +417,7 @@ def worker_directories(path: Path) -> dict[int, Path]:
 
 
 def _refuse_foreign(path: Path) -> None:
-    has_identity = (path / IDENTITY_FILE).exists() or (path / _NEW_IDENTITY_FILE).exists()
+    has_identity = (path / IDENTITY_FILE).exists() or (path / NEW_IDENTITY_FILE).exists()
     if not has_identity and _stored(path):
         raise DirectoryRefused(
             f"{path}: is not empty and has no {IDENTITY_FILE}, so it is not a makoredis data directory; "
@@ -338,7 +428,7 @@ def _refuse_foreign(path: Path) -> None:
 
 def _create(path: Path) -> None:
     """Makes the directory, and those above it, so that they outlast a power cut."""
-    missing = [each for each in path.absolute().parents if not each.exists()]
+    missing = [each for each in (path.absolute(), *path.absolute().parents) if not each.exists()]
     path.mkdir(mode=0o700, parents=True, exist_ok=True)
     for each in missing:
         sync_directory(each.parent)

@@ -10,8 +10,8 @@ from pathlib import Path
 from makoredis.base.errors import StorageError
 from makoredis.base.files import sync_directory
 from makoredis.base.ids import NodeId
-from makoredis.storage.directory import MARK_FILE, DataDirectory, Identity, check_identity, is_replacing
-from makoredis.storage.engine import WRITE_BUFFER_BYTES, Batch, Engine, LevelDbEngine, Ops, has_database
+from makoredis.storage.directory import MARK_FILE, DataDirectory, Identity, check_identity
+from makoredis.storage.engine import WRITE_BUFFER_BYTES, Batch, Engine, LevelDbEngine, Ops
 from makoredis.storage.errors import Damaged, DiskFull, read_failure
 from makoredis.storage.file_sizes import FileSizes
 from makoredis.storage.layout import BATCH_NUMBER_KEY, FORMAT_VERSION, seal, unseal
@@ -237,13 +237,13 @@ def open_store(
             check_identity(path, identity, cluster, node_id)
             if uses_ballast:
                 space.release_ballast()
-            # A repair writes the identity first. Such a directory has not voted or acknowledged anything.
-            is_new = is_replacing(path) and not has_database(directory.database_path)
+        if identity is not None and directory.clear_unwritten_replacement():
+            store = Store(directory, identity, space, open_engine, create=True)
+            sync_directory(directory.database_path)
+            sync_directory(path)
+        elif identity is not None:
             try:
-                store = Store(directory, identity, space, open_engine, create=is_new)
-                if is_new:
-                    sync_directory(directory.database_path)
-                    sync_directory(path)
+                store = Store(directory, identity, space, open_engine, create=False)
             except DiskFull:
                 space.release_ballast()  # it is kept for this: opening writes a table first
                 store = Store(directory, identity, space, open_engine, create=False)

@@ -127,6 +127,8 @@ class Recorder:
         self._present: Nodes = {}
         self._held: dict[int, int] = {}
         """Open descriptors, so that no inode is used twice."""
+        self._read(root)
+        self._durable.update(self._present)  # what is there at first has been synced
         self._own, self._theirs = socket.socketpair()
         self._thread = threading.Thread(target=self._serve)
         self._thread.start()

@@ -166,7 +166,7 @@ def _salvage(path: Path, *, is_alone: bool) -> bool:
                 raise Fatal(f"{shared} {_HAS_REPLICAS}")
             if is_damaged:
                 if shared:  # until it has left its cluster, it must not count as a sound replica
-                    directory.change_identity(replace(identity, damage="it was salvaged"))
+                    directory.note_damage("it was salvaged")
                 _exchange(directory, new, losses)
             else:
                 print(f"{path}: no damage was found; nothing was changed", file=sys.stderr)
@@ -174,7 +174,7 @@ def _salvage(path: Path, *, is_alone: bool) -> bool:
             if old.exists():
                 shutil.rmtree(new, ignore_errors=True)
         if identity.damage and not shared:
-            directory.change_identity(replace(identity, damage=""))
+            directory.note_damage("")
     return losses != _Losses()
 
 

@@ -6,17 +6,14 @@ Each worker is a node, and is repaired by itself.
 """
 
 import os
-import secrets
 import sys
-import time
 from collections.abc import Callable, Collection, Mapping
 from contextlib import closing, suppress
-from dataclasses import replace
 from pathlib import Path
 from typing import NoReturn
 
 from makoredis.admin.damage.waiting import NO_CALL, Waiting
-from makoredis.admin.start.member import read_member, write_member
+from makoredis.admin.start.member import note_peers, with_noted_peers
 from makoredis.admin.start.process import begin_log
 from makoredis.admin.start.serving import holding_ports
 from makoredis.admin.start.stopping import Stopping
@@ -24,19 +21,17 @@ from makoredis.base import console
 from makoredis.base.addresses import Address
 from makoredis.base.errors import Fatal, StorageError
 from makoredis.base.ids import NodeId
-from makoredis.base.levels import REPAIR
 from makoredis.cluster.balancer.damage import NO_LEADER, NO_MEMBER
-from makoredis.cluster.net.messages import RepairVerdict, Standing
+from makoredis.cluster.net.messages import RepairVerdict
 from makoredis.cluster.settings import NodeSettings
 from makoredis.server.config.config import Config
 from makoredis.server.server import Server
-from makoredis.storage.directory import DataDirectory, Identity, is_replacing, read_identity
+from makoredis.storage.directory import DataDirectory, Identity, repairable_identity, successor_of
 from makoredis.storage.errors import Damaged
-from makoredis.storage.layout import FORMAT_VERSION
 from makoredis.storage.space import DiskSpace
 
 DAMAGE_VARIABLE = "MAKOREDIS_RESTARTED_FOR"
-"""The environment variable in which a process passes the damage on to its successor."""
+"""The environment variable in which a process passes the damage on to its successor. No later start is bound by it."""
 
 
 class SelfRepair:
@@ -65,11 +60,8 @@ class SelfRepair:
             return 0
         if verdict.is_final:
             console.log("error", f"this node cannot be repaired: {verdict.obstacle}")
-        settings = self._settings
-        if is_replacing(self._directory):  # a first member must not begin its groups again
-            settings = replace(self._with_noted_peers(), members=(), witnesses=())
         try:
-            return serve(settings)
+            return serve(self._settings)
         except StorageError as error:
             cause = _damage_behind(error)
             if cause is None or verdict.is_final or self._identity() is None:
@@ -96,18 +88,14 @@ class SelfRepair:
     def _identity(self) -> Identity | None:
         """Returns the directory's identity if the cluster can repair this node. The identity proves whose it is."""
         settings = self._settings
-        with suppress(StorageError):
-            identity = read_identity(self._directory)
-            if identity is not None and settings.is_replicated and not settings.is_witness:
-                return identity if identity.standing == Standing.MEMBER and identity.level >= REPAIR else None
-        return None
+        return repairable_identity(self._directory) if settings.is_replicated and not settings.is_witness else None
 
     def request(self) -> bool | None:
         """Has the planner repair this node, for `--repair`. Raises: ConfigError, Fatal, OSError.
 
         Returns: whether the store is replaced; False if no planner knows the directory; None if the node is to stop.
         """
-        if not self._with_noted_peers().addresses.keys() - {self._settings.id}:
+        if not with_noted_peers(self._directory, self._settings).addresses.keys() - {self._settings.id}:
             return False
         verdict = self._repair("--repair was given", gives_up_at=(NO_LEADER, NO_MEMBER))
         if verdict is not None and verdict.is_final and verdict.obstacle != NO_CALL:
@@ -120,7 +108,8 @@ class SelfRepair:
         with closing(DataDirectory(self._directory)) as directory, holding_ports(self._config):
             if (identity := self._identity()) is None:
                 return RepairVerdict()
-            waiting = Waiting(self._with_noted_peers(), identity, self._directory, damage, self._note_peers)
+            settings = with_noted_peers(self._directory, self._settings)
+            waiting = Waiting(settings, identity, self._directory, damage, self._note_peers)
             verdict = waiting.run(stops_with_stdin=self._stops_with_stdin, gives_up_at=gives_up_at)
             if verdict is None or not verdict.is_removed:
                 return verdict
@@ -134,14 +123,7 @@ class SelfRepair:
         if not addresses.items() <= self._noted.items():
             self._noted = {**self._noted, **addresses}
             with suppress(OSError, Damaged):
-                if (member := read_member(self._directory)) is not None:
-                    member.peers |= {int(node): address for node, address in addresses.items()}
-                    write_member(self._directory, member)
-
-    def _with_noted_peers(self) -> NodeSettings:
-        settings, member = self._settings, read_member(self._directory)
-        noted = {} if member is None else {NodeId(node): at for node, at in member.peers.items() if node != settings.id}
-        return replace(settings, addresses={**settings.addresses, **noted})
+                note_peers(self._directory, addresses)
 
 
 def _damage_behind(error: BaseException | None) -> Damaged | None:
@@ -149,12 +131,6 @@ def _damage_behind(error: BaseException | None) -> Damaged | None:
     while error is not None and not isinstance(error, Damaged):
         error = error.__cause__
     return error
-
-
-def successor_of(old: Identity) -> Identity:
-    """Returns the identity of the empty directory. It takes part in no group until the cluster has recorded its id."""
-    fresh = Identity(FORMAT_VERSION, old.cluster, old.node_id, time.time_ns() // 1_000_000, secrets.token_hex(16))
-    return replace(fresh, cluster_id=old.cluster_id, standing=int(Standing.REPLACING), level=old.level)
 
 
 def restart(words: list[str], damage: str) -> NoReturn:

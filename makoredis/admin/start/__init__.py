@@ -1,6 +1,7 @@
 """Starts a node, or several.
 
-* `settings`, `member`, `data_path`, `container`: what a node runs with, and on which directory
+* `decision`: what a start does, given its directory and its options
+* `settings`, `member`, `data_path`: what a node runs with, and on which directory
 * `check_config`, `examples`: print a configuration
 * `serving`: runs one node, with `loading` before it serves and `stopping` at its end
 * `process`, `collector`: the process's log, pid file and garbage collector

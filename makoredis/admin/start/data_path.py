@@ -1,14 +1,18 @@
 """Which directory a node starts on, when its data may be elsewhere than `dir` says: it never starts empty beside it."""
 
+import os
 from pathlib import Path
 
 from makoredis.base import console, scalars
-from makoredis.base.config import ConfigError, FileConfig, NodeConfig
+from makoredis.base.config import DEFAULT_DIRECTORY, ConfigError, FileConfig, NodeConfig
 from makoredis.base.errors import StorageError
 from makoredis.base.ids import NodeId
 from makoredis.cluster.group.loader import stored_set, stored_shards
-from makoredis.storage.directory import IDENTITY_FILE, OtherNode
+from makoredis.storage.directory import MEMBER_FILE, NEW_IDENTITY_FILE, OtherNode, has_data, intent_files, is_empty
 from makoredis.storage.store import open_store
+
+VOLUME = "MAKOREDIS_VOLUME"
+"""Names a container's volume. Images cannot pass `--dir`: any argument replaces CMD, and ENTRYPOINT overrules files."""
 
 
 def expanded(directory: str) -> str:
@@ -30,12 +34,34 @@ def directory_in_use(file: FileConfig, node: NodeConfig) -> str:
     return node.dir
 
 
+def volume_or(directory: str, file: FileConfig) -> str:
+    """The volume in place of the default directory, unless that has data or the volume cannot be used."""
+    volume = os.environ.get(VOLUME)
+    if not volume or Path(directory) != Path(DEFAULT_DIRECTORY):
+        return directory
+    volume_has_data = _is_begun(volume)
+    if _is_begun(directory):
+        if volume_has_data:
+            console.log("warning", f"using {directory}; {volume} has other data, which --dir {volume} would use")
+        return directory
+    # A node refuses a directory with other files, such as Redis's. A file that lists nodes says where new data goes.
+    return volume if volume_has_data or (not file.nodes and is_empty(Path(volume))) else directory
+
+
 def _has_data(directory: str) -> bool:
-    return Path(directory, IDENTITY_FILE).exists()
+    """Also if a repair has moved the data away, and is unfinished."""
+    return has_data(Path(directory)) or bool(intent_files(Path(directory)))
+
+
+def _is_begun(directory: str) -> bool:
+    """Also if the identity is not final yet, or a join is unfinished."""
+    return _has_data(directory) or any(Path(directory, name).exists() for name in (NEW_IDENTITY_FILE, MEMBER_FILE))
 
 
 def _may_be_own(file: FileConfig, node: NodeConfig) -> bool:
     """False only if `previous_dir` certainly belongs to another deployment."""
+    if intent_files(Path(node.previous_dir)):  # opening would initialise an emptied directory
+        return True
     try:
         store = open_store(
             Path(node.previous_dir),

@@ -13,6 +13,7 @@ import time
 from collections.abc import Sequence
 from contextlib import closing, suppress
 from dataclasses import replace
+from functools import partial
 from pathlib import Path
 from typing import TypeVar
 
@@ -21,7 +22,6 @@ import msgspec
 from makoredis.admin.common.cluster import REFUSALS, RETRY_SECONDS
 from makoredis.admin.common.wire import Address as Login
 from makoredis.admin.common.wire import Refused, Wire
-from makoredis.admin.damage.repair_request import finish_move
 from makoredis.admin.start.lookout import login_at
 from makoredis.admin.start.member import (
     LABELS,
@@ -31,14 +31,14 @@ from makoredis.admin.start.member import (
     check_free,
     describes_cluster,
     founder,
-    has_data,
     has_wildcard,
     listen_host,
     peer_port_of,
     read_member,
-    write_member,
+    record_founder,
+    record_join,
 )
-from makoredis.admin.start.repair import check_room, put_aside
+from makoredis.admin.start.repair import put_aside
 from makoredis.admin.start.serving import holding_ports
 from makoredis.admin.start.settings import configure, labels_of
 from makoredis.base import console
@@ -51,7 +51,7 @@ from makoredis.cluster.net.messages import PROTOCOL_VERSION
 from makoredis.cluster.net.names import wait_for_own_name
 from makoredis.placement.model import Labels
 from makoredis.server.config.config import Config
-from makoredis.storage.directory import DataDirectory, is_replacing, worker_directories
+from makoredis.storage.directory import DataDirectory, worker_directories
 from makoredis.storage.layout import FORMAT_VERSION
 
 UNREACHABLE_SECONDS = 5.0
@@ -116,7 +116,7 @@ class Joiner:
         self._has_bind = options.bind is not None or node.host != LOOPBACK
         self._config = config = configure(options, file, node)
         self._directory = Path(config.directory)
-        self._sets_aside: bool = options.repair
+        self._sets_aside = False
         self._token = secrets.token_hex(8)
         """By which this process recognises itself among the addresses."""
         if describes_cluster(file, node):
@@ -126,30 +126,21 @@ class Joiner:
         if config.table["tls-replication"] == "yes" and config.tls.of_tools() is None:
             raise ConfigError("--join: tls-replication needs tls-cert-file, tls-key-file and tls-ca-cert-file")
 
-    def run(self) -> Member | None:
-        """Joins, unless the directory is a member's already.
-
-        Returns: the new member; None for a restart.
-        Raises: ConfigError, Fatal, OSError.
-        """
-        if self._sets_aside:
-            check_room(self._directory)
-        if not self._sets_aside and has_data(self._directory) and not self._was_removed():
-            return None
-        if not self._sets_aside and worker_directories(self._directory):
-            raise Fatal(f"{self._directory}: has data of workers, but not of the first one; start with --repair")
-        if self._directory.exists() and not self._sets_aside:
+    def join(self, *, sets_aside: bool) -> Member:
+        """Returns the new member. Old data moves once a member has accepted. Raises: ConfigError, Fatal, OSError."""
+        self._sets_aside = sets_aside
+        if self._directory.exists():
             DataDirectory(self._directory).close()
         # INFO tells other joining nodes that this one has no data either.
-        with holding_ports(self._config, "" if self._sets_aside else f"waiting_to_join:{self._token}\r\n"):
+        with holding_ports(self._config, "" if sets_aside else f"waiting_to_join:{self._token}\r\n"):
             return self._join_any()
 
-    def _was_removed(self) -> bool:
+    def was_removed(self) -> bool:
         """Checks a directory that has data, as far as a member answers at once. Raises: Fatal."""
         member = read_member(self._directory)
         if member is None:
             raise Fatal(f"--join: {self._directory} has other data; a joining node needs an empty directory")
-        for seed in () if is_replacing(self._directory) else self._seeds:  # a repair rejoins under the same id
+        for seed in self._seeds:
             with suppress(Refused), closing(Wire(self._login(seed), CHECK_SECONDS)) as wire:
                 roster = ask_roster(wire)
                 if roster.cluster_id != member.cluster_id:
@@ -159,11 +150,11 @@ class Joiner:
                         continue
                     raise Fatal(f"--join: {self._directory} belongs to another cluster than the node at {place}")
                 others = map(read_member, worker_directories(self._directory).values())
-                self._sets_aside = all(each.node not in roster.addresses for each in (member, *others) if each)
-                break
-        if self._sets_aside:
-            console.log("warning", f"node {member.node} was removed from the cluster, and joins again as a new node")
-        return self._sets_aside
+                if any(each.node in roster.addresses for each in (member, *others) if each):
+                    break
+                console.log("warning", f"node {member.node} was removed from the cluster, and joins again as a new one")
+                return True
+        return False
 
     def _join_any(self) -> Member:
         started, logged = time.monotonic(), ""
@@ -228,13 +219,11 @@ class Joiner:
             roster = ask_roster(wire)
             member = self._member(offer, roster, wire.local_host(), address[0])
             self._check_peer_port(member)
-            if self._sets_aside and (aside := put_aside(self._directory)) is not None:
-                console.log("info", f"the old data is in {aside} now; delete it when you no longer need it")
-            with closing(DataDirectory(self._directory)):
-                roster = ask_to_add(wire, config, request, member.node, (member.host, member.peer_port))
-                member.cluster_id, member.peers = roster.cluster_id, roster.addresses
-                write_member(self._directory, member)
-                finish_move(self._directory)
+            if self._sets_aside:
+                put_aside(self._directory)
+                self._sets_aside = False
+            add = partial(ask_to_add, wire, config, request, member.node, (member.host, member.peer_port))
+            record_join(self._directory, member, add)
         console.log("info", f"joined cluster '{offer.keys['cluster']}' as node {member.node}")
         return member
 
@@ -280,7 +269,7 @@ class Joiner:
     def _found(self) -> Member:
         member = founder(self._file, self._node, self._seeds[0][0], peer_port_of(self._node, self._config))
         with closing(DataDirectory(self._directory)):
-            write_member(self._directory, member)
+            record_founder(self._directory, member)
         console.log("info", "no other node has data either: this one founds the cluster")
         return member
 

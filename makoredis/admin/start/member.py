@@ -1,14 +1,14 @@
 """`member.json`: what a node knows of its cluster when no configuration file describes that (docs/adr/0103).
 
 A node writes it when it joins, and a standalone node when the first other one joins it. The members and their addresses
-are in the log, so only `--alone` updates the file. It is readable only by its owner, because it may hold secrets.
+are in the log. Only this module writes the file. It is readable only by its owner, because it may hold secrets.
 """
 
 import argparse
 import secrets
 import socket
-from collections.abc import Sequence
-from contextlib import suppress
+from collections.abc import Callable, Mapping, Sequence
+from contextlib import closing, suppress
 from copy import copy
 from dataclasses import fields, replace
 from functools import partial
@@ -23,11 +23,11 @@ from makoredis.base.config import PEER_PORT_OFFSET, ConfigError, FileConfig, Nod
 from makoredis.base.errors import ClientError
 from makoredis.base.files import replace_file
 from makoredis.base.ids import NodeId
-from makoredis.cluster.membership.joining import DEFAULT_REPLICATION_FACTOR
+from makoredis.cluster.membership.joining import DEFAULT_REPLICATION_FACTOR, Roster
 from makoredis.cluster.settings import Invitation, NodeSettings, SharedKeys
 from makoredis.server.config.config import Config
 from makoredis.storage.bad_sectors import read_with_zeros
-from makoredis.storage.directory import IDENTITY_FILE, MEMBER_FILE
+from makoredis.storage.directory import MEMBER_FILE, DataDirectory, has_data
 from makoredis.storage.errors import Damaged
 
 LOOPBACK = "127.0.0.1"
@@ -67,11 +67,6 @@ class Member(msgspec.Struct):
     """The addresses of `--join` when it joined."""
 
 
-def has_data(directory: Path) -> bool:
-    """Whether a node has ever run on it. A member file alone is left by an interrupted join."""
-    return (directory / IDENTITY_FILE).exists()
-
-
 def read_member(directory: Path) -> Member | None:
     """Raises: Damaged, OSError."""
     path = directory / MEMBER_FILE
@@ -85,9 +80,49 @@ def read_member(directory: Path) -> Member | None:
     return member
 
 
-def write_member(directory: Path, member: Member) -> None:
+def _write(directory: Path, member: Member) -> None:
     """Raises: OSError."""
     replace_file(directory / MEMBER_FILE, msgspec.json.format(msgspec.json.encode(member)) + b"\n", mode=0o600)
+
+
+def record_founder(directory: Path, member: Member) -> None:
+    """Records the first member of a new cluster. Raises: OSError."""
+    assert member.is_founder
+    _write(directory, member)
+
+
+def record_join(path: Path, member: Member, add: Callable[[], Roster]) -> None:
+    """Has `add` make a node a member. The file comes first, so that no member's directory ever looks unused."""
+    with closing(DataDirectory(path)) as directory:
+        _write(path, member)
+        roster = add()
+        member.cluster_id, member.peers = roster.cluster_id, roster.addresses
+        _write(path, member)
+        directory.finish_intent()
+
+
+def record_alone(directory: Path, member: Member | None, cluster: str, cluster_id: str) -> None:
+    """Records the cluster of one that `--alone` has made. Without `member`, a configuration file describes it."""
+    if member is None:
+        (directory / MEMBER_FILE).unlink(missing_ok=True)
+    else:
+        member.cluster_id, member.peers, member.seeds, member.observer = cluster_id, {}, [], False
+        member.keys = {**member.keys, "cluster": cluster}
+        _write(directory, member)
+
+
+def note_peers(directory: Path, addresses: Mapping[NodeId, Address]) -> None:
+    """Adds to `Member.peers`, if there is a member file. Raises: Damaged, OSError."""
+    if (member := read_member(directory)) is not None:
+        member.peers |= {int(node): address for node, address in addresses.items()}
+        _write(directory, member)
+
+
+def with_noted_peers(directory: Path, settings: NodeSettings) -> NodeSettings:
+    """Returns the settings with the addresses of `note_peers`. Raises: Damaged, OSError."""
+    member = read_member(directory)
+    noted = {} if member is None else {NodeId(node): at for node, at in member.peers.items() if node != settings.id}
+    return replace(settings, addresses={**settings.addresses, **noted})
 
 
 def describes_cluster(file: FileConfig, node: NodeConfig) -> bool:
@@ -158,10 +193,8 @@ def configured(
     """
     config = configure(options, file, node)
     directory = Path(config.directory)
-    if member is None and (member := read_member(directory)) is not None and not has_data(directory):
-        if not member.is_founder and not describes_cluster(file, node):
-            raise ConfigError(f"{directory}: its node has not finished joining; start it with --join again")
-        member = None
+    if member is None and has_data(directory):
+        member = read_member(directory)
     if member is not None and not describes_cluster(file, node):
         options, file, node = _taken_over(options, file, node, member)
         config = configure(options, file, node)
@@ -277,15 +310,9 @@ def _as_member(file: FileConfig, node: NodeConfig, config: Config, first: Member
         member = msgspec.structs.replace(first, host=first.host or host, peer_port=peer_port_of(node, config, port))
         settings = _member_settings(_with_keys(file, member), node, config, member, port)
         check_free(listen_host(member, config), member.peer_port, "for other nodes", "; restart it with --peer-port N")
-        write_member(Path(config.directory), member)
+        _write(Path(config.directory), member)
     except ConfigError as error:
         raise ClientError(f"ERR the member {error}") from None
     except OSError as error:
         raise ClientError(f"ERR the member cannot write {MEMBER_FILE}: {error.strerror}") from None
     return settings
-
-
-def forget_member(directory: Path) -> None:
-    """From now on only a file says which cluster the node belongs to. Raises: OSError."""
-    with suppress(FileNotFoundError):
-        (directory / MEMBER_FILE).unlink()

@@ -9,19 +9,20 @@ import os
 import shlex
 import ssl
 import time
-from collections.abc import Iterable, Sequence
-from contextlib import suppress
+from collections.abc import Iterator, Sequence
+from contextlib import closing, contextmanager, suppress
 from pathlib import Path
 
 from makoredis.admin.common.cluster import RETRY_SECONDS
 from makoredis.admin.common.wire import Address, Refused, Wire
-from makoredis.admin.damage.repair_request import begin_move
+from makoredis.admin.start.decision import Refusal
+from makoredis.base import console
 from makoredis.base.addresses import address_text
-from makoredis.base.config import FileConfig, NodeConfig
+from makoredis.base.config import ConfigError, FileConfig, NodeConfig
 from makoredis.base.errors import Fatal
 from makoredis.base.ids import NodeId
 from makoredis.cluster.balancer.damage import repair_bytes
-from makoredis.storage.directory import DAMAGED_PREFIX, DataDirectory, check_identity, is_empty, worker_directories
+from makoredis.storage.directory import DataDirectory, Intent, check_identity, is_empty, worker_directories
 from makoredis.storage.errors import SALVAGE_ADVICE, Damaged
 from makoredis.storage.space import DiskSpace
 from resp.replies import Reply
@@ -33,7 +34,7 @@ Facts = dict[bytes, Reply]
 
 
 class Repair:
-    """One node's start without its data: `check` and `is_member` come before its store is opened, `add` after."""
+    """One node's start without its data, among the nodes of its configuration file."""
 
     def __init__(self, file: FileConfig, node: NodeConfig, tls: ssl.SSLContext | None = None) -> None:
         """
@@ -48,7 +49,7 @@ class Repair:
         self.others = [each for each in file.nodes if each.id != node.id]
         self.cluster = file.cluster
         if not self.others:
-            raise Fatal("--repair fetches the data from other replicas, and there are none; restore a backup instead")
+            raise Fatal(Refusal.NO_REPLICAS.value)
         if node.witness:
             raise Fatal("--repair: a witness has no data; remove it from the cluster and add another one instead")
         self.user = os.environ.get("MAKOREDIS_USER", "default")
@@ -72,27 +73,23 @@ class Repair:
 
         Raises: Fatal for a directory that is in use, is not this node's, or cannot be written.
         """
-        directory = DataDirectory(path)
-        try:
-            self._check_identity(directory)
-        finally:
-            directory.close()
+        with closing(DataDirectory(path)) as locked, suppress(Damaged):  # a damaged identity cannot say whose it is
+            if (identity := locked.read_identity()) is not None:
+                check_identity(path, identity, self.cluster, NodeId(self.node.id))
         if not os.access(path, os.W_OK):
             raise Fatal(f"--repair: {path} cannot be written; nothing was changed here")
         check_room(path)
 
-    def _check_identity(self, directory: DataDirectory) -> None:
-        try:
-            identity = directory.read_identity()
-        except Damaged:
-            return  # so much that it cannot say whose it is
-        if identity is not None:
-            check_identity(directory.path, identity, self.cluster, NodeId(self.node.id))
-
-    def add(self) -> None:
-        """Has the others add this node, which is empty and about to run. Raises: Fatal."""
-        address = address_text(*self.node.peer_address).encode()
-        self._ask((b"MAKO", b"ADD", b"%d" % self.node.id, address), time.monotonic() + WAIT_SECONDS)
+    def replace(self, path: Path) -> None:
+        """Puts the directory aside, and leaves one that can only rejoin. Raises: Fatal, OSError."""
+        self.check(path)
+        is_member = self.is_member()
+        put_aside(path)
+        with closing(DataDirectory(path)) as new:
+            if not is_member:
+                address = address_text(*self.node.peer_address).encode()
+                self._ask((b"MAKO", b"ADD", b"%d" % self.node.id, address), time.monotonic() + WAIT_SECONDS)
+            new.begin_replacing(self.cluster, NodeId(self.node.id))
 
     # -- asking the others
 
@@ -156,33 +153,27 @@ def check_room(path: Path) -> None:
         )
 
 
-def put_aside(path: Path) -> Path | None:
-    """Renames the data directory, or else moves its content into a folder within it: a mount point cannot be
-    renamed, and a symbolic link or the working directory must go on naming the same place.
-    Every start resumes the repair until the caller has called `finish_move`.
+@contextmanager
+def recorded(path: Path) -> Iterator[None]:
+    """Records a new `--repair`, because the store may be an older copy that opens without an error and must not vote.
 
-    Returns: where the old data is; None if there is none.
-    Raises: Fatal, OSError.
+    A refusal withdraws the record, unless that has moved with the data.
     """
-    if not path.exists() or is_empty(path):
-        return None
-    stamp = time.strftime("%Y%m%d-%H%M%S")
-    names = [f"{DAMAGED_PREFIX}{stamp}{suffix}" for suffix in ("", "-2", "-3")]
-    directory = DataDirectory(path)
+    if not is_empty(path):
+        with closing(DataDirectory(path)) as directory:
+            directory.record_intent(Intent.REPAIR)
     try:
-        begin_move(path)
-        if not path.is_symlink() and not path.samefile("."):
-            with suppress(OSError):
-                return path.rename(_unused(path.with_name(f"{path.name}.{name}") for name in names))
-        aside = _unused(path / name for name in names)
-        directory.move_content(aside)
-        return aside
-    finally:
-        directory.close()
+        yield
+    except (ConfigError, Fatal):
+        (path / Intent.REPAIR.value).unlink(missing_ok=True)
+        raise
 
 
-def _unused(paths: Iterable[Path]) -> Path:
-    return next(path for path in paths if not path.exists())
+def put_aside(path: Path) -> None:
+    """Moves a directory's data away, if it has any. Raises: Fatal, OSError."""
+    if not is_empty(path):
+        with closing(DataDirectory(path)) as directory:
+            console.log("info", f"the old data is in {directory.put_aside()} now; delete it when you no longer need it")
 
 
 def _facts(reply: Reply) -> Facts:

@@ -19,6 +19,7 @@ import trio
 
 from makoredis.admin.ping import ADDRESS_FILE
 from makoredis.admin.start import collector, first_start
+from makoredis.admin.start.decision import settings_to_open
 from makoredis.admin.start.loading import Loading
 from makoredis.admin.start.process import begin_log, go_on_alone, pid_file, stay_on, tell_others, tell_systemd, to_null
 from makoredis.admin.start.stopping import Stopping
@@ -144,6 +145,7 @@ def start(
     Raises: ConfigError, Fatal.
     """
     directory, loading = Path(config.directory), Loading(config)
+    settings = settings_to_open(directory, settings)
     listeners = listen_for_clients(config, loading)
 
     def load(clients: Clients) -> Node:

@@ -48,7 +48,7 @@ class Stopping:
             return False
         if self._requests_until == inf:
             self._requests_until = now + self._election_seconds
-            server.pause.start(server.clock.now_ms + PAUSE_MS, writes_only=False)
+            server.pause.start(server.clock.steady_ms + PAUSE_MS, writes_only=False)
         if now < self._requests_until and (server.router.is_waiting() or len(self._node.shards.coordinator)):
             return False
         if transferred := [shard for shard in self._tried if shard in groups and not groups[shard].is_leader]:

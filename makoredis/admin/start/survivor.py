@@ -7,7 +7,7 @@ Nobody is left who could agree to that, so somebody has to decide it. In this or
    closes the group's epochs, as in `makoctl recover` with this node as the only survivor (`identity.evidence`);
 2. the directory takes that id, so a node of the old cluster that turns up after all is refused.
 
-What is missing is what the lost nodes had acknowledged without this one. What was interrupted is simply begun again.
+What is missing is what the lost nodes had acknowledged without this one. An interrupted run has to be repeated.
 Several survivors, none of which need have every shard, use `recovery` instead.
 """
 
@@ -18,7 +18,7 @@ from functools import partial
 from pathlib import Path
 
 from makoredis.admin.damage.removal import INCOMPLETE, position_ops, stored_mark
-from makoredis.admin.start.member import describes_cluster, forget_member, founder, read_member, write_member
+from makoredis.admin.start.member import describes_cluster, founder, read_member, record_alone
 from makoredis.base import console
 from makoredis.base.addresses import Address
 from makoredis.base.config import FileConfig, NodeConfig
@@ -50,7 +50,7 @@ from makoredis.consensus.types import (
 from makoredis.data.config import DataConfig
 from makoredis.data.keyspace import Keyspace
 from makoredis.placement.model import Placement
-from makoredis.storage.directory import DataDirectory, Identity, worker_directories
+from makoredis.storage.directory import DataDirectory, Identity, Intent, worker_directories
 from makoredis.storage.engine import Ops, Reader
 from makoredis.storage.log import ShardLog, hard_state_op, load_hard_states, load_log
 from makoredis.storage.state import StateTable
@@ -81,18 +81,15 @@ def carry_on(file: FileConfig, node: NodeConfig, path: Path) -> str:
         if ops and (mark := stored_mark(path)):  # a shard may lack writes that the position covers
             ops += position_ops(store.engine, mark)
             console.log("warning", INCOMPLETE)
+        store.directory.record_intent(Intent.ALONE)
         store.write_ops(ops, sync=True)
         cluster_id = notes_of(stored_group(store.engine, METADATA)[1]).cluster_id or old.cluster_id
         former = old.former_cluster_id if cluster_id == old.cluster_id else old.cluster_id or before.cluster_id
         identity = replace(store.identity, cluster=name, cluster_id=cluster_id, former_cluster_id=former)
         store.change_identity(replace(identity, damage=""))  # no replica is left to be compared with
-        if is_described:
-            forget_member(path)
-        else:
-            member = member or founder(file, replace(node, id=old.node_id), *address)
-            member.cluster_id, member.peers, member.seeds, member.observer = cluster_id, {}, [], False
-            member.keys = {**member.keys, "cluster": name}
-            write_member(path, member)
+        member = None if is_described else member or founder(file, replace(node, id=old.node_id), *address)
+        record_alone(path, member, name, cluster_id)
+        store.directory.finish_intent()
     return f"node {old.node_id} continues alone as cluster '{name}'; the other nodes of '{old.cluster}' are refused"
 
 

@@ -7,21 +7,21 @@ added for them: elsewhere their number is the operator's decision.
 
 import shutil
 from collections.abc import Collection
-from contextlib import closing
+from functools import partial
 from pathlib import Path
 from typing import Any, Protocol
 
 from makoredis.admin.common.wire import Refused, Wire, plain
 from makoredis.admin.ctl import resharding
 from makoredis.admin.start.joining import NEEDS_FACTOR, ask_roster, ask_to_add, request_of
-from makoredis.admin.start.member import Member, read_member, write_member
+from makoredis.admin.start.member import Member, read_member, record_join
 from makoredis.base import console
 from makoredis.base.errors import Fatal
 from makoredis.base.ids import NodeId
 from makoredis.cluster.membership.joining import Roster
 from makoredis.placement.model import Labels
 from makoredis.server.config.config import Config
-from makoredis.storage.directory import WORKER_PREFIX, DataDirectory, is_replacing
+from makoredis.storage.directory import WORKER_PREFIX, is_replacing
 
 WORKERS_MAX = 64
 
@@ -102,9 +102,8 @@ class WorkerSetup:
 
     def _add(self, wire: Wire, number: int, roster: Roster) -> None:
         directory, (host, port) = self._workers.directory(number), self._workers.peer_address(number)
-        with closing(DataDirectory(directory)):
-            added = ask_to_add(wire, self._config, self._request, roster.next_node, (host, port))
-            write_member(directory, Member(roster.next_node, host, port, added.cluster_id, peers=added.addresses))
+        add = partial(ask_to_add, wire, self._config, self._request, roster.next_node, (host, port))
+        record_join(directory, Member(roster.next_node, host, port, roster.cluster_id), add)
         self._is_new = True
         self._workers.start(number)
 

@@ -36,10 +36,9 @@ from makoredis.admin.start.member import (
     check_free,
     describes_cluster,
     founder,
-    has_data,
     peer_port_of,
     read_member,
-    write_member,
+    record_founder,
 )
 from makoredis.admin.start.process import begin_log, go_on_alone, pid_file, tell_others, tell_systemd
 from makoredis.admin.start.serving import READ_BYTES, STDIN, Supervision, serve
@@ -59,7 +58,7 @@ from makoredis.placement.model import Labels
 from makoredis.server.config.config import Config
 from makoredis.server.net.listeners import Endpoint, open_listeners, open_shared
 from makoredis.server.server import Server
-from makoredis.storage.directory import WORKER_PREFIX, DataDirectory, worker_directories
+from makoredis.storage.directory import WORKER_PREFIX, DataDirectory, has_data, worker_directories
 from makoredis.version import VERSION
 
 PORT_STEP = 100
@@ -116,27 +115,21 @@ def prepare_first_worker(options: argparse.Namespace, file: FileConfig, node: No
     directory = Path(config.directory)
     if config.durability == "memory":
         raise ConfigError("--workers: durability 'memory' is for a single process; use 'interval' or 'sync'")
-    if worker_directories(directory) and not has_data(directory) and not options.repair:
-        raise Fatal(f"{directory}: has data of workers, but not of the first one; restore it, or start with --repair")
     if describes_cluster(file, node):
         if node.witness:
             raise ConfigError("--workers: a witness has no shards to divide")
         return None
-    if (member := read_member(directory)) is not None and (has_data(directory) or not member.is_founder):
+    if has_data(directory) and read_member(directory) is not None:
         return None
     member = founder(file, node, LOOPBACK, peer_port_of(node, config))
     member.keys = {"replication_factor": DEFAULT_REPLICATION_FACTOR}
     return member
 
 
-def recording(member: Member, directory: Path) -> Callable[[Node], None]:
+def record_first_worker(member: Member, node: Node) -> None:
     """Writes that member file, once the loaded data has shown that the node is standalone."""
-
-    def write(node: Node) -> None:
-        check_members(node.metadata.core.status().configuration, node.settings.id, (), is_alone=True)
-        write_member(directory, member)
-
-    return write
+    check_members(node.metadata.core.status().configuration, node.settings.id, (), is_alone=True)
+    record_founder(node.store.directory.path, member)
 
 
 class Workers:

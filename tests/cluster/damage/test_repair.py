@@ -6,18 +6,19 @@ import os
 import shutil
 import subprocess
 from collections.abc import Callable
+from contextlib import closing
 from dataclasses import replace
 from pathlib import Path
 
 import pytest
 import redis
 
-from makoredis.admin.damage.repair_request import finish_move
 from makoredis.admin.start import repair
 from makoredis.base.config import load_config
 from makoredis.base.errors import Fatal
 from makoredis.base.ids import NodeId
 from makoredis.base.levels import REPAIR
+from makoredis.storage.directory import DataDirectory
 from makoredis.storage.store import open_store
 from tests.cluster.processes import ROOT, Cluster, Node, wait_for
 from tools.server_command import server_command
@@ -155,8 +156,9 @@ def test_a_directory_that_cannot_be_renamed_is_emptied(
 
     before = stored_files()
     monkeypatch.setattr(Path, "rename", rename_all_but_data)
-    aside = repair.put_aside(data)
-    finish_move(data)
+    with closing(DataDirectory(data)) as directory:
+        aside = directory.put_aside()
+        directory.finish_intent()
     assert {path.name for path in data.iterdir()} == {"lock", aside.name}
     assert stored_files() == before | {aside.name}
     assert {path.name for path in aside.iterdir()} == before - {"lock"}

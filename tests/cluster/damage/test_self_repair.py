@@ -9,8 +9,7 @@ import pytest
 import redis
 
 from makoredis.admin.ctl import makoctl
-from makoredis.admin.damage import repair_request, salvage
-from makoredis.admin.damage.self_repair import successor_of
+from makoredis.admin.damage import salvage
 from makoredis.admin.start.repair import Repair
 from makoredis.base.config import load_config
 from makoredis.base.errors import Fatal
@@ -18,7 +17,7 @@ from makoredis.base.levels import LEVEL_MAX
 from makoredis.cluster.membership.joining import proof
 from makoredis.cluster.net.messages import PROTOCOL_VERSION
 from makoredis.server.acl import repair_login
-from makoredis.storage.directory import DataDirectory, is_replacing
+from makoredis.storage.directory import DataDirectory, is_replacing, successor_of
 from makoredis.storage.space import DiskSpace
 from makoredis.storage.store import open_store
 from tests.certificates import Authority
@@ -242,16 +241,3 @@ def test_an_interrupted_request_for_a_repair_is_resumed(tmp_path, end):
         node.stop()
         assert cluster.start(node).wait_equal()[b"acknowledged"] == b"yes"
         assert node.output().count("the old data is in") == 1
-
-
-@pytest.mark.parametrize("is_resumed", [False, True])
-def test_only_the_refusal_of_a_new_request_withdraws_it(tmp_path, is_resumed):
-    (tmp_path / "db").mkdir()
-    if is_resumed:
-        with pytest.raises(KeyboardInterrupt), repair_request.recorded(tmp_path):
-            raise KeyboardInterrupt
-        with pytest.raises(Fatal, match="start with --repair"):
-            repair_request.is_pending(tmp_path, can_resume=False)
-    with pytest.raises(Fatal), repair_request.recorded(tmp_path):
-        raise Fatal("nothing was changed here")
-    assert repair_request.is_pending(tmp_path, can_resume=True) == is_resumed

@@ -73,14 +73,16 @@ def test_a_cluster_from_a_file_keeps_a_node_that_the_file_does_not_name(tmp_path
 def test_a_node_that_dies_while_it_joins_is_replaced_by_its_next_attempt(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    def die(*_: object) -> None:
+    def die(*arguments, add=joining.ask_to_add) -> None:
+        add(*arguments)
         raise KeyboardInterrupt
 
-    monkeypatch.setattr(joining, "write_member", die)
+    monkeypatch.setattr(joining, "ask_to_add", die)
     with Commands(tmp_path) as commands:
         first, second = commands.new().start().ready(), commands.new()
         assert main(["--join", first.address, "--port", str(second.port), "--dir", str(second.data)]) == 130
         assert first.members() == [1, 2]
+        assert "has not finished joining" in second.start().refusal()
         assert first.client().set("k", "v")
         second.start("--join", first.address).ready()
         wait_for(lambda: first.members() == [1, 3], "the first attempt is removed")

@@ -12,6 +12,7 @@ from pathlib import Path
 from random import Random
 from typing import Any
 
+from makoredis.admin.start.decision import settings_to_open
 from makoredis.base.ids import NodeId
 from makoredis.cluster.node import open_node
 from makoredis.cluster.settings import NodeSettings
@@ -64,6 +65,7 @@ class Process:
         self.free_bytes = FREE_BYTES
         self.is_archived = False
         """Whether it starts with a continuous backup, which changes how a leader takes over."""
+        self.durability = "sync"
         self.parameters: dict[str, str] = {}
         """Set at each start."""
         self.lines: list[str] = []
@@ -86,7 +88,10 @@ class Process:
         System.install()
         config = Config()
         config.set_many(list(self.parameters.items()), Hooks({}, {}))
-        load = partial(open_node, self.folder, "sync", config.databases, config.data, self.lines.append, self.settings)
+        settings = settings_to_open(self.folder, self.settings)
+        load = partial(
+            open_node, self.folder, self.durability, config.databases, config.data, self.lines.append, settings
+        )
         self.server: Any = Server(config, load)
         self.node: Any = self.server.node
         System.install()

@@ -6,11 +6,10 @@ from random import Random
 
 import pytest
 
-from makoredis.admin.damage.self_repair import successor_of
 from makoredis.cluster.balancer import repairs
 from makoredis.cluster.membership.members import placement_of
 from makoredis.consensus.core import ElectionRule
-from makoredis.storage.directory import DataDirectory
+from makoredis.storage.directory import DataDirectory, successor_of
 from tests.sim.cluster.damage.test_identity import KEYS, empty, write_keys
 from tests.sim.cluster.world import World
 from tests.sim.rows import Rows
@@ -33,7 +32,6 @@ def discard(process):
     with closing(DataDirectory(process.folder)) as directory:
         directory.put_store_aside(successor_of(directory.read_identity()))
     process.rows = Rows(f"node {process.id}")
-    process.settings = replace(process.settings, members=(), witnesses=())
 
 
 def problems(process):

@@ -1,0 +1,78 @@
+"""Runs the command until its store is loaded. The other nodes are doubles that agree to everything."""
+
+import gc
+import os
+import sys
+from contextlib import ExitStack
+from pathlib import Path
+from typing import NamedTuple
+from unittest.mock import Mock, patch
+
+import msgspec
+
+from makoredis import command_line
+from makoredis.admin.damage.self_repair import DAMAGE_VARIABLE
+from makoredis.admin.damage.waiting import Waiting
+from makoredis.admin.start import joining, serving
+from makoredis.admin.start.repair import Repair
+from makoredis.cluster.membership.joining import Offer, Roster
+from makoredis.cluster.membership.members import notes_of
+from makoredis.cluster.net.messages import RepairVerdict
+from makoredis.server.config.places import Places
+
+VALUE = b"an acknowledged value"
+
+
+class Loaded(NamedTuple):
+    """What a node would serve with."""
+
+    node: int
+    members: set[int]
+    has_value: bool
+    has_one_cluster_id: bool = True
+
+
+def start(told: Path, cluster_id: str, damage: str, *words: str) -> Loaded | None:
+    """Returns None for a refusal. The file `told` appears once the others have been asked for a change."""
+    found, restarts = [], []
+
+    def serve(config, settings, **_):
+        server, _, _ = serving.start(config, settings)
+        node = server.node
+        members = node.metadata.core.state.configuration
+        ids = {node.identity.cluster_id, notes_of(members).cluster_id, settings.invitation.cluster_id} - {""}
+        has_value = any(VALUE in row for _, row in node.store.engine.scan(b"", b"\xff"))
+        found.append(Loaded(settings.id, {*members.members()}, has_value, len(ids) < 2))
+        server.listeners.move(Places((), 0))
+        server.close()
+        return 0
+
+    def ask(*request):
+        if request[2] == b"ADD":
+            told.touch()
+        offer = Offer({"cluster": "test", "disk_ballast_bytes": 0}, 16, "", 0, "")
+        roster = Roster(cluster_id, 4, dict.fromkeys((1, 2, 4), ("127.0.0.1", 0)), [], 0, {})
+        return msgspec.json.encode(offer if request[2] == b"OFFER" else roster)
+
+    wire = Mock(ask=ask, ask_all=lambda _: [b""], local_host=lambda: "127.0.0.1")
+    doubles = [
+        (command_line, "serve", serve),
+        (command_line, "restart", lambda _, reason: restarts.append(reason)),
+        (joining, "Wire", lambda *_: wire),
+        (serving, "_listen_for_peers", lambda *_: None),
+        (Waiting, "run", lambda *_, **__: told.touch() or RepairVerdict(is_removed=True)),
+        (Repair, "is_member", lambda _: told.touch() or True),
+    ]
+    with ExitStack() as stack, patch.dict(os.environ, {DAMAGE_VARIABLE: damage}):
+        for double in doubles:
+            stack.enter_context(patch.object(*double))
+        status = command_line.main([*words])
+    gc.collect()  # a server is one large cycle
+    if restarts:
+        return start(told, cluster_id, restarts[0], *words)
+    assert status == (0 if found else 1)
+    return found[0] if found else None
+
+
+if __name__ == "__main__":
+    sys.exit(start(Path(sys.argv[1]), *sys.argv[2:]) is None)

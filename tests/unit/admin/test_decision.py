@@ -1,0 +1,107 @@
+"""What a start decides, and the records that it decides by."""
+
+from itertools import product
+from pathlib import Path
+
+import pytest
+
+import makoredis
+from makoredis.admin.start import repair
+from makoredis.admin.start.data_path import VOLUME, volume_or
+from makoredis.admin.start.decision import Content, Outcome, Peers, Refusal, Request, decide
+from makoredis.admin.start.member import Member, record_founder
+from makoredis.base.config import DEFAULT_DIRECTORY, FileConfig
+from makoredis.base.errors import Fatal
+from makoredis.command_line import main
+from makoredis.storage.directory import Intent, read_intent
+from makoredis.storage.store import open_store
+from tools.ports import free_ports
+
+ROOT = Path(__file__).parents[3]
+INPUTS = list(product(Intent, Request, Peers, Content))
+
+
+@pytest.fixture
+def data(tmp_path):
+    path = tmp_path / "da[t]a"
+    open_store(path, cluster="makoredis", node_id=1, now_ms=0, ballast_bytes=0).close()
+    return path
+
+
+def test_the_documented_table_gives_every_outcome():
+    section = (ROOT / "docs/architecture.md").read_text().partition("### The start\n")[2].partition("\n#")[0]
+    rows = [[cell.strip() for cell in line.split("|")[1:-1]] for line in section.splitlines() if line[:1] == "|"][2:]
+    used = set()
+
+    def documented(*facts):
+        names = [fact.name.lower().replace("_", " ") for fact in facts]
+        row = next(row for row in rows if all(not cell or name in cell.split(", ") for name, cell in zip(names, row)))
+        used.add(tuple(row))
+        name = row[-1].split("`")[1]
+        return documented(Intent.NONE, Request.REPAIR, *facts[2:]) if name == "repair" else name
+
+    for facts in INPUTS:
+        outcome = decide(*facts)
+        assert documented(*facts) == ("REFUSE" if isinstance(outcome, Refusal) else outcome.name), facts
+    assert len(used) == len(rows)
+    assert {decide(*facts) for facts in INPUTS} == {*Outcome, *Refusal}
+
+
+def test_no_store_is_opened_with_an_unfinished_intent():
+    outcomes = {decide(*facts) for facts in INPUTS if facts[0] is not Intent.NONE}
+    assert outcomes - {*Refusal} == {Outcome.REPAIR, Outcome.REPLACE, Outcome.ALONE}
+
+
+@pytest.mark.parametrize(
+    "place",
+    ["/db/repair-requested", "/repair-unfinished", *(f"{at}damaged-20270101-000000/repair-unfinished" for at in "./")],
+)
+def test_the_markers_of_the_last_release_stop_the_command_and_the_library(data, place, capsys):
+    marker = Path(f"{data}{place}")
+    marker.parent.mkdir(exist_ok=True)
+    marker.touch()
+    assert main(["--dir", str(data), "--port", "0"]) == 1
+    assert f"delete {marker}" in capsys.readouterr().err
+    with pytest.raises(makoredis.DatabaseError, match="--repair was interrupted"):
+        makoredis.open(data)
+
+
+@pytest.mark.parametrize("is_resumed", [False, True])
+def test_only_the_refusal_of_a_new_request_withdraws_it(data, is_resumed, capsys):
+    if is_resumed:
+        with pytest.raises(KeyboardInterrupt), repair.recorded(data):
+            raise KeyboardInterrupt
+    one, two, three, four = free_ports(4)
+    file = data.with_name("cluster.yml")
+    file.write_text(
+        f"nodes:\n a: {{dir: a, id: 1, port: {one}, peer_port: {two}}}\n b: {{id: 2, port: {three}, peer_port: {four}}}"
+    )
+    assert main([str(file), "--node", "b", "--dir", str(data), "--repair"]) == 1
+    assert "belongs to node 1" in capsys.readouterr().err
+    assert read_intent(data) is (Intent.REPAIR if is_resumed else Intent.NONE)
+
+
+def test_a_refusal_after_the_move_withdraws_nothing(data):
+    with pytest.raises(Fatal), repair.recorded(data):
+        repair.put_aside(data)
+        raise Fatal("the member refuses")
+    assert read_intent(data) is Intent.REPAIR
+
+
+@pytest.mark.parametrize("left", ["repair", "join"])
+def test_a_container_does_not_start_empty_beside_an_unfinished_intent(data, tmp_path, monkeypatch, left):
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setenv(VOLUME, "volume")
+    Path("volume").mkdir()
+    if left == "repair":
+        repair.put_aside(data.rename(DEFAULT_DIRECTORY))
+    else:
+        Path("volume/member.json").touch()
+    assert volume_or(DEFAULT_DIRECTORY, FileConfig()) == (DEFAULT_DIRECTORY if left == "repair" else "volume")
+
+
+def test_the_library_opens_the_directory_of_a_sole_member(data):
+    record_founder(data, Member(1, "127.0.0.1", *free_ports(1), "id", is_founder=True))
+    with makoredis.open(data) as db:
+        db.put(b"key", b"value")
+        assert db.get(b"key") == b"value"
