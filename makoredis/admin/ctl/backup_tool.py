@@ -27,6 +27,8 @@ from makoredis.cluster.state.backup import BackupHead
 
 PIECE_SECONDS_MIN = 10.0
 """A node that hands out a backup has so long for each piece, however impatient whoever wants it is."""
+_PREPARE = (b"MAKO", b"BACKUP", b"PREPARE")
+_WRITING = "the node is writing a checkpoint"
 
 
 # -- backup
@@ -73,11 +75,15 @@ def begin_backup(wire: Wire, deadline: float) -> None:
     """Begins a backup of everything that is acknowledged by now, on a short log."""
     # Answered by the leaders: from then on this connection sees nothing older.
     _ask_patiently(wire, (b"DBSIZE",), deadline, "a shard's leader has not responded yet")
-    try:
-        _ask_patiently(wire, (b"MAKO", b"SNAPSHOT"), deadline, "the node is writing a checkpoint")
-    except Refused as error:
-        if not str(error).startswith("MISCONF"):  # on a full disk, the backup carries a longer log
-            raise
+    for words in (_PREPARE, (b"MAKO", b"SNAPSHOT")):  # a node of 0.6.0 or earlier has only the second
+        try:
+            _ask_patiently(wire, words, deadline, _WRITING)
+        except Refused as error:
+            if str(error).startswith("ERR syntax"):
+                continue
+            if not str(error).startswith("MISCONF"):  # on a full disk, the backup carries a longer log
+                raise
+        break
     _ask_patiently(wire, (b"MAKO", b"BACKUP", b"BEGIN"), deadline, "the backup has not begun yet")
 
 
@@ -91,7 +97,8 @@ def _ask_patiently(wire: Wire, words: Words, deadline: float, reason: str) -> No
 
     def ask() -> None:
         wire.set_timeout(seconds_left(deadline))
-        wire.ask(*words)
+        if wire.ask(*words) == 0 and words == _PREPARE:
+            raise Refused(f"TRYAGAIN {_WRITING}")
 
     with notice(tell):
         retried(ask, deadline - time.monotonic(), lambda error: str(error).startswith(TRANSIENT), reasons.append)

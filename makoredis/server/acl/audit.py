@@ -55,7 +55,7 @@ _READS = frozenset((
     *("CLUSTER|COUNT-FAILURE-REPORTS", "PFDEBUG", "PFSELFTEST"),
 ))  # fmt: skip
 _READING_STEPS = {
-    "MAKO|BACKUP": (b"READ", b"END"),
+    "MAKO|BACKUP": (b"PREPARE", b"READ", b"END"),
     "MAKO|ARCHIVE": (b"HOLD", b"READ"),  # see `Audit.consumer`
     "MAKO|JOIN": (b"OFFER", b"ROSTER", b"FIND"),
     "MAKO|RECOVER": (b"STATE", b"AUDIT"),

@@ -198,6 +198,8 @@ _TEXTS = {
         "    Return the slots of each shard and the slot migrations in progress.",
         "SNAPSHOT",
         "    Write a checkpoint of this node now.",
+        "BACKUP PREPARE",
+        "    Shorten the log that a backup will carry. Repeat it until it returns 1.",
         "BACKUP BEGIN|READ|END",
         "    Read a consistent backup of the whole keyspace in chunks, until READ returns an empty string.",
         "    `makoctl backup FILE` does that, and `makoctl restore FILE` writes one into an empty cluster.",

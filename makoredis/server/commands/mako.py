@@ -46,7 +46,7 @@ from makoredis.server.info.placement import PlacementView, leavers
 from makoredis.server.info.shards import member_status, shards_status
 from makoredis.server.info.versions import Versions
 from makoredis.server.lookup.routes import NO_REPLY, session_command
-from makoredis.server.sessions.session import Session
+from makoredis.server.sessions.session import Session, Wait
 from makoredis.storage.disk import Durability
 from resp.encode import encode
 from resp.replies import OK, Map, Reply
@@ -546,7 +546,9 @@ def mako_finalize(server: "Server", session: Session) -> Reply:
 
 @session_command("MAKO|SNAPSHOT", "Writes a checkpoint of this node now, and replies when it is on disk.")
 def mako_snapshot(server: "Server", session: Session) -> Reply:
-    server.save(session)
+    server.saves.request(has_dump=False)
+    server.checkpoint_waiters.append(session)
+    session.block(Wait.SAVE)
     return NO_REPLY
 
 
@@ -561,8 +563,10 @@ def mako_backup(server: "Server", session: Session, action: bytes) -> Reply:
     if word == b"END":
         server.backups.end(session)
         return OK
+    if word == b"PREPARE":
+        return int(server.backups.prepare(session, server.saves.request_for_copy))
     if word not in (b"BEGIN", b"READ"):
-        raise ClientError("ERR syntax error: MAKO BACKUP BEGIN | READ | END")
+        raise ClientError("ERR syntax error: MAKO BACKUP PREPARE | BEGIN | READ | END")
     if session.in_exec:
         raise ClientError("ERR Command not allowed inside a transaction")
     session.is_tool = True

@@ -2,6 +2,6 @@
 
 `saves` writes `dump.rdb`, with a `cold_feed`, and `redis_files` keeps track of it. `full_copy` is SYNC, and
 `migration` is MIGRATE; each runs in a `client_thread`. `backups` collects the parts of a backup
-from the nodes, and `archives` serves continuous backup. `standby` is for a cluster that follows another,
-and `standby_position` names the key that says how far it is.
+from the nodes or a `memory_copy`, and `archives` serves continuous backup. `standby` is for a cluster that follows
+another, and `standby_position` names the key that says how far it is.
 """

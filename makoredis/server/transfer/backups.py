@@ -1,5 +1,7 @@
 """Puts a backup together from a replica of each shard: this node's own, or else the leader's.
 
+A client first has this node shorten its logs (`prepare`), since a log is slower to restore than a checkpoint. Then:
+
 1. `Freeze`: each source pins the checkpoints of its shards, and says how new their rows are.
 2. `Cover`: the backup's timestamp is at or above all rows. Each source waits until its logs are closed up to there.
 3. `Read`: the sources' frames follow each other in the file, a piece for each request of the client.
@@ -28,6 +30,7 @@ from makoredis.cluster.state.backup import (
     Piece,
     beginning,
 )
+from makoredis.cluster.state.checkpointer import ShardCheckpointer
 from makoredis.cluster.state.frames import ending
 from makoredis.cluster.state.frozen_shards import FrozenShards
 from makoredis.server.config.config import Config
@@ -35,7 +38,9 @@ from makoredis.server.sessions.clients import ClientTable
 from makoredis.server.sessions.session import Session
 from makoredis.server.settings.local import LocalSettings
 from makoredis.server.stats.counters import Stats
+from makoredis.server.transfer.memory_copy import MemoryCopy
 from makoredis.server.turn.clock import TurnClock
+from makoredis.storage.disk import Durability
 from makoredis.version import VERSION
 from resp.encode import encode
 from resp.replies import Map, Reply
@@ -111,7 +116,9 @@ class Backups:
         self._numbers = count(node.incarnation)
         self._backups: dict[int, _Backup] = {}
         """By session."""
-        self._held: dict[tuple[NodeId, int], FrozenShards] = {}
+        self._preparing: dict[int, dict[ShardCheckpointer, int]] = {}
+        """By session, how many checkpoints each group had at its first PREPARE."""
+        self._held: dict[tuple[NodeId, int], FrozenShards | MemoryCopy] = {}
         """By the client's node and its number for the backup."""
         self._covering: dict[tuple[NodeId, int], int] = {}
         """Those whose logs are awaited, each with the timestamp."""
@@ -120,6 +127,17 @@ class Backups:
         return bool(self._backups or self._held)
 
     # -- the client's commands; their replies follow
+
+    def prepare(self, session: Session, request: Callable[[], None]) -> bool:
+        """Requests checkpoints at the first call, and returns whether they are written. A full disk gets none."""
+        node = self._node
+        if node.durability is Durability.MEMORY or node.full_disk.refusal is not None:
+            return True
+        if session.id not in self._preparing:
+            self._preparing[session.id] = {each: each.count for each in node.keepers.checkpointers()}
+            request()
+        busy = [each for each in node.keepers.checkpointers() if each.is_running or each.is_requested]
+        return all(each.count != self._preparing[session.id].get(each) for each in busy)
 
     def begin(self, session: Session) -> None:
         """Raises: ClientError."""
@@ -180,6 +198,7 @@ class Backups:
 
     def close(self, session: Session) -> None:
         """Ends the session's backup, if it has one."""
+        self._preparing.pop(session.id, None)
         backup = self._backups.pop(session.id, None)
         if backup is not None:
             for source in backup.sources:
@@ -302,7 +321,11 @@ class Backups:
         """None: not yet. Raises: ClientError, StorageError."""
         node = self._node
         if isinstance(request, Freeze):
-            self._held[name] = FrozenShards(node.shards, node.store, request.shards)
+            if node.durability is Durability.MEMORY:
+                (shard,) = map(ShardId, request.shards)
+                self._held[name] = MemoryCopy(node.keepers.of[shard].checkpointer, node.shards.wall_us)
+            else:
+                self._held[name] = FrozenShards(node.shards, node.store, request.shards)
             return self._held[name].describe()
         if name not in self._held:
             raise ClientError(f"TRYAGAIN the connection to node {node.settings.id} broke; start the backup again")

@@ -93,22 +93,24 @@ class FullCopy(ClientThread):
 
     def _back_up(self, file: IO[bytes], here: Connection) -> None:
         """The leaders answer DBSIZE, so the backup has all that was acknowledged. The checkpoint shortens its log."""
-        for words in [(b"DBSIZE",), (b"MAKO", b"SNAPSHOT"), (b"MAKO", b"BACKUP", b"BEGIN")]:
-            self._ask_patiently(here, words)
+        self._ask_patiently(here, (b"DBSIZE",))
+        while not self._ask_patiently(here, (b"MAKO", b"BACKUP", b"PREPARE")):
+            self._check_client()
+            time.sleep(5 * _LOOK_SECONDS)
+        self._ask_patiently(here, (b"MAKO", b"BACKUP", b"BEGIN"))
         while piece := cast(bytes, checked(here.ask([(b"MAKO", b"BACKUP", b"READ")]))[0]):
             self._check_client()
             file.write(piece)
         file.flush()
 
-    def _ask_patiently(self, here: Connection, words: Words) -> None:
+    def _ask_patiently(self, here: Connection, words: Words) -> Reply:
         until = time.monotonic() + LOCAL_SECONDS
         while isinstance(reply := here.ask([words])[0], Error):
-            if words[-1] == b"SNAPSHOT" and reply.text.startswith(b"MISCONF"):
-                return  # the disk is full, so the backup carries a longer log
             if not reply.text.startswith(b"TRYAGAIN") or time.monotonic() > until:
                 raise Ends(reply)
             self._check_client()
             time.sleep(_LOOK_SECONDS)
+        return reply
 
     def _convert(self, backup: IO[bytes], file: IO[bytes]) -> None:
         command = [sys.executable, "-P", "-m", _CONVERTER, self.redis_version.decode()]

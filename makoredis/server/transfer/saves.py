@@ -71,12 +71,41 @@ class Saves:
         self._changes = min(1, keys_loaded)
         """Write commands since the last save began. What a restart has recovered may be in no dump, and counts as 1."""
         self._changes_saving = 0
+        self._is_dump_awaited = False
+        self._checkpointed_at = self.clock.started
+        self._copy_end = self._count_before_copy = self._changes_before_copy = 0
+        """The number of checkpoints when those of the last copy are written, and what INFO showed before them."""
 
-    def request(self) -> None:
+    def request(self, *, has_dump: bool = True) -> None:
         """Asks for a save of everything that has been written by now."""
+        self._is_dump_awaited = has_dump or (self._is_dump_awaited and self.is_busy())
+        self._copy_end = min(self._copy_end, self.node.keepers.count())
         self.node.keepers.request()
-        self._is_requested = True
+        self._is_requested |= has_dump
         self._had_room_at = self.node.now()
+
+    def request_for_copy(self) -> None:
+        """Asks for checkpoints that count as no save. Those that are under way will do."""
+        keepers = self.node.keepers
+        if not keepers.is_busy():
+            self._note_checkpoints()
+            self._count_before_copy, self._changes_before_copy = self._checkpoints_and_changes()
+            self._copy_end = keepers.count() + len(keepers.of)
+            keepers.request()
+
+    def _note_checkpoints(self) -> None:
+        keepers = self.node.keepers
+        if not keepers.is_busy():
+            self._copy_end = min(self._copy_end, count := keepers.count())
+            if count > self._copy_end:
+                self._checkpointed_at = keepers.finished_at()
+
+    def _checkpoints_and_changes(self) -> tuple[int, int]:
+        """Returns how many checkpoints count as saves, and the transactions since the last of them."""
+        later, changes = self.node.keepers.count() - self._copy_end, self.node.keepers.changes()
+        if later > 0:
+            return self._count_before_copy + later, changes
+        return self._count_before_copy, self._changes_before_copy + (0 if later else changes)
 
     def is_busy(self) -> bool:
         """Whether a save was requested and has not ended."""
@@ -94,18 +123,26 @@ class Saves:
         """SAVE's reply, when it is no longer busy or lacks room."""
         if self.is_busy():
             return Error(self.node.full_disk.refusal or "")
-        return Error(f"ERR {self._error}") if self._error else OK
+        return Error(f"ERR {self._error}") if self._error and self._is_dump_awaited else OK
 
     def last_save(self) -> int:
         """LASTSAVE's reply."""
         if self._dump() is not None:
             return int(self._saved_at)
-        return int(self.node.keepers.finished_at() or self.clock.started)
+        self._note_checkpoints()
+        return int(self._checkpointed_at)
 
     def info(self) -> dict[str, int | str]:
         """Fields of INFO. Where there is a dump, they describe it instead of checkpoints."""
         if self._dump() is None:
-            return {"rdb_bgsave_in_progress": int(self.is_busy())}
+            count, changes = self._checkpoints_and_changes()
+            return {
+                "rdb_changes_since_last_save": changes,
+                "rdb_bgsave_in_progress": int(self.is_busy()),
+                "rdb_last_save_time": self.last_save(),
+                "rdb_saves": count,
+                **({} if count else {"rdb_last_bgsave_time_sec": -1}),
+            }
         return {
             "rdb_changes_since_last_save": self._count_changes(),
             "rdb_bgsave_in_progress": int(self._is_requested or bool(self._writer)),
@@ -118,6 +155,7 @@ class Saves:
 
     def tick(self) -> None:
         """Ends the save under way if it is done, and begins one that is due."""
+        self._note_checkpoints()
         if self._writer:
             self._collect(os.WNOHANG)
         if not self.is_busy() and self._is_point_due():
