@@ -17,7 +17,7 @@ from makoredis.admin.common.client import await_node, notice, seconds_left
 from makoredis.admin.common.cluster import TRANSIENT, ClusterClient, retried
 from makoredis.admin.common.new_file import written_beside
 from makoredis.admin.common.progress import Progress
-from makoredis.admin.common.wire import Address, Failed, Outcome, Refused, Wire, Words, is_disconnect
+from makoredis.admin.common.wire import Address, Failed, Outcome, Refused, Wire, Words, is_disconnect, plain
 from makoredis.admin.loader.backup_file import BackupFile, NotABackup
 from makoredis.admin.loader.load import ending_with
 from makoredis.admin.loader.restore import NOTHING_RESTORED, Restore, Wanted, outcome_text
@@ -71,8 +71,8 @@ def save(address: Address, path: Path, seconds: float, *, awaits_node: bool = Fa
     return {"file": str(path), "bytes": size, **_facts(head), "text": f"{path}: {_described(head)}, {size:,} bytes"}
 
 
-def begin_backup(wire: Wire, deadline: float) -> None:
-    """Begins a backup of everything that is acknowledged by now, on a short log."""
+def begin_backup(wire: Wire, deadline: float) -> Outcome:
+    """Begins a backup of everything that is acknowledged by now, on a short log. Returns the node's facts on it."""
     # Answered by the leaders: from then on this connection sees nothing older.
     _ask_patiently(wire, (b"DBSIZE",), deadline, "a shard's leader has not responded yet")
     for words in (_PREPARE, (b"MAKO", b"SNAPSHOT")):  # a node of 0.6.0 or earlier has only the second
@@ -84,10 +84,14 @@ def begin_backup(wire: Wire, deadline: float) -> None:
             if not str(error).startswith("MISCONF"):  # on a full disk, the backup carries a longer log
                 raise
         break
-    _ask_patiently(wire, (b"MAKO", b"BACKUP", b"BEGIN"), deadline, "the backup has not begun yet")
+    reply = _ask_patiently(wire, (b"MAKO", b"BACKUP", b"BEGIN"), deadline, "the backup has not begun yet")
+    facts: Outcome = reply if isinstance(reply, dict) else dict(zip(reply[::2], reply[1::2]))
+    if "warning" in facts:
+        print(f"warning: {facts['warning']}", file=sys.stderr, flush=True)
+    return facts
 
 
-def _ask_patiently(wire: Wire, words: Words, deadline: float, reason: str) -> None:
+def _ask_patiently(wire: Wire, words: Words, deadline: float, reason: str) -> Any:
     """Retries while the cluster cannot take a request. If that takes long, the last reason is printed."""
     reasons = deque([reason], maxlen=1)
 
@@ -95,13 +99,15 @@ def _ask_patiently(wire: Wire, words: Words, deadline: float, reason: str) -> No
         limit = f"waiting for up to {seconds_left(deadline):.0f} s (--timeout)"
         print(f"makoctl: {reasons[0]}; {limit}", file=sys.stderr, flush=True)
 
-    def ask() -> None:
+    def ask() -> Any:
         wire.set_timeout(seconds_left(deadline))
-        if wire.ask(*words) == 0 and words == _PREPARE:
+        if (reply := wire.ask(*words)) == 0 and words == _PREPARE:
             raise Refused(f"TRYAGAIN {_WRITING}")
+        return plain(reply)
 
     with notice(tell):
-        retried(ask, deadline - time.monotonic(), lambda error: str(error).startswith(TRANSIENT), reasons.append)
+        seconds = deadline - time.monotonic()
+        return retried(ask, seconds, lambda error: str(error).startswith(TRANSIENT), reasons.append)
 
 
 def download(wire: Wire, file: Any) -> None:

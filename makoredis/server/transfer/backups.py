@@ -33,6 +33,7 @@ from makoredis.cluster.state.backup import (
 from makoredis.cluster.state.checkpointer import ShardCheckpointer
 from makoredis.cluster.state.frames import ending
 from makoredis.cluster.state.frozen_shards import FrozenShards
+from makoredis.cluster.verify.findings import is_difference, names_text
 from makoredis.server.config.config import Config
 from makoredis.server.sessions.clients import ClientTable
 from makoredis.server.sessions.session import Session
@@ -276,7 +277,18 @@ class Backups:
         backup.crc = crc32(backup.unread)
         numbers = {b"node": node.settings.id, b"index": head.index, b"term": head.term}
         numbers |= {b"created_ms": head.created_ms, b"ts": head.ts, b"shards": len(parts)}
-        self._reply(backup, Map([(b"cluster", head.cluster.encode()), *numbers.items()]))
+        self._reply(backup, Map([(b"cluster", head.cluster.encode()), *numbers.items(), *self._warning()]))
+
+    def _warning(self) -> list[tuple[Reply, Reply]]:
+        """Returns a field of BEGIN's reply if replicas differ, and no majority says which is right."""
+        standing = self._node.verifier.standing
+        places = [
+            names_text(shard, names)
+            for shard in standing.differing()
+            if (names := [each.name for each in standing.findings(shard) if is_difference(each) and not each.right])
+        ]
+        text = f"replicas differ without a majority in {', '.join(places)}, so this copy may be wrong there"
+        return [(b"warning", f"{text}; run `makoctl verify --stored`".encode())] if places else []
 
     def _pass_on(self, backup: _Backup, piece: Piece) -> None:
         data = piece.data

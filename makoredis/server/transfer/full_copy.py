@@ -97,7 +97,10 @@ class FullCopy(ClientThread):
         while not self._ask_patiently(here, (b"MAKO", b"BACKUP", b"PREPARE")):
             self._check_client()
             time.sleep(5 * _LOOK_SECONDS)
-        self._ask_patiently(here, (b"MAKO", b"BACKUP", b"BEGIN"))
+        fields = cast(list[bytes], self._ask_patiently(here, (b"MAKO", b"BACKUP", b"BEGIN")))
+        facts = dict(zip(fields[::2], fields[1::2]))
+        if b"warning" in facts:
+            console.log("warning", f"SYNC: {facts[b'warning'].decode()}")
         while piece := cast(bytes, checked(here.ask([(b"MAKO", b"BACKUP", b"READ")]))[0]):
             self._check_client()
             file.write(piece)
