@@ -46,6 +46,10 @@ from makoredis.consensus.types import (
 
 BALLOT_NODES = 4096
 """Multi-Paxos: a ballot is its round times this plus the node. Two nodes that share a remainder compete as in Raft."""
+QUICK_ELECTIONS = 2
+"""After so many terms in a row without a leader, each one doubles the election timeout: syncs or round trips may take
+longer than it. One split vote costs nothing."""
+ELECTION_DOUBLINGS_MAX = 7
 
 
 class ReadRound:
@@ -144,6 +148,8 @@ class RaftState:
         self.now = 0
         self.election_elapsed = 0
         self.election_timeout = 0
+        self.leaderless_terms = 0
+        """How many terms this replica has entered since it last knew a leader."""
         self.heard_at = LONG_AGO
         """When a leader was last heard. A restarted replica assumes one, because it may have supported a lease."""
         if hard_state.term and not self.membership.has_only_voter(self.node):
@@ -353,8 +359,10 @@ class RaftState:
             raise Fatal(f"{self.role.name} cannot become leader of term {self.term} without an election")
         self.reset_leader_state()
         self.is_held = all(voter == self.node for voter, granted in self.votes.items() if granted)
-        self._change(Role.LEADER, self.node)
         self.track_members()
+        for progress in self.peers.values():  # the first responses may take as long as the votes did
+            progress.busy_until = self.now + 2 * self.election_elapsed
+        self._change(Role.LEADER, self.node)
         self.change_pending = True
         self.active_at = self.now
         self.append(EntryKind.EMPTY, b"")
@@ -411,6 +419,7 @@ class RaftState:
             self.election_timeout += self.rng.randrange(ticks)
         if self.is_reluctant:
             self.election_timeout += 2 * ticks
+        self.election_timeout <<= min(max(0, self.leaderless_terms - QUICK_ELECTIONS), ELECTION_DOUBLINGS_MAX)
 
     def fail_forwarded_reads(self) -> None:
         """Follower: the leader that was asked is gone."""
@@ -424,6 +433,8 @@ class RaftState:
         self.role = role
         self.is_leader = role is Role.LEADER
         self.leader = leader
+        if leader is not None:
+            self.leaderless_terms = 0
         self.is_role_changed = True
         self.is_quiesced = False
         self.draw_election_timeout()
@@ -434,6 +445,7 @@ class RaftState:
         if term > self.term:
             self.term = term
             self.vote = None
+            self.leaderless_terms += 1
             self.is_hard_state_changed = True
             self.acknowledge_index = None
             self.supported_index = Index(0)
