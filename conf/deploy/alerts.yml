@@ -131,6 +131,12 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} holds much memory that `maxmemory` does not see"
           description: Run `MEMORY PURGE`, and restart the node if that does not help.
+      - alert: MakoredisSlowNode
+        expr: max_over_time(makoredis_slow[5m]) == 1
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} is much slower than its peers, or its disk hangs"
+          description: "`makoctl health` and the node's log name the cause."
       - alert: MakoredisClockAhead
         expr: makoredis_refused_clocks > 0
         for: 1m

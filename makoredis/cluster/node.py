@@ -11,7 +11,7 @@ from typing import Final, Protocol
 from makoredis.base import console
 from makoredis.base.clock import Skew
 from makoredis.base.ids import NodeId, ShardId
-from makoredis.base.levels import AGREED_ORDER, ARCHIVE, INTEREST, UNLOGGED_RESULTS
+from makoredis.base.levels import AGREED_ORDER, ARCHIVE, DELAYS, INTEREST, UNLOGGED_RESULTS
 from makoredis.base.record import changed
 from makoredis.base.tls import Poller
 from makoredis.base.uptime import uptime_seconds
@@ -26,7 +26,7 @@ from makoredis.cluster.full_disk import FullDisk
 from makoredis.cluster.group.batched_disk import JointDisk
 from makoredis.cluster.group.loader import GroupLoader, initialise, stored_shards
 from makoredis.cluster.group.local_replicas import LocalReplicas
-from makoredis.cluster.group.log_owner import Host, Written
+from makoredis.cluster.group.log_owner import Host, Written, nothing
 from makoredis.cluster.group.quiescence import Quiescence
 from makoredis.cluster.group.replica import ShardReplica
 from makoredis.cluster.identity.addresses import AddressBook
@@ -129,6 +129,8 @@ class Node(Host):
         self.inbox = Inbox(self)
         self._ticked_at = self.now()
         self._look_due = 0.0
+        self._measured = (self.now(), time.process_time())
+        self._write_count = 0
         self._replay_progress: Progress | None = None
         """While a standalone node replays its logs."""
         self._progress_due = 0.0
@@ -386,6 +388,8 @@ class Node(Host):
         """Whether nothing is to be done here but to look at the peers now and then."""
         if self.transport is None or not self.transport.is_complete():
             return False
+        if self.connectivity.is_measuring or self.connectivity.slowness.score or not self.disk.is_idle:
+            return False
         if not (self.shards.is_idle() and self.catching_up.is_over) or self.resizer.is_busy():
             return False
         return not self.keepers.is_busy() and self.full_disk.refusal is None and self.disk.state is DiskState.RUNNING
@@ -483,7 +487,26 @@ class Node(Host):
         is_refusing = self.full_disk.refusal is not None
         self.keepers.tick(self.settings.log_bytes_per_checkpoint, self.disk.state, is_refusing=is_refusing)
 
+    def measure_delay(self, late_seconds: float) -> None:
+        """Gives `slowness` its measurements, before a tick that was due so long ago."""
+        disk, slowness, (before, cpu_before) = self.disk, self.connectivity.slowness, self._measured
+        now, cpu = self._measured = (self.now(), time.process_time())
+        peers, problem = self.connectivity.peer_delays(now - late_seconds), slowness.problem()
+        slowness.tick(now - before, cpu - cpu_before, late_seconds, disk.delay_seconds, disk.wait_seconds(), peers)
+        if slowness.problem() not in ("", problem):
+            console.log("warning", f"this node is slow: {slowness.problem()}")
+        elif problem and not slowness.problem():
+            console.log("info", "this node is no longer slow")
+
+    def _probe_disk(self) -> None:
+        """Gives an unused disk something to write while a node lags, so that no old measurement decides."""
+        disk, count = self.disk, self.disk.write_count
+        if self.connectivity.is_measuring and disk.is_idle and count == self._write_count:
+            disk.submit([(b"", None)], Written(nothing))
+        self._write_count = count
+
     def _follow_level(self) -> None:
+        self.connectivity.reports_delay = self.levels.active >= DELAYS
         self.shards.coordinator.ways.agrees_on_order = self.levels.active >= AGREED_ORDER
         self.shards.coordinator.confirms_results = self.levels.active >= UNLOGGED_RESULTS
         self.shards.freshness.may_register = self.levels.active >= INTEREST
@@ -503,6 +526,7 @@ class Node(Host):
         self.verifier.tick()
         if self.transport is not None:
             self.balancer.tick(self.now(), is_full=self.full_disk.refusal is not None)
+            self._probe_disk()
             for core in self.cores().values():
                 if core.needs_reelection() and self.connectivity.can_elect(core.status().configuration):
                     core.reelect()

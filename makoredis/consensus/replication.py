@@ -266,14 +266,16 @@ def _witness_limit(state: RaftState) -> Index:
     Without one that keeps up, as far as anybody who could lead has it, this leader included.
     """
     oldest = state.now - state.config.election_ticks
-    electable = [progress for node, progress in state.peers.items() if state.configuration.may_lead(node)]
+    electable = {node: progress for node, progress in state.peers.items() if state.configuration.may_lead(node)}
     keeping_up = [
-        progress.match_index for progress in electable if progress.moved_at > oldest and progress.heard_at > oldest
+        progress.match_index
+        for node, progress in electable.items()
+        if progress.moved_at > oldest and progress.heard_at > oldest and node not in state.slow
     ]
     if keeping_up:
         return max(keeping_up)
     own = state.own_match if state.configuration.may_lead(state.node) else Index(0)
-    return max([own, *(progress.match_index for progress in electable)])
+    return max([own, *(progress.match_index for progress in electable.values())])
 
 
 def _build(state: RaftState, progress: Progress, last: Index) -> AppendRequest | None:

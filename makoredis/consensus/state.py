@@ -141,6 +141,8 @@ class RaftState:
         """Set by the driver: this disk may be the successor of one that has voted."""
         self.is_reluctant = False
         """Whether it campaigns only after the other voters have had time to: its data is damaged."""
+        self.slow: frozenset[NodeId] = frozenset()
+        """Set by the driver: the nodes that are much slower than the others. They are reluctant too."""
         self.role = Role.FOLLOWER
         self.is_leader = False
         self.leader: NodeId | None = None
@@ -417,7 +419,7 @@ class RaftState:
         self.election_timeout = ticks
         if self.preferred != self.node:
             self.election_timeout += self.rng.randrange(ticks)
-        if self.is_reluctant:
+        if self.is_reluctant or self.node in self.slow:
             self.election_timeout += 2 * ticks
         self.election_timeout <<= min(max(0, self.leaderless_terms - QUICK_ELECTIONS), ELECTION_DOUBLINGS_MAX)
 

@@ -59,6 +59,8 @@ PACE_DOUBLING_SECONDS = 4.0
 behind. At full speed the next ones would pile up within a second, and the lowest rate would follow."""
 PACED_BYTES_MIN = 64 << 10
 """Smaller writes are paced together."""
+SOUND_BYTES_PER_SECOND = 8 << 20
+"""The time that a large write takes at this rate is no sign of a slow disk."""
 
 T = TypeVar("T")
 _seconds: Final = time.perf_counter
@@ -145,6 +147,9 @@ class DiskThread(Generic[T]):
         """How long each sync took, with the write that it belongs to."""
         self.last_write_seconds = 0.0
         self.average_write_seconds = 0.0
+        self.delay_seconds = 0.0
+        """How long the last write took, beyond what its size and the pace explain."""
+        self._waits_since = self._excused_until = 0.0
         self._worker = threading.Thread(target=self._run, name="disk", daemon=True)
         self._worker.start()
 
@@ -160,6 +165,16 @@ class DiskThread(Generic[T]):
         """Everything that was handed over or written at once, since the start."""
         return self._submitted_bytes + self._direct_bytes
 
+    @property
+    def is_idle(self) -> bool:
+        return self._submitted_count == self._finished_count
+
+    def wait_seconds(self) -> float:
+        """Returns the delay of the unfinished write so far; 0 without one."""
+        if self.is_idle or self.state is not DiskState.RUNNING:
+            return 0.0
+        return max(0.0, _seconds() - max(self._waits_since, self._excused_until))
+
     def submit(self, ops: Ops, token: T) -> None:
         """Queues operations to be written as one; `token` will be among the completed.
 
@@ -171,6 +186,8 @@ class DiskThread(Generic[T]):
         """
         if self.state in (DiskState.FAILED, DiskState.CLOSED):
             raise self.failure or StorageError("the disk thread is closed")
+        if self.is_idle:
+            self._waits_since = _seconds()
         self._submitted_count += 1
         if not ops:
             self._queue.put(_Submission(0, ops, None, 0, token))
@@ -192,7 +209,7 @@ class DiskThread(Generic[T]):
         """
         size = ops_size(ops)
         if (
-            self._submitted_count != self._finished_count
+            not self.is_idle
             or self._completed
             or self.average_write_seconds > DIRECT_SECONDS_MAX
             or self.state is not DiskState.RUNNING
@@ -217,6 +234,7 @@ class DiskThread(Generic[T]):
                 self.state = DiskState.FAILED
                 raise
             self._direct_bytes += size
+            self.delay_seconds = self.last_write_seconds
             if not self._is_synced and self._unsynced_since is None:
                 self._unsynced_since = time.monotonic()
                 self._queue.put(_Command.SYNC)
@@ -318,7 +336,12 @@ class DiskThread(Generic[T]):
                 group.append(submission)
                 size += submission.size
             self._pace(size)
+            if size >= PACED_BYTES_MIN:
+                self._excuse(size / SOUND_BYTES_PER_SECOND)
             self._write_group(group)
+            if size:
+                self.delay_seconds = self.wait_seconds()
+            self._waits_since = _seconds()
             for submission in group:
                 unwritten.popleft()
                 submission.ops, submission.batch = [], None  # freed while `queued_bytes` still explains them
@@ -336,7 +359,12 @@ class DiskThread(Generic[T]):
             remaining = self._halvings - abs(now - self._halvings_at) / PACE_DOUBLING_SECONDS
             self._halvings, self._halvings_at = max(float(min(excess, 4)), remaining), now
             if self._halvings >= 0:
-                time.sleep(size * 2**self._halvings / PACED_BYTES_PER_SECOND)
+                seconds = size * 2**self._halvings / PACED_BYTES_PER_SECOND
+                self._excuse(seconds)
+                time.sleep(seconds)
+
+    def _excuse(self, seconds: float) -> None:
+        self._excused_until = max(self._excused_until, _seconds() + seconds)
 
     def _write_group(self, group: list[_Submission[T]]) -> None:
         """One write for all that have operations."""

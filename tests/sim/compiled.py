@@ -8,7 +8,7 @@ from typing import Any
 
 from tools.server_command import ROOT
 
-NAMES = ("monotonic", "perf_counter", "perf_counter_ns", "thread_time", "time", "time_ns", "sleep")
+NAMES = ("monotonic", "perf_counter", "perf_counter_ns", "thread_time", "process_time", "time", "time_ns", "sleep")
 clocks: dict[str, Callable[..., Any]] = {name: getattr(time, name) for name in NAMES}
 """What each function of `time` calls after `use_compiled_build`."""
 

@@ -147,6 +147,8 @@ class NodeMetrics:
         trips = {(str(peer),): causes.round_trips[peer] for peer in peers}
         yield _times("makoredis_peer_round_trip_seconds", "Round trip to a peer's event loop", ["node"], trips)
         yield _one("makoredis_cpu_wait_seconds_total", cpu_wait_seconds(), "Time that the loop has waited for a CPU")
+        text = "1 while this node is much slower than its peers, or its disk hangs"
+        yield _one("makoredis_slow", bool(node.connectivity.slowness.problem()), text)
         jobs = CounterMetricFamily("makoredis_job_seconds_total", "Time in a background job", labels=["name"])
         for name, seconds in node.jobs.seconds.items():
             jobs.add_metric([name], seconds)

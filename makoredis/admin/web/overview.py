@@ -169,7 +169,7 @@ def _node(member: Member, health: str, states: States, shards: list[Facts]) -> F
     }
     for name in ("version", "uptime_seconds", "clients", "memory_bytes", "disk_free_bytes", "is_disk_full"):
         facts[name] = getattr(state, name, None)
-    for name in ("accounts", "snapshot_lag_us"):
+    for name in ("accounts", "snapshot_lag_us", "is_slow"):
         facts[name] = getattr(state, name, None)
     facts["cold"] = None if state is None or state.cold is None else fields_of(state.cold)
     vitals = None if state is None else state.vitals

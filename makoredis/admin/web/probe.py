@@ -19,7 +19,7 @@ from makoredis.admin.web.reports import (
 from makoredis.base.addresses import address_text
 from makoredis.base.ids import ShardId
 from makoredis.base.latencies import Latencies
-from makoredis.base.levels import BLOCKS, CLIENT_MEMORY, FORWARDED_CLIENTS, INTEREST, VITALS
+from makoredis.base.levels import BLOCKS, CLIENT_MEMORY, DELAYS, FORWARDED_CLIENTS, INTEREST, VITALS
 from makoredis.base.record import record
 from makoredis.cluster.directory.shard_set import METADATA
 from makoredis.cluster.directory.slots import count_slots
@@ -170,8 +170,16 @@ def node_state(server: Server, memory_bytes: int, watermark_lag_us: int, vitals:
         accounts=server.census.accounts() if node.levels.active >= CLIENT_MEMORY else None,
         snapshot_lag_us=node.shards.freshness.lag_us(node.now()) if node.levels.active >= INTEREST else None,
         vitals=vitals if node.levels.active >= VITALS else None,
-        problems=node.keepers.problems() if node.levels.active >= BLOCKS else None,
+        problems=_problems(server) if node.levels.active >= BLOCKS else None,
+        is_slow=node.levels.active >= DELAYS and bool(node.connectivity.slowness.problem()),
     )
+
+
+def _problems(server: Server) -> list[str]:
+    node, problems = server.node, server.node.keepers.problems()
+    if problem := node.connectivity.slowness.problem():
+        problems.append(f"node {node.settings.id} is slow: {problem}")
+    return problems
 
 
 def _cold_state(server: Server) -> ColdState | None:

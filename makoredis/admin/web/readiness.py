@@ -38,6 +38,8 @@ class Readiness:
         if problem := self._server.node.identity.problem():
             return problem
         node, unserved = self._server.node, unserved_groups(self._server)
+        if node.connectivity.slowness.is_hung:
+            return "this node's disk hangs"
         if outvoted := sorted(node.shards.snapshot.outvoted | node.shards.definitions.outvoted):
             return f"this node's copy of {shard_names([*outvoted])} is outvoted, and waits for its repair"
         slots = node.shards.slots

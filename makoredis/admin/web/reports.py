@@ -130,6 +130,8 @@ class NodeState(Wire):
     """None below the feature level `VITALS`."""
     problems: list[str] | None = None
     """Sentences for health that only this node knows; None below the feature level `BLOCKS`."""
+    is_slow: bool = False
+    """False below the feature level `DELAYS`."""
 
 
 class Report(Wire):

@@ -149,7 +149,7 @@ class Balancer:
             down=self.silence.at_least(0.0),
             dead=dead if placement.replication_factor else frozenset(),
             full=frozenset(node for node, report in reports.items() if report.is_full),
-            drained=frozenset({*notes.drained, *self.connectivity.at_cut_links()}),
+            drained=frozenset({*notes.drained, *self.connectivity.avoided()}),
             pinned=notes.pinned,
             preference=self.preference(placement),
             unlabelled=frozenset(configuration.members().difference(configuration.witnesses, placement.labels)),

@@ -1,4 +1,4 @@
-"""Which nodes reach each other, and moving leaders away from a cut link (docs/adr/0085).
+"""Which nodes reach each other, and moving leaders away from a cut link or a slow node (docs/adr/0085, 0185).
 
 Raft keeps a leader that reaches a majority, but the clients of a node that does not reach that leader cannot be served.
 Requests, votes and watermarks all travel to or from leaders. So with one link cut, every node serves every key again
@@ -11,12 +11,14 @@ node's *reach* is the number of its links. A leader hands over when another node
 * A leadership moves only to a strictly greater reach, so it comes to rest while the links stay as they are.
 * A node with a lesser reach is not given a leadership for being the preferred leader, until its links have been whole
   for `AVOID_SECONDS`. So a link that flaps does not move leaders back and forth.
+* A slow node (`slowness`) hands over in the same way, to any node with at least its reach. A transfer writes nothing.
 
 Reports only decide who should lead; no safety property depends on them. Left out: relaying. If the only node that
 reaches both ends cannot lead (a witness, a drained node, a full disk), the leaders stay where they are.
 """
 
 from collections.abc import Callable, Collection, Iterable
+from math import inf
 
 from makoredis.base.ids import NodeId, ShardId
 from makoredis.base.record import changed
@@ -25,6 +27,7 @@ from makoredis.cluster.full_disk import Successors
 from makoredis.cluster.group.replica import ShardReplica
 from makoredis.cluster.membership.driver import Membership, successors, try_transfer
 from makoredis.cluster.membership.members import wanted_voters
+from makoredis.cluster.membership.slowness import Slowness
 from makoredis.cluster.net.messages import Links, PeerMessage
 from makoredis.cluster.reports import group_name
 from makoredis.cluster.settings import NodeSettings
@@ -42,6 +45,10 @@ CONFIRM_SECONDS = 1.5
 connection is dialled again after up to a second."""
 AVOID_SECONDS = 10.0
 """So long after a cut link was last seen, the nodes at its ends are not preferred leaders."""
+AVOID_SLOW_SECONDS = 30.0
+"""A node that was slow is avoided for longer, because it may seem well only while it leads nothing."""
+DELAY_FRESH_SECONDS = 1.2
+"""A peer whose report is older may be stalled itself."""
 
 
 class Connectivity:
@@ -71,6 +78,14 @@ class Connectivity:
         self._avoided_until: dict[NodeId, float] = {}
         self._successors: dict[ShardId, Successors] = {}
         """Of the groups that this node is handing over."""
+        self.slowness = Slowness()
+        self.reports_delay = False
+        """Whether the feature level allows that."""
+        self.is_measuring = False
+        """Whether any node lags, so that all need fresh measurements."""
+        self.hung: set[NodeId] = set()
+        """The nodes whose disks hang."""
+        self._peers: frozenset[NodeId] = frozenset()
 
     def hear(self, sender: NodeId, report: Links, now: float) -> None:
         """A peer's report has arrived."""
@@ -88,27 +103,54 @@ class Connectivity:
         Args:
             own: goes to the metadata leader with the report on the links.
         """
-        peers = membership.statuses[METADATA].configuration.members() - {self.node}
+        peers = self._peers = membership.statuses[METADATA].configuration.members() - {self.node}
         heard = sorted(peer for peer in peers if peer in self._reports and not self._is_silent(peer, now))
         self._report(peers, heard, now, membership.metadata.leader, own)
         reports = {self.node: self._own, **{peer: self._reports[peer] for peer in heard}}
         self._compare({node: len(report.linked) for node, report in reports.items()}, now)
+        slow = self._note_delays(heard, now)
+        for group in membership.shards.groups.values():
+            group.core.state.slow = slow
         unable = [node for node, report in reports.items() if not report.can_lead]
         membership.avoided = {*self._lesser_since, *self._avoided_until, *unable}
         led = [group for group in membership.shards.groups.values() if group.is_leader]
         if self.node in self._lesser_since:
             for group in led:
                 group.core.wake()  # an idle node would look again only in a second
-        if now - self._lesser_since.get(self.node, now) < CONFIRM_SECONDS:
+        is_slow = self.node in slow
+        if now - self._lesser_since.get(self.node, now) < CONFIRM_SECONDS and not is_slow:
             self._successors.clear()
             return
+        reach_min = len(self._own.linked) + (not is_slow)
         better = {
             peer: len(reports[peer].linked)
             for peer in heard
-            if reports[peer].can_lead and len(reports[peer].linked) > len(self._own.linked)
+            if reports[peer].can_lead and peer not in slow and len(reports[peer].linked) >= reach_min
         }
         for group in led:
             self._hand_over(group, better, now)
+
+    def _note_delays(self, heard: list[NodeId], now: float) -> frozenset[NodeId]:
+        """Returns the slow nodes, and avoids them from now on."""
+        delays = {peer: delay for peer in heard if (delay := self._reports[peer].delay) is not None}
+        delays[self.node] = self.slowness.report()
+        self.is_measuring = any(delay.is_suspect for delay in delays.values())
+        self.hung = {node for node, delay in delays.items() if delay.is_hung}
+        slow = frozenset(node for node, delay in delays.items() if delay.is_slow)
+        self._avoided_until.update(dict.fromkeys(slow, now + AVOID_SLOW_SECONDS))
+        return slow
+
+    def peer_delays(self, now: float) -> list[float]:
+        """Returns the delay of each other member in seconds; infinite without a recent report."""
+        oldest = now - DELAY_FRESH_SECONDS
+        delays = [
+            self._reports[peer].delay if self._heard_at.get(peer, -inf) > oldest else None for peer in self._peers
+        ]
+        return [inf if delay is None else delay.milliseconds / 1000 for delay in delays]
+
+    def can_commit(self, leader: int, members: Configuration) -> bool:
+        """Whether a group's leader and a quorum are heard, and have disks that do not hang."""
+        return leader not in self.hung and has_quorum(members, {self.node, *map(NodeId, self._own.heard)} - self.hung)
 
     def node_reports(self) -> dict[NodeId, NodeReport]:
         """This node's own, and at the metadata leader those of the members that it hears."""
@@ -130,8 +172,8 @@ class Connectivity:
         able = {NodeId(peer) for peer in self._own.linked if self._reports[NodeId(peer)].can_lead}
         return self._own.can_lead and has_quorum(members, {self.node, *able})
 
-    def at_cut_links(self) -> Collection[NodeId]:
-        """The nodes at the ends of a link that is cut, or was lately."""
+    def avoided(self) -> Collection[NodeId]:
+        """Returns the nodes that are slow or at the ends of a cut link, or were so lately."""
         return self._avoided_until.keys()
 
     def _is_silent(self, peer: NodeId, now: float) -> bool:
@@ -144,6 +186,9 @@ class Connectivity:
         own = Links([*heard], [*linked], can_lead=not report.is_full)
         is_due, is_news = own != self._own or now >= self._report_due, (leader, report) != self._own_report
         self._own, self._own_report = own, (leader, report)
+        if self.reports_delay:
+            delay = self.slowness.report()
+            own, is_due = changed(own, delay=delay), is_due or delay.is_suspect or self.is_measuring
         if is_due:
             self._report_due = now + REPORT_SECONDS
         for peer in sorted(peers) if is_due or is_news else ():
@@ -159,7 +204,7 @@ class Connectivity:
         self._avoided_until = {node: until for node, until in self._avoided_until.items() if until > now}
         for node, since in self._lesser_since.items():
             if now - since >= CONFIRM_SECONDS:
-                self._avoided_until[node] = now + AVOID_SECONDS
+                self._avoided_until[node] = max(now + AVOID_SECONDS, self._avoided_until.get(node, now))
 
     def _hand_over(self, group: ShardReplica, better: dict[NodeId, int], now: float) -> None:
         """Transfers one group to a node with the greatest reach among those of `better` that can lead it."""
@@ -173,5 +218,6 @@ class Connectivity:
         target = self._successors.setdefault(group.shard, Successors()).next(best, now)
         if target is not None:
             lost = ", ".join(map(str, sorted({*self._reports[target].linked} - {self.node, *self._own.linked})))
-            self._log("warning", f"no link with node {lost}: asking node {target} to lead {group_name(group.shard)}")
+            reason = "this node is slow" if self.slowness.cause else f"no link with node {lost}"
+            self._log("warning", f"{reason}: asking node {target} to lead {group_name(group.shard)}")
             try_transfer(group, target)

@@ -58,7 +58,7 @@ class Membership:
         self.statuses: dict[ShardId, Status] = {}
         """Of every group, as of the last tick."""
         self.avoided: set[NodeId] = set()
-        """The nodes at the ends of a cut link (`connectivity`)."""
+        """The nodes at the ends of a cut link, and the slow ones (`connectivity`)."""
         self.outvoted: set[int] = set()
         """The nodes whose copy of a key is to be repaired, which takes a leader with the right one (`verify`)."""
         self._dialled: dict[NodeId, Address] = {}
@@ -206,7 +206,7 @@ def successors(group: ShardReplica) -> list[NodeId]:
     configuration = status.configuration
     drained, wanted = notes_of(configuration).drained, wanted_voters(configuration)
     able = [
-        (node in wanted, node == group.core.state.preferred, peer.match_index, node)
+        (node in wanted, node not in group.core.state.slow, node == group.core.state.preferred, peer.match_index, node)
         for node, peer in status.peers.items()
         if peer.is_live and peer.is_caught_up and configuration.may_lead(node) and node not in (*drained, status.node)
     ]

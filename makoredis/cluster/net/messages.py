@@ -162,6 +162,16 @@ class Clock(Wire, tag=10):
     """All of the sender's."""
 
 
+class Delay(Wire):
+    """How quick a node is (`membership.slowness`)."""
+
+    milliseconds: int
+    is_suspect: bool
+    """Whether it lags. Its peers then measure their disks, even if they have nothing to write."""
+    is_slow: bool
+    is_hung: bool
+
+
 class Links(Wire, tag=50):
     """The sender's report on its links with the other members (`connectivity`)."""
 
@@ -173,6 +183,8 @@ class Links(Wire, tag=50):
     """False while the sender's disk is full."""
     report: NodeReport | None = None
     """For the metadata leader only (`balancer`)."""
+    delay: Delay | None = None
+    """None below the level `DELAYS`."""
 
 
 class DamageReport(Wire, tag=155):

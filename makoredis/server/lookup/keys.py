@@ -97,11 +97,15 @@ def all_led_at(node: Node, now: float) -> float:
     """Returns when the leaders of all shards were last heard. Up to then no time counts against a running request.
 
     A request that a leader has taken may run for long. But its reply may also wait for any other shard.
+    A shard that cannot commit because a disk hangs counts as one without a leader.
     """
     shards, transport, at = node.shards, node.transport, now
+    links = node.connectivity
     for shard in shards.slots.shards:
         leader = shards.leaders.reachable(shard)[0]
-        if not leader:
+        if not leader or (leader == shards.node and links.slowness.is_hung):
+            return 0.0
+        if len(links.hung) > 0 and not links.can_commit(leader, shards.members_of(shard)):
             return 0.0
         if leader != shards.node and transport is not None:
             at = min(at, now - transport.callers.silent_seconds(NodeId(leader)))

@@ -91,6 +91,7 @@ class Timer:
         now = trio.current_time()
         is_tick = now >= self._next_tick
         if is_tick:
+            self.node.measure_delay(now - self._next_tick)
             self._next_tick = now + min(TICK_SECONDS, self.node.settings.tick_seconds)
         self.schedule.timer_turn(is_tick=is_tick)
         if is_tick and self.schedule.is_idle():

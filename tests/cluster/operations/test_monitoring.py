@@ -120,6 +120,7 @@ CASES = {
     "a slow disk": ("healthy", {"makoredis_disk_sync_seconds_bucket": slower_than(0.3)}, 2, {"SlowDisk"}),
     "a usual disk": ("healthy", {"makoredis_disk_sync_seconds_bucket": slower_than(0.01)}, 2, set()),
     "a slow peer": ("healthy", {"makoredis_peer_round_trip_seconds_bucket": slower_than(0.6)}, 2, {"SlowPeer"}),
+    "a slow node": ("healthy", {"makoredis_slow": 1}, 2, {"SlowNode"}),
     "long turns": ("healthy", {"makoredis_turn_seconds_bucket": slower_than(0.3)}, 2, {"LongTurns"}),
     "a starved CPU": ("healthy", {"makoredis_cpu_wait_seconds_total": lambda labels: 120}, 2, {"CpuStarved"}),
     "busy jobs": ("healthy", {"makoredis_job_seconds_total": lambda labels: 30}, 2, {"JobsBehind"}),

@@ -126,6 +126,7 @@ _TIME = {
     "perf_counter": _seconds,
     "perf_counter_ns": _nanoseconds,
     "thread_time": _seconds,
+    "process_time": lambda: System.current.stalled_us / 1e6,
     "time": _wall_seconds,
     "time_ns": _wall_nanoseconds,
     "sleep": _sleep,

@@ -64,6 +64,7 @@ function nodeCard(node) {
       node.is_observer && badge("neutral", "observer"),
       node.is_leaving && badge("moving", "leaving"),
       node.is_drained && badge("neutral", "drained"),
+      node.is_slow && badge("disk", "slow"),
       node.is_disk_full && badge("disk", "disk full"),
       node.is_out_of_memory && badge("disk", "out of memory"),
       badge(node.health, node.health)));
