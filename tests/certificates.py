@@ -10,15 +10,15 @@ _USAGE = ("-addext", "keyUsage=critical,keyCertSign")
 class Authority:
     """Somebody who says who others are."""
 
-    def __init__(self, folder: Path) -> None:
+    def __init__(self, folder: Path, days: int = 30) -> None:
         folder.mkdir(parents=True)
         self.folder = folder
         self.certificate = folder / "ca.crt"
         self._key = folder / "ca.key"
         files = ("-keyout", self._key, "-out", self.certificate)
-        _openssl("req", "-x509", *_NEW_KEY, *files, "-subj", "/CN=test", *_USAGE)
+        _openssl("req", "-x509", *_NEW_KEY, *files, "-subj", "/CN=test", "-days", days, *_USAGE)
 
-    def issue(self, name: str, address: str = "") -> tuple[str, str]:
+    def issue(self, name: str, address: str = "", days: int = 30) -> tuple[str, str]:
         """Paths of a new certificate and its key; with an address, that is its subject's alternative name."""
         request, certificate, key = (self.folder / f"{name}.{kind}" for kind in ("csr", "crt", "key"))
         _openssl("req", *_NEW_KEY, "-keyout", key, "-out", request, "-subj", f"/CN={name}")
@@ -26,7 +26,7 @@ class Authority:
         extensions = self.folder / f"{name}.ext"
         extensions.write_text(f"subjectAltName=IP:{address}\n")
         named = ("-extfile", extensions) if address else ()
-        _openssl("x509", "-req", "-in", request, *by, *named, "-out", certificate)
+        _openssl("x509", "-req", "-in", request, *by, *named, "-days", days, "-out", certificate)
         return str(certificate), str(key)
 
     def parameters(self, name: str = "server") -> dict[str, str]:

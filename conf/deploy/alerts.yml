@@ -90,10 +90,10 @@ groups:
           summary: "{{ $labels.instance }} spends {{ $value | humanizePercentage }} of its time on background jobs"
           description: The label `name` of makoredis_job_seconds_total has the job.
       - alert: MakoredisCertificateExpiring
-        expr: makoredis_certificate_expiry_timestamp_seconds - time() < 14 * 86400
+        expr: makoredis_certificate_warning_timestamp_seconds < time()
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }}: the {{ $labels.certificate }} certificate expires within 14 days"
+          summary: "{{ $labels.instance }}: the {{ $labels.certificate }} certificate expires soon, or has expired"
           description: Replace the file, and load it with `CONFIG SET tls-cert-file PATH`.
       - alert: MakoredisDiskFilling
         expr: makoredis_disk_free_bytes < 2 * makoredis_disk_free_bytes_min + makoredis_store_disk_bytes

@@ -7,8 +7,9 @@ steps, and `Greetings` sees to these.
 import ssl
 from collections.abc import Callable, Iterable
 from contextlib import suppress
+from pathlib import Path
 from socket import MSG_PEEK, socket
-from typing import Any, Final, Protocol, cast
+from typing import Any, Final, NamedTuple, Protocol, cast
 
 from makoredis.base.record import record
 
@@ -25,6 +26,9 @@ STORM_SECONDS = 0.02
 """When a thousand clients come back at once, their handshakes take a second, in which nobody may take this node for
 dead. So they have half of the time at most: `STORM_SHARE` of each such period."""
 STORM_SHARE = 0.5
+WARNING_SHARE = 0.1
+WARNING_SECONDS_MAX = 14 * 86400
+"""A renewal is overdue in this last share of a certificate's life, but not earlier than this before its end."""
 
 _HANDSHAKE = b"\x16"
 """The type of a connection's first record."""
@@ -140,13 +144,20 @@ class Contexts:
     of_called: ssl.SSLContext | None = None
 
 
+class Expiry(NamedTuple):
+    """When a certificate expires, and from when its renewal is overdue, in Unix seconds."""
+
+    at: float
+    warning_at: float
+
+
 class Tls:
     """How a process speaks TLS at present. `load` changes that for connections that are opened afterwards."""
 
     def __init__(self) -> None:
         self.contexts: Contexts | None = None
-        self.expiries: dict[str, float] = {}
-        """When the loaded certificates expire, in Unix seconds: `server`, `client`, and `ca` for their issuer."""
+        self.expiries: dict[str, Expiry] = {}
+        """When the loaded certificates expire: `server`, `client`, and `ca` for the first of their issuers."""
 
     def load(self, settings: TlsSettings, *, has_peers: bool) -> None:
         """Reads the files.
@@ -176,7 +187,7 @@ class Tls:
             of_called.check_hostname = False  # nodes are known by their certificates, wherever they are
             contexts = Contexts(of_client, of_caller, of_called)
         self.contexts = contexts
-        self.expiries = _expiries(settings, of_client)
+        self.expiries = _expiries(settings)
 
     def of_client(self, sock: socket) -> TlsSocket:
         """For a connection that a client has opened. Takes the socket's place. Raises: OSError when it is gone."""
@@ -223,17 +234,30 @@ def _context(protocol: int, settings: TlsSettings, own: tuple[str, str, str]) ->
     return context
 
 
-def _expiries(settings: TlsSettings, context: ssl.SSLContext) -> dict[str, float]:
+def _expiry(certificate: Any) -> Expiry:
+    start, end = (ssl.cert_time_to_seconds(certificate[name]) for name in ("notBefore", "notAfter"))
+    return Expiry(end, end - min(WARNING_SECONDS_MAX, WARNING_SHARE * (end - start)))
+
+
+def _expiries(settings: TlsSettings) -> dict[str, Expiry]:
     """Only a private function of `ssl` reads a certificate that is no authority's. Without it nothing is reported."""
     found: dict[str, Any] = {}
     for name, path in (("server", settings.certificate), ("client", settings.client_certificate)):
         with suppress(AttributeError, OSError):
             found[name] = cast(Any, ssl)._ssl._test_decode_cert(path)
-    expiries = {name: float(ssl.cert_time_to_seconds(each["notAfter"])) for name, each in found.items()}
-    issuers = [each for each in context.get_ca_certs() if each["subject"] == found.get("server", {}).get("issuer")]
+    store = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    hashed = Path(settings.authorities_directory).glob("*.[0-9]") if settings.authorities_directory else ()
+    for file in (settings.certificate, settings.client_certificate, settings.authorities, *map(str, hashed)):
+        with suppress(OSError):
+            store.load_verify_locations(file)
+    latest: dict[Any, Any] = {each["subject"]: each for each in sorted(store.get_ca_certs(), key=_expiry)}
+    issuers = []
+    for link in found.values():
+        while link := latest.pop(link["issuer"], None):
+            issuers.append(link)
     if issuers:
-        expiries["ca"] = max(ssl.cert_time_to_seconds(str(each["notAfter"])) for each in issuers)
-    return expiries
+        found["ca"] = min(issuers, key=_expiry)
+    return {name: _expiry(each) for name, each in found.items()}
 
 
 def _version(word: str) -> ssl.TLSVersion:

@@ -155,9 +155,12 @@ class NodeMetrics:
         yield jobs
         text = "When a loaded TLS certificate expires"
         expiries = GaugeMetricFamily("makoredis_certificate_expiry_timestamp_seconds", text, labels=["certificate"])
-        for name, at in self.server.config.tls.expiries.items():
-            expiries.add_metric([name], at)
-        yield expiries
+        text = "From when its renewal is overdue"
+        warnings = GaugeMetricFamily("makoredis_certificate_warning_timestamp_seconds", text, labels=["certificate"])
+        for name, expiry in self.server.config.tls.expiries.items():
+            expiries.add_metric([name], expiry.at)
+            warnings.add_metric([name], expiry.warning_at)
+        yield from (expiries, warnings)
 
     def _commands(self) -> Iterator[Metric]:
         calls = CounterMetricFamily("redis_commands_total", "Calls of a command", labels=["cmd"])

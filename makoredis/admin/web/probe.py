@@ -179,7 +179,8 @@ def _problems(server: Server) -> list[str]:
     node, problems = server.node, server.node.keepers.problems()
     if problem := node.connectivity.slowness.problem():
         problems.append(f"node {node.settings.id} is slow: {problem}")
-    return problems
+    expired = [name for name, expiry in server.config.tls.expiries.items() if expiry.at < server.clock.now]
+    return problems + [f"the {name} certificate of node {node.settings.id} has expired" for name in expired]
 
 
 def _cold_state(server: Server) -> ColdState | None:

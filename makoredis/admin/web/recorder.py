@@ -48,6 +48,8 @@ class Recorder:
         self._errors_per_second = 0.0
         self._pings = Pings(server)
         self._has_failed = False
+        self._warned: dict[str, float] = {}
+        """By certificate, the whole days that it had left when that was last logged."""
         self._events["start"].append(Event(time.time(), "start", f"node {server.node.settings.id} started"))
         self.survey = Survey(server, self.report)
         self.readiness = Readiness(server)
@@ -97,12 +99,21 @@ class Recorder:
     def _look(self, now: float) -> None:
         self.readiness.look()
         self._pings.send()
+        self._warn_of_certificates(now)
         for kind, text in self._observer.observe(probe.observation(self._server)):
             self._events[kind].append(Event(now, kind, text))
         self._lag_us = max(self._lag_us, self._watermark_lag_us())
         at = int(now) // SAMPLE_SECONDS * SAMPLE_SECONDS
         if not self._samples or at != self._samples[-1].at:  # also after the clock was set back
             self._samples.append(self._sample(at))
+
+    def _warn_of_certificates(self, now: float) -> None:
+        """Logs an overdue certificate once a day, and when it expires."""
+        expiries, warned = self._server.config.tls.expiries, self._warned
+        self._warned = {name: (each.at - now) // 86400 for name, each in expiries.items() if now > each.warning_at}
+        for name, days in self._warned.items() - warned.items():
+            end = f"{'expired' if days < 0 else 'expires'} at {console.time_text(expiries[name].at)}"
+            console.log("warning", f"the {name} certificate {end}; renew it, and run CONFIG SET tls-cert-file")
 
     def _watermark_lag_us(self) -> int:
         """An idle shard's watermark stands still. The next write must not show that whole pause as lag."""

@@ -23,6 +23,7 @@ DASHBOARD = json.loads((ROOT / "conf/deploy/grafana.json").read_text("utf-8"))
 QUERIES = [target["expr"] for panel in DASHBOARD["panels"] for target in panel["targets"]]
 BACKUP = "makoredis_last_backup_timestamp_seconds"
 EXPIRY = "makoredis_certificate_expiry_timestamp_seconds"
+WARNING = "makoredis_certificate_warning_timestamp_seconds"
 
 needs_promtool = pytest.mark.skipif(not shutil.which("promtool"), reason="needs promtool, from Prometheus")
 
@@ -127,7 +128,8 @@ CASES = {
     "replicas that differ": ("healthy", {"makoredis_differing_shards": 1}, 2, {"ReplicasDiffer"}),
     "a damaged key": ("healthy", {"makoredis_damaged_keys": 1}, 2, {"ReplicasDiffer"}),
     "repaired keys": ("healthy", {"makoredis_verify_findings_total": lambda labels: 1}, 2, {"ReplicasDiffer"}),
-    "an old certificate": ("healthy", {EXPIRY: 86400}, 2, {"CertificateExpiring"}),
+    "an old certificate": ("healthy", {WARNING: 3600}, 2, {"CertificateExpiring"}),
+    "a certificate for a day": ("healthy", {EXPIRY: 86400, WARNING: 77760}, 2, set()),
     "a wrong clock": ("healthy", {"makoredis_refused_clocks": 1}, 2, {"ClockAhead"}),
 }
 """A scrape, the values that are changed in it, for how many hours it lasts, and the alerts."""
