@@ -4,6 +4,7 @@
   which there are; `archive` reads and writes them
 * writing: `archiver` drives `follower`, which fetches the logs from `nodes`, and `full_backups`; `pruning` has the
   rule for `--keep`
-* reading: `status` and `restore`, which uses `replay`; `moments` parses and prints times
+* reading: `status` and `restore`, which uses `replay`; `moments` parses and prints times, and `clock` finds their
+  timestamps
 * `overview` shows what a cluster knows of its archives, and `commands` has the command lines
 """

@@ -17,6 +17,7 @@ from math import inf
 from threading import Thread
 
 from makoredis.admin.archive.archive import REPORT_SECONDS, Archive, Stopped, report
+from makoredis.admin.archive.clock import Reading, elapsed_us, moment_of, with_reading
 from makoredis.admin.archive.follower import Fetched, Follower, Gap, first_cursor, hold_at
 from makoredis.admin.archive.format import (
     FLUSHES_MAX,
@@ -37,11 +38,14 @@ from makoredis.admin.archive.stores import Conflict, Full
 from makoredis.admin.common.cluster import DENIALS, REFUSALS, first_of, retried
 from makoredis.admin.common.wire import Address, Failed, Refused
 from makoredis.base.record import changed, record, wire_encode
+from makoredis.base.uptime import uptime_seconds
 from makoredis.cluster.directory.shard_set import METADATA
 from makoredis.cluster.state.log_retention import Hold
 from makoredis.server.transfer.archives import OTHER_HISTORY, HoldRequest
 
 ROUND_SECONDS = 1.0
+READING_SECONDS = 0.05
+"""While timestamps are ahead of the nodes' clock, both are read this often."""
 LEASE_SECONDS = 10.0
 STALLED_SECONDS = 30.0
 """An archive that has not advanced for so long is reported, and again after each such time."""
@@ -72,6 +76,7 @@ class Archiver:
         """Full backups that this run has begun, and how many of the last have failed."""
         self._backup_due = 0.0
         self._backup_wanted_ts = 0
+        self._reading: Reading | None = None
         self._advanced = (0, time.monotonic())
         """The newest restorable moment, and when it was last advanced or reported as stalled."""
         self.manifest: Manifest
@@ -91,7 +96,7 @@ class Archiver:
                     has_more = False
                     self._make_room(full)
                 if not has_more:
-                    archive.stop.wait(began + ROUND_SECONDS - time.monotonic())
+                    self._pause(began + ROUND_SECONDS)
             self._round()  # what was committed before the stop
             self.manifest = archive.commit(changed(self.manifest, is_leased=False))
         except Conflict:
@@ -191,10 +196,26 @@ class Archiver:
 
     # -- a round
 
+    def _pause(self, until: float) -> None:
+        stop = self._archive.stop
+        while self.manifest.has_open_lead() and time.monotonic() < until and not stop.wait(READING_SECONDS):
+            self._place_holds()
+        stop.wait(until - time.monotonic())
+
+    def _place_holds(self) -> Answers:
+        """Also reads the leaders' clocks. A node of 0.6.0 or earlier does not send its wall clock."""
+        request = HoldRequest(self.manifest.history, self._archive.location, self._hold(), self.manifest.id)
+        sent_us, answers, last = _uptime_us(), self._nodes.hold(request), self._reading
+        leaders = [each for each in answers.values() if each.led] or list(answers.values())
+        if leaders and all(each.wall_us for each in leaders):
+            wall_us, ts = max(each.wall_us for each in leaders), max(each.clock_ts for each in leaders)
+            self._reading = Reading(wall_us, ts, sent_us, _uptime_us(), max(each.ahead_ts for each in leaders))
+            self.manifest = with_reading(self.manifest, last, self._reading)
+        return answers
+
     def _round(self) -> bool:
         """Returns whether the nodes have more already."""
-        request = HoldRequest(self.manifest.history, self._archive.location, self._hold(), self.manifest.id)
-        answers = self._nodes.hold(request)
+        answers = self._place_holds()
         self._backup_wanted_ts = max([self._backup_wanted_ts, *(each.backup_wanted_ts for each in answers.values())])
         failures = [link.failure for link in self._nodes.links.values()]
         if all(text.startswith(OTHER_HISTORY) for text in failures):
@@ -203,12 +224,12 @@ class Archiver:
             raise self._denied(denial)
         self.manifest = self._with_finished_job(self.manifest)
         manifest, has_more = self.manifest, False
+        if self._job is None:  # before the fetch, which may bring a jump that no reading has seen
+            manifest = pruned(manifest, self._policy.keep_us)
+            self._has_garbage |= manifest is not self.manifest
         if answers:
             manifest = changed(manifest, history=next(iter(answers.values())).history)  # see `Description.history`
             manifest, has_more = self._followed(manifest, answers)
-        if self._job is None:
-            before, manifest = manifest, pruned(manifest, self._policy.keep_us)
-            self._has_garbage |= manifest is not before
         self.manifest, self._sweep_due = self._archive.commit(manifest), 0.0
         if self._job is None and not self._archive.stop.is_set():
             self._begin_job(answers)
@@ -253,7 +274,7 @@ class Archiver:
         )
 
     def _report_stall(self) -> None:
-        restorable_ts, now = self.manifest.restorable_ts(), time.monotonic()
+        restorable_ts, now = moment_of(self.manifest, self.manifest.restorable_ts()), time.monotonic()
         if restorable_ts != self._advanced[0]:
             self._advanced = (restorable_ts, now)
         elif restorable_ts and now - self._advanced[1] >= STALLED_SECONDS:
@@ -284,7 +305,8 @@ class Archiver:
             return True
         last = manifest.backups[-1]
         is_log_long = manifest.log_bytes - last.log_bytes_before > max(LOG_BYTES_MIN, LOG_FACTOR * last.bytes)
-        return is_log_long or last.ts < self._backup_wanted_ts or chain.end_ts - last.ts >= self._policy.full_every_us
+        is_old = elapsed_us(manifest, last.ts) >= self._policy.full_every_us
+        return is_log_long or is_old or last.ts < self._backup_wanted_ts
 
     def _with_finished_job(self, manifest: Manifest) -> Manifest:
         job = self._job
@@ -308,6 +330,10 @@ class Archiver:
                 return changed(manifest, backups=[*manifest.backups, backup])
             self._has_garbage |= backup is not None  # its chain has ended meanwhile
         return manifest
+
+
+def _uptime_us() -> int:
+    return int(uptime_seconds() * 1e6)
 
 
 def _first_name(archive: Archive, folder: str) -> str:

@@ -89,6 +89,14 @@ class Period(Wire):
     reason: str
 
 
+class Lead(Wire):
+    """A time in which timestamps were ahead of the nodes' wall clock (`clock`)."""
+
+    readings: list[tuple[int, int]]
+    """The wall clock, and the highest timestamp at that moment."""
+    is_open: bool
+
+
 class Manifest(Wire):
     id: str
     history: str
@@ -108,6 +116,12 @@ class Manifest(Wire):
     backups: list[FullBackup] = field(default_factory=list)
     """Oldest first."""
     flushes: list[Flush] = field(default_factory=list)
+    jumps: list[tuple[int, int]] = field(default_factory=list)
+    """The timestamps before and after each step of the clock."""
+    leads: list[Lead] = field(default_factory=list)
+
+    def has_open_lead(self) -> bool:
+        return bool(self.leads) and self.leads[-1].is_open
 
     @property
     def run(self) -> int:

@@ -4,6 +4,7 @@ Segments interleave all shards, and other shards' logs decide which transactions
 downloaded, verified, and sorted by shard into a temporary file.
 """
 
+import time
 from collections.abc import Callable, Iterable, Iterator
 
 from makoredis.admin.archive.archive import Archive, report
@@ -12,6 +13,7 @@ from makoredis.admin.archive.full_backups import read_backup
 from makoredis.admin.archive.moments import moment_text
 from makoredis.admin.archive.sealing import Damaged
 from makoredis.admin.common.spool import Section, Spool
+from makoredis.admin.common.wire import Failed
 from makoredis.admin.loader.backup_file import NotABackup
 from makoredis.admin.loader.bulk import Item
 from makoredis.admin.loader.replay import Piece, Reading, ShardReplay, valid_records
@@ -27,6 +29,9 @@ from makoredis.storage.state import decode_row
 from makoredis.txn.watermark.tracker import Knowledge
 
 __all__ = ["Replay", "Spool", "apply_again"]
+
+FUTURE_US = 60_000_000
+"""An archiver of 0.6.0 or earlier records no steps of the clock. A segment that ends this far ahead shows one."""
 
 
 def apply_again(definitions: Keyspace, effects: Iterable[Effect]) -> None:
@@ -89,8 +94,14 @@ class Replay:
 
     def _download_log(self, archive: Archive, manifest: Manifest, backup: FullBackup) -> None:
         numbers = range(backup.first_segment, manifest.chain_of(backup).end_segment)
+        reached_ts, now_us = backup.ts, time.time_ns() // 1000
         for content in self._intact(archive.read_all(map(manifest.segment_name, numbers))):
             segment = decode_segment(content)
+            if not (manifest.jumps or manifest.leads) and reached_ts < self._ts <= now_us < segment.end_ts - FUTURE_US:
+                cause = f"the nodes' clock has jumped to {moment_text(segment.end_ts)}"
+                advice = f"restore {moment_text(reached_ts)}, `latest`, or a moment that archive-status names"
+                raise Failed(f"{moment_text(self._ts)} is not restorable: {cause}; {advice}")
+            reached_ts = max(reached_ts, segment.end_ts)
             self._knowledge.learn(segment.facts)
             for shard, entries in segment.entries.items():
                 last_index = self._parts[shard].index if shard in self._parts else 0

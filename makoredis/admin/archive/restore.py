@@ -11,6 +11,7 @@ from collections.abc import Callable, Iterator
 from contextlib import ExitStack, closing
 
 from makoredis.admin.archive.archive import Archive
+from makoredis.admin.archive.clock import moment_of, timestamp_of
 from makoredis.admin.archive.format import FullBackup, Manifest
 from makoredis.admin.archive.moments import LATEST, moment_text
 from makoredis.admin.archive.replay import Replay
@@ -53,35 +54,40 @@ def run(archive: Archive, address: Address, options: argparse.Namespace) -> Outc
         raise Failed(str(interrupt) or "interrupted") from None
 
 
-def restore(archive: Archive, address: Address, ts: int | None, wanted: Wanted) -> Outcome:
+def restore(archive: Archive, address: Address, moment_us: int | None, wanted: Wanted) -> Outcome:
     """
     Args:
-        ts: None for the newest restorable moment.
+        moment_us: None for the newest restorable moment.
     Raises: Failed.
     """
     with ExitStack() as stack:
         with ending_with(NOTHING_RESTORED):
             manifest = archive.manifest()
-            ts = manifest.restorable_ts() if ts is None else ts
-            backup = manifest.backup_for(ts)
-            if backup is None:
-                raise Failed(f"{archive.location}: {_not_restorable(manifest, ts)}")
+            try:
+                ts = timestamp_of(manifest, manifest.restorable_ts() if moment_us is None else moment_us)
+            except Failed as error:
+                raise Failed(f"{archive.location}: {error}") from None
+            if moment_us is None or moment_us == ts:
+                moment_us, at = moment_of(manifest, ts), moment_text(ts)
+            else:
+                at = moment_text(moment_us)
             restoring = stack.enter_context(closing(Restore(address, wanted)))
             spool = stack.enter_context(closing(Spool()))
-            backup = _prepare(archive, manifest, backup, ts, spool, restoring)
+            backup = _prepare(archive, manifest, moment_us, ts, spool, restoring)
         restoring.write(_spooled(spool))
     counts = restoring.outcome()
     text = f"{counts['keys']:,} keys, {counts['libraries']:,} function libraries, {counts['users']:,} users and "
-    text += f"{counts['parameters']:,} parameters restored as of {moment_text(ts)}"
-    facts = {"archive": archive.location, "at": moment_text(ts), "ts": ts, "full_backup": moment_text(backup.ts)}
+    text += f"{counts['parameters']:,} parameters restored as of {at}"
+    facts = {"archive": archive.location, "at": at, "ts": ts, "full_backup": moment_text(backup.ts)}
     return {**facts, **counts, "text": outcome_text(counts, text)}
 
 
 def _prepare(
-    archive: Archive, manifest: Manifest, backup: FullBackup, ts: int, spool: Spool, restoring: Restore
+    archive: Archive, manifest: Manifest, moment_us: int, ts: int, spool: Spool, restoring: Restore
 ) -> FullBackup:
     """Spools the requests, and checks the target. Returns the full backup that was used. Raises: Failed, Refused."""
-    phases = _Phases()
+    phases, backup = _Phases(), manifest.backup_for(ts)
+    assert backup is not None
     replay = Replay(spool, ts, phases.advance)
     try:
         later = [each.log_bytes_before for each in manifest.backups if each.ts > backup.ts]
@@ -89,10 +95,10 @@ def _prepare(
         phases.begin(f"verifying the full backup of {moment_text(backup.ts)} and its log", backup.bytes + log_bytes)
         backup = replay.download(archive, manifest, backup)
         shards = replay.shards()
-        phases.begin(f"replaying up to {moment_text(ts)}", spool.size)
+        phases.begin(f"replaying up to {moment_text(moment_us)}", spool.size)
         for shard in shards:
             for piece in replay.items(shard):
-                for request in restoring.requests(restoring.select(piece, ts // 1000)):
+                for request in restoring.requests(restoring.select(piece, moment_us // 1000)):
                     spool.add(("requests", 0), wire_encode(request))
         definitions, settings = replay.definitions()  # this reads the spool, so all of that is written by now
     except Damaged as damage:
@@ -109,14 +115,3 @@ def _prepare(
 def _spooled(spool: Spool) -> Iterator[tuple[int, Words]]:
     for block in spool.blocks(("requests", 0)):
         yield from map(_decode_request, block)
-
-
-def _not_restorable(manifest: Manifest, ts: int) -> str:
-    periods = manifest.periods()
-    if not periods:
-        return "no moment is restorable yet: the first full backup is not complete"
-    before = [period.last_ts for period in periods if period.last_ts < ts]
-    after = [period.first_ts for period in periods if period.first_ts > ts]
-    nearest = [moment_text(each) for each in (max(before, default=0), min(after, default=0)) if each]
-    verb = "moments are" if len(nearest) > 1 else "moment is"
-    return f"{moment_text(ts)} is not restorable; the nearest restorable {verb} {' and '.join(nearest)}"

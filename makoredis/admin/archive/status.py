@@ -6,6 +6,7 @@ from collections.abc import Iterator
 from itertools import pairwise
 
 from makoredis.admin.archive.archive import Archive
+from makoredis.admin.archive.clock import moment_of
 from makoredis.admin.archive.format import FullBackup, Manifest, Period, decode_segment
 from makoredis.admin.archive.moments import moment_text
 from makoredis.admin.archive.sealing import Damaged
@@ -21,7 +22,7 @@ def status(archive: Archive, *, verifies: bool) -> Outcome:
     manifest = archive.manifest()
     verification = _Verification(archive, manifest)
     periods = verification.periods() if verifies else manifest.periods()
-    newest_ts = max((period.last_ts for period in periods), default=0)
+    newest_ts = moment_of(manifest, max((period.last_ts for period in periods), default=0))
     facts: Outcome = {
         "archive": archive.location,
         "id": manifest.id,
@@ -35,6 +36,7 @@ def status(archive: Archive, *, verifies: bool) -> Outcome:
             {"at": moment_text(each.ts), "before": moment_text(each.ts - 1), "databases": each.databases}
             for each in manifest.flushes
         ],
+        "clock_steps": list(_clock_steps(manifest)),
     }
     if verifies:
         facts |= {"verified_objects": verification.count, "damage": verification.damage}
@@ -47,6 +49,15 @@ def _gaps(periods: list[Period]) -> Iterator[Outcome]:
         if period is not None and period.reason:
             to = None if following is None else moment_text(following.first_ts)
             yield {"from": moment_text(period.last_ts), "to": to, "reason": period.reason}
+
+
+def _clock_steps(manifest: Manifest) -> Iterator[Outcome]:
+    for first, last in manifest.jumps:
+        yield {"from": moment_text(first), "to": moment_text(last), "reason": "the nodes' clock was stepped"}
+    for lead in manifest.leads:
+        (first, ts), (last, _) = lead.readings[0], lead.readings[-1]
+        reason = f"the nodes' clock was set back by {(ts - first) / 1e6:,.1f} s; moments amid writes are refused"
+        yield {"from": moment_text(first), "to": moment_text(last), "reason": reason}
 
 
 class _Verification:
@@ -110,6 +121,8 @@ def _lines(facts: Outcome) -> Iterator[str]:
     spans = [(each["from"], 0, f"restorable   {each['from']} to {each['to']}") for each in facts["periods"]]
     for gap in facts["gaps"]:
         spans.append((gap["from"], 1, f"gap          {gap['from']} to {gap['to'] or 'now'}: {gap['reason']}"))
+    for step in facts["clock_steps"]:
+        spans.append((step["from"], 2, f"clock        {step['from']} to {step['to']}: {step['reason']}"))
     yield from (text for *_, text in sorted(spans))
     yield from (f"full backup  {each['at']}, {each['bytes']:,} bytes" for each in facts["full_backups"])
     for flush in facts["flushes"][-LINES_MAX:]:

@@ -179,7 +179,7 @@ def _facts(head: BackupHead) -> Outcome:
 
 
 def _moment_ms(head: BackupHead) -> int:
-    return head.ts // 1000 if len(head.shards) > 1 else head.created_ms
+    return min(head.ts // 1000, head.created_ms) if len(head.shards) > 1 else head.created_ms
 
 
 def _described(head: BackupHead) -> str:

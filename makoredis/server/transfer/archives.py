@@ -43,6 +43,8 @@ HOLDS_FILE = "archives"
 SAVE_SECONDS = 30.0
 """How old the positions in that file may be. After a restart, old positions only keep more of the log."""
 LOOK_SECONDS = 0.2
+STEP_US_MIN = 500_000
+"""A smaller step of the clock counts as skew between the nodes."""
 HOLDS_MAX = 8
 CONSUMERS_MAX = 64
 IDLE_US = 5_000_000
@@ -98,6 +100,9 @@ class Description(Wire):
     """No transaction that this node has executed or logged is later."""
     facts: list[ClosedEpochs] = field(default_factory=list)
     """If they were asked for: all epoch ends that this node knows."""
+    wall_us: int = 0
+    ahead_ts: int = 0
+    """The last `clock_ts` that was far ahead of the wall clock. An archiver may have been away at that time."""
 
 
 class ReadRequest(Wire):
@@ -164,6 +169,7 @@ class Archives:
         self._look_due = self._save_due = 0.0
         self._forgotten_us: dict[str, int] = {}
         self._backup_wanted_ts: dict[str, int] = {}
+        self._ahead_ts = 0
         self._files = node.keepers.log_files
         self._load()
         self._note_holds()
@@ -327,10 +333,11 @@ class Archives:
                     logs[shard] = KeptLog(*file[1:])
         members = sorted(map(int, node.metadata.core.status().configuration.members()))
         recoveries = max(node.identity.lost().values(), default=0)
-        wanted_ts = self._backup_wanted_ts.get(request.id, 0)
+        wanted_ts = min(self._backup_wanted_ts.get(request.id, 0), self._clock_ts())
         for_feeds = (node.levels.active, self._clock_ts(), known_facts(node.shards.knowledge) * request.wants_facts)
         known = node.shards.slots.set
-        return Description(history, node.settings.id, members, known, logs, led, recoveries, wanted_ts, *for_feeds)
+        later = (wanted_ts, *for_feeds, node.shards.wall_us, self._ahead_ts)
+        return Description(history, node.settings.id, members, known, logs, led, recoveries, *later)
 
     def _clock_ts(self) -> int:
         shards = self._node.shards
@@ -383,7 +390,7 @@ class Archives:
     def _want_backup(self, name: str) -> list[Reply]:
         """Returns the request's timestamp, and the ids of the archives. Their next holds pick the request up."""
         self._node.levels.require(RESTORE, "MAKO ARCHIVE BACKUP")
-        holds, now_ts = self._retention.holds, self._node.shards.wall_us
+        holds, now_ts = self._retention.holds, self._clock_ts()
         named = [(id, hold) for id, hold in holds.items() if name in ("", id, hold.location)]
         ids = [id for id, hold in named if hold.location and not hold.is_consumer]
         if not ids:
@@ -444,7 +451,7 @@ class Archives:
         for shard in led:
             shards.wake(ShardId(shard))
         shards.stir()
-        shards.announcer.asked(shards.node, Advance(dict.fromkeys(led, shards.wall_us)))
+        shards.announcer.asked(shards.node, Advance(dict.fromkeys(led, self._clock_ts())))
 
     def _log(self, shard: int) -> KeptLog | None:
         if not self._node.store.is_open:
@@ -515,6 +522,8 @@ class Archives:
         if now < self._look_due or not (retention.holds or self._saved.holds or self._files.sizes):
             return
         self._look_due = now + LOOK_SECONDS
+        if self._clock_ts() - self._node.shards.wall_us > STEP_US_MIN + 1000 * self._node.settings.max_clock_offset_ms:
+            self._ahead_ts = self._clock_ts()
         retention.holds = {name: hold for name, hold in retention.holds.items() if not self._has_expired(hold)}
         self._note_holds()
         self._release()
