@@ -58,7 +58,7 @@ class FrozenShards:
         self._check_store()
         shards = self._shards
         if min(self._closed) < ts:
-            if any(each.is_volatile or shards.replicas.get(each.shard) is not each for each in self._replicas):
+            if any(shards.replicas.get(each.shard) is not each for each in self._replicas):
                 raise _disk_is_behind()
             if not self._extend(ts):
                 shards.freshness.want(ts)
@@ -125,8 +125,6 @@ def _part_of(replica: ShardReplica, view: Reader) -> ShardPart:
     checkpoint, index = load_checkpoint(view, replica.shard), _last_index(replica)
     if index < checkpoint.index:
         raise _disk_is_behind()
-    if replica.is_volatile:
-        index = checkpoint.index  # its log has no transactions, so the last save is all there is
     return ShardPart(replica.shard, checkpoint.index, index, checkpoint.blob)
 
 
