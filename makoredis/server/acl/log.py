@@ -26,6 +26,7 @@ class LogEntry:
     at: float
     created_at: float
     id: int
+    steady_at: float
     count: int = 1
 
 
@@ -49,12 +50,13 @@ class AclLog:
         denied = self.stats.denied
         denied[reason] = denied.get(reason, 0) + 1
         client = self.describe(session).encode("utf-8", "surrogateescape")
-        entry = LogEntry(reason, context, object, user, client, self.clock.now, self.clock.now, self._next_id)
+        now, steady = self.clock.now, self.clock.steady
+        entry = LogEntry(reason, context, object, user, client, now, now, self._next_id, steady)
         entries = self.entries
         for number in range(min(COMPARED, len(entries))):
             old = entries[number]
             is_same = (old.reason, old.context, old.object, old.user) == (reason, context, object, user)
-            if is_same and self.clock.now - old.at <= SAME_SECONDS:
+            if is_same and steady - old.steady_at <= SAME_SECONDS:
                 del entries[number]
                 entry.count, entry.created_at, entry.id = old.count + 1, old.created_at, old.id
                 break

@@ -137,7 +137,7 @@ def _log_entry(server: "Server", entry: LogEntry) -> Reply:
             (b"context", entry.context.encode()),
             (b"object", entry.object),
             (b"username", entry.user),
-            (b"age-seconds", Double(round(server.clock.now - entry.at, 3))),
+            (b"age-seconds", Double(round(server.clock.steady - entry.steady_at, 3))),
             (b"client-info", entry.client),
             (b"entry-id", entry.id),
             (b"timestamp-created", int(1000 * entry.created_at)),

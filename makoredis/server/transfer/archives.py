@@ -170,6 +170,8 @@ class Archives:
         self._forgotten_us: dict[str, int] = {}
         self._backup_wanted_ts: dict[str, int] = {}
         self._ahead_ts = 0
+        self._placed_at: dict[tuple[str, int], float] = {}
+        """By a hold's location and `placed_us`, the monotonic time at which it was placed."""
         self._files = node.keepers.log_files
         self._load()
         self._note_holds()
@@ -183,7 +185,7 @@ class Archives:
         return {
             "archives": len(holds),
             "archive_restorable_ms": restorable_ms,
-            "archive_age_ms": max(0, self._node.shards.wall_us // 1000 - restorable_ms) if holds else 0,
+            "archive_age_ms": max(map(self._age_ms, holds), default=0),
             "archive_kept_log_bytes": self._kept_bytes(),
             "feed_consumers": len(consumers),
             "feed_lag_ms": max((self._age_ms(hold) for hold in consumers if not hold.lifetime_us), default=0),
@@ -210,7 +212,7 @@ class Archives:
                 (b"name", hold.location.encode()),
                 (b"is_temporary", int(hold.lifetime_us > 0)),
                 (b"lag_ms", self._age_ms(hold)),
-                (b"idle_ms", max(0, self._node.shards.wall_us - hold.placed_us) // 1000),
+                (b"idle_ms", self._idle_us(hold) // 1000),
                 (b"has_lapsed", int(hold.has_lapsed)),
             ]
         )
@@ -228,7 +230,17 @@ class Archives:
         )
 
     def _age_ms(self, hold: Hold) -> int:
-        return max(0, self._node.shards.wall_us - hold.restorable_ts) // 1000
+        """After the clock was set back, the timestamp is in the future, and only the tool's silence shows."""
+        age_us = self._node.shards.wall_us - hold.restorable_ts
+        return (age_us if age_us >= 0 else self._idle_us(hold)) // 1000
+
+    def _idle_us(self, hold: Hold) -> int:
+        return int((self._node.now() - self._placed_time(hold)) * 1e6)
+
+    def _placed_time(self, hold: Hold) -> float:
+        """The wall clock counts only for the time before this process got the hold."""
+        by_wall = self._node.now() - max(0, self._node.shards.wall_us - hold.placed_us) / 1e6
+        return self._placed_at.get((hold.location, hold.placed_us), by_wall)
 
     def _kept_bytes(self, hold: Hold | None = None) -> int:
         """Of the log that is on the disk only for archivers; with a hold, of the groups where it is furthest behind."""
@@ -371,8 +383,8 @@ class Archives:
         alike = {name: hold for name, hold in holds.items() if hold.is_consumer == new.is_consumer}
         if len(alike) < limit:
             return
-        idle_us = self._node.shards.wall_us - IDLE_US
-        idle = [(hold.placed_us, name) for name, hold in alike.items() if hold.lifetime_us and hold.placed_us < idle_us]
+        temporary = [(-self._idle_us(hold), name) for name, hold in alike.items() if hold.lifetime_us]
+        idle = [each for each in temporary if each[0] < -IDLE_US]
         if not idle:
             raise ClientError(f"ERR this node serves {limit} {kind}; drop one with MAKO ARCHIVE FORGET")
         for _, name in sorted(idle)[: len(alike) - limit + 1]:
@@ -381,11 +393,12 @@ class Archives:
     def _note_holds(self) -> None:
         holds = self._retention.holds
         self._node.shards.roster.is_archived = bool(holds)
+        self._placed_at = {(hold.location, hold.placed_us): self._placed_time(hold) for hold in holds.values()}
         self._config.is_followed = any(hold.is_consumer for hold in holds.values())
         self._config.is_followed_in_part = any(hold.has_pattern for hold in holds.values())
 
     def _has_expired(self, hold: Hold) -> bool:
-        return 0 < hold.lifetime_us < self._node.shards.wall_us - hold.placed_us
+        return 0 < hold.lifetime_us < self._idle_us(hold)
 
     def _want_backup(self, name: str) -> list[Reply]:
         """Returns the request's timestamp, and the ids of the archives. Their next holds pick the request up."""

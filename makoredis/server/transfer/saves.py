@@ -64,7 +64,8 @@ class Saves:
         self._error = ""
         """Why the last dump failed; empty if it did not."""
         self._began_at = self._checked_at = self._had_room_at = 0.0
-        self._saved_at = self.clock.started
+        self._saved_at = self._ended_at = self.clock.started
+        """When the last save ended: by the wall clock, and by the steady one."""
         self._seconds = -1
         self._count = 0
         self._calls = 0
@@ -149,7 +150,7 @@ class Saves:
             "rdb_last_save_time": self.last_save(),
             "rdb_last_bgsave_status": "err" if self._error else "ok",
             "rdb_last_bgsave_time_sec": self._seconds,
-            "rdb_current_bgsave_time_sec": int(time.time() - self._began_at) if self._writer else -1,
+            "rdb_current_bgsave_time_sec": int(self.clock.steady - self._began_at) if self._writer else -1,
             "rdb_saves": self._count,
         }
 
@@ -192,16 +193,16 @@ class Saves:
         return self._changes
 
     def _is_point_due(self) -> bool:
-        now = self.clock.now
+        now = self.clock.steady
         words = self.config.table["save"].split()
-        if not words or abs(now - self._checked_at) < _POINTS_SECONDS or self.node.full_disk.refusal is not None:
+        if not words or now - self._checked_at < _POINTS_SECONDS or self.node.full_disk.refusal is not None:
             return False
         self._checked_at = now
         if self._error and (now - self._began_at < RETRY_SECONDS or not self._has_all_keys()):
             return False
         changes = self._count_changes()
         points = zip(map(int, words[::2]), map(int, words[1::2]))
-        return any(now - self._saved_at >= seconds and changes >= least for seconds, least in points)
+        return any(now - self._ended_at >= seconds and changes >= least for seconds, least in points)
 
     def _has_all_keys(self) -> bool:
         """A dump of only some shards must never replace a complete one."""
@@ -212,7 +213,7 @@ class Saves:
 
     def _begin(self) -> None:
         self._is_requested = False
-        self._began_at, self._changes_saving = time.time(), self._count_changes()
+        self._began_at, self._changes_saving = self.clock.steady, self._count_changes()
         if self._dump() is None:
             self._succeed()
             return
@@ -272,8 +273,8 @@ class Saves:
         sync_directory(dump.parent)
 
     def _succeed(self) -> None:
-        self._error, self._saved_at = "", time.time()
-        self._seconds = int(self._saved_at - self._began_at)
+        self._error, self._saved_at, self._ended_at = "", time.time(), self.clock.steady
+        self._seconds = int(self._ended_at - self._began_at)
         self._count += 1
         self._changes -= self._changes_saving
 
