@@ -95,6 +95,7 @@ MEANINGS = {
     "aclfile": "File of users, read at start, and by `ACL LOAD` and `ACL SAVE`.",
     "acllog-max-len": "Maximum number of entries in `ACL LOG`.",
     "audit-log": "File that gets a JSON line for each login and administrative command ([audit log](security.md)).",
+    "rdbcompression": "Whether `dump.rdb`, `SYNC` and `makoredis export` compress strings.",
     "aof-load-truncated": "Whether the first start accepts an append-only file whose last command is cut off.",
     "appenddirname": "Where the first start looks for Redis's append-only files. They are never written.",
     "appendfilename": "Base name of Redis's append-only files.",

@@ -84,9 +84,13 @@ def export_file(address: Address, path: Path, *, pauses: bool, seconds: float = 
 def _from_backup(wire: Wire, file: IO[bytes], folder: Path, seconds: float) -> str:
     """Returns what was exported; empty if the user may not take a backup, or the node's disk is full or damaged."""
     progress = Progress(sys.stderr, 0)
+
+    def show(count: int) -> None:
+        progress.show(0, f"{count:,} keys exported")
+
     with TemporaryFile(dir=folder) as stored:
         try:
-            begin_backup(wire, time.monotonic() + seconds)
+            compresses = begin_backup(wire, time.monotonic() + seconds).get("rdbcompression") != 0
             wire.set_timeout(BACKUP_SECONDS)
             download(wire, stored)
         except Refused as error:
@@ -98,7 +102,7 @@ def _from_backup(wire: Wire, file: IO[bytes], folder: Path, seconds: float) -> s
             return ""
         try:
             backup = BackupFile(stored)
-            count = convert(backup, file, REDIS_VERSION, lambda count: progress.show(0, f"{count:,} keys exported"))
+            count = convert(backup, file, REDIS_VERSION, show, compresses=compresses)
         except NotABackup as error:
             raise Failed(f"the node sent an invalid backup: {error}") from None
         finally:

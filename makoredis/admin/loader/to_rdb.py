@@ -8,6 +8,7 @@ import sys
 import time
 from collections.abc import Callable
 from contextlib import suppress
+from functools import partial
 from typing import IO
 
 from makoredis.admin.loader.backup_file import BackupFile, NotABackup
@@ -23,11 +24,13 @@ class _NeedsNewerFormat(Exception):
     """A hash has deadlines of fields, which only a file for Redis 7.4 can hold."""
 
 
-def begin_file(file: IO[bytes], definitions: Keyspace, version: bytes, *, has_field_deadlines: bool) -> FileWriter:
+def begin_file(
+    file: IO[bytes], definitions: Keyspace, version: bytes, *, has_field_deadlines: bool, compresses: bool = False
+) -> FileWriter:
     """Writes what comes before the keys, in place of whatever the file has."""
     file.seek(0)
     file.truncate()
-    writer = FileWriter(file, DataConfig(), has_field_deadlines)
+    writer = FileWriter(file, DataConfig(), has_field_deadlines, compresses=compresses)
     writer.aux(b"redis-ver", version)
     writer.aux(b"makoredis-ver", VERSION.encode())
     for section in sections(definitions.catalog):
@@ -37,17 +40,19 @@ def begin_file(file: IO[bytes], definitions: Keyspace, version: bytes, *, has_fi
     return writer
 
 
-def convert(backup: BackupFile, file: IO[bytes], redis_version: bytes, show: Callable[[int], object] = int) -> int:
+def convert(
+    backup: BackupFile, file: IO[bytes], version: bytes, show: Callable[[int], object] = int, *, compresses: bool = True
+) -> int:
     """Writes the lowest version of the format that holds the data. Returns the number of keys.
 
     Args:
         show: is told now and then how many keys are written.
     Raises: NotABackup, OSError.
     """
-    definitions = backup.definitions()
+    begin = partial(begin_file, file, backup.definitions(), version, compresses=compresses)
     with suppress(_NeedsNewerFormat):
-        return _put_keys(backup, begin_file(file, definitions, redis_version, has_field_deadlines=False), show)
-    return _put_keys(backup, begin_file(file, definitions, redis_version, has_field_deadlines=True), show)
+        return _put_keys(backup, begin(has_field_deadlines=False), show)
+    return _put_keys(backup, begin(has_field_deadlines=True), show)
 
 
 def _put_keys(backup: BackupFile, writer: FileWriter, show: Callable[[int], object]) -> int:
@@ -73,9 +78,9 @@ def _put_keys(backup: BackupFile, writer: FileWriter, show: Callable[[int], obje
 
 
 def main() -> int:
-    """Takes the Redis version as its argument. Prints why it fails."""
+    """Takes the Redis version and `rdbcompression` as its arguments. Prints why it fails."""
     try:
-        convert(BackupFile(sys.stdin.buffer), sys.stdout.buffer, sys.argv[1].encode())
+        convert(BackupFile(sys.stdin.buffer), sys.stdout.buffer, sys.argv[1].encode(), compresses="no" not in sys.argv)
         sys.stdout.buffer.flush()
     except (NotABackup, OSError) as error:
         print(error.strerror if isinstance(error, OSError) else error, file=sys.stderr)

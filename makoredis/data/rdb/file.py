@@ -28,7 +28,7 @@ HEAD_BYTES = 9
 """The magic and the digits of the version."""
 _CHECKSUM_SINCE = 5
 _FLUSH_BYTES = 1 << 20
-_NO_COMPRESSION = 0
+_ALL_BYTES = 1 << 60
 
 
 @record
@@ -181,11 +181,14 @@ def _check_end(reader: Reader, version: int) -> None:
 class FileWriter:
     """Writes a file item by item: libraries first, then keys by database; `finish` at the end."""
 
-    def __init__(self, sink: BinarySink, config: DataConfig, has_field_deadlines: bool = False) -> None:
+    def __init__(
+        self, sink: BinarySink, config: DataConfig, has_field_deadlines: bool = False, *, compresses: bool = False
+    ) -> None:
         """`has_field_deadlines`: whether a hash with deadlines of fields will come, which only Redis 7.4 can read."""
         self._sink = sink
         self._config = config
-        self._writer = Writer(_NO_COMPRESSION)
+        self.compressible_bytes = _ALL_BYTES if compresses else 0
+        self._writer = Writer(self.compressible_bytes)
         self._crc = 0
         self._db = -1
         version = types.VERSION_WITH_FIELD_DEADLINES if has_field_deadlines else types.VERSION_WRITTEN

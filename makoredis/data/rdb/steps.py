@@ -17,9 +17,9 @@ from makoredis.data.values import Hash, List, ModuleValue, Set, SortedSet, Strea
 from makoredis.data.values.list_blocks import runs_of
 
 
-def value_pieces(value: Value, space: Keyspace) -> tuple[int, Iterator[bytes]]:
+def value_pieces(value: Value, space: Keyspace, compressible_bytes: int = 0) -> tuple[int, Iterator[bytes]]:
     """The number of a value's form, and its bytes. Collections get the plain forms, which every Redis reads."""
-    writer = Writer(compressible_bytes=0, defers=True)
+    writer = Writer(compressible_bytes, defers=True)
     steps: Iterable[None] = ()
     if isinstance(value, bytes | bytearray):
         form = types.STRING

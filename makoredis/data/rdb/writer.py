@@ -14,8 +14,7 @@ _INTEGER_TEXT_MAX = 11
 _COMPRESSED_MIN = 21
 """Shorter strings never become shorter by compressing."""
 COMPRESSIBLE_BYTES = 16 * 1024
-"""How much a payload may have compressed. Compressing takes Python 0.5 µs a byte, which a large value is not worth:
-the rest is stored as it is."""
+"""How much a payload may have compressed, since clients wait meanwhile. The rest is stored as it is."""
 
 
 class Writer:

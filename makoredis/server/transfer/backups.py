@@ -277,6 +277,7 @@ class Backups:
         backup.crc = crc32(backup.unread)
         numbers = {b"node": node.settings.id, b"index": head.index, b"term": head.term}
         numbers |= {b"created_ms": head.created_ms, b"ts": head.ts, b"shards": len(parts)}
+        numbers[b"rdbcompression"] = int(self._config.table["rdbcompression"] == "yes")
         self._reply(backup, Map([(b"cluster", head.cluster.encode()), *numbers.items(), *self._warning()]))
 
     def _warning(self) -> list[tuple[Reply, Reply]]:

@@ -20,7 +20,7 @@ from dataclasses import dataclass, field
 from os import SEEK_END
 from pathlib import Path
 from tempfile import TemporaryFile
-from typing import IO, cast
+from typing import IO, Any, cast
 
 from makoredis.base import console
 from makoredis.data.config import DataConfig
@@ -75,8 +75,8 @@ class FullCopy(ClientThread):
                     self._write_functions(file, here)
                 else:
                     with TemporaryFile(dir=self.directory) as backup:
-                        self._back_up(backup, here)
-                        self._convert(backup, file)
+                        facts = self._back_up(backup, here)
+                        self._convert(backup, file, compresses=bool(facts[b"rdbcompression"]))
                 self._hand_out(file)
         except OSError as error:
             return Error(_NO_SPACE.format(error.strerror))
@@ -91,13 +91,13 @@ class FullCopy(ClientThread):
             writer.library(source)
         writer.finish()
 
-    def _back_up(self, file: IO[bytes], here: Connection) -> None:
-        """The leaders answer DBSIZE, so the backup has all that was acknowledged. The checkpoint shortens its log."""
+    def _back_up(self, file: IO[bytes], here: Connection) -> dict[bytes, Any]:
+        """The leaders answer DBSIZE, so the backup has all that was acknowledged. Returns BEGIN's fields."""
         self._ask_patiently(here, (b"DBSIZE",))
         while not self._ask_patiently(here, (b"MAKO", b"BACKUP", b"PREPARE")):
             self._check_client()
             time.sleep(5 * _LOOK_SECONDS)
-        fields = cast(list[bytes], self._ask_patiently(here, (b"MAKO", b"BACKUP", b"BEGIN")))
+        fields = cast(list[Any], self._ask_patiently(here, (b"MAKO", b"BACKUP", b"BEGIN")))
         facts = dict(zip(fields[::2], fields[1::2]))
         if b"warning" in facts:
             console.log("warning", f"SYNC: {facts[b'warning'].decode()}")
@@ -105,6 +105,7 @@ class FullCopy(ClientThread):
             self._check_client()
             file.write(piece)
         file.flush()
+        return facts
 
     def _ask_patiently(self, here: Connection, words: Words) -> Reply:
         until = time.monotonic() + LOCAL_SECONDS
@@ -115,8 +116,8 @@ class FullCopy(ClientThread):
             time.sleep(_LOOK_SECONDS)
         return reply
 
-    def _convert(self, backup: IO[bytes], file: IO[bytes]) -> None:
-        command = [sys.executable, "-P", "-m", _CONVERTER, self.redis_version.decode()]
+    def _convert(self, backup: IO[bytes], file: IO[bytes], *, compresses: bool) -> None:
+        command = [sys.executable, "-P", "-m", _CONVERTER, self.redis_version.decode(), "yes" if compresses else "no"]
         paths = os.pathsep.join(filter(None, [_PACKAGES, os.environ.get("PYTHONPATH")]))
         variables = {**os.environ, "PYTHONPATH": paths, "TMPDIR": os.path.abspath(self.directory)}
         with subprocess.Popen(command, stdin=backup, stdout=file, stderr=subprocess.PIPE, env=variables) as process:

@@ -313,7 +313,8 @@ def _write(node: Node, config: Config, path: Path, server_pid: int, cold: ColdFe
     hashes = (value for _, _, value, _ in _entries(node) if isinstance(value, Hash))
     mode = 0o600 if RedisFiles(path.parent, config.table).dump.exists() else 0o666  # `_install` copies that one's
     with open_large(path, "x+", mode) as file:
-        writer = FileWriter(file, data, any(type_of(value, data) == HASH_DEADLINES for value in hashes))
+        is_newer = any(type_of(value, data) == HASH_DEADLINES for value in hashes)
+        writer = FileWriter(file, data, is_newer, compresses=config.table["rdbcompression"] == "yes")
         writer.aux(b"redis-ver", config.redis_version.encode())
         writer.aux(b"makoredis-ver", VERSION.encode())
         writer.aux(b"ctime", b"%d" % time.time())
@@ -323,7 +324,8 @@ def _write(node: Node, config: Config, path: Path, server_pid: int, cold: ColdFe
             writer.library(source)
         for number, key, value, deadline_ms in chain(_entries(node), () if cold is None else cold.entries()):
             if is_paged(value):
-                writer.put_pieces(number, key, *value_pieces(value, definitions), deadline_ms)
+                form, pieces = value_pieces(value, definitions, writer.compressible_bytes)
+                writer.put_pieces(number, key, form, pieces, deadline_ms)
             else:
                 writer.put(number, key, value, deadline_ms)
             if os.getppid() != server_pid:

@@ -91,6 +91,16 @@ def test_workers_with_a_redis_conf_give_copies(tmp_path):
         ctl("-p", server.port, "snapshot")
 
 
+def test_copies_follow_rdbcompression(configured, tmp_path):  # noqa: F811
+    server = configured().start()
+    client, values = server.client(), {b"%d" % number: b'{"id": %d}' % number * 100 for number in range(500)}
+    client.mset(values)
+    for word, sizes in (("yes", range(50_000)), ("no", range(500_000, 600_000))):
+        assert client.config_set("rdbcompression", word) and client.save()
+        for rdb in (sync(server.port), export(server.port, tmp_path), (tmp_path / "dump.rdb").read_bytes()):
+            assert len(rdb) in sizes and values_in(rdb) == values
+
+
 SLOW_CHECKPOINT = f"""
 import time
 from makoredis.cluster.state.checkpointer import ShardCheckpointer as keeper

@@ -12,7 +12,8 @@ from tests.sim.cluster.placement.test_placed_backup import Reader
 def test_a_backup_warns_while_replicas_differ_without_a_majority(capsys):
     def warning(node):
         reader = Reader(world, node.id)
-        begin_backup(Mock(ask=lambda *words: world.run(50) or reader.ask(b" ".join(words).decode())), time.monotonic() + 60)
+        wire = Mock(ask=lambda *words: world.run(50) or reader.ask(b" ".join(words).decode()))
+        begin_backup(wire, time.monotonic() + 60)
         return capsys.readouterr().err
 
     world = filled()
