@@ -26,7 +26,7 @@ from makoredis.base.files import sync_directory
 from makoredis.cluster.settings import NodeSettings
 from makoredis.server.config.config import Config
 from makoredis.server.config.redis_conf import RedisConf
-from makoredis.server.transfer.redis_files import KNOWN_FILE, RedisFiles, fingerprint, is_known, write_known
+from makoredis.server.transfer.redis_files import KNOWN_FILE, RedisFiles, is_known, load_advice, marks_of, write_known
 from makoredis.storage.directory import IDENTITY_FILE, DataDirectory, Identity
 from makoredis.storage.layout import FORMAT_VERSION
 
@@ -98,12 +98,13 @@ def load_redis_files(config: Config, settings: NodeSettings, progress: Callable[
 
 def _report_unknown(files: RedisFiles, data: Path, *, is_append_only: bool) -> None:
     try:
-        paths = parts_of(files) if is_append_only else [files.dump] if files.dump.exists() else []
+        paths = [*(parts_of(files) if is_append_only else []), *filter(Path.exists, [files.dump])]
         unknown = [str(path) for path in paths if not is_known(data, path)]
     except (Failed, OSError) as error:
         unknown = [f"Redis's files ({error})"]
     if unknown:
         advice = f"to start from Redis's files instead, move {data} away"
+        advice += f"; {load_advice(files.dump)}" if str(files.dump) in unknown else ""
         console.log("warning", f"not loaded, because this is not the first start: {', '.join(unknown)}; {advice}")
 
 
@@ -135,7 +136,7 @@ def _load(
     data = Path(config.directory)
     staging = data / STAGING
     identity = Identity(FORMAT_VERSION, settings.cluster, settings.id, time.time_ns() // 1_000_000)
-    known = {path.name: [fingerprint(path)] for path in paths}
+    known = {path.name: marks_of(path) for path in paths}
     with closing(DataDirectory(data)) as directory:
         directory.begin_initialising(identity)
         try:
@@ -144,7 +145,7 @@ def _load(
                     text = _replay(config, address, paths)
                 else:
                     text = _described(import_contents(address, paths[0], replaces=False))
-            if known != {path.name: [fingerprint(path)] for path in paths}:
+            if known != {path.name: marks_of(path) for path in paths}:
                 raise Failed("it changed during the load; stop the Redis that writes it, or use makoredis follow")
             write_known(data, known)
             directory.change_identity(_move_up(staging, data))
