@@ -12,6 +12,7 @@ from pathlib import Path
 
 from makoredis.admin.damage import salvage
 from makoredis.admin.damage.self_repair import DAMAGE_VARIABLE, SelfRepair, restart
+from makoredis.admin.damage.waiting import Stopped
 from makoredis.admin.from_redis import follow, rdb_tool
 from makoredis.admin.start import demo, examples, workers
 from makoredis.admin.start.check_config import describe
@@ -94,8 +95,8 @@ def main(arguments: list[str] | None = None) -> int:
     except OSError as error:
         print(f"makoredis: {error.strerror}: {error.filename or ''}", file=sys.stderr)
         return 1
-    except _Stopped:
-        console.log("info", "SIGTERM: stopped")
+    except Stopped as cause:
+        console.log("info", f"{cause}: stopped")
         return 0
     except KeyboardInterrupt:
         # Ctrl-C while the data is being loaded; later it is a signal that stops the server in order.
@@ -128,14 +129,13 @@ def _run_node(words: list[str], options: argparse.Namespace, file: FileConfig) -
         if describes_cluster(file, node):
             settings = replace(settings, first_labels=in_file)
         # With more members the file has all addresses, and no node can found a cluster alone.
-        before_clients = partial(_before_clients, read_seeds(options.join or ()) if len(settings.members) < 2 else None)
+        seeds = read_seeds(options.join or ()) if len(settings.members) < 2 else None
+        before_clients = partial(_before_clients, seeds, first)
         if count > 1 or worker_directories(directory):
             supervisor = workers.Workers(config, settings, count)
-            return supervisor.run(partial(before_clients, first, None), stops_with_stdin=options.stop_with_stdin)
+            return supervisor.run(before_clients, stops_with_stdin=options.stop_with_stdin)
         self_repair = SelfRepair(config, settings, stops_with_stdin=options.stop_with_stdin)
-        watch = partial(before_clients, None, self_repair)
-        run = partial(serve, config, before_clients=watch, stops_with_stdin=options.stop_with_stdin)
-        status = self_repair.run(damage if outcome is Outcome.REPORT else "", run)
+        status = self_repair.run(damage if outcome is Outcome.REPORT else "", serve, before_clients)
         if self_repair.damage:
             restart(words, self_repair.damage)
         return status
@@ -188,16 +188,12 @@ def _prepare(
     return config, settings, count, first
 
 
-class _Stopped(BaseException):
-    """SIGTERM, or the end of standard input, has ended a wait."""
-
-
 @contextmanager
 def _stopped_by_sigterm() -> Iterator[None]:
-    """For a wait that can end at any point. Raises: _Stopped."""
+    """For a wait that can end at any point. Raises: Stopped."""
 
     def stop(number: int, frame: object) -> None:
-        raise _Stopped
+        raise Stopped("SIGTERM")
 
     before = signal.signal(signal.SIGTERM, stop)
     try:
@@ -206,11 +202,7 @@ def _stopped_by_sigterm() -> Iterator[None]:
         signal.signal(signal.SIGTERM, before)
 
 
-def _before_clients(
-    seeds: list[Address] | None, first: Member | None, self_repair: SelfRepair | None, server: Server
-) -> None:
-    if self_repair is not None:
-        self_repair.watch(server)
+def _before_clients(seeds: list[Address] | None, first: Member | None, server: Server) -> None:
     if seeds is not None:
         server.polls.add(Lookout(server.node, server.config, seeds).poll)
     if first is not None:
@@ -363,14 +355,11 @@ def _pick_node(file: FileConfig, name: str | None) -> NodeConfig:
 
 
 def _is_repaired_by_planner(options: argparse.Namespace, file: FileConfig, node: NodeConfig, directory: Path) -> bool:
-    """Carries out `--repair` for the directory of a member that is one process. Raises: Fatal, OSError, _Stopped."""
+    """Carries out `--repair` for the directory of a member that is one process. Raises: Fatal, OSError, Stopped."""
     try:
         config, settings = configured(options, file, node, None)
     except (ConfigError, Fatal):  # the directory does not say whose it is
         return False
     if not options.join:
         Repair(file, node).check(directory)
-    is_repaired = SelfRepair(config, settings, stops_with_stdin=options.stop_with_stdin).request()
-    if is_repaired is None:
-        raise _Stopped
-    return is_repaired
+    return SelfRepair(config, settings, stops_with_stdin=options.stop_with_stdin).request()

@@ -15,6 +15,7 @@ from makoredis.admin.damage.self_repair import DAMAGE_VARIABLE
 from makoredis.admin.damage.waiting import Waiting
 from makoredis.admin.start import joining, serving
 from makoredis.admin.start.repair import Repair
+from makoredis.cluster.balancer.damage import NO_MEMBER
 from makoredis.cluster.membership.joining import Offer, Roster
 from makoredis.cluster.membership.members import notes_of
 from makoredis.cluster.net.messages import RepairVerdict
@@ -33,10 +34,13 @@ class Loaded(NamedTuple):
 
 
 def start(told: Path, cluster_id: str, damage: str, *words: str) -> Loaded | None:
-    """Returns None for a refusal. The file `told` appears once the others have been asked for a change."""
+    """Returns None for a refusal. The file `told` appears once the others have been asked for a change.
+
+    A file `removed` beside it makes the planner deny that the node is a member.
+    """
     found, restarts = [], []
 
-    def serve(config, settings, **_):
+    def serve(config, settings, *_, **__):
         server, _, _ = serving.start(config, settings)
         node = server.node
         members = node.metadata.core.state.configuration
@@ -54,13 +58,14 @@ def start(told: Path, cluster_id: str, damage: str, *words: str) -> Loaded | Non
         roster = Roster(cluster_id, 4, dict.fromkeys((1, 2, 4), ("127.0.0.1", 0)), [], 0, {})
         return msgspec.json.encode(offer if request[2] == b"OFFER" else roster)
 
+    verdict = RepairVerdict(NO_MEMBER) if told.with_name("removed").exists() else RepairVerdict(is_removed=True)
     wire = Mock(ask=ask, ask_all=lambda _: [b""], local_host=lambda: "127.0.0.1")
     doubles = [
         (command_line, "serve", serve),
         (command_line, "restart", lambda _, reason: restarts.append(reason)),
         (joining, "Wire", lambda *_: wire),
         (serving, "_listen_for_peers", lambda *_: None),
-        (Waiting, "run", lambda *_, **__: told.touch() or RepairVerdict(is_removed=True)),
+        (Waiting, "run", lambda *_, **__: told.touch() or verdict),
         (Repair, "is_member", lambda _: told.touch() or True),
     ]
     with ExitStack() as stack, patch.dict(os.environ, {DAMAGE_VARIABLE: damage}):

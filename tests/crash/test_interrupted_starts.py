@@ -72,6 +72,8 @@ class Start:
         self.case = case = CASES[name]
         self.disk, self.told = folder / "disk", folder / "told"
         self.data = folder / "link" if case.is_link else self.disk / "data"
+        if "removed" in name:
+            (folder / "removed").touch()
         if case.is_link:
             self.data.symlink_to(self.disk / "data")
         self.source, own = {

@@ -9,6 +9,7 @@ import os
 import sys
 from collections.abc import Callable, Collection, Mapping
 from contextlib import closing, suppress
+from functools import partial
 from pathlib import Path
 from typing import NoReturn
 
@@ -49,19 +50,18 @@ class SelfRepair:
         self._directory = Path(config.directory)
         self._noted: Mapping[NodeId, Address] = {}
 
-    def run(self, damage: str, serve: Callable[[NodeSettings], int]) -> int:
-        """Serves, and returns the exit status. Raises: ConfigError, Fatal, OSError.
+    def run(self, damage: str, serve: Callable[..., int], before_clients: Callable[[Server], None] | None) -> int:
+        """Serves, and returns the exit status. Raises: ConfigError, Fatal, OSError, Stopped.
 
         Args:
             damage: what the previous process has passed on. The repair comes first then.
         """
         verdict = self._repair(damage) if damage else RepairVerdict()
-        if verdict is None:
-            return 0
         if verdict.is_final:
             console.log("error", f"this node cannot be repaired: {verdict.obstacle}")
         try:
-            return serve(self._settings)
+            watch = partial(self._watch, before_clients)
+            return serve(self._config, self._settings, watch, stops_with_stdin=self._stops_with_stdin)
         except StorageError as error:
             cause = _damage_behind(error)
             if cause is None or verdict.is_final or self._identity() is None:
@@ -69,7 +69,7 @@ class SelfRepair:
             self.damage = f"{cause.place}: {cause.what}"
             return 1
 
-    def watch(self, server: Server) -> None:
+    def _watch(self, then: Callable[[Server], None] | None, server: Server) -> None:
         """Makes a running node stop once the cluster has removed it for its repair."""
         node = server.node
 
@@ -84,26 +84,25 @@ class SelfRepair:
             return node.repairs.is_removed
 
         server.polls.add(poll)
+        if then is not None:
+            then(server)
 
     def _identity(self) -> Identity | None:
         """Returns the directory's identity if the cluster can repair this node. The identity proves whose it is."""
         settings = self._settings
         return repairable_identity(self._directory) if settings.is_replicated and not settings.is_witness else None
 
-    def request(self) -> bool | None:
-        """Has the planner repair this node, for `--repair`. Raises: ConfigError, Fatal, OSError.
-
-        Returns: whether the store is replaced; False if no planner knows the directory; None if the node is to stop.
-        """
+    def request(self) -> bool:
+        """Has the planner carry out `--repair`. Returns False if none knows the directory. Raises: as `run`."""
         if not with_noted_peers(self._directory, self._settings).addresses.keys() - {self._settings.id}:
             return False
         verdict = self._repair("--repair was given", gives_up_at=(NO_LEADER, NO_MEMBER))
-        if verdict is not None and verdict.is_final and verdict.obstacle != NO_CALL:
+        if verdict.is_final and verdict.obstacle != NO_CALL:
             raise Fatal(f"--repair: {verdict.obstacle}; nothing was changed here")
-        return None if verdict is None else verdict.is_removed
+        return verdict.is_removed
 
-    def _repair(self, damage: str, gives_up_at: Collection[str] = ()) -> RepairVerdict | None:
-        """Waits for the removal, and replaces the store. Returns None if the node is told to stop meanwhile."""
+    def _repair(self, damage: str, gives_up_at: Collection[str] = ()) -> RepairVerdict:
+        """Waits for the removal, and replaces the store."""
         begin_log(self._config)
         with closing(DataDirectory(self._directory)) as directory, holding_ports(self._config):
             if (identity := self._identity()) is None:
@@ -111,7 +110,7 @@ class SelfRepair:
             settings = with_noted_peers(self._directory, self._settings)
             waiting = Waiting(settings, identity, self._directory, damage, self._note_peers)
             verdict = waiting.run(stops_with_stdin=self._stops_with_stdin, gives_up_at=gives_up_at)
-            if verdict is None or not verdict.is_removed:
+            if not verdict.is_removed:
                 return verdict
             DiskSpace(self._directory).release_ballast()
             aside = directory.put_store_aside(successor_of(identity))

@@ -32,6 +32,10 @@ ALONE_SECONDS = 10.0
 NO_CALL = "no other node has called"
 
 
+class Stopped(BaseException):
+    """A wait has been ended from outside. The argument says how."""
+
+
 class Waiting:
     """The poller, the receiver and the identity of a transport that carries only reports and verdicts."""
 
@@ -49,10 +53,9 @@ class Waiting:
         self._note_peers = note_peers
         self._poll = select.poll()
         self._handlers: dict[int, Callable[[int], None]] = {}
-        self._is_stopped = False
 
-    def run(self, *, stops_with_stdin: bool, gives_up_at: Collection[str] = ()) -> RepairVerdict | None:
-        """Returns the verdict that ends the wait; None if standard input has ended. Raises: ConfigError.
+    def run(self, *, stops_with_stdin: bool, gives_up_at: Collection[str] = ()) -> RepairVerdict:
+        """Returns the verdict that ends the wait. Raises: ConfigError, Stopped.
 
         Args:
             gives_up_at: the obstacles that end it too.
@@ -74,15 +77,13 @@ class Waiting:
                 transport.callers.listen(*settings.listen)
             except OSError as error:
                 raise ConfigError(f"cannot listen for other nodes on port {settings.listen[1]}: {error}") from None
-            while not (damage.verdict.is_removed or damage.verdict.is_final or self._is_stopped):
-                if damage.verdict.obstacle in gives_up_at:
-                    break
+            while not (damage.verdict.is_removed or damage.verdict.is_final or damage.verdict.obstacle in gives_up_at):
                 peers |= {node: (each.host, each.peer_port) for node, each in transport.callers.hellos.items()}
                 if not peers and uptime_seconds() > alone_at:
                     return RepairVerdict(NO_CALL, is_final=True)
                 self._note_peers(peers)
                 self._turn(transport, peers)
-        return None if self._is_stopped else damage.verdict
+        return damage.verdict
 
     def _turn(self, transport: Transport, peers: dict[NodeId, Address]) -> None:
         transport.set_peers(peers)
@@ -95,7 +96,8 @@ class Waiting:
                 self._handlers[fd](events)
 
     def _read_stdin(self, events: int) -> None:
-        self._is_stopped = not os.read(STDIN, READ_BYTES)
+        if not os.read(STDIN, READ_BYTES):
+            raise Stopped("standard input closed")
 
     # -- the poller
 

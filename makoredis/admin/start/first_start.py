@@ -27,7 +27,7 @@ from makoredis.cluster.settings import NodeSettings
 from makoredis.server.config.config import Config
 from makoredis.server.config.redis_conf import RedisConf
 from makoredis.server.transfer.redis_files import KNOWN_FILE, RedisFiles, is_known, load_advice, marks_of, write_known
-from makoredis.storage.directory import IDENTITY_FILE, DataDirectory, Identity
+from makoredis.storage.directory import IDENTITY_FILE, DataDirectory, Identity, read_identity
 from makoredis.storage.layout import FORMAT_VERSION
 
 REDIS_SAVE_POINTS = "3600 1 300 100 60 10000"
@@ -156,8 +156,7 @@ def _load(
 
 def _move_up(loaded: Path, data: Path) -> Identity:
     """Moves everything but the identity, which is returned, and the files that both directories have."""
-    with closing(DataDirectory(loaded)) as directory:
-        identity = directory.read_identity()
+    identity = read_identity(loaded)
     assert identity is not None
     for entry in loaded.iterdir():
         if entry.name != IDENTITY_FILE and not (data / entry.name).exists():

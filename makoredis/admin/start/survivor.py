@@ -50,7 +50,7 @@ from makoredis.consensus.types import (
 from makoredis.data.config import DataConfig
 from makoredis.data.keyspace import Keyspace
 from makoredis.placement.model import Placement
-from makoredis.storage.directory import DataDirectory, Identity, Intent, worker_directories
+from makoredis.storage.directory import Identity, Intent, read_identity, worker_directories
 from makoredis.storage.engine import Ops, Reader
 from makoredis.storage.log import ShardLog, hard_state_op, load_hard_states, load_log
 from makoredis.storage.state import StateTable
@@ -71,7 +71,7 @@ def carry_on(file: FileConfig, node: NodeConfig, path: Path) -> str:
     if is_described and old.node_id != node.id:
         raise Fatal(f"--alone: {path} belongs to node {old.node_id}, {node.name} is node {node.id}")
     name = file.cluster if is_described or file.cluster != FileConfig().cluster else old.cluster
-    with closing(open_store(path, cluster=old.cluster, node_id=old.node_id, now_ms=0)) as store:
+    with closing(open_store(path, cluster=old.cluster, node_id=old.node_id, now_ms=0, uses_ballast=True)) as store:
         migrate(store, DataConfig(), partial(console.log, "info"), has_peers=False)
         before = notes_of(stored_group(store.engine, METADATA)[1])
         address = node.peer_address if is_described else before.addresses.get(old.node_id)
@@ -95,10 +95,7 @@ def carry_on(file: FileConfig, node: NodeConfig, path: Path) -> str:
 
 def _identity_of(path: Path) -> Identity:
     """Raises: Fatal."""
-    identity = None
-    if path.exists():
-        with closing(DataDirectory(path)) as directory:
-            identity = directory.read_identity()
+    identity = read_identity(path)
     if identity is None or (identity.directory_id and identity.standing != Standing.MEMBER):
         raise Fatal(f"--alone: {path} has no data to continue with")
     if worker_directories(path):

@@ -22,11 +22,13 @@ import traceback
 from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import dataclass, replace
+from functools import partial
 from pathlib import Path
 from typing import NoReturn
 
 from makoredis.admin.common.wire import Refused, Wire
 from makoredis.admin.damage.self_repair import SelfRepair
+from makoredis.admin.damage.waiting import Stopped
 from makoredis.admin.ping import ADDRESS_FILE
 from makoredis.admin.start.launcher import STOP_SECONDS_MAX
 from makoredis.admin.start.member import (
@@ -230,6 +232,8 @@ class Workers:
             Console.label = f"worker {number}: "
             supervision = Supervision(channel, self.count if number <= self.count else 0, self._is_daemon)
             status = self._serve(number, supervision)
+        except Stopped:
+            status = 0
         except (ConfigError, Fatal, OSError) as error:
             print(f"makoredis: worker {number}: {error}", file=sys.stderr, flush=True)
         except BaseException:  # noqa: BLE001 - it must not unwind into the supervisor's frames
@@ -239,16 +243,8 @@ class Workers:
     def _serve(self, number: int, supervision: Supervision) -> int:
         """Returns the exit status. Raises: ConfigError, Fatal, OSError."""
         repair = SelfRepair(self._config, self._configure(number), stops_with_stdin=True)
-
-        def before_clients(server: Server) -> None:
-            repair.watch(server)
-            if self._before_first is not None:
-                self._before_first(server)
-
-        def run(settings: NodeSettings) -> int:
-            return serve(self._config, settings, before_clients, stops_with_stdin=True, supervision=supervision)
-
-        status = repair.run(f"the store of worker {number} is damaged" if number in self._damaged else "", run)
+        damage = f"the store of worker {number} is damaged" if number in self._damaged else ""
+        status = repair.run(damage, partial(serve, supervision=supervision), self._before_first)
         if repair.damage:
             console.log("error", repair.damage)
         return DAMAGED_STATUS if repair.damage else status
