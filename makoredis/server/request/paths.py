@@ -1,4 +1,4 @@
-"""The choice of where a request runs. docs/architecture.md has the table; the `router` does what it says."""
+"""The choice of where a request runs. The `router` does what it says."""
 
 from enum import IntEnum
 from typing import Final
@@ -28,25 +28,25 @@ class Path(IntEnum):
     """Where a request goes, in the order in which `Paths.choose` considers them."""
 
     METADATA = 0
-    """To the leader of the metadata group."""
+    """A request on only functions and index definitions goes to the leader of the metadata group."""
     REFUSAL = 1
-    """Nowhere: its first command gets MOVED or STALE."""
+    """A cluster client's request for another node gets MOVED, and a read of too old a snapshot gets STALE."""
     FIRST_SHARD = 2
-    """It is cut to its first steps that are for one shard, and chosen for again."""
+    """A cluster client's pipeline with keys led elsewhere is cut to its first shard, and chosen for again."""
     SNAPSHOT = 3
-    """Its first commands are read from this node's snapshot."""
+    """Plain READONLY reads at the start of a request use this node's snapshot."""
     FIRST_STEP = 4
-    """It is cut to its first step, and chosen for again."""
+    """A READONLY pipeline that begins with another read is cut to its first step, and chosen for again."""
     FETCH = 5
-    """To the scheduler; it runs here, on the values of its keys."""
+    """The scheduler fetches the values for a request that must run on this node, or in a workspace of the snapshot."""
     AT_SHARDS = 6
-    """To a home (`homes`), or to the scheduler: each leader runs its commands, if they can be divided."""
+    """A request on several shards goes to a home (`homes`), or to the scheduler, which divides it if it can."""
     WHOLE = 7
-    """To the only shard's leader, under a lock on all keys."""
+    """A request that may touch unnamed keys, and cannot share a batch, locks the only shard whole."""
     ALONE = 8
-    """To its leader, as a transaction of its own."""
+    """Any other request that cannot share a batch goes to its leader, as a transaction of its own."""
     SIGNED = 9
-    """Into its leader's batch, with a record that names the client."""
+    """A tracking client's request goes into its leader's batch, with a record that names the client."""
     BATCH = 10
 
 
