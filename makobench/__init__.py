@@ -11,5 +11,6 @@ In reading order:
 * `suite`: the runs behind docs/performance.md. `scale`, `quota`: more nodes and cores.
 * `size`, `watch`: much data, and what operations on it cost.
 * `cache`: the hit rate under `maxmemory`.
-* `compare`, `costs`, `dead_weight`: single commands beside redis-server. `options`, `cli`: the command.
+* `compare`, `costs`, `sweep`, `sweep_cases`, `dead_weight`: single commands beside redis-server.
+* `options`, `cli`: the command.
 """

@@ -14,7 +14,7 @@ from itertools import product
 import msgspec
 import redis
 
-from makobench import costs, dead_weight, options, report, results
+from makobench import costs, dead_weight, options, report, results, sweep
 from makobench.cache import Cache
 from makobench.compare import Comparison
 from makobench.console import BenchError, log
@@ -204,8 +204,10 @@ def _compare(given: Namespace) -> bool:
         sizes = costs.bytes_per_key(given.keys, given.makoredis)
         head = (f"{given.keys:,} keys of 16 bytes, values of 3", "resident bytes per key")
         print(report.table(head, [(name, f"{size:.0f}") for name, size in sizes.items()]), end="\n\n", flush=True)
-    for table in costs.collection_tables(given.makoredis) if given.big and given.row in ("", "collections") else ():
-        print(table, end="\n\n", flush=True)
+    cells = []
+    if given.big and given.row in ("", "collections"):
+        cells = sweep.measure(given.makoredis, given.beside, given.sizes, given.rounds, given.rows)
+        print(sweep.report(cells), end="\n\n", flush=True)
     has_weights = given.big and given.row != "collections"
     for table in dead_weight.tables(given.makoredis, given.weight, given.row) if has_weights else ():
         print(table, end="\n\n", flush=True)
@@ -218,4 +220,4 @@ def _compare(given: Namespace) -> bool:
         for durability in [given.only] if given.only else REDIS_DURABILITY:
             for table in comparison.single_node(durability, given.rows, depths):
                 print(table, flush=True)
-    return True
+    return not sweep.faults(cells)

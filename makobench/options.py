@@ -19,6 +19,7 @@ from makobench.scale import PARTS
 from makobench.servers import REDIS_DURABILITY, installed_makoctl, installed_makoredis
 from makobench.size import SHAPES
 from makobench.steady import DEPLOYMENTS, JOBS
+from makobench.sweep import SIZES
 from makobench.workloads import WORKLOADS
 from makobench.workloads.base import Workload
 
@@ -190,14 +191,16 @@ def _add_steady(parser: argparse.ArgumentParser) -> None:
 def _add_compare(parser: argparse.ArgumentParser) -> None:
     add, count = parser.add_argument, _number(int)
     add("--only", choices=tuple(REDIS_DURABILITY), help="this durability, instead of all three")
-    add("--rows", default="", help="redis-benchmark's tests, with commas between them")
+    add("--rows", default="", help="redis-benchmark's tests, or parts of the titles of --big, with commas between them")
     add("--rounds", type=count, default=3)
     add("--requests", type=count, default=100_000)
     add("--clients", type=count, default=50)
     add("--pipeline", type=count, help="only this depth, instead of 1 and 16")
     add("--memory", action="store_true", help="bytes per small key")
     add("--keys", type=count, default=1_000_000, help="for --memory")
-    add("--big", action="store_true", help="CPU time per command in large collections, and beside dead weight")
+    add("--big", action="store_true", help="CPU time per command at several sizes, and beside dead weight")
+    add("--beside", type=shlex.split, default=[], metavar="COMMAND", help="for --big: starts another build to compare")
+    add("--sizes", type=_number(int, 10), nargs="+", default=SIZES, help="for --big: numbers of elements" + _DEFAULT)
     add("--weight", type=count, default=10_000, help="for --big: scales the numbers of idle groups, clients and so on")
     add("--cluster", action="store_true", help="three replicas beside redis-server, without and with WAIT")
     add("--shards", action="store_true", help="three nodes with three shards beside three with one")

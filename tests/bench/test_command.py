@@ -237,7 +237,8 @@ def test_the_suite_goes_on_after_a_failure(tmp_path):
         ("--only memory --rows set,get --pipeline 4", "GET"),
         pytest.param("--cluster", "16 SET, WAIT 2", marks=pytest.mark.long),
         pytest.param("--shards --row GET", "GET", marks=pytest.mark.long),
-        pytest.param("--big --row collections", "ZPOPMIN big", marks=pytest.mark.long),
+        ("--big --row collections --sizes 10 --rows ZCARD", "zset: ZCARD big"),
+        pytest.param("--big --row collections --sizes 10", "list: LLEN big", marks=pytest.mark.long),
         pytest.param("--big --row blocked --weight 100", "across shards: stream job", marks=pytest.mark.long),
     ],
 )
