@@ -33,19 +33,20 @@ HOT = {
     "makoredis/base": "clock latencies marks sockets",
     "makoredis/data": "access blocks keyspace key_deadlines config deadlines listpack hyperloglog_sparse slots "
     "slot_table murmur json_text encoding tables sampling sizes tally moves stored_ids markers census "
-    "slot_array deadline_heap deadline_schedule",
+    "slot_array deadline_heap deadline_schedule eviction hyperloglog",
     "makoredis/data/effects": "base bodies/hashes bodies/keys bodies/lists bodies/sets bodies/sorted_sets "
     "bodies/streams bodies/strings",
     "makoredis/data/rdb": "lzf listpack reader writer module encode decode payload crc64 decode_stream encode_stream",
     "makoredis/data/values": "list hash set sorted_set ranking scan_dict stream stream_group bloom_bits "
-    "cuckoo_buckets centroids stream_node frozen field_index page packed list_blocks pair_index",
+    "cuckoo_buckets centroids stream_node frozen field_index page packed list_blocks packed_index",
     "makoredis/consensus": "state raft ready log replication progress quorum follower reads heartbeat dispatch support "
     "retention",
     "makoredis/commands": "strings lists hashes sets sorted_sets sorted_set_pops expiry scripting arguments counters "
     "deadlines sorted_set_arguments sorted_set_ranges table geohash streams "
     "streams_read streams_groups stream_arguments streams_pending streams_references keys string_ranges "
     "lists_blocking sets_combined sorted_set_changes sorted_set_aggregates hashes_expiry scan scan_options long "
-    "connection comparisons registry glob lcs objects sort dump streams_info",
+    "connection comparisons registry glob lcs objects sort dump streams_info bits bitfields hyperloglog geo "
+    "geo_arguments",
     "makoredis/commands/json": "arguments arrays changes documents path reads selectors",
     "makoredis/commands/lua": "crossing interpreter run engine scripts",
     "makoredis/storage": "layout log disk engine synced store wal",
@@ -59,7 +60,7 @@ HOT = {
     "makoredis/server": "server turn/agenda turn/clock turn/timer lookup/routes lookup/keys state/conditions "
     "state/monitors state/oversize stats/counters stats/lookups sessions/clients sessions/request sessions/session "
     "stats/slow_commands sessions/used_shards net/reactor notify/feed notify/source notify/stream scripts/scripting "
-    "acl/control settings/admission commands/transactions lookup/reach state/topology",
+    "acl/control settings/admission commands/transactions lookup/reach state/topology memory/victims",
     "makoredis/server/execute": "bounds definitions handlers leader loop performing snapshot_reads values waiters "
     "watching wire",
     "makoredis/server/request": "* -metadata",

@@ -21,6 +21,9 @@ from mypy_extensions import i64
 
 _SHORT_DIGITS: Final = 18
 """So many digits cannot overflow 64 bits."""
+_SMALL_END: Final = 1000
+_SMALL_TEXTS: Final = [b"%d" % number for number in range(_SMALL_END)]
+_THREE_DIGITS: Final = [b"%03d" % number for number in range(1000)]
 _MINUS: Final = 45
 _ZERO: Final = 48
 _INTEGER: Final = re.compile(rb"0|-?[1-9][0-9]{0,18}")
@@ -76,10 +79,21 @@ def parse_integer(text: bytes | bytearray) -> int | None:
     return value if -(2**63) <= value < 2**63 else None
 
 
+def integer_text(number: i64) -> bytes:
+    """Writes a 64-bit integer. Compiled, joining groups of digits is faster than formatting them."""
+    if number < _SMALL_END:
+        return _SMALL_TEXTS[number] if number >= 0 else b"%d" % int(number)
+    high = number // 1000
+    low = _THREE_DIGITS[number - 1000 * high]
+    if high < _SMALL_END:
+        return _SMALL_TEXTS[high] + low
+    return b"%b%b%b" % (integer_text(high // 1000), _THREE_DIGITS[high % 1000], low)
+
+
 def strtod(text: bytes) -> float | None:
     """Reads a double as the C function does: infinite if it is too large, zero if it is too small. None if it is not
     one as a whole, or NaN."""
-    if _DECIMAL.fullmatch(text) or _INFINITY.fullmatch(text):
+    if text.replace(b".", b"", 1).isdigit() or _DECIMAL.fullmatch(text) or _INFINITY.fullmatch(text):
         return float(text)
     if not _HEXADECIMAL.fullmatch(text):
         return None
@@ -101,8 +115,8 @@ def format_double(value: float) -> bytes:
     """Writes a double with the fewest digits that tell it from others; the infinities as `inf` and `-inf`."""
     if -_WHOLE_MAX <= value <= _WHOLE_MAX:
         whole = int(value)
-        if whole == value:
-            return b"-0" if whole == 0 and math.copysign(1.0, value) < 0 else b"%d" % whole
+        if float(whole) == value:
+            return b"-0" if whole == 0 and math.copysign(1.0, value) < 0 else integer_text(whole)
     text = repr(value)
     if "e" not in text and (0.001 <= abs(value) < 10_000 or len(text) - text.find(".") <= _DECIMALS_SHORT):
         return text.encode()

@@ -3,7 +3,6 @@
 from typing import Any
 
 from makoredis.base.errors import ClientError
-from makoredis.base.record import record
 from makoredis.commands.arguments import SYNTAX_ERROR, int64
 from makoredis.commands.bits import BAD_OFFSET
 from makoredis.commands.registry import command
@@ -23,14 +22,14 @@ _WORDS = {b"GET": 2, b"SET": 3, b"INCRBY": 3}
 """How many arguments each operation takes, its name not counted, at least as Redis counts them."""
 
 
-@record
 class _Field:
     """Some bits of the string, read as an integer."""
 
-    is_signed: bool
-    width: int
-    offset: int
-    """In bits, from the first bit of the string."""
+    def __init__(self, is_signed: bool, width: int, offset: int) -> None:
+        self.is_signed = is_signed
+        self.width = width
+        self.offset = offset
+        """In bits, from the first bit of the string."""
 
     def read(self, value: bytes | bytearray | None) -> int:
         """What lies behind the end of the string reads as zeros."""
@@ -53,9 +52,10 @@ class _Field:
 
     def _window(self, value: bytes | bytearray | None) -> int:
         """The bytes that the field touches, as one integer."""
-        size = self.last_byte - self.first_byte + 1
-        part = b"" if value is None else bytes(value[self.first_byte : self.last_byte + 1])
-        return int.from_bytes(part.ljust(size, b"\x00"), "big")
+        window = 0
+        for at in range(self.first_byte, self.last_byte + 1):
+            window = window << 8 | (value[at] if value is not None and at < len(value) else 0)
+        return window
 
     def _shift(self) -> int:
         return 8 * (self.last_byte + 1) - self.offset - self.width
@@ -76,13 +76,13 @@ class _Field:
         return wrapped - (1 << self.width) if self.is_signed and wrapped > high else wrapped
 
 
-@record
 class _Operation:
-    name: bytes
-    field: _Field
-    operand: int
-    overflow: bytes
-    """WRAP, SAT or FAIL."""
+    def __init__(self, name: bytes, field: _Field, operand: int, overflow: bytes) -> None:
+        self.name = name
+        self.field = field
+        self.operand = operand
+        self.overflow = overflow
+        """WRAP, SAT or FAIL."""
 
 
 @command("BITFIELD", "Performs arbitrary bitfield integer operations on strings.")

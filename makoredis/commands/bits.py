@@ -130,7 +130,7 @@ def _find_bit(value: bytes | bytearray, wanted: int, bits: range) -> int:
         at = 8 * head + _FIRST_ONE[first]
         return at if at < bits.stop else -1
     boring = b"\x00" if wanted else b"\xff"
-    block = boring * _CHUNK_BYTES
+    block = boring * min(_CHUNK_BYTES, stop - head - 1)
     for start in range(head + 1, stop, _CHUNK_BYTES):
         chunk = value[start : min(start + _CHUNK_BYTES, stop)]
         if chunk == block:

@@ -3,7 +3,6 @@
 from collections.abc import Iterator
 from itertools import islice
 
-from makoredis.base.record import record
 from makoredis.commands.arguments import SYNTAX_ERROR
 from makoredis.commands.geo_arguments import (
     GeoCommand,
@@ -96,15 +95,15 @@ def _human(value: float) -> bytes:
     return b"0" if digits == b"-0" else digits
 
 
-@record
 class Point:
     """A member that was found."""
 
-    member: bytes
-    score: float
-    distance_m: float
-    longitude: float
-    latitude: float
+    def __init__(self, member: bytes, score: float, distance_m: float, longitude: float, latitude: float) -> None:
+        self.member = member
+        self.score = score
+        self.distance_m = distance_m
+        self.longitude = longitude
+        self.latitude = latitude
 
 
 def _points(access: Access, query: GeoQuery) -> Iterator[Point]:
@@ -117,10 +116,10 @@ def _points(access: Access, query: GeoQuery) -> Iterator[Point]:
         stop = max(start, value.rank_of_score(high, False))
         access.space.begins_long(stop - start)
         for member, score in zip(value.members(start, stop), value.scores(start, stop)):
-            position = decode(score)
-            metres = shape.distance_within(*position)
+            longitude, latitude = decode(score)
+            metres = shape.distance_within(longitude, latitude)
             if metres is not None:
-                yield Point(member, score, metres, *position)
+                yield Point(member, score, metres, longitude, latitude)
 
 
 def _search(access: Access, query: GeoQuery) -> list[Point]:

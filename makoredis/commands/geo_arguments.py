@@ -3,7 +3,6 @@
 from dataclasses import dataclass
 
 from makoredis.base.errors import ClientError
-from makoredis.base.record import record
 from makoredis.commands.arguments import SYNTAX_ERROR, double, int64
 from makoredis.commands.geohash import LATITUDE_MAX, LONGITUDE_MAX, Shape, decode
 from makoredis.data.values import SortedSet
@@ -20,15 +19,15 @@ _COUNT_NOT_POSITIVE = ClientError("ERR COUNT must be > 0")
 _ANY_WITHOUT_COUNT = ClientError("ERR the ANY argument requires COUNT argument")
 
 
-@record
 class GeoCommand:
     """Which options a command of the family takes."""
 
-    name: str
-    is_search: bool = False
-    """Centre and shape are options (GEOSEARCH, GEOSEARCHSTORE)."""
-    takes_store: bool = False
-    """STORE and STOREDIST with a key (GEORADIUS, GEORADIUSBYMEMBER)."""
+    def __init__(self, name: str, is_search: bool = False, takes_store: bool = False) -> None:
+        self.name = name
+        self.is_search = is_search
+        """Centre and shape are options (GEOSEARCH, GEOSEARCHSTORE)."""
+        self.takes_store = takes_store
+        """STORE and STOREDIST with a key (GEORADIUS, GEORADIUSBYMEMBER)."""
 
 
 @dataclass(slots=True)

@@ -8,52 +8,52 @@ Every expression follows the order of operations of Redis 7: the same doubles co
 
 import math
 from collections.abc import Iterator
+from typing import Final
 
-from makoredis.base.record import record
-
-STEP_MAX = 26
+STEP_MAX: Final = 26
 """Bits per axis of a stored point."""
-LONGITUDE_MAX = 180.0
-LATITUDE_MAX = 85.05112878
+LONGITUDE_MAX: Final = 180.0
+LATITUDE_MAX: Final = 85.05112878
 """Web Mercator (EPSG:3857) has no poles."""
 
-_EARTH_RADIUS_M = 6372797.560856
-_MERCATOR_MAX_M = 20037726.37
-_RADIANS = math.pi / 180.0
-_CERTAINLY = 1.000001
+_EARTH_RADIUS_M: Final = 6372797.560856
+_MERCATOR_MAX_M: Final = 20037726.37
+_RADIANS: Final = math.pi / 180.0
+_CERTAINLY: Final = 1.000001
 """A point this much too far north or south is outside a circle whatever the rounding."""
-_ALPHABET = b"0123456789bcdefghjkmnpqrstuvwxyz"
-_PAIRS = [bytes((first, second)) for first in _ALPHABET for second in _ALPHABET]
+_ALPHABET: Final = b"0123456789bcdefghjkmnpqrstuvwxyz"
+_PAIRS: Final = [bytes((first, second)) for first in _ALPHABET for second in _ALPHABET]
 """Two characters for each number of 10 bits."""
-_UINT32_MASK = 2**32 - 1
-_UINT64_MASK = 2**64 - 1
-_LATITUDE_BITS = 0x5555555555555555
-_LONGITUDE_BITS = 0xAAAAAAAAAAAAAAAA
+_UINT32_MASK: Final = 2**32 - 1
+_UINT64_MASK: Final = 2**64 - 1
+_LATITUDE_BITS: Final = 0x55555555555555
+_LONGITUDE_BITS: Final = 0xAAAAAAAAAAAAAA
+"""These 56 bits cover every cell, and are small integers in compiled code."""
 
-_SPREAD = [sum((value >> at & 1) << 2 * at for at in range(10)) for value in range(1024)]
+_SPREAD: Final = [sum((value >> at & 1) << 2 * at for at in range(10)) for value in range(1024)]
 """Each number of 10 bits with a zero bit between each two of its bits."""
-_EVEN_OF_BYTE = [sum((byte >> 2 * at & 1) << at for at in range(4)) for byte in range(256)]
-_EVEN_BITS = bytes(high << 4 | low for high in _EVEN_OF_BYTE for low in _EVEN_OF_BYTE)
+_EVEN_OF_BYTE: Final = [sum((byte >> 2 * at & 1) << at for at in range(4)) for byte in range(256)]
+_EVEN_BITS: Final = bytes(high << 4 | low for high in _EVEN_OF_BYTE for low in _EVEN_OF_BYTE)
 """Every second bit, from the lowest on, of each number of 16 bits."""
-_STORED_CELLS = float(1 << STEP_MAX)
-_STORED_SCORES = float(1 << 2 * STEP_MAX)
+_STORED_CELLS: Final = float(1 << STEP_MAX)
+_STORED_SCORES: Final = float(1 << 2 * STEP_MAX)
 
 
-@record
 class Cell:
     """A cell of the grid with 2 ** step rows and columns."""
 
-    bits: int
-    step: int
+    def __init__(self, bits: int, step: int) -> None:
+        self.bits = bits
+        self.step = step
 
     def scores(self) -> tuple[float, float]:
         """The scores of the points in it: from the first up to, but without, the second."""
         shift = 2 * (STEP_MAX - self.step)
-        return float(self.bits << shift & _UINT64_MASK), float(self.bits + 1 << shift & _UINT64_MASK)
+        return float(self.bits << shift), float(self.bits + 1 << shift)
 
     def moved(self, east: int, north: int) -> "Cell":
         """The neighbour in a direction, -1 to 1 each; the grid has no edges."""
-        width = 64 - 2 * self.step
+        width = 56 - 2 * self.step
         longitude_mask, latitude_mask = _LONGITUDE_BITS >> width, _LATITUDE_BITS >> width
         longitude, latitude = self.bits & _LONGITUDE_BITS, self.bits & _LATITUDE_BITS
         if east:
@@ -162,17 +162,19 @@ def distance(longitude1: float, latitude1: float, longitude2: float, latitude2: 
     return 2.0 * _EARTH_RADIUS_M * math.asin(math.sqrt(min(a, 1.0)))
 
 
-@record
 class Shape:
     """A circle or a box around a point. Of a circle, both halves are the radius."""
 
-    longitude: float
-    latitude: float
-    is_box: bool
-    half_width: float
-    half_height: float
-    unit_m: float
-    """Metres in one unit of the halves."""
+    def __init__(
+        self, longitude: float, latitude: float, is_box: bool, half_width: float, half_height: float, unit_m: float
+    ) -> None:
+        self.longitude = longitude
+        self.latitude = latitude
+        self.is_box = is_box
+        self.half_width = half_width
+        self.half_height = half_height
+        self.unit_m = unit_m
+        """Metres in one unit of the halves."""
 
     def distance_within(self, longitude: float, latitude: float) -> float | None:
         """Metres from the centre to a point, None if it lies outside."""
@@ -219,7 +221,7 @@ def _estimated_step(range_m: float, latitude: float) -> int:
     return min(max(step, 1), STEP_MAX)
 
 
-_DIRECTIONS = ((0, 1), (0, -1), (1, 0), (-1, 0), (1, 1), (-1, 1), (1, -1), (-1, -1))
+_DIRECTIONS: Final = ((0, 1), (0, -1), (1, 0), (-1, 0), (1, 1), (-1, 1), (1, -1), (-1, -1))
 """East and north of the eight neighbours, in the order in which they are searched."""
 
 
@@ -240,15 +242,15 @@ def cells_to_search(shape: Shape) -> Iterator[Cell]:
     if is_fine and area[3] > north:
         needless_north.add(1)
     yield centre
-    previous: Cell | None = None
+    previous = -1
     for to_east, to_north in _DIRECTIONS:
         if to_east in needless_east or to_north in needless_north:
             continue
         cell = centre.moved(to_east, to_north)
         # On a grid of two columns, east is west. The centre is not compared: Redis does not, so points may come twice.
-        if cell != previous:
+        if cell.bits != previous:
             yield cell
-            previous = cell
+            previous = cell.bits
 
 
 def _reaches(centre: Cell, west: float, south: float, east: float, north: float) -> bool:

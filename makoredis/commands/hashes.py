@@ -4,8 +4,6 @@ A hash may hold fields past their deadline. A handler names the fields that it u
 expired ones among them.
 """
 
-from itertools import chain
-
 from makoredis.base.errors import ClientError
 from makoredis.commands.arguments import (
     NAN_OR_INFINITY,
@@ -25,7 +23,7 @@ from makoredis.data.access import WRONG_TYPE, Access
 from makoredis.data.effects import HashDelete, HashSet
 from makoredis.data.effects.bodies.hashes import hash_set_change
 from makoredis.data.encoding import weight
-from makoredis.data.sampling import random_items, random_place
+from makoredis.data.sampling import random_items, random_places
 from makoredis.data.values import Hash
 from resp.numbers import LongDouble, parse_integer
 from resp.replies import OK, Map, Reply
@@ -102,7 +100,7 @@ def hmget(access: Access, key: bytes, *fields: bytes) -> Reply:
     value = access.hash_for(key, fields)
     if value is None:
         return [None] * len(fields)
-    return [value.get(field) for field in fields]
+    return value.get_all(list(fields))
 
 
 def _whole(access: Access, key: bytes) -> Hash | None:
@@ -156,7 +154,8 @@ def hdel(access: Access, key: bytes, *fields: bytes) -> Reply:
     value = access.hash_for(key, fields)
     if value is None:
         return 0
-    present = [field for field in dict.fromkeys(fields) if field in value]
+    named = list(dict.fromkeys(fields))
+    present = [field for field, content in zip(named, value.get_all(named)) if content is not None]
     if present:
         remove_fields(access, key, value, present)
     return len(present)
@@ -225,10 +224,17 @@ def hrandfield(access: Access, key: bytes, *options: bytes) -> Reply:
     fields = _pick(access, value, count)
     if not with_values:
         return fields
-    get = value.fields
     if access.protocol == 2:
-        return list(chain.from_iterable((field, get[field]) for field in fields))
-    return [[field, get[field]] for field in fields]
+        return _with_values(value, fields)
+    return [[field, content] for field, content in zip(fields, value.get_all(fields))]
+
+
+def _with_values(value: Hash, fields: list[bytes]) -> list[bytes | None]:
+    words: list[bytes | None] = []
+    for field, content in zip(fields, value.get_all(fields)):
+        words.append(field)
+        words.append(content)
+    return words
 
 
 def _pick(access: Access, value: Hash, count: int) -> list[bytes]:
@@ -239,8 +245,8 @@ def _pick(access: Access, value: Hash, count: int) -> list[bytes]:
     if count >= size:
         return value.names()
     rng = access.rng
-    if count == 1 and value.packed_bytes:
-        return [value.name_at(random_place(rng, size))]
+    if value.packed_bytes and -count < size:
+        return [value.name_at(rank) for rank in random_places(rng, size, count)]
     if size <= _LISTED_MAX or value.packed_bytes:
         return random_items(rng, value.names(), count)
     index = value.indexed()
@@ -256,6 +262,8 @@ def hscan(access: Access, key: bytes, cursor: bytes, *options: bytes) -> Reply:
     chosen = parse_scan_options(options, _NOVALUES)
     is_whole = position == 0 and len(value) <= chosen.count
     if is_whole or value.encoding(access.space.config) != b"hashtable":
+        if chosen.has_values and chosen.matches is None:
+            return [b"0", access.unexpired(value).flat()]
         position, fields = 0, value.names()
     else:
         position, fields = value.scan(position, chosen.count)
@@ -263,7 +271,4 @@ def hscan(access: Access, key: bytes, cursor: bytes, *options: bytes) -> Reply:
         fields = [field for field in fields if not access.is_field_expired(value, field)]
     if chosen.matches is not None:
         fields = [field for field in fields if chosen.matches(field)]
-    if chosen.has_values:
-        get = value.fields
-        fields = list(chain.from_iterable((field, get[field]) for field in fields))
-    return [b"%d" % position, fields]
+    return [b"%d" % position, _with_values(value, fields) if chosen.has_values else fields]

@@ -73,7 +73,7 @@ def _expire(access: Access, name: str, key: bytes, time: bytes, unit: int, base:
     chosen: dict[bytes, None] = {}
     results: list[int] = []
     for field in fields:
-        if field not in value or (is_past and field in chosen):
+        if (field not in old and field not in value) or (is_past and field in chosen):
             results.append(_NO_FIELD)
         elif condition is not None and not condition(deadline if field in chosen else old.get(field, 0), deadline):
             results.append(_NOT_MET)
@@ -88,6 +88,7 @@ def _expire(access: Access, name: str, key: bytes, time: bytes, unit: int, base:
 def _put_deadline(access: Access, key: bytes, value: Hash, fields: list[bytes], deadline: int) -> None:
     """Sets when fields, all of which are in the hash at `key`, expire; in the past, they go."""
     if access.has_passed(deadline):
+        access.space.expired_field_count += len(fields)
         remove_fields(access, key, value, fields)
     else:
         access.apply(HashExpire(access.database.id, key, fields, deadline))
@@ -156,9 +157,10 @@ def _deadlines(access: Access, key: bytes, rest: Sequence[bytes], show: Callable
 
 
 def _deadline_of(value: Hash | None, field: bytes) -> int:
-    if value is None or field not in value:
+    if value is None:
         return _NO_FIELD
-    return _NO_DEADLINE if value.deadlines is None else value.deadlines.by_name.get(field, _NO_DEADLINE)
+    deadline = 0 if value.deadlines is None else value.deadlines.by_name.get(field, 0)
+    return deadline or (_NO_DEADLINE if field in value else _NO_FIELD)
 
 
 @command("HPERSIST", "Removes the expiration time for each specified field.")
@@ -197,8 +199,8 @@ def hgetex(access: Access, key: bytes, *rest: bytes) -> Reply:
     value, fields = _named(access, key, value, rest)
     if value is None:
         return [None] * len(fields)
-    replies = [value.get(field) for field in fields]
-    present = [field for field in dict.fromkeys(fields) if field in value]
+    replies = value.get_all(fields)
+    present = list({field: None for field, content in zip(fields, replies) if content is not None})
     if keyword == b"PERSIST":
         _persist(access, key, [field for field in present if _deadline_of(value, field) > 0])
     elif keyword in KEYWORDS and present:
@@ -211,7 +213,7 @@ def hgetdel(access: Access, key: bytes, *rest: bytes) -> Reply:
     value, fields = _named(access, key, access.stored_hash(key), rest)
     if value is None:
         return [None] * len(fields)
-    found = {field: content for field in fields if (content := value.get(field)) is not None}
+    found = {field: content for field, content in zip(fields, value.get_all(fields)) if content is not None}
     if found:
         remove_fields(access, key, value, list(found))
     return [found.pop(field, None) for field in fields]

@@ -40,7 +40,7 @@ def _registers(value: bytes | bytearray) -> bytes:
 def pfadd(access: Access, key: bytes, *elements: bytes) -> Reply:
     """Replies 1 if a register changed, or the key is new."""
     value = _get(access, key)
-    wanted = dense.registers_of(elements)
+    wanted = [dense.register_of(element) for element in elements]
     if value is None:
         _create(access, key, wanted)
         is_changed = True
@@ -145,14 +145,14 @@ def pfcount(access: Access, *keys: bytes) -> Reply:
 
 def _union(access: Access, keys: tuple[bytes, ...]) -> tuple[bytes, bool]:
     """The registers of several keys together, and whether one of them is dense."""
-    registers = bytes(dense.REGISTER_COUNT)
+    registers = b""
     is_dense = False
     for key in keys:
         value = _get(access, key)
         if value is not None:
             is_dense = is_dense or value[4] != SPARSE
-            registers = dense.merged(registers, _registers(value))
-    return registers, is_dense
+            registers = dense.merged(registers, _registers(value)) if registers else _registers(value)
+    return registers or bytes(dense.REGISTER_COUNT), is_dense
 
 
 @command("PFMERGE", "Merges one or more HyperLogLog values into a single key.")
@@ -161,7 +161,8 @@ def pfmerge(access: Access, destination: bytes, *sources: bytes) -> Reply:
     registers, is_dense = _union(access, (destination, *sources))
     access.notes_misses = access.counts_lookups = False
     old = _get(access, destination)
-    wanted = [(index, count) for index, count in enumerate(registers) if count]
+    held = b"" if is_dense else _registers(old or sparse.EMPTY)
+    wanted = [(index, registers[index]) for index in range(len(held)) if registers[index] > held[index]]
     if old is None and not is_dense:
         _create(access, destination, wanted)
     elif old is not None and not is_dense:

@@ -17,6 +17,7 @@ from makoredis.data.keyspace import Cold, Content
 from makoredis.data.listpack import HEADER_BYTES, entries_bytes
 from makoredis.data.values import Hash, List, ModuleValue, Set, SortedSet, Stream, Value
 from makoredis.data.values.document import Document
+from makoredis.data.values.packed import unpack
 
 _SAMPLES_DEFAULT = 5
 _DICT_ENTRY = 24
@@ -114,14 +115,15 @@ def _string_value_bytes(value: bytes | bytearray, encoding: bytes) -> int:
     return _OBJECT + string_bytes(len(value))
 
 
-def _integer_width(value: Iterable[bytes]) -> int:
+def _integer_width(value: Set) -> int:
     """The bytes per member of an intset, which the largest one decides."""
-    bits = max((abs(int(member)) for member in value), default=0).bit_length()
+    bits = max(map(abs, value.numbers()), default=0).bit_length()
     return 2 if bits < 16 else 4 if bits < 32 else 8
 
 
 def _list_bytes(value: List, samples: int, encoding: bytes) -> int:
-    packed = _extrapolated(([element] for element in value), entries_bytes, samples, len(value))
+    first = value if value.is_paged else value.slice(0, min(samples, len(value)))
+    packed = _extrapolated(([element] for element in first), entries_bytes, samples, len(value))
     if encoding == b"listpack":
         return _OBJECT + allocated(HEADER_BYTES + packed)
     nodes = 1 + packed // _QUICKLIST_NODE_CONTENT
@@ -130,12 +132,15 @@ def _list_bytes(value: List, samples: int, encoding: bytes) -> int:
 
 def _parts(value: Hash | Set | SortedSet, samples: int) -> Iterable[Iterable[bytes]]:
     """The strings of at least the first elements: a field and its value, a member, a member and its score."""
+    count = min(samples, len(value))
     if isinstance(value, Hash):
-        return value.fields.items()
+        if not value.packed_bytes:
+            return value.fields.items()
+        words = unpack(value.packed, 0, 2 * count)
+        return zip(words[::2], words[1::2])
     if isinstance(value, SortedSet):
-        count = min(samples, len(value))
         return ((member, b"%.17g" % score) for member, score in zip(value.members(0, count), value.scores(0, count)))
-    return ([member] for member in value)
+    return ([member] for member in value.between(0, count))
 
 
 def _strings_bytes(strings: Iterable[bytes]) -> int:

@@ -7,7 +7,7 @@ from makoredis.data import events
 from makoredis.data.access import Access
 from makoredis.data.effects import SetAdd, SetRemove
 from makoredis.data.effects.bodies.sets import set_add_change
-from makoredis.data.sampling import random_place, random_places
+from makoredis.data.sampling import random_items, random_place, random_places
 from makoredis.data.values import Set
 from resp.replies import Reply, SetReply
 
@@ -60,10 +60,7 @@ def sismember(access: Access, key: bytes, member: bytes) -> Reply:
 @command("SMISMEMBER", "Determines whether multiple members belong to a set.")
 def smismember(access: Access, key: bytes, *members: bytes) -> Reply:
     value = access.set(key)
-    if value is None:
-        return [0] * len(members)
-    own = value.lookup(len(members))
-    return [1 if member in own else 0 for member in members]
+    return [0] * len(members) if value is None else value.has_each(list(members))
 
 
 @command("SCARD", "Returns the number of members in a set.")
@@ -75,9 +72,7 @@ def scard(access: Access, key: bytes) -> Reply:
 @command("SMEMBERS", "Returns all members of a set.")
 def smembers(access: Access, key: bytes) -> Reply:
     value = access.set(key)
-    if value is None:
-        return SetReply([])
-    return SetReply(value.members if len(value.packed) > 0 else value.members.copy())
+    return SetReply([] if value is None else value.listed(access.space.config))
 
 
 @command("SMOVE", "Moves a member from one set to another.")
@@ -138,8 +133,10 @@ def srandmember(access: Access, key: bytes, *counts: bytes) -> Reply:
 
 def _pick(access: Access, value: Set, count: int) -> list[bytes]:
     if count >= len(value):
-        return value.members.copy()
-    return value.members_at(random_places(access.rng, len(value), count))
+        return value.listed(access.space.config)
+    if -count > len(value):
+        return random_items(access.rng, value.members, count)
+    return [value.member_at(place) for place in random_places(access.rng, len(value), count)]
 
 
 @command("SSCAN", "Iterates over members of a set.")
@@ -152,7 +149,7 @@ def sscan(access: Access, key: bytes, cursor: bytes, *options: bytes) -> Reply:
     if value.encoding(access.space.config) == b"hashtable":
         position, members = value.scan(position, chosen.count)
     else:
-        position, members = 0, value.members.copy()
+        position, members = 0, value.listed(access.space.config)
     if chosen.matches is not None:
         members = [member for member in members if chosen.matches(member)]
     return [b"%d" % position, members]

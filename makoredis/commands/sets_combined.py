@@ -1,10 +1,11 @@
 """Intersections, unions and differences of sets.
 
-Results keep the order of one of the sets: nothing here depends on how Python happens to hash bytes.
+A reply ascends where Redis takes it from an intset. Any other result keeps the order of one of the sets:
+nothing here depends on how Python happens to hash bytes.
 """
 
-from collections.abc import Callable, Iterable, Sequence
-from itertools import chain, islice
+from collections.abc import Callable, Sequence
+from itertools import chain
 
 from makoredis.base.errors import ClientError
 from makoredis.commands.arguments import INT64_MAX, NO_KEYS, SYNTAX_ERROR, ranged
@@ -13,54 +14,71 @@ from makoredis.data import events
 from makoredis.data.access import Access
 from makoredis.data.effects import Delete, PutValue
 from makoredis.data.encoding import encode_members
+from makoredis.data.listpack import is_int64
 from makoredis.data.values import Set
+from resp.numbers import parse_integer
 from resp.replies import Reply, SetReply
 
 _NUMKEYS_TOO_LARGE = ClientError("ERR Number of keys can't be greater than number of args")
 _LIMIT_NEGATIVE = ClientError("ERR LIMIT can't be negative")
 
-_Combine = Callable[[Sequence[Set | None]], Iterable[bytes]]
+_STEP_MEMBERS = 256
+"""An intersection with a limit takes at least this many members at a time."""
+
+_Combine = Callable[[Sequence[Set | None]], list[bytes]]
 
 
-def _intersection(sets: Sequence[Set | None]) -> Iterable[bytes]:
-    """The members of the smallest set that are in all others; a missing set is an empty one."""
-    present = [value for value in dict.fromkeys(sets) if value is not None]
+def _intersection(sets: Sequence[Set | None], limit: int = 0) -> list[bytes]:
+    """The members of the smallest set that are in all others, or `limit` of them; a missing set is an empty one."""
     if None in sets:
-        return ()
+        return []
+    present = [value for value in dict.fromkeys(sets) if value is not None]
     present.sort(key=len)
-    smallest, others = present[0].members, [value.lookup(len(present[0])) for value in present[1:]]
-    if len(others) == 1:
-        other = others[0]
-        return (member for member in smallest if member in other)
-    return (member for member in smallest if all(member in other for other in others))
+    common: list[bytes] = []
+    start, size = 0, len(present[0])
+    limit = limit or size
+    while start < size and len(common) < limit:
+        stop = min(size, start + max(limit, _STEP_MEMBERS))
+        members, start = present[0].between(start, stop), stop
+        for other in present[1:]:
+            members = other.select(members, True)
+        common += members
+    return common[:limit]
 
 
-def _union(sets: Sequence[Set | None]) -> Iterable[bytes]:
-    return dict.fromkeys(chain.from_iterable(value.members for value in sets if value is not None))
+def _union(sets: Sequence[Set | None]) -> list[bytes]:
+    return list(dict.fromkeys(chain.from_iterable(value.members for value in sets if value is not None)))
 
 
-def _difference(sets: Sequence[Set | None]) -> Iterable[bytes]:
+def _difference(sets: Sequence[Set | None]) -> list[bytes]:
     """The members of the first set that are in no other."""
     first = sets[0]
-    if first is None:
-        return ()
-    others = [value.lookup(len(first)) for value in sets[1:] if value is not None]
-    return (member for member in first.members if not any(member in other for other in others))
+    members = [] if first is None else first.between(0, len(first))
+    for other in sets[1:]:
+        if other is not None:
+            members = other.select(members, False)
+    return members
+
+
+def _reply(access: Access, members: list[bytes]) -> Reply:
+    if len(members) <= access.space.config.set_max_intset_entries and all(is_int64(member) for member in members):
+        members.sort(key=parse_integer)  # type: ignore[arg-type]  # none is None
+    return SetReply(members)
 
 
 @command("SINTER", "Returns the intersect of multiple sets.")
 def sinter(access: Access, *keys: bytes) -> Reply:
-    return SetReply(list(_intersection([access.set(key) for key in keys])))
+    return _reply(access, _intersection([access.set(key) for key in keys]))
 
 
 @command("SUNION", "Returns the union of multiple sets.")
 def sunion(access: Access, *keys: bytes) -> Reply:
-    return SetReply(list(_union([access.set(key) for key in keys])))
+    return _reply(access, _union([access.set(key) for key in keys]))
 
 
 @command("SDIFF", "Returns the difference of multiple sets.")
 def sdiff(access: Access, *keys: bytes) -> Reply:
-    return SetReply(list(_difference([access.set(key) for key in keys])))
+    return _reply(access, _difference([access.set(key) for key in keys]))
 
 
 @command("SINTERCARD", "Returns the number of members of the intersect of multiple sets.")
@@ -74,8 +92,7 @@ def sintercard(access: Access, *arguments: bytes) -> Reply:
         if options[at].upper() != b"LIMIT" or at + 1 == len(options):
             raise SYNTAX_ERROR
         limit = ranged(options[at + 1], 0, INT64_MAX, _LIMIT_NEGATIVE)
-    common = _intersection([access.set(key) for key in keys])
-    return sum(1 for _ in (islice(common, limit) if limit else common))
+    return len(_intersection([access.set(key) for key in keys], limit))
 
 
 @command("SINTERSTORE", "Stores the intersect of multiple sets in a key.")
@@ -95,7 +112,7 @@ def sdiffstore(access: Access, destination: bytes, *keys: bytes) -> Reply:
 
 def _store(access: Access, destination: bytes, keys: Sequence[bytes], combine: _Combine, event: bytes) -> int:
     """Replaces what `destination` held by the result, whatever it was; an empty result only deletes it."""
-    members = list(combine([access.set(key) for key in keys]))
+    members = combine([access.set(key) for key in keys])
     access.notes_misses = access.counts_lookups = False
     is_new = access.find(destination, is_use=True) is None
     if members:

@@ -112,17 +112,17 @@ def _sort(access: Access, key: bytes, options: _Options) -> list[Any]:
     elif needs_order:
         elements = sorted(value or (), reverse=options.is_descending)[start:stop]
     else:
-        elements = _as_they_are(value, start, stop, options.is_descending)
+        elements = _as_they_are(access, value, start, stop, options.is_descending)
     if not options.gets:
         return elements
     return [_look_up(access, pattern, element) for element in elements for pattern in options.gets]
 
 
-def _as_they_are(value: Sortable, start: int, stop: int, is_descending: bool) -> list[bytes]:
+def _as_they_are(access: Access, value: Sortable, start: int, stop: int, is_descending: bool) -> list[bytes]:
     if value is None or start >= stop:
         return []
     if isinstance(value, Set):
-        return value.members[start:stop]
+        return value.listed(access.space.config)[start:stop]
     length = len(value)
     first, last = (length - stop, length - start) if is_descending else (start, stop)
     chosen = value.slice(first, last) if isinstance(value, List) else value.members(first, last)

@@ -90,8 +90,10 @@ def is_loadable(value: Content) -> bool:
     if isinstance(value, bytes) or type(value) is Document:
         return True
     if isinstance(value, Hash):
-        return value.deadlines is None and len(value.packed) > 0
-    return isinstance(value, (Set, SortedSet, List)) and len(value.packed) > 0
+        return value.deadlines is None and value.packed_bytes > 0
+    if isinstance(value, (Set, SortedSet)):
+        return value.packed_bytes > 0
+    return isinstance(value, List) and len(value.packed) > 0
 
 
 def deadlines_of(database: Database, keys: list[bytes]) -> list[int]:

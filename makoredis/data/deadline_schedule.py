@@ -11,6 +11,7 @@ from typing import Any, Final
 
 from makoredis.data.deadline_heap import DeadlineHeap
 from makoredis.data.key_deadlines import KeyDeadlines
+from makoredis.data.sampling import random_place
 
 REBUILD_AT_ONCE_MAX: Final = 10_000
 """A heap for more deadlines than this is rebuilt in steps."""
@@ -119,7 +120,7 @@ class DeadlineSchedule:
             self._rebuild()
         length, found = len(self), list[bytes]()
         for _ in range(_SAMPLE_TRIES * count if length else 0):
-            heap, place = self._heap, rng.randrange(length)
+            heap, place = self._heap, random_place(rng, length)
             if place >= len(heap):
                 heap, place = self._old, place - len(heap)
             if self._is_live(heap, place):

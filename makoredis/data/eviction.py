@@ -11,16 +11,16 @@ the very next deadline, which is known here, instead of the nearest of a sample.
 The records of MAKO ONCE are never chosen. Where samples show nothing else, there is nothing to evict.
 """
 
-from bisect import bisect_left
 from enum import Enum
 from random import Random
+from typing import Final
 
-from makoredis.base.record import record
-from makoredis.data.keyspace import Cold, Content, Database, Keyspace
-from makoredis.data.once import is_record
+from makoredis.data.keyspace import Content, Database, Keyspace
+from makoredis.data.once import PREFIX, is_record
+from makoredis.data.sampling import random_place
 from makoredis.data.uses import USE_COUNT_MAX
 
-POOL_MAX = 16
+POOL_MAX: Final = 16
 """Candidates that are remembered from one choice to the next."""
 SEARCH_KEYS_MAX = 256
 """So many keys are sampled in search of one that is no record of MAKO ONCE."""
@@ -35,13 +35,13 @@ class Order(Enum):
     DEADLINE = "ttl"
 
 
-@record
 class Policy:
     """One value of `maxmemory-policy`."""
 
-    only_volatile: bool
-    """Only keys with a deadline may go."""
-    order: Order
+    def __init__(self, only_volatile: bool, order: Order) -> None:
+        self.only_volatile = only_volatile
+        """Only keys with a deadline may go."""
+        self.order = order
 
 
 POLICIES: dict[str, Policy | None] = {
@@ -71,7 +71,7 @@ class Chooser:
 
     def choose(self, policy: Policy, samples: int, now_ms: int) -> tuple[int, bytes] | None:
         """Database id and key of what should go first; None if nothing may go."""
-        databases = [each for each in self.space.used() if each.expires or not policy.only_volatile]
+        databases = [each for each in self.space.used() if _size(policy, each) > 0]
         if not databases:
             return None
         if policy.order in (Order.CHANCE, Order.DEADLINE):
@@ -90,20 +90,27 @@ class Chooser:
 
     def _by_chance(self, policy: Policy, databases: list[Database]) -> tuple[int, bytes]:
         """Every key has the same chance, whichever database it is in."""
-        database = self._rng.choices(databases, [_size(policy, each) for each in databases])[0]
-        return database.id, (database.sample_volatile if policy.only_volatile else database.sample)(self._rng, 1)[0]
+        position = random_place(self._rng, sum([_size(policy, each) for each in databases]))
+        for database in databases:
+            position -= _size(policy, database)
+            if position < 0:
+                break
+        return database.id, _sample_of(policy, database, self._rng, 1)[0]
 
     def _sample(self, policy: Policy, databases: list[Database], samples: int, now_ms: int) -> None:
         """Puts a few keys of each database into the pool, of which the best stay."""
         pool = self._pool
         for database in databases:
-            for key in _evictable_sample(policy, database, self._rng, samples):
+            for key in _sample_of(policy, database, self._rng, samples):
                 first, second = _rank(policy, database, key, now_ms)
-                candidate = (first, second, database.id, key)
-                at = bisect_left(pool, candidate)
-                if at == len(pool) or pool[at] != candidate:
+                candidate, at = (first, second, database.id, key), 0
+                while at < len(pool) and _is_worse(pool[at], candidate):
+                    at += 1
+                is_new = at == len(pool) or _is_worse(candidate, pool[at])
+                if is_new and (at > 0 or len(pool) < POOL_MAX) and not _is_record(database.stored(key)):
                     pool.insert(at, candidate)
-        del pool[:-POOL_MAX]
+                    if len(pool) > POOL_MAX:
+                        pool.pop(0)
 
     def _best(self, policy: Policy, now_ms: int) -> tuple[int, bytes] | None:
         """The best of the pool that is still there and was not used since; None if there is none left."""
@@ -153,13 +160,27 @@ def typical_rank(space: Keyspace, policy: Policy, rng: Random, now_ms: int) -> i
     return sorted(ranks)[len(ranks) // 4] if ranks else None
 
 
+def _sample_of(policy: Policy, database: Database, rng: Random, count: int) -> list[bytes]:
+    return database.sample_volatile(rng, count) if policy.only_volatile else database.sample(rng, count)
+
+
 def _evictable_sample(policy: Policy, database: Database, rng: Random, count: int) -> list[bytes]:
-    sample = database.sample_volatile if policy.only_volatile else database.sample
-    return [key for key in sample(rng, count) if not _is_record(database.stored(key))]
+    return [key for key in _sample_of(policy, database, rng, count) if not _is_record(database.stored(key))]
 
 
 def _is_record(content: Content | None) -> bool:
-    return not isinstance(content, Cold) and is_record(content)
+    if isinstance(content, bytes):
+        return content.startswith(PREFIX) and is_record(content)  # `is_record` is not compiled
+    return isinstance(content, bytearray) and is_record(content)
+
+
+def _is_worse(one: _Candidate, other: _Candidate) -> bool:
+    """Returns `one < other`, for which compiled code would box both."""
+    if one[0] != other[0]:
+        return one[0] < other[0]
+    if one[1] != other[1]:
+        return one[1] < other[1]
+    return one[2] < other[2] if one[2] != other[2] else one[3] < other[3]
 
 
 def _rank(policy: Policy, database: Database, key: bytes, now_ms: int) -> tuple[int, int]:

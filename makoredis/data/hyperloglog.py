@@ -9,42 +9,37 @@ keeps the longest (Flajolet et al., 2007). The estimate is Ertl's (arXiv:1702.01
 * sparse: run lengths (`makoredis.data.hyperloglog_sparse`).
 
 Work on all registers goes through C: base64 cuts 12 kB into groups of 6 bits, and the larger of two registers is found
-for all of them at once by arithmetic on one integer of 16 kB. Measured: an estimate 0.2 ms, a merge 0.15 ms, hashing
-an element of 16 bytes 1.7 µs.
+for all of them at once by arithmetic on one integer of 16 kB.
 """
 
 import math
 from binascii import a2b_base64, b2a_base64
-from collections.abc import Sequence
-from struct import iter_unpack, unpack
+from typing import Final
 
-REGISTER_COUNT = 16384
-HEADER_SIZE = 16
-DENSE_SIZE = HEADER_SIZE + REGISTER_COUNT * 6 // 8
-MAGIC = b"HYLL"
+from makoredis.data.murmur import hash64
+
+REGISTER_COUNT: Final = 16384
+HEADER_SIZE: Final = 16
+DENSE_SIZE: Final = HEADER_SIZE + REGISTER_COUNT * 6 // 8
+MAGIC: Final = b"HYLL"
 DENSE, SPARSE = 0, 1
-CACHE_AT = 8
+CACHE_AT: Final = 8
 """Where the last estimate stands."""
-STALE_AT = 15
-STALE = 0x80
+STALE_AT: Final = 15
+STALE: Final = 0x80
 """In the byte at `STALE_AT`: the estimate is out of date."""
 
-_INDEX_BITS = 14
-_HASH_BITS = 64 - _INDEX_BITS
-_ALPHA = 0.721347520444481703680
+_INDEX_BITS: Final = 14
+_HASH_BITS: Final = 64 - _INDEX_BITS
+_ALPHA: Final = 0.721347520444481703680
 
-_MURMUR_SEED = 0xADC83B19
-_MURMUR_FACTOR = 0xC6A4A7935BD1E995
-_MASK = 2**64 - 1
-_HASHED_TOGETHER_MIN = 16
-_HASHED_TOGETHER_MAX = 1024
-"""So many stay in the processor's cache."""
+_MURMUR_SEED: Final = 0xADC83B19
 
-_BASE64 = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/"
-_FROM_BASE64 = bytes.maketrans(_BASE64, bytes(range(64)))
-_TO_BASE64 = bytes(_BASE64) + bytes(192)
+_BASE64: Final = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/"
+_FROM_BASE64: Final = bytes.maketrans(_BASE64, bytes(range(64)))
+_TO_BASE64: Final = bytes(_BASE64) + bytes(192)
 
-_HIGH_BITS = int.from_bytes(b"\x80" * REGISTER_COUNT, "little")
+_HIGH_BITS: Final = int.from_bytes(b"\x80" * REGISTER_COUNT, "little")
 
 
 class Corrupted(Exception):
@@ -58,70 +53,17 @@ def is_valid(value: bytes | bytearray) -> bool:
     return value[4] == SPARSE or len(value) == DENSE_SIZE
 
 
-def murmur_hash(data: bytes) -> int:
-    """MurmurHash64A with Redis's seed."""
-    length = len(data)
-    hashed = _MURMUR_SEED ^ (length * _MURMUR_FACTOR & _MASK)
-    whole = length & ~7
-    for (word,) in iter_unpack("<Q", data[:whole]):
-        word = word * _MURMUR_FACTOR & _MASK
-        word = (word ^ word >> 47) * _MURMUR_FACTOR & _MASK
-        hashed = (hashed ^ word) * _MURMUR_FACTOR & _MASK
-    if length != whole:
-        hashed = (hashed ^ int.from_bytes(data[whole:], "little")) * _MURMUR_FACTOR & _MASK
-    hashed = (hashed ^ hashed >> 47) * _MURMUR_FACTOR & _MASK
-    return hashed ^ hashed >> 47
-
-
-def _murmur_hashes(elements: Sequence[bytes]) -> Sequence[int]:
-    """The same for elements of one length, side by side in one integer: each has 128 bits of it, in which a product of
-    two words has room."""
-    count, length = len(elements), len(elements[0])
-    words_only = int.from_bytes((b"\xff" * 8 + bytes(8)) * count, "little")
-    each = words_only // _MASK
-    hashed = each * (_MURMUR_SEED ^ (length * _MURMUR_FACTOR & _MASK))
-    for at in range(0, length, 8):
-        words = [element[at : at + 8] for element in elements]
-        word = int.from_bytes(bytes(16 - len(words[0])).join(words), "little")
-        if len(words[0]) == 8:
-            word = word * _MURMUR_FACTOR & words_only
-            word = (word ^ word >> 47 & words_only) * _MURMUR_FACTOR & words_only
-        hashed = (hashed ^ word) * _MURMUR_FACTOR & words_only
-    hashed = (hashed ^ hashed >> 47 & words_only) * _MURMUR_FACTOR & words_only
-    hashed ^= hashed >> 47 & words_only
-    return unpack(f"<{2 * count}Q", hashed.to_bytes(16 * count, "little"))[::2]
-
-
 def register_of(element: bytes) -> tuple[int, int]:
     """An element's register, and the count (from 1) that it wants to see there: the zeros of its hash up to a one."""
-    return _register(murmur_hash(element))
-
-
-def registers_of(elements: Sequence[bytes]) -> list[tuple[int, int]]:
-    """`register_of` each element, in their order; of thousands in half the time."""
-    if len(elements) < _HASHED_TOGETHER_MIN:
-        return list(map(register_of, elements))
-    by_length: dict[int, list[int]] = {}
-    for at, element in enumerate(elements):
-        by_length.setdefault(len(element), []).append(at)
-    hashes = [0] * len(elements)
-    for places in by_length.values():
-        for start in range(0, len(places), _HASHED_TOGETHER_MAX):
-            some = places[start : start + _HASHED_TOGETHER_MAX]
-            for at, hashed in zip(some, _murmur_hashes([elements[at] for at in some])):
-                hashes[at] = hashed
-    return list(map(_register, hashes))
-
-
-def _register(hashed: int) -> tuple[int, int]:
-    rest = hashed >> _INDEX_BITS | 1 << _HASH_BITS
-    return hashed & REGISTER_COUNT - 1, (rest & -rest).bit_length()
+    hashed = hash64(element, _MURMUR_SEED)
+    rest = int(hashed >> _INDEX_BITS) | 1 << _HASH_BITS
+    return int(hashed & REGISTER_COUNT - 1), (rest & -rest).bit_length()
 
 
 def dense_register(value: bytes | bytearray, index: int) -> int:
     """One register of a dense HyperLogLog."""
     at, shift = HEADER_SIZE + index * 6 // 8, index * 6 & 7
-    return int.from_bytes(value[at : at + 2], "little") >> shift & 63
+    return (value[at] | (value[at + 1] << 8 if shift > 2 else 0)) >> shift & 63
 
 
 def dense_change(value: bytes | bytearray, index: int, count: int) -> tuple[int, bytes]:
@@ -154,12 +96,15 @@ def merged(first: bytes, second: bytes) -> bytes:
 def histogram(registers: bytes) -> list[int]:
     """How many registers hold each of the values 0 to 63."""
     found = [0] * 64
-    left = REGISTER_COUNT
+    if registers.count(0, 0, 256) > 128:  # mostly zeros, which the other counts need not pass
+        registers = registers.translate(None, b"\0")
+    left = len(registers)
     for count in range(64):
         found[count] = registers.count(count)
         left -= found[count]
         if not left:
             break
+    found[0] += REGISTER_COUNT - len(registers)
     return found
 
 

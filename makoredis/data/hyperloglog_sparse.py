@@ -11,6 +11,9 @@ follows the steps of Redis: cut the run in up to three, then try to join equal V
 import re
 from bisect import bisect_left, bisect_right
 from itertools import accumulate
+from typing import Final
+
+from mypy_extensions import i64
 
 from makoredis.data.hyperloglog import (
     DENSE,
@@ -22,26 +25,25 @@ from makoredis.data.hyperloglog import (
     Corrupted,
     pack_dense,
 )
+from makoredis.data.values.packed import BYTE
 
-VALUE_MAX = 32
-_ZERO_LENGTH_MAX = 64
-_VALUE_LENGTH_MAX = 4
-_JOIN_STEPS = 5
-_CHUNK = 128
-"""So many bytes of runs are summed up at a time on the way to a register."""
+VALUE_MAX: Final = 32
+_ZERO_LENGTH_MAX: Final = 64
+_VALUE_LENGTH_MAX: Final = 4
+_JOIN_STEPS: Final = 5
 
-EMPTY = MAGIC + bytes([SPARSE]) + bytes(11) + b"\x7f\xff"
+EMPTY: Final = MAGIC + bytes([SPARSE]) + bytes(11) + b"\x7f\xff"
 """A HyperLogLog that has seen nothing."""
 
-_SEARCHES_MAX = 8
-"""With so many registers to raise an index is built: that takes about as long as four searches."""
+_SEARCHES_MAX: Final = 64
+"""With so many registers to raise an index is built."""
 
-_GROWTH_MAX = 4
+_GROWTH_MAX: Final = 4
 """Bytes that raising one register may take: an XZERO of two becomes XZERO, VAL, XZERO."""
 
-_XZERO = re.compile(rb"[\x40-\x7f].", re.DOTALL)
+_XZERO: Final = re.compile(rb"[\x40-\x7f].", re.DOTALL)
 """Found from left to right this matches true XZEROs only: what precedes the first is one byte each."""
-_LENGTHS = bytes(byte + 1 if byte < 0x40 else (byte & 3) + 1 if byte >= 0x80 else 0 for byte in range(256))
+_LENGTHS: Final = bytes(byte + 1 if byte < 0x40 else (byte & 3) + 1 if byte >= 0x80 else 0 for byte in range(256))
 """Registers that a run of one byte stands for."""
 
 
@@ -56,13 +58,14 @@ def _value(byte: int) -> int:
 def _run(value: int, length: int) -> bytes:
     """A run of registers."""
     if value:
-        return bytes([0x80 | value - 1 << 2 | length - 1])
+        return BYTE[0x80 | value - 1 << 2 | length - 1]
     if length > _ZERO_LENGTH_MAX:
-        return bytes([0x40 | length - 1 >> 8, length - 1 & 0xFF])
-    return bytes([length - 1])
+        return BYTE[0x40 | length - 1 >> 8] + BYTE[length - 1 & 0xFF]
+    return BYTE[length - 1]
 
 
-_REGISTERS = [
+_ZEROS: Final = bytes(REGISTER_COUNT)
+_REGISTERS: Final = [
     bytes(length) if value < 0x80 else bytes([(value >> 2 & 31) + 1]) * length for value, length in enumerate(_LENGTHS)
 ]
 """The registers that a run of one byte stands for."""
@@ -71,14 +74,16 @@ _REGISTERS = [
 def registers(data: bytes | bytearray) -> bytes:
     """All registers, one byte each. Raises: Corrupted when the runs do not add up."""
     pieces: list[bytes] = []
-    at = HEADER_SIZE
-    for match in _XZERO.finditer(data, at):
-        pieces += map(_REGISTERS.__getitem__, data[at : match.start()])
-        pieces.append(bytes(_xzero_length(data, match.start())))
-        at = match.end()
-    if data[at:] and 0x40 <= data[-1] < 0x80:
-        raise Corrupted  # an XZERO without its second byte
-    pieces += map(_REGISTERS.__getitem__, data[at:])
+    runs, at = bytes(data), HEADER_SIZE
+    while at < len(runs):
+        if _LENGTHS[runs[at]]:
+            pieces.append(_REGISTERS[runs[at]])
+            at += 1
+        elif at + 1 < len(runs):
+            pieces.append(_ZEROS[: _xzero_length(runs, at)])
+            at += 2
+        else:
+            raise Corrupted  # an XZERO without its second byte
     joined = b"".join(pieces)
     if len(joined) != REGISTER_COUNT:
         raise Corrupted
@@ -175,35 +180,27 @@ class SparseEditor:
         if self._index is None:
             self._searches += 1
             if self._searches < _SEARCHES_MAX:
-                return _search(self.data, index)
+                return _search(bytes(self.data), index)
             self._index = _RunIndex(self.data)
         return self._index.find(index)
 
 
-def _search(data: bytearray, index: int) -> tuple[int, int, int]:
+def _search(data: bytes, index: i64) -> tuple[int, int, int]:
     """Finds the run that covers a register by adding up those before it."""
-    at, first, before = HEADER_SIZE, 0, -1
-    while True:
-        match = _XZERO.search(data, at)
-        stop = match.start() if match else len(data)
-        while at < stop:
-            lengths = data[at : min(at + _CHUNK, stop)].translate(_LENGTHS)
-            total = sum(lengths)
-            if first + total > index:
-                ends = list(accumulate(lengths, initial=first))
-                run = bisect_right(ends, index) - 1
-                return at + run, at + run - 1 if run else before, ends[run]
-            first += total
-            at += len(lengths)
-            before = at - 1
-        if match is None:
-            raise Corrupted
-        length = _xzero_length(data, at)
+    at: i64 = HEADER_SIZE
+    first: i64 = 0
+    before: i64 = -1
+    size: i64 = len(data)
+    while at < size:
+        byte: i64 = data[at]
+        length: i64 = _LENGTHS[byte]
+        end = at + 1
+        if length == 0 and end < size:
+            length, end = ((byte & 63) << 8 | i64(data[end])) + 1, end + 1
         if first + length > index:
-            return at, before, first
-        first += length
-        before = at
-        at += 2
+            return int(at), int(before), int(first)
+        before, at, first = at, end, first + length
+    raise Corrupted
 
 
 class _RunIndex:

@@ -654,6 +654,9 @@ class Keyspace:
         self.outgoing: object | None = None
         """The values that are on their way from here (an `Outgoing`); no part of the state."""
 
+    def empty_like(self) -> "Keyspace":
+        return Keyspace(len(self.by_id), self.config, self.begins_long, len(self.distinct()) > DATABASE_COUNT_DEFAULT)
+
     def database(self, id: int) -> Database:
         """The one with this id, which may be that of the staged values."""
         if id != SLOT_TABLE_DB:

@@ -45,7 +45,7 @@ def memory_bytes(value: Value) -> int:
     if isinstance(value, List):
         return _list_bytes(value)
     if isinstance(value, SortedSet):
-        packed_bytes = len(value.packed)
+        packed_bytes = value.packed_bytes
         return PACKED_BYTES + packed_bytes if packed_bytes else value.payload_bytes + 1000 + 130 * len(value)
     if isinstance(value, Set):
         return _set_bytes(value)
@@ -63,8 +63,8 @@ def _list_bytes(value: List) -> int:
 
 
 def _set_bytes(value: Set) -> int:
-    if len(value.packed) > 0:
-        return PACKED_BYTES + len(value.packed)
+    if value.packed_bytes > 0:
+        return PACKED_BYTES + value.packed_bytes
     length = len(value)  # the positions up to 256 are shared objects
     return value.payload_bytes + 400 + 80 * length + (40 * (length - 256) if length > 256 else 0)
 

@@ -5,7 +5,7 @@ by bisection. Database 0 always has the whole list, because it serves nearly all
 """
 
 from collections.abc import Iterator
-from typing import Final
+from typing import Any, Final
 
 from mypy_extensions import i64
 
@@ -21,24 +21,38 @@ NO_KEYS: Final[dict[bytes, Content]] = {}
 """Every empty slot is this dict. It stays empty."""
 DENSE_FROM: Final = 2048
 """With this many used slots the whole list takes no more memory. It is given up again at half as many."""
-_RUN_SLOTS: Final = 128
+_RUN_SLOTS: Final = 16
+_REGION_SLOTS: Final = 512
+_REGIONS_FROM: Final = 64
+_NOTHING: Final[list[Any]] = []
+"""Every list of a database that has never had a key is this one. It stays empty."""
 
 
 def _length(slot: Slot) -> int:
     return len(slot) if isinstance(slot, dict) else len(slot)  # noqa: RUF034 - compiled, each branch is a direct call
 
 
+def _skip(sizes: list[int], at: i64, position: i64) -> tuple[i64, i64]:
+    """Returns the index of the size that a position falls into, counted from an index on, and the position in that."""
+    while position >= (size := i64(sizes[at])):
+        position -= size
+        at += 1
+    return at, position
+
+
 class SlotArray:
     """Maps a slot's number to its keys. Iterating it gives the used slots, in order."""
 
-    __slots__ = ("_is_dense", "_numbers", "_run_sizes", "_slots", "_stays_dense", "used_count")
+    __slots__ = ("_is_dense", "_numbers", "_region_sizes", "_run_sizes", "_slots", "_stays_dense", "used_count")
 
     def __init__(self, stays_dense: bool) -> None:
-        self._slots: list[Slot] = []
+        self._slots: list[Slot] = _NOTHING
         """All slots if `_is_dense`, and otherwise those of `_numbers`."""
-        self._numbers: list[int] = []
-        self._run_sizes: list[int] = []
+        self._numbers: list[int] = _NOTHING
+        self._run_sizes: list[int] = _NOTHING
         """If `_is_dense`, the number of keys in each run of `_RUN_SLOTS` slots."""
+        self._region_sizes: list[int] = _NOTHING
+        """The same for `_REGION_SLOTS`, also in a sparse array that has had `_REGIONS_FROM` slots."""
         self._is_dense = False
         self._stays_dense = stays_dense
         self.used_count = 0
@@ -75,7 +89,9 @@ class SlotArray:
             return self._numbers[at] if at < len(self._numbers) else SLOT_COUNT
         number = start
         while number < SLOT_COUNT:
-            if self._run_sizes[number // _RUN_SLOTS] == 0:
+            if self._region_sizes[number // _REGION_SLOTS] == 0:
+                number = (number // _REGION_SLOTS + 1) * _REGION_SLOTS
+            elif self._run_sizes[number // _RUN_SLOTS] == 0:
                 number = (number // _RUN_SLOTS + 1) * _RUN_SLOTS
             elif self._slots[number] is not NO_KEYS:
                 return number
@@ -90,18 +106,17 @@ class SlotArray:
 
     def locate(self, position: int) -> tuple[Slot, int]:
         """Returns the slot of the key at a position among all keys, and the key's position within that slot."""
-        at = 0
-        for size in self._run_sizes:
-            if position < size:
-                break
-            position -= size
-            at += _RUN_SLOTS
-        while True:
-            slot = self._slots[at]
-            if position < _length(slot):
-                return slot, position
-            position -= _length(slot)
+        at: i64 = 0
+        rest: i64 = position
+        if len(self._region_sizes) > 0:
+            at, rest = _skip(self._region_sizes, 0, rest)
+        if self._is_dense:
+            at, rest = _skip(self._run_sizes, at * (_REGION_SLOTS // _RUN_SLOTS), rest)
+        at = at * _RUN_SLOTS if self._is_dense else i64(self._place(at * _REGION_SLOTS))
+        while rest >= (size := i64(_length(self._slots[at]))):
+            rest -= size
             at += 1
+        return self._slots[at], int(rest)
 
     # -- changes, by the database
 
@@ -110,8 +125,12 @@ class SlotArray:
         slot: Slot = {}
         if not self._is_dense and (self._stays_dense or self.used_count >= DENSE_FROM):
             self._make_dense()
+        elif self.used_count == _REGIONS_FROM and not self._is_dense:
+            self._count_keys()
         if self._is_dense:
             self._slots[number] = slot
+        elif self.used_count == 0:
+            self._numbers, self._slots = [number], [slot]
         else:
             at = self._place(number)
             self._numbers.insert(at, number)
@@ -138,14 +157,21 @@ class SlotArray:
 
     def count_key(self, number: int, change: int) -> None:
         """Notes that a slot has gained (1) or lost (-1) a key."""
+        run, region = number // _RUN_SLOTS, number // _REGION_SLOTS
+        if len(self._region_sizes) > 0:
+            self._region_sizes[region] = self._region_sizes[region] + change
         if self._is_dense:
-            run = number // _RUN_SLOTS
             self._run_sizes[run] = self._run_sizes[run] + change  # compiled, `+=` would box both numbers
+
+    def _count_keys(self) -> None:
+        self._region_sizes = [0] * (SLOT_COUNT // _REGION_SLOTS)
+        for number, slot in zip(self._numbers, self._slots):
+            self.count_key(number, _length(slot))
 
     def _make_dense(self) -> None:
         empty: Slot = NO_KEYS
         slots, self._run_sizes, self._is_dense = [empty] * SLOT_COUNT, [0] * (SLOT_COUNT // _RUN_SLOTS), True
+        self._count_keys()
         for number, slot in zip(self._numbers, self._slots):
             slots[number] = slot
-            self.count_key(number, _length(slot))
         self._slots, self._numbers = slots, []

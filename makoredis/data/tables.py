@@ -36,3 +36,10 @@ def total_length(elements: list[bytes]) -> int:
 def is_due(size: int) -> bool:
     """Whether a dict that has just lost an entry should be looked at: at eight sizes between two powers of two."""
     return size >= SIZE_MIN and 16 * (size & -size) > size
+
+
+def delete(table: dict[Any, Any], key: object) -> None:
+    """Removes an entry, and now and then the room of those that are gone."""
+    del table[key]
+    if is_due(len(table)):
+        shrink(table)

@@ -20,7 +20,7 @@ RESIDENT_BYTES_MIN: Final = 64 << 10
 
 def database_bytes(slots_used: int) -> int:
     """The memory of a used database's tables beside its slots (`SlotArray`)."""
-    return 500 + 64 * min(slots_used, DENSE_FROM)
+    return 600 + 68 * min(slots_used, DENSE_FROM)
 
 
 def keys_bytes(count: int, slots_used: int) -> int:

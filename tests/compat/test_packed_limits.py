@@ -4,8 +4,8 @@ import pytest
 
 from makoredis.data.values import hash, set, sorted_set
 from makoredis.data.values.list_blocks import CHUNK_BYTES_MAX, CHUNK_LENGTH_MAX, PACKED_ELEMENT_BYTES_MAX
-from makoredis.data.values.pair_index import INDEXED_FROM
-from tests.compat.harness import Differential
+from makoredis.data.values.packed_index import INDEXED_FROM
+from tests.compat.harness import Differential, Request, arguments
 
 HASH_READS = ["HGETALL k", "HLEN k", "HMGET k 0 1 5 none", "HINCRBY k 1 -200", "OBJECT ENCODING k"]
 SET_READS = ["SMEMBERS k", "SCARD k", "SMISMEMBER k 0 1 5 none", "SINTER k k", "SDIFF k other"]
@@ -61,3 +61,16 @@ def test_a_list_crosses_the_limits_of_a_block(differential: Differential, count:
     ]  # fmt: skip
     reads = ["LRANGE k 0 -1", "LINDEX k -2", ["LPOS", "k", other, "COUNT", 0]]
     differential.check([each for change in changes for each in (change, *reads)], protocols=[2])
+
+
+@pytest.mark.parametrize("count", [3, 300])
+def test_an_intset_ascends(differential: Differential, count: int) -> None:
+    numbers = [2**63 - 1, *((-1) ** at * at**5 for at in range(count)), -(2**63)]
+    reads = ["SMEMBERS k", "SSCAN k 0", "SINTER k k", "SUNION k j", "SDIFF k j", "SORT k BY x", "SRANDMEMBER k 999"]
+    ordered = [Request(arguments(each), lambda tree: tree) for each in [*reads, "SPOP k 999"]]
+    differential.check([["SADD", "k", *numbers], "SADD j 3 0 2", "SADD k 7", "SREM k -1", *ordered])
+
+
+def test_a_listpack_is_scanned_whole(differential: Differential) -> None:
+    words = [word for at in range(128) for word in (at % 7, f"m{at}")]
+    differential.check([["ZADD", "k", *words], "ZSCAN k 0", "ZSCAN k 77 COUNT 1 MATCH m1*"])

@@ -1,6 +1,6 @@
 """A hash: field → value, with a deadline for some fields.
 
-A small hash is one byte string (`packed`, `pair_index`), and any other a plain dict.
+A small hash is one byte string (`packed`, `packed_index`), and any other a plain dict.
 The form follows the content in both directions.
 
 What only some hashes need hangs beside it: an index of the fields for random choice and another for scans, each made
@@ -24,14 +24,23 @@ from makoredis.data.values.packed import (
     find_text,
     fits,
     pack,
-    skip,
     splice,
     text_at,
     text_bytes_at,
     unpack,
 )
-from makoredis.data.values.pair_index import INDEXED_FROM, entries_bytes, find_pair, replace_pair, with_index
-from makoredis.data.values.scan_dict import ScanDict, scan_keys
+from makoredis.data.values.packed_index import (
+    INDEXED_FROM,
+    Editor,
+    Finder,
+    entries_bytes,
+    find_pair,
+    mark_of,
+    offset_of,
+    replace_pairs,
+    with_index,
+)
+from makoredis.data.values.scan_dict import ScanDict
 
 _UNKNOWN: Final = 0
 _LISTPACK: Final = 1
@@ -41,8 +50,6 @@ _WITH_DEADLINES: Final = 4
 PACKED_FIELDS_MAX: Final = 1100
 """Applications raise Redis's limit of 512 to 1,000 or 1,024. A hash that hovers at this one changes its form with each
 write, so it is not a round number."""
-_ONE_BY_ONE_MAX: Final = 64
-"""To set more fields and values than this, a hash is unpacked and packed again."""
 _SAVED_BYTES_MAX: Final = 1024
 """An undo may keep a whole packed hash of this size."""
 
@@ -105,10 +112,11 @@ class Hash:
         words = checked_texts(packed)
         if len(words) & 1:
             raise ValueError("a packed hash has a field without a value")
-        check_distinct([words[at] for at in range(0, len(words), 2)])
+        names = [words[at] for at in range(0, len(words), 2)]
+        check_distinct(names)
         made, payload = Hash(), total_length(words)
-        if fits(len(words) >> 1, PACKED_FIELDS_MAX, payload):
-            made._packed, made._count, made._payload = with_index(packed, len(words) >> 1), len(words) >> 1, payload
+        if fits(len(names), PACKED_FIELDS_MAX, payload):
+            made._packed, made._count, made._payload = with_index(packed, len(names), names), len(names), payload
         else:
             made.fill(words)
         made._encoding = _UNKNOWN
@@ -122,17 +130,20 @@ class Hash:
 
     def _find(self, field: bytes) -> tuple[i64, i64]:
         """Returns the offset of a packed field, or -1, and its rank."""
-        if len(field) > int(self._payload):
-            return -1, 0
-        if self._count < INDEXED_FROM:
-            return find_text(self._packed, field, True, len(self._packed))
-        return find_pair(self._packed, int(self._count), entry_of(field))
+        return find_pair(self._packed, i64(self._count), field)
 
     def get(self, field: bytes) -> bytes | None:
         if self._table is not None:
             return self._table.get(field)
         at = self._find(field)[0]
         return None if at < 0 else text_at(self._packed, end_of(self._packed, at))
+
+    def get_all(self, fields: list[bytes]) -> list[bytes | None]:
+        table, packed = self._table, self._packed
+        if table is not None:
+            return [table.get(field) for field in fields]
+        finder = Finder(packed, i64(self._count), 2)
+        return [None if (at := finder.find(field)[0]) < 0 else text_at(packed, end_of(packed, at)) for field in fields]
 
     def flat(self) -> list[bytes]:
         """Field, value, field, value …"""
@@ -148,8 +159,8 @@ class Hash:
         return unpack(self._packed, 0, i64(self._count), 2) if self._table is None else list(self._table)
 
     def name_at(self, rank: int) -> bytes:
-        """Returns `names()[rank]`."""
-        return text_at(self._packed, skip(self._packed, 0, 2 * rank)) if self._table is None else self.names()[rank]
+        """Returns `names()[rank]` of a packed hash."""
+        return text_at(self._packed, offset_of(self._packed, i64(self._count), 2, rank))
 
     @property
     def fields(self) -> dict[bytes, bytes]:
@@ -163,7 +174,7 @@ class Hash:
     def packed(self) -> bytes:
         """The packed form; empty if it has another."""
         packed = self._packed
-        return packed if self._count < INDEXED_FROM else packed[: entries_bytes(packed, int(self._count))]
+        return packed if self._count < INDEXED_FROM else packed[: entries_bytes(packed, int(self._count), 2)]
 
     @property
     def packed_bytes(self) -> int:
@@ -209,7 +220,7 @@ class Hash:
     def scan(self, cursor: int, count: int) -> tuple[int, list[bytes]]:
         """Some fields and the next cursor (0 = done), as `ScanDict.scan`: the same cursor on every replica."""
         if self._table is None:
-            return scan_keys(self.names(), cursor, count)
+            return Finder(self._packed, i64(self._count), 2).scan(cursor, count)
         indexes = self._own_indexes()
         if indexes.places is None:
             indexes.places = ScanDict(dict.fromkeys(self.fields, True))
@@ -270,7 +281,7 @@ class Hash:
         """Takes over a dict in place of all fields. The indexes are not told."""
         payload = _payload_bytes(fields)
         if fits(len(fields), PACKED_FIELDS_MAX, payload):
-            self._packed = with_index(pack(_flat(fields)), len(fields))
+            self._packed = with_index(pack(_flat(fields)), len(fields), list(fields))
             self._count, self._payload = len(fields), payload
             self._table = self._indexes = None
         else:
@@ -308,14 +319,18 @@ class Hash:
         packed, count = self._packed, int(self._count)
         at, rank = self._find(field)
         if at < 0:
-            self._insert(entries_bytes(packed, count), count, field, value)
+            self._insert(entries_bytes(packed, count, 2), count, field, value)
             return None
         start = end_of(packed, at)
         old = text_at(packed, start)
         payload = int(self._payload) + len(value) - len(old)
         if not fits(count, PACKED_FIELDS_MAX, payload):
             return self._put_in(self._unpacked(), field, value)
-        self._packed = replace_pair(packed, count, at, rank, True, packed[at:start] + entry_of(value))
+        entry, end = entry_of(value), end_of(packed, start)
+        if len(entry) == end - start:  # the index stays
+            self._packed = splice(packed, start, end, entry)
+        else:
+            self._packed = replace_pairs(packed, count, at, rank, 1, packed[at:start] + entry)
         self._payload = payload
         return old
 
@@ -323,7 +338,7 @@ class Hash:
         """Adds a field to a packed hash, at an offset and rank if the hash stays packed."""
         count, payload = int(self._count) + 1, int(self._payload) + len(field) + len(value)
         if fits(count, PACKED_FIELDS_MAX, payload):
-            self._packed = replace_pair(self._packed, count - 1, at, rank, False, entry_of(field) + entry_of(value))
+            self._packed = replace_pairs(self._packed, count - 1, at, rank, 0, entry_of(field) + entry_of(value))
             self._count, self._payload = count, payload
         else:
             self._put_in(self._unpacked(), field, value)
@@ -337,27 +352,55 @@ class Hash:
 
     def put_all(self, pairs: list[bytes]) -> list[tuple[bytes, bytes | None]]:
         """Sets field, value, field, value … Returns each field with the value it had."""
-        if len(pairs) <= _ONE_BY_ONE_MAX:
-            return [(pairs[at], self.put(pairs[at], pairs[at + 1])) for at in range(0, len(pairs), 2)]
+        if len(pairs) == 2:
+            return [(pairs[0], self.put(pairs[0], pairs[1]))]
+        if self._table is None and len(pairs) <= 2 * PACKED_FIELDS_MAX and (replaced := self._put_all_packed(pairs)):
+            return replaced
         table = self._unpacked()
         replaced = [(pairs[at], self._put_in(table, pairs[at], pairs[at + 1])) for at in range(0, len(pairs), 2)]
         self._pack_if_small(table)
         return replaced
 
+    def _put_all_packed(self, pairs: list[bytes]) -> list[tuple[bytes, bytes | None]]:
+        """Does the same in one pass. Returns and changes nothing if the hash would not stay packed."""
+        packed, count, payload = self._packed, i64(self._count), int(self._payload)
+        finder, editor, new_count = Finder(packed, count, 2), Editor(packed, count, 2), count
+        replaced: list[tuple[bytes, bytes | None]] = []
+        values: dict[bytes, bytes] = {}
+        fields: dict[int, bytes] = {}
+        for each in range(0, len(pairs), 2):
+            field, value = pairs[each], pairs[each + 1]
+            old = values.get(field)
+            if old is None:
+                at, rank = finder.find(field)
+                if at < 0:
+                    rank, new_count = new_count, new_count + 1
+                else:
+                    old = text_at(packed, end_of(packed, at))
+                fields[rank] = field
+            values[field] = value
+            payload += len(value) + (len(field) if old is None else -len(old))
+            replaced.append((field, old))
+        if not fits(new_count, PACKED_FIELDS_MAX, payload):
+            return []
+        for place in sorted(fields):
+            field, rank = fields[place], min(i64(place), count)
+            editor.replace(rank, 1 if rank < count else 0, entry_of(field) + entry_of(values[field]), mark_of(field))
+        self._packed, self._count, self._payload = editor.result(), int(new_count), payload
+        return replaced
+
     def overwrite(self, pairs: list[bytes]) -> bytes | None:
-        """Sets a few existing fields of a short packed hash, and returns the former bytes for `restore`.
+        """Sets existing fields of a short packed hash, and returns the former bytes for `restore`.
 
         Returns None and changes nothing in any other case.
         """
         before = packed = self._packed
-        if self._table is not None or len(pairs) > _ONE_BY_ONE_MAX:
-            return None
-        if len(packed) > _SAVED_BYTES_MAX or self._count >= INDEXED_FROM:
+        if self._table is not None or len(packed) > _SAVED_BYTES_MAX or self._count >= INDEXED_FROM:
             return None
         payload = int(self._payload)
         for each in range(0, len(pairs), 2):
             field, value = pairs[each], pairs[each + 1]
-            at: i64 = -1 if len(field) > payload else find_text(packed, field, True, len(packed))[0]
+            at = find_text(packed, field, True, len(packed))[0]
             if at < 0:
                 return None
             start = end_of(packed, at)
@@ -398,28 +441,30 @@ class Hash:
 
     def remove(self, field: bytes) -> tuple[bytes, int] | None:
         """Removes a field. Returns its value and its deadline (0: none), None if there was no such field."""
-        was = self.take(field)
-        return None if was is None else (was[0], was[1])
+        return self.take([field])[0][1:3] if field in self else None
 
-    def take(self, field: bytes) -> tuple[bytes, int, int] | None:
-        """Does the same, and also returns the rank that the field had in a packed hash; -1 in any other."""
-        table, rank = self._table, -1
-        if table is None:
-            packed = self._packed
-            at, found_rank = self._find(field)
-            if at < 0:
-                return None
-            start, rank = end_of(packed, at), int(found_rank)
-            value = text_at(packed, start)
-            self._packed = replace_pair(packed, int(self._count), at, found_rank, True, b"")
-            self._count, self._payload = int(self._count) - 1, int(self._payload) - len(field) - len(value)
-            if not fits(int(self._count), PACKED_FIELDS_MAX, int(self._payload)):
-                self._unpacked()
-        elif field in table:
-            value = self._pop_from(table, field)
-        else:
-            return None
-        return value, 0 if self.deadlines is None else self.deadlines.put(field, 0), rank
+    def take(self, fields: list[bytes]) -> list[tuple[bytes, bytes, int, int]]:
+        """Removes fields that are there. Returns the arguments for `put_back`, in the order for that."""
+        table, packed, count = self._table, self._packed, i64(self._count)
+        if table is not None:
+            taken = [(field, self._pop_from(table, field), self.set_deadline(field, 0), -1) for field in fields]
+            self._pack_if_small(table)
+            return taken
+        finder, editor, taken = Finder(packed, count, 2), Editor(packed, count, 2), []
+        found: dict[int, tuple[bytes, bytes]] = {}
+        for field in fields:
+            at, place = finder.find(field)
+            assert at >= 0
+            found[place] = field, text_at(packed, end_of(packed, at))
+        for rank in sorted(found):
+            field, value = found[rank]
+            editor.replace(rank, 1, b"", 0)
+            self._payload = int(self._payload) - len(field) - len(value)
+            taken.append((field, value, self.set_deadline(field, 0), rank))
+        self._packed, self._count = editor.result(), int(count) - len(found)
+        if not fits(int(self._count), PACKED_FIELDS_MAX, int(self._payload)):
+            self._unpacked()
+        return taken
 
     def _pop_from(self, table: dict[bytes, bytes], field: bytes) -> bytes:
         value, indexes = table.pop(field), self._own_indexes()
@@ -431,17 +476,17 @@ class Hash:
             indexes.order.remove(field)
         if indexes.places is not None:
             indexes.places.pop(field)
-        self._pack_if_small(table)
         return value
 
     def put_back(self, field: bytes, value: bytes, deadline_ms: int, rank: int = -1) -> None:
-        """Undoes `take`."""
+        """Undoes `take` for one field. The rank is -1 unless the hash was packed."""
+        payload = self.payload_bytes + len(field) + len(value)
         if rank < 0:
             self.put(field, value)
-        elif self._table is None:
-            self._insert(skip(self._packed, 0, 2 * rank), rank, field, value)
+        elif self._table is None and fits(len(self) + 1, PACKED_FIELDS_MAX, payload):
+            self._insert(offset_of(self._packed, i64(self._count), 2, rank), rank, field, value)
         else:
-            pairs = list(self._table.items())
+            pairs = list(self.fields.items())
             pairs.insert(rank, (field, value))
             self._indexes = None
             self.assign(dict(pairs))

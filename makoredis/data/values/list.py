@@ -560,7 +560,7 @@ def _offsets_in(block: Block, element: bytes, entry: bytes) -> list[int]:
         return [at for at, other in enumerate(elements) if other == element] if element in elements else []
     offsets: list[int] = []
     at: i64 = 1
-    while len(entry) > 0:
+    while len(entry) > 0 and block.find(entry, at) >= 0:  # that is faster than a walk, but may be inside an entry
         at, rank = find(block, entry, False, at, len(block))
         if at < 0:
             break

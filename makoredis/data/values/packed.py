@@ -22,7 +22,7 @@ from typing import Final
 
 from mypy_extensions import i64
 
-from resp.numbers import parse_integer
+from resp.numbers import integer_text, parse_integer
 
 PAYLOAD_BYTES_MAX: Final = 64 << 10
 """A change copies the whole string. Redis's largest listpack of a hash has this payload by default."""
@@ -31,22 +31,19 @@ _ELEMENT_BYTES: Final = 256
 """Beside elements of this average length, an object for each adds less than half."""
 
 _LONG: Final = 0x7F
-_INTEGER: Final = 0x80
+INTEGER: Final = 0x80
 _INTEGER_BYTES_MAX: Final = 8
 _DIGITS_MAX: Final = 20
 _MINUS: Final = 45
 _NINE: Final = 57
 _WHOLE_MAX: Final = 9007199254740992.0
-_SLICED_BYTES_MAX: Final = 16 << 10
-"""A longer string is cut through a memoryview, which saves one copy."""
 
 BYTE: Final = tuple([bytes([number]) for number in range(256)])
 _SMALL_END: Final = 1024
 _SMALL_ENTRIES: Final = [
-    bytes([_INTEGER + 1, number] if number < 128 else [_INTEGER + 2, number >> 8, number & 255])
+    bytes([INTEGER + 1, number] if number < 128 else [INTEGER + 2, number >> 8, number & 255])
     for number in range(_SMALL_END)
 ]
-_SMALL_TEXTS: Final = [b"%d" % number for number in range(_SMALL_END)]
 _pack_double: Final = Struct(">Bd").pack
 _unpack_double: Final = Struct(">d").unpack_from
 
@@ -63,7 +60,7 @@ def fits(count: int, count_max: int, payload_bytes: int) -> bool:
 # -- writing
 
 
-def _integer_of(text: bytes) -> int | None:
+def integer_of(text: bytes) -> int | None:
     size: i64 = len(text)
     if size == 0 or size > _DIGITS_MAX or not _MINUS <= text[0] <= _NINE or text[size - 1] > _NINE:
         return None
@@ -79,13 +76,17 @@ def _integer_bytes(number: i64) -> i64:
     return size
 
 
-def _integer_entry(number: i64) -> bytes:
+def integer_entry(number: i64) -> bytes:
     if 0 <= number < _SMALL_END:
         return _SMALL_ENTRIES[number]
     size = _integer_bytes(number)
+    if size == 2:
+        return b"%b%b%b" % (BYTE[0x82], BYTE[number >> 8 & 255], BYTE[number & 255])
+    if size == 3:
+        return b"%b%b%b%b" % (BYTE[0x83], BYTE[number >> 16 & 255], BYTE[number >> 8 & 255], BYTE[number & 255])
     if size > 6:  # with its head it would not be a native integer
-        return BYTE[_INTEGER + size] + int(number).to_bytes(size, "big", signed=True)
-    head = _INTEGER + size + (1 if number < 0 else 0)  # a negative number borrows from it
+        return BYTE[INTEGER + size] + int(number).to_bytes(size, "big", signed=True)
+    head = INTEGER + size + (1 if number < 0 else 0)  # a negative number borrows from it
     return int((head << 8 * size) + number).to_bytes(int(size + 1), "big")
 
 
@@ -97,15 +98,15 @@ def entry_of(text: bytes) -> bytes:
     """Returns the entry of an element of less than 64 KiB."""
     if 0 < len(text) < _LONG and text[0] > _NINE:
         return BYTE[len(text)] + text
-    number = _integer_of(text)
-    return _string_head(len(text)) + text if number is None else _integer_entry(number)
+    number = integer_of(text)
+    return _string_head(len(text)) + text if number is None else integer_entry(number)
 
 
 def score_entry(score: float) -> bytes:
     if -_WHOLE_MAX <= score <= _WHOLE_MAX:
         number = int(score)
         if float(number) == score and (number != 0 or copysign(1.0, score) > 0.0):
-            return _integer_entry(number)
+            return integer_entry(number)
     entry: bytes = _pack_double(8, score)
     return entry
 
@@ -113,12 +114,12 @@ def score_entry(score: float) -> bytes:
 def pack(texts: list[bytes]) -> bytes:
     pieces: list[bytes] = []
     for text in texts:
-        number = _integer_of(text)
+        number = integer_of(text)
         if number is None:
             pieces.append(_string_head(len(text)))
             pieces.append(text)
         else:
-            pieces.append(_integer_entry(number))
+            pieces.append(integer_entry(number))
     return b"".join(pieces)
 
 
@@ -126,10 +127,7 @@ def splice(packed: bytes, start: i64, stop: i64, entries: bytes) -> bytes:
     """Returns a copy that has `entries` between two offsets."""
     if stop == len(packed):
         return (packed if start == stop else packed[:start]) + entries
-    if len(packed) <= _SLICED_BYTES_MAX:
-        return b"%b%b%b" % (packed[:start], entries, packed[stop:])
-    view = memoryview(packed)
-    return b"".join((view[:start], entries, view[stop:]))
+    return b"%b%b%b" % (packed[:start], entries, packed[stop:])
 
 
 # -- reading
@@ -156,7 +154,7 @@ def skip(packed: bytes, at: i64, count: i64) -> i64:
     return at
 
 
-def _integer_at(packed: bytes, at: i64) -> i64:
+def integer_at(packed: bytes, at: i64) -> i64:
     head: i64 = packed[at]
     number: i64 = packed[at + 1]
     stop, number = at + 1 + (head & _LONG), (number ^ 128) - 128
@@ -174,16 +172,12 @@ def text_at(packed: bytes, at: i64) -> bytes:
         return packed[at + 1 : at + 1 + head]
     if head == _LONG:
         return packed[at + 3 : _long_end(packed, at)]
-    return _integer_text(_integer_at(packed, at))
-
-
-def _integer_text(number: i64) -> bytes:
-    return _SMALL_TEXTS[number] if 0 <= number < _SMALL_END else b"%d" % int(number)
+    return integer_text(integer_at(packed, at))
 
 
 def score_at(packed: bytes, at: i64) -> float:
-    if packed[at] > _INTEGER:
-        return float(int(_integer_at(packed, at)))
+    if packed[at] > INTEGER:
+        return float(int(integer_at(packed, at)))
     score: float = _unpack_double(packed, at + 1)[0]
     return score
 
@@ -196,9 +190,9 @@ def unpack(packed: bytes, at: i64, count: i64, step: i64 = 1) -> list[bytes]:
         if head < _LONG:
             texts.append(packed[at + 1 : at + 1 + head])
             at += 1 + head
-        elif head > _INTEGER:
-            texts.append(_integer_text(_integer_at(packed, at)))
-            at += 1 + head - _INTEGER
+        elif head > INTEGER:
+            texts.append(integer_text(integer_at(packed, at)))
+            at += 1 + head - INTEGER
         else:
             texts.append(text_at(packed, at))
             at = end_of(packed, at)
@@ -215,7 +209,7 @@ def text_bytes_at(packed: bytes, at: i64) -> i64:
         return head
     if head == _LONG or packed[at + 1] > 127:
         return len(text_at(packed, at))
-    number = _integer_at(packed, at)
+    number = integer_at(packed, at)
     digits: i64 = 1
     while number > 9:
         number //= 10
@@ -226,6 +220,8 @@ def text_bytes_at(packed: bytes, at: i64) -> i64:
 def find_text(packed: bytes, text: bytes, in_pairs: bool, size: i64) -> tuple[i64, i64]:
     """Does what `find` does for an element, from the start. A short name needs no entry to be made."""
     length: i64 = len(text)
+    if length >> 16:
+        return -1, 0
     if length == 0 or length >= _LONG or text[0] <= _NINE:
         return find(packed, entry_of(text), in_pairs, 0, size)
     last = text[length - 1]
@@ -287,7 +283,7 @@ def checked_end(packed: bytes, at: i64) -> i64:
     if at >= size or (packed[at] == _LONG and at + 3 > size):
         raise ValueError("a packed collection is cut off")
     head, end = packed[at], end_of(packed, at)
-    if head == _INTEGER or head > _INTEGER + _INTEGER_BYTES_MAX:
+    if head == INTEGER or head > INTEGER + _INTEGER_BYTES_MAX:
         raise ValueError("a packed collection has an entry of an unknown kind")
     if end > size:
         raise ValueError("a packed collection is cut off")
@@ -297,10 +293,10 @@ def checked_end(packed: bytes, at: i64) -> i64:
 def checked_text(packed: bytes, at: i64, end: i64) -> bytes:
     """Returns an element. Raises: ValueError unless `entry_of` gives this entry, since no search would find it."""
     head, text = packed[at], text_at(packed, at)
-    if head > _INTEGER:
-        is_canonical = _integer_bytes(_integer_at(packed, at)) == end - at - 1
+    if head > INTEGER:
+        is_canonical = _integer_bytes(integer_at(packed, at)) == end - at - 1
     else:
-        is_canonical = len(text) >= _LONG if head == _LONG else _integer_of(text) is None
+        is_canonical = len(text) >= _LONG if head == _LONG else integer_of(text) is None
     if not is_canonical:
         raise ValueError("a packed collection has an entry that is not in its shortest form")
     return text
@@ -320,7 +316,7 @@ def checked_texts(packed: bytes) -> list[bytes]:
 def checked_score(packed: bytes, at: i64, end: i64) -> float:
     """Returns a score. Raises: ValueError unless `score_entry` gives this entry, and for NaN."""
     head: i64 = packed[at]
-    if head == 8 or head > _INTEGER:
+    if head == 8 or head > INTEGER:
         score = score_at(packed, at)
         if score == score and score_entry(score) == packed[at:end]:
             return score

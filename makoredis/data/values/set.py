@@ -2,6 +2,8 @@
 
 A small set is one byte string (`packed`). Any other has a list of its members and a dict of their places, so that one
 can be found, picked or removed in constant time. The form follows the content in both directions.
+
+An intset is sorted for replies only: cursors are places, which all releases must agree on.
 """
 
 from collections.abc import Iterable, Iterator
@@ -14,29 +16,49 @@ from makoredis.data.listpack import is_int64
 from makoredis.data.tables import is_due, shrink, total_length
 from makoredis.data.values.frozen import FrozenItems
 from makoredis.data.values.packed import (
+    INTEGER,
     check_distinct,
     checked_texts,
     end_of,
     entry_of,
     find_text,
     fits,
+    integer_entry,
     pack,
-    skip,
-    splice,
     text_at,
-    unpack,
 )
+from makoredis.data.values.packed_index import (
+    INDEXED_FROM,
+    Editor,
+    Finder,
+    entries_bytes,
+    offset_of,
+    set_item,
+    set_number_at,
+    with_marks,
+)
+from resp.numbers import integer_text
 
 PACKED_MEMBERS_MAX: Final = 1100
 """As for the fields of a hash."""
-_SEARCHES_MAX: Final = 32
-"""Building a table of the members takes about as long as this many searches."""
+_SEARCH_COST: Final = 3
+"""A search takes about as long as putting this many members into a table."""
 
 _UNKNOWN: Final = 0
 _INTSET: Final = 1
 _LISTPACK: Final = 2
 _HASHTABLE: Final = 3
 _NAMES = (b"", b"intset", b"listpack", b"hashtable")
+
+
+def _find(finder: Finder, count: i64, member: bytes) -> i64:
+    """Returns the place of a packed member, or -1."""
+    if count < INDEXED_FROM or len(member) >> 16:
+        at, place = finder.find(member)
+    else:
+        entry, mark = set_item(member)
+        at, place = finder.find_entry(entry, mark)
+    return -1 if at < 0 else place
 
 
 class _Table:
@@ -72,7 +94,7 @@ class Set:
         members = checked_texts(packed)
         check_distinct(members)
         made, payload = Set(), total_length(members)
-        if fits(len(members), PACKED_MEMBERS_MAX, payload):
+        if fits(len(members), INDEXED_FROM - 1, payload):
             made._packed, made._count, made.payload_bytes = packed, len(members), payload
         else:
             made._assign(members)
@@ -82,49 +104,89 @@ class Set:
         return int(self._count) if self._table is None else len(self._table.members)
 
     def __contains__(self, member: bytes) -> bool:
-        return self._find(member)[0] >= 0 if self._table is None else member in self._table.positions
+        if self._table is not None:
+            return member in self._table.positions
+        if self._count < INDEXED_FROM:
+            return find_text(self._packed, member, False, len(self._packed))[0] >= 0
+        return _find(Finder(self._packed, i64(self._count), 1), i64(self._count), member) >= 0
 
     def __iter__(self) -> Iterator[bytes]:
         return iter(self.members)
 
-    def _find(self, member: bytes) -> tuple[i64, i64]:
-        """Returns the offset of a packed member, or -1, and its place."""
-        if len(member) > self.payload_bytes:
-            return -1, 0
-        return find_text(self._packed, member, False, len(self._packed))
-
     @property
     def members(self) -> list[bytes]:
         """All members, not to be changed. For a packed set each use builds the list."""
-        return unpack(self._packed, 0, i64(self._count)) if self._table is None else self._table.members
+        return self.between(0, len(self)) if self._table is None else self._table.members
+
+    def between(self, start: i64, stop: i64) -> list[bytes]:
+        """Returns the members at a range of places, in a new list."""
+        if self._table is not None:
+            return self._table.members[start:stop]
+        data, members = self._packed, []
+        at, marks = offset_of(data, i64(self._count), 1, start), entries_bytes(data, i64(self._count), 1)
+        for place in range(start, stop):
+            head: i64 = data[at]
+            if head < INTEGER:
+                members.append(text_at(data, at))
+            else:
+                members.append(integer_text(set_number_at(data, at, marks + place)))
+            at = end_of(data, at)
+        return members
+
+    def numbers(self) -> list[int]:
+        """Returns the members of an intset."""
+        if self._table is not None:
+            return [int(member) for member in self._table.members]
+        data, numbers, marks = self._packed, [], entries_bytes(self._packed, i64(self._count), 1)
+        at: i64 = 0
+        for place in range(i64(self._count)):
+            numbers.append(int(set_number_at(data, at, marks + place)))
+            at = end_of(data, at)
+        return numbers
+
+    def listed(self, config: DataConfig) -> list[bytes]:
+        """Returns all members in a new list, in the order of a reply: those of an intset ascend."""
+        if self.encoding(config) == b"intset":
+            return [integer_text(number) for number in sorted(self.numbers())]
+        return self.between(0, len(self))
 
     @property
     def packed(self) -> bytes:
-        """The packed form; empty if it has another."""
-        return self._packed
+        """The packed form as it is stored; empty if it has another."""
+        data, pieces, marks = self._packed, [], entries_bytes(self._packed, i64(self._count), 1)
+        if marks == len(data):
+            return data
+        at: i64 = 0
+        copied: i64 = 0
+        for place in range(i64(self._count)):
+            if data[at] >= INTEGER:
+                pieces.append(data[copied:at] + integer_entry(set_number_at(data, at, marks + place)))
+                copied = end_of(data, at)
+            at = end_of(data, at)
+        return b"".join(pieces) + data[copied:at]
+
+    @property
+    def packed_bytes(self) -> int:
+        """The size of the packed form with its index; 0 if it has another."""
+        return len(self._packed)
 
     def member_at(self, place: int) -> bytes:
-        table = self._table
-        return text_at(self._packed, skip(self._packed, 0, place)) if table is None else table.members[place]
+        return self.between(place, place + 1)[0] if self._table is None else self._table.members[place]
 
-    def members_at(self, places: list[int]) -> list[bytes]:
-        if len(places) <= _SEARCHES_MAX:
-            return [self.member_at(place) for place in places]
-        members = self.members
-        return [members[place] for place in places]
-
-    def lookup(self, searches: int) -> "Set | set[bytes] | dict[bytes, int]":
-        """Returns the fastest way to test that many members. It is valid until the set changes."""
-        if self._table is not None:
-            return self._table.positions
-        return self if searches <= _SEARCHES_MAX else set(self.members)
+    def has_each(self, members: list[bytes]) -> list[int]:
+        """Returns 1 for each of some members that is in the set, and 0 for the others."""
+        count = i64(self._count)
+        if self._table is not None or len(members) == 1:
+            return [1 if self.__contains__(member) else 0 for member in members]
+        if _SEARCH_COST * len(members) > count:
+            own = set(self.members)
+            return [1 if member in own else 0 for member in members]
+        finder = Finder(self._packed, count, 1)
+        return [1 if _find(finder, count, member) >= 0 else 0 for member in members]
 
     def select(self, members: list[bytes], are_in: bool) -> list[bytes]:
         """Returns those of some members that are in the set, or those that are not."""
-        if len(members) <= _SEARCHES_MAX or self._table is not None:
-            return [member for member in members if self.__contains__(member) == are_in]
-        own = set(self.members)
-        return [member for member in members if (member in own) == are_in]
+        return [member for member, found in zip(members, self.has_each(members)) if (found == 1) == are_in]
 
     def containers(self) -> list[object]:
         """The large objects that it may hold; `gc.get_referents` does not see them."""
@@ -138,9 +200,7 @@ class Set:
         """
         end = len(self) if cursor == 0 else min(cursor, len(self))
         start = max(end - count, 0)
-        if self._table is None:
-            return start, unpack(self._packed, skip(self._packed, 0, start), end - start)
-        return start, self._table.members[start:end]
+        return start, self.between(start, end)
 
     def encoding(self, config: DataConfig) -> bytes:
         """What OBJECT ENCODING answers. Once converted upwards, a set stays so until it is created anew."""
@@ -191,72 +251,84 @@ class Set:
     def _assign(self, members: list[bytes]) -> None:
         """Takes over a list in place of all members."""
         self.payload_bytes = total_length(members)
-        if fits(len(members), PACKED_MEMBERS_MAX, self.payload_bytes):
+        if not fits(len(members), PACKED_MEMBERS_MAX, self.payload_bytes):
+            self._table, self._packed, self._count = _Table(members), b"", 0
+        elif len(members) < INDEXED_FROM:
             self._table, self._packed, self._count = None, pack(members), len(members)
         else:
-            self._table, self._packed, self._count = _Table(members), b"", 0
+            entries, marks = [], []
+            for member in members:
+                entry, mark = set_item(member)
+                entries.append(entry)
+                marks.append(int(mark))
+            self._table, self._packed, self._count = None, with_marks(b"".join(entries), 1, marks), len(members)
 
-    def _change_form_if_due(self) -> None:
-        if fits(len(self), PACKED_MEMBERS_MAX, self.payload_bytes) != (self._table is None):
+    def _pack_if_small(self) -> None:
+        if fits(len(self), PACKED_MEMBERS_MAX, self.payload_bytes):
             self._assign(self.members)
 
-    def append(self, member: bytes) -> None:
-        """Adds a member that is not there."""
-        table = self._table
-        self.payload_bytes += len(member)
-        if table is not None:
-            table.positions[member] = len(table.members)
-            table.members.append(member)
-            self._change_form_if_due()
-        elif fits(int(self._count) + 1, PACKED_MEMBERS_MAX, self.payload_bytes):
-            self._packed += entry_of(member)
-            self._count += 1
-        else:
-            self._assign([*self.members, member])
-
-    def add_all(self, members: list[bytes]) -> None:
-        """Adds members that are not there."""
-        if len(members) > _SEARCHES_MAX:
-            self.extend(members)
+    def _edit(self, replaced: dict[int, bytes], kept_count: int, added: list[bytes]) -> None:
+        """Cuts a packed set to a length, replaces members by their places, and appends others."""
+        count, new_count = int(self._count), kept_count + len(added)
+        is_indexed = count >= INDEXED_FROM
+        if is_indexed != (new_count >= INDEXED_FROM) or not fits(new_count, PACKED_MEMBERS_MAX, self.payload_bytes):
+            self._assign([replaced.get(at, member) for at, member in enumerate(self.between(0, kept_count))] + added)
             return
-        for member in members:
-            self.append(member)
+        editor = Editor(self._packed, count, 1)
+        for place in sorted(replaced):
+            entry, mark = set_item(replaced[place]) if is_indexed else (entry_of(replaced[place]), i64(0))
+            editor.replace(place, 1, entry, mark)
+        editor.replace(kept_count, count - kept_count, b"", 0)
+        for member in added:
+            entry, mark = set_item(member) if is_indexed else (entry_of(member), i64(0))
+            editor.replace(count, 0, entry, mark)
+        self._packed, self._count = editor.result(), new_count
 
     def extend(self, members: list[bytes]) -> None:
-        """Does the same for many members."""
-        table = self._table
-        if table is None:
-            self._assign(self.members + members)
-            return
-        table.positions.update(zip(members, range(len(table.members), len(table.members) + len(members))))
-        table.members += members
+        """Adds members that are not there."""
+        table, count = self._table, len(self)
         self.payload_bytes += total_length(members)
-        self._change_form_if_due()
+        if table is not None:
+            for member in members:
+                table.positions[member] = len(table.members)
+                table.members.append(member)
+            self._pack_if_small()
+        elif fits(count + len(members), INDEXED_FROM - 1, self.payload_bytes):
+            for member in members:
+                self._packed += entry_of(member)
+            self._count = count + len(members)
+        else:
+            self._edit({}, count, members)
 
-    def discard(self, member: bytes) -> int:
-        """Removes a member. Returns the place it had, which now the last member has; -1 if it was not there."""
-        table = self._table
-        place = self._discard_packed(member) if table is None else self._discard_from(table, member)
-        if place >= 0:
-            self.payload_bytes -= len(member)
-            self._change_form_if_due()
-        return place
-
-    def _discard_packed(self, member: bytes) -> int:
-        packed = self._packed
-        at, place = self._find(member)
-        if at < 0:
-            return -1
-        self._count -= 1
-        last = skip(packed, at, i64(self._count) - place)
-        self._packed = packed[:at] if last == at else splice(packed[:last], at, end_of(packed, at), packed[last:])
-        return int(place)
+    def discard(self, members: list[bytes]) -> list[int]:
+        """Removes members one after the other. Returns the place that each had then; -1 if it was not there."""
+        table, count = self._table, int(self._count)
+        if table is not None:
+            places = [self._discard_from(table, member) for member in members]
+            self._pack_if_small()
+            return places
+        finder, tail, places = Finder(self._packed, count, 1), self.between(max(0, count - len(members)), count), []
+        replaced: dict[int, bytes] = {}
+        moved: dict[bytes, int] = {}
+        for member in members:
+            place = moved[member] if member in moved else int(_find(finder, i64(self._count), member))
+            places.append(place)
+            if place >= 0:
+                count -= 1
+                last = replaced.pop(count, tail.pop())
+                if place < count:
+                    replaced[place], moved[last] = last, place
+                moved[member] = -1
+                self.payload_bytes -= len(member)
+        self._edit(replaced, count, [])
+        return places
 
     def _discard_from(self, table: _Table, member: bytes) -> int:
         at = table.positions.pop(member, -1)
         if at < 0:
             return at
         members = table.members
+        self.payload_bytes -= len(member)
         if self.frozen is not None:
             self.frozen.save(at)
             self.frozen.save(len(members) - 1)
@@ -272,9 +344,10 @@ class Set:
         """Takes back `discard`, so that all places are as before."""
         table = self._table
         if at == len(self):
-            self.append(member)
+            self.extend([member])
         elif table is None:
-            self._put_back_packed(member, at)
+            self.payload_bytes += len(member)
+            self._edit({at: member}, len(self), [self.member_at(at)])
         else:
             if self.frozen is not None:
                 self.frozen.save(at)
@@ -283,18 +356,4 @@ class Set:
             table.members.append(moved)
             table.members[at] = member
             self.payload_bytes += len(member)
-            self._change_form_if_due()
-
-    def _put_back_packed(self, member: bytes, place: int) -> None:
-        packed = self._packed
-        if fits(int(self._count) + 1, PACKED_MEMBERS_MAX, self.payload_bytes + len(member)):
-            start = skip(packed, 0, place)
-            stop = end_of(packed, start)
-            self._packed = splice(packed, start, stop, entry_of(member)) + packed[start:stop]
-            self._count += 1
-            self.payload_bytes += len(member)
-        else:
-            members = self.members
-            members.append(members[place])
-            members[place] = member
-            self._assign(members)
+            self._pack_if_small()

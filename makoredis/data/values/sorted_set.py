@@ -5,7 +5,7 @@ A small one is one byte string of members and scores in order (`packed`). A larg
 """
 
 from collections.abc import Iterable, Iterator
-from typing import Final
+from typing import Any, Final
 
 from mypy_extensions import i32, i64, mypyc_attr
 
@@ -18,17 +18,25 @@ from makoredis.data.values.packed import (
     checked_text,
     end_of,
     entry_of,
-    find_text,
     fits,
     score_at,
     score_entry,
     skip,
-    splice,
     text_at,
     unpack,
 )
+from makoredis.data.values.packed_index import (
+    Editor,
+    Finder,
+    entries_bytes,
+    find_pair,
+    mark_of,
+    offset_of,
+    replace_pairs,
+    with_index,
+)
 from makoredis.data.values.ranking import Ranking
-from makoredis.data.values.scan_dict import ScanDict, scan_keys
+from makoredis.data.values.scan_dict import ScanDict
 
 PACKED_MEMBERS_MAX: Final = 280
 """This covers Redis's limit of 128, and the 256 that applications raise it to. A capped set that hovers at this one
@@ -96,7 +104,8 @@ class SortedSet:
         check_distinct(members)
         made, payload = SortedSet(), total_length(members)
         if fits(len(members), PACKED_MEMBERS_MAX, payload):
-            made._packed, made._count, made.payload_bytes = packed, len(members), payload
+            made._packed = with_index(packed, len(members), members)
+            made._count, made.payload_bytes = len(members), payload
         else:
             made._assign(members, _unpack_scores(packed, 0, len(members)))
         return made
@@ -126,7 +135,12 @@ class SortedSet:
     @property
     def packed(self) -> bytes:
         """The packed form; empty if it has another."""
-        return self._packed
+        return self._packed[: entries_bytes(self._packed, i64(self._count), 2)]
+
+    @property
+    def packed_bytes(self) -> int:
+        """The size of the packed form with its index; 0 if it has another."""
+        return len(self._packed)
 
     def containers(self) -> list[object]:
         """The large objects that it may hold; `gc.get_referents` does not see them."""
@@ -162,14 +176,46 @@ class SortedSet:
             self._change_form_if_due()
         return old
 
+    def change(self, scores: list[tuple[bytes, Any]]) -> list[tuple[bytes, float | None]]:
+        """Sets the scores of different members, and removes those with None. Returns the changes that undo that."""
+        if self._by_member is None and 1 < len(scores) <= PACKED_MEMBERS_MAX and (olds := self._change_packed(scores)):
+            return olds
+        return [(member, self.remove(member) if score is None else self.put(member, score)) for member, score in scores]
+
+    def _change_packed(self, scores: list[tuple[bytes, Any]]) -> list[tuple[bytes, float | None]]:
+        """Does the same in one pass. Returns and changes nothing if the set would not stay packed."""
+        packed, count, payload = self._packed, int(self._count), self.payload_bytes
+        finder, editor = Finder(packed, count, 2), Editor(packed, count, 2)
+        olds: list[tuple[bytes, float | None]] = []
+        edits: list[tuple[int, bool, float, bytes]] = []
+        for member, new in scores:
+            at, rank = finder.find(member)
+            old = None if at < 0 else score_at(packed, end_of(packed, at))
+            olds.append((member, old))
+            if old is not None and new != old:
+                edits.append((int(rank), True, old, member))
+                count, payload = count - 1, payload - len(member)
+            if new is not None and new != old:
+                edits.append((int(self._place(new, member)[1]), False, new, member))
+                count, payload = count + 1, payload + len(member)
+        if not fits(count, PACKED_MEMBERS_MAX, payload):
+            return []
+        for place, is_removal, score, member in sorted(edits):
+            if is_removal:
+                editor.replace(place, 1, b"", 0)
+            else:
+                editor.replace(place, 0, entry_of(member) + score_entry(score), mark_of(member))
+        self._packed, self._count, self.payload_bytes = editor.result(), count, payload
+        return olds
+
     def _put_packed(self, member: bytes, score: float) -> float | None:
-        at = self._find(member)[0]
+        at, rank = self._find(member)
         old: float | None = None
         if at >= 0:
             old = score_at(self._packed, end_of(self._packed, at))
             if old == score:
                 return old
-            self._cut(at, 1)
+            self._cut(at, rank, 1)
         elif fits(int(self._count) + 1, PACKED_MEMBERS_MAX, self.payload_bytes + len(member)):
             self.payload_bytes += len(member)
         else:
@@ -178,14 +224,14 @@ class SortedSet:
             scores.insert(rank, score)
             self._assign(members, scores)
             return None
-        at = self._place(score, member)[0]
-        self._packed = splice(self._packed, at, at, entry_of(member) + score_entry(score))
+        at, rank = self._place(score, member)
+        self._packed = replace_pairs(self._packed, i64(self._count), at, rank, 0, entry_of(member) + score_entry(score))
         self._count += 1
         return old
 
-    def _cut(self, at: i64, count: int) -> None:
+    def _cut(self, at: i64, rank: i64, count: int) -> None:
         """Removes packed pairs from an offset on, and leaves the payload to the caller."""
-        self._packed = splice(self._packed, at, skip(self._packed, at, 2 * count), b"")
+        self._packed = replace_pairs(self._packed, i64(self._count), at, rank, count, b"")
         self._count = int(self._count) - count
 
     def _assign(self, members: list[bytes], scores: list[float]) -> None:
@@ -193,7 +239,8 @@ class SortedSet:
         self.payload_bytes = total_length(members)
         if fits(len(members), PACKED_MEMBERS_MAX, self.payload_bytes):
             entries = [entry_of(member) + score_entry(score) for member, score in zip(members, scores)]
-            self._packed, self._count, self._by_member, self._ranking = b"".join(entries), len(members), None, None
+            self._packed = with_index(b"".join(entries), len(members), members)
+            self._count, self._by_member, self._ranking = len(members), None, None
         else:
             self._packed, self._count = b"", 0
             self._by_member, self._ranking = ScanDict(dict(zip(members, scores))), Ranking(scores, members)
@@ -208,11 +255,11 @@ class SortedSet:
         by_member, ranking = self._by_member, self._ranking
         old: float | None
         if by_member is None or ranking is None:
-            at = self._find(member)[0]
+            at, rank = self._find(member)
             if at < 0:
                 return None
             old = score_at(self._packed, end_of(self._packed, at))
-            self._cut(at, 1)
+            self._cut(at, rank, 1)
         else:
             old = by_member.pop(member)
             if old is None:
@@ -227,9 +274,9 @@ class SortedSet:
         by_member, ranking = self._by_member, self._ranking
         if by_member is None or ranking is None:
             packed, count = self._packed, stop - start
-            at = skip(packed, 0, 2 * start)
+            at = self._offset(start)
             removed = list(zip(unpack(packed, at, count, 2), _unpack_scores(packed, at, count)))
-            self._cut(at, count)
+            self._cut(at, start, count)
         else:
             removed = ranking.remove_range(start, stop)
             for member, _ in removed:
@@ -243,9 +290,10 @@ class SortedSet:
 
     def _find(self, member: bytes) -> tuple[i64, i64]:
         """Returns the offset of a packed member, or -1, and its rank."""
-        if len(member) > self.payload_bytes:
-            return -1, 0
-        return find_text(self._packed, member, True, len(self._packed))
+        return find_pair(self._packed, i64(self._count), member)
+
+    def _offset(self, rank: i64) -> i64:
+        return offset_of(self._packed, i64(self._count), 2, rank)
 
     def get(self, member: bytes) -> float | None:
         """A member's score, None if it is not there."""
@@ -273,7 +321,7 @@ class SortedSet:
     def _place(self, score: float | None, member: bytes | None, is_after: bool = False) -> tuple[i64, i64]:
         """Returns the offset and rank of the first packed pair that is not below (`is_after`: is above) a given one.
 
-        None is equal to everything. The bisection skips each entry at most once, and decodes only a few.
+        None is equal to everything.
         """
         packed = self._packed
         at: i64 = 0
@@ -281,7 +329,7 @@ class SortedSet:
         high = i64(self._count)
         while low < high:
             rank = (low + high) >> 1
-            middle = skip(packed, at, 2 * (rank - low))
+            middle = skip(packed, at, 2 * (rank - low)) if rank - low < 16 else self._offset(rank)
             behind, is_below, is_equal = end_of(packed, middle), False, True
             if score is not None:
                 own = score_at(packed, behind)
@@ -311,13 +359,13 @@ class SortedSet:
         """The members of ranks `start` ≤ rank < `stop`; both within the size."""
         if self._ranking is not None:
             return self._ranking.members(start, stop)
-        return unpack(self._packed, skip(self._packed, 0, 2 * start), stop - start, 2) if start < stop else []
+        return unpack(self._packed, self._offset(start), stop - start, 2) if start < stop else []
 
     def scores(self, start: int, stop: int) -> list[float]:
         """The scores of ranks `start` ≤ rank < `stop`; both within the size."""
         if self._ranking is not None:
             return self._ranking.scores(start, stop)
-        return _unpack_scores(self._packed, skip(self._packed, 0, 2 * start), stop - start) if start < stop else []
+        return _unpack_scores(self._packed, self._offset(start), stop - start) if start < stop else []
 
     # -- all
 
@@ -340,9 +388,8 @@ class SortedSet:
             return self._by_member.scan(cursor, count)
         if len(self) <= SCANNED_AT_ONCE_MAX:
             return 0, list(self.items())
-        scores = self.to_dict()
-        following, members = scan_keys(list(scores), cursor, count)
-        return following, [(member, scores[member]) for member in members]
+        following, members = Finder(self._packed, i64(self._count), 2).scan(cursor, count)
+        return following, [(member, score) for member in members if (score := self.get(member)) is not None]
 
     # -- what Redis would keep it in
 

@@ -140,7 +140,7 @@ class Eviction:
         self._goes_on, self._skips_until, self._version_ranked = False, 0.0, -1
         self._version_run = self.version()  # the next turn does not pay for the writes before this limit
         if self.limit:
-            self.timer.wake_at(self.clock.now_ms)
+            self.timer.wake_at(self.clock.steady_ms)
         else:
             self._note_excess(False)
             self.pressure.set_full(False)
@@ -155,8 +155,8 @@ class Eviction:
         data.value_bytes_max = value_bytes_max(self.limit) if is_bounded else 0
 
     def next_deadline_ms(self) -> int | None:
-        """While writers wait for memory, a turn has to look for it soon; Unix milliseconds."""
-        return self.clock.now_ms + 1 if self.conditions.holds_writes else None
+        """While writers wait for memory, a turn has to look for it soon, by `TurnClock.steady_ms`."""
+        return self.clock.steady_ms + 1 if self.conditions.holds_writes else None
 
     def exceeding_seconds(self) -> float:
         """How long memory has been above the limit by now; 0 if it is not."""

@@ -9,6 +9,7 @@ from makoredis.data import events, paging
 from makoredis.data.effects import Delete
 from makoredis.data.eviction import Chooser, Policy, rank_of
 from makoredis.data.keyspace import Cold
+from makoredis.data.values import List, Stream
 from makoredis.txn.shard.locks import Name
 from makoredis.txn.shard.participant import Participant
 
@@ -49,7 +50,7 @@ class Victims:
         access = in_place.access
         access.now_ms, access.is_replica = now_ms, False
         space, names = access.space, list[Name]()
-        numbers, freed, stored = space.numbers(), 0, 0
+        numbers, freed, stored = {each.id: number for number, each in space.used_by_number()}, 0, 0
         while (stored if is_for_disk else freed) < wanted and (name := self._choose(policy, samples, now_ms)):
             id, key = name
             database = space.by_id[id]
@@ -62,10 +63,10 @@ class Victims:
             database.forget_use(key)
             names.append(name)
             left = database.counts()
-            size = pinned + droppable - sum(left)
+            size = pinned + droppable - left[0] - left[1]
             freed += pinned - left[0] if space.config.drops_values else size
             stored += size + (value.size if isinstance(value, Cold) else 0)
-            stored += paging.stored_bytes(value) if isinstance(value, paging.Paged) and value.is_paged else 0
+            stored += paging.stored_bytes(value) if isinstance(value, (List, Stream)) and value.is_paged else 0
             if perf_counter() > until:
                 break
         if names:

@@ -108,10 +108,3 @@ def test_damage_is_no_surprise(runs: bytes, count: int) -> None:
         for index in range(count):
             editor.raise_register(index, 3)
     assert editor.data.startswith(b"HYLL\x01")
-
-
-def test_many_elements_are_hashed_together_as_each_alone() -> None:
-    rng = Random(4)
-    elements = [rng.randbytes(rng.choice((0, 1, 7, 8, 9, 16, 21, 300))) for _ in range(3000)]
-    elements += [b"user:%d" % number for number in range(2000)]
-    assert dense.registers_of(elements) == list(map(dense.register_of, elements))

@@ -28,6 +28,12 @@ def test_a_database_with_one_key_is_small_and_counted():
     assert unused < 500 * 1500 and counted == pytest.approx(used, rel=0.25) and used < 500 * 1500
 
 
+def test_a_keyspace_for_definitions_has_few_databases():
+    space = Keyspace(30_000, has_keys=False).empty_like()
+    assert (len(space.by_id), len(set(space.by_id)), len(space.distinct())) == (30_000, 16, 16)
+    assert all(len(set(Keyspace(count).empty_like().by_id)) == count for count in (1, 16, 17))
+
+
 def test_sums_do_not_visit_databases_that_have_not_changed(monkeypatch):
     space, visited = Keyspace(100), set()
     for database in space.by_id:

@@ -13,7 +13,7 @@ from makoredis.data.keyspace import Keyspace
 from makoredis.data.sizes import memory_bytes
 from makoredis.data.values import Hash, List, Set, SortedSet, packed
 from makoredis.data.values.list_blocks import joined, length_of
-from makoredis.data.values.pair_index import INDEXED_FROM
+from makoredis.data.values.packed_index import INDEXED_FROM
 from makoredis.data.values.scan_dict import ScanDict, scan_keys
 from tests.recount import check_counts
 from tests.unit.data.test_counts import COMMANDS

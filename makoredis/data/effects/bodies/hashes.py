@@ -62,13 +62,8 @@ def hash_delete(effect: HashDelete, space: Keyspace) -> Undo:
     assert isinstance(value, Hash)
     if len(effect.fields) == len(value):
         return remove_key(database, effect.key)
-    may_unpack = len(effect.fields) > 1 or value.packed_bytes == 0
-    order = value.names() if may_unpack and len(value) <= _ORDERED_MAX else []
-    removed = []
-    for field in effect.fields:
-        was = value.take(field)
-        assert was is not None
-        removed.append((field, *was))
+    order = value.names() if value.packed_bytes == 0 and len(value) <= _ORDERED_MAX else []
+    removed = value.take(effect.fields)
     index = value.index
     if index is not None:
         value.set_index(index.compacted())
@@ -158,7 +153,7 @@ class _PutBackFields:
         value = _hash_at(space, self.db, self.key)
         if self.index is not None:
             value.set_index(self.index)
-        for field, old, deadline, rank in reversed(self.removed):
+        for field, old, deadline, rank in self.removed:
             value.put_back(field, old, deadline, rank)
             if deadline:
                 database.schedule_fields(self.key, deadline)

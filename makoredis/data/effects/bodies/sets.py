@@ -27,7 +27,7 @@ def set_add_change(effect: SetAdd, value: Set, config: DataConfig) -> Undo:
 
 
 def _add(effect: SetAdd, members: list[bytes], value: Set, config: DataConfig) -> Undo:
-    value.add_all(members)
+    value.extend(members)
     if value.may_convert:
         value.convert(members, config)
     return _TakeOut(effect.db, effect.key, members)
@@ -42,7 +42,7 @@ def set_remove(effect: SetRemove, space: Keyspace) -> Undo:
         return remove_key(database, effect.key)
     if not value.form:
         value.convert([], space.config)  # it stays what it is with all of them
-    return _PutBackMembers(effect.db, effect.key, effect.members, [value.discard(member) for member in effect.members])
+    return _PutBackMembers(effect.db, effect.key, effect.members, value.discard(effect.members))
 
 
 class _TakeOut:
@@ -56,8 +56,7 @@ class _TakeOut:
     def apply(self, space: Keyspace) -> None:
         value = space.by_id[self.db].edit(self.key)
         assert isinstance(value, Set)
-        for member in reversed(self.members):
-            value.discard(member)
+        value.discard(self.members[::-1])
 
 
 class _PutBackMembers:

@@ -27,9 +27,7 @@ def sorted_set_put_change(effect: SortedSetPut, value: SortedSet, config: DataCo
     """`apply` to the key's value, for whoever has looked it up already."""
     members = effect.members
     was_listpack = not (value.is_skiplist or value.settle_encoding(config))
-    undo = _RestoreScores(
-        effect.db, effect.key, [(member, value.put(member, score)) for member, score in members], was_listpack
-    )
+    undo = _RestoreScores(effect.db, effect.key, value.change(members), was_listpack)
     if was_listpack:
         value.is_skiplist = not value.fits_listpack(config, [member for member, _ in members])
     return undo
@@ -43,7 +41,7 @@ def sorted_set_remove(effect: SortedSetRemove, space: Keyspace) -> Undo:
     if len(effect.members) == len(value):
         return remove_key(database, effect.key)
     was_listpack = not value.settle_encoding(space.config)
-    removed = [(member, value.remove(member)) for member in effect.members]
+    removed = value.change([(member, None) for member in effect.members])
     return _RestoreScores(effect.db, effect.key, removed, was_listpack)
 
 

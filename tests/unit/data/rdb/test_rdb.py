@@ -305,7 +305,7 @@ def test_calls_that_each_element_of_a_payload_takes(value: Value, calls_max: flo
     """RESTORE of a long value holds up everybody, and most of it was calls for single bytes."""
     payload = dump(value, DataConfig())
     calls = 0
-    packing = ("makoredis.data.values.packed", "makoredis.data.values.pair_index")  # compiled to direct calls
+    packing = ("makoredis.data.values.packed", "makoredis.data.values.packed_index")  # compiled to direct calls
 
     def count(frame: FrameType, event: str, argument: object) -> None:
         nonlocal calls

@@ -1,0 +1,209 @@
+"""The index of a packed hash, set or sorted set. It is in memory only, behind the entries (docs/adr/0176).
+
+An *item* is `width` entries, of which the first is its name. The index has two columns:
+
+    marks     one byte for each item, the top of its name's CRC-32
+    starts    the offset of every 16th entry, in three bytes
+
+A search finds a mark at the speed of C, and walks from the start before it. So it visits a few dozen entries.
+In a set, the mark of an integer takes the place of its lowest byte, so the index adds next to nothing to a set of ids.
+"""
+
+from typing import Final
+from zlib import crc32
+
+from mypy_extensions import i64, mypyc_attr
+
+from makoredis.data.values.packed import (
+    BYTE,
+    INTEGER,
+    entry_of,
+    find_text,
+    integer_at,
+    integer_entry,
+    integer_of,
+    is_at,
+    skip,
+    splice,
+    text_at,
+    unpack,
+)
+from makoredis.data.values.scan_dict import scan_keys
+
+INDEXED_FROM: Final = 57
+"""Among fewer items a walk is as fast. Crossing this length builds the index, so it is no usual cap."""
+_STEP: Final = 16
+_CHARACTERS: Final = [chr(mark) for mark in range(256)]
+_crc32: Final = crc32
+
+
+def mark_of(name: bytes) -> i64:
+    checksum: i64 = _crc32(name)
+    return checksum >> 24
+
+
+def set_item(member: bytes) -> tuple[bytes, i64]:
+    """Returns the entry and the mark of a member in a set with an index. The head `INTEGER` alone stands for 0."""
+    parsed = integer_of(member)
+    if parsed is None:
+        return entry_of(member), mark_of(member)
+    number: i64 = parsed
+    high = number >> 8
+    return integer_entry(high) if high else b"\x80", ((number & 255) + high % 251) & 255
+
+
+def set_number_at(data: bytes, at: i64, mark_at: i64) -> i64:
+    """Returns an integer member of a set. Without an index, the offset of its mark is beyond the data."""
+    if mark_at >= len(data):
+        return integer_at(data, at)
+    high: i64 = 0 if data[at] == INTEGER else integer_at(data, at)
+    return high * 256 + ((i64(data[mark_at]) - high % 251) & 255)
+
+
+def entries_bytes(data: bytes, count: i64, width: i64) -> i64:
+    """Returns where the entries of `count` items end, and their index begins."""
+    size: i64 = len(data)
+    return size if count < INDEXED_FROM else size - count - 3 * ((count * width + _STEP - 1) >> 4)
+
+
+def offset_of(data: bytes, count: i64, width: i64, rank: i64) -> i64:
+    """Returns the offset of an item, or for the rank `count` the end of the entries."""
+    size, number = entries_bytes(data, count, width), rank * width
+    if rank == count:
+        return size
+    if count < INDEXED_FROM:
+        return skip(data, 0, number)
+    at = size + count + 3 * (number >> 4)
+    return skip(data, i64(data[at]) << 16 | i64(data[at + 1]) << 8 | i64(data[at + 2]), number & (_STEP - 1))
+
+
+def _start(at: i64) -> bytes:
+    return b"%b%b%b" % (BYTE[at >> 16], BYTE[at >> 8 & 255], BYTE[at & 255])
+
+
+def with_marks(entries: bytes, width: i64, marks: list[int]) -> bytes:
+    """Returns the entries of some items with their index."""
+    pieces = [entries, bytes(marks), _start(0)]
+    at: i64 = 0
+    for _ in range((width * len(marks) - 1) >> 4):
+        at = skip(entries, at, _STEP)
+        pieces.append(_start(at))
+    return b"".join(pieces)
+
+
+def with_index(pairs: bytes, count: i64, names: list[bytes] | None = None) -> bytes:
+    """Returns the entries of `count` pairs, and their index if they need one. A caller may have their names."""
+    if count < INDEXED_FROM:
+        return pairs
+    return with_marks(pairs, 2, [int(mark_of(name)) for name in names or unpack(pairs, 0, count, 2)])
+
+
+@mypyc_attr(acyclic=True)
+class Finder:
+    """Searches a packed collection. A result is an offset, or -1, and a rank."""
+
+    def __init__(self, data: bytes, count: i64, width: i64) -> None:
+        self._data, self._count, self._width = data, count, width
+        size = entries_bytes(data, count, width)
+        self._marks = data[size : size + count].decode("latin1")
+        """Compiled, `str.find` is a direct call, and `bytes.find` is not."""
+
+    def find(self, name: bytes) -> tuple[i64, i64]:
+        if self._count < INDEXED_FROM or len(name) >> 16:
+            return find_text(self._data, name, self._width == 2, len(self._data))
+        return self.find_entry(entry_of(name), mark_of(name))
+
+    def find_entry(self, entry: bytes, mark: i64) -> tuple[i64, i64]:
+        data, marks, character = self._data, self._marks, _CHARACTERS[mark]
+        rank: i64 = marks.find(character)
+        while rank >= 0:
+            at = offset_of(data, self._count, self._width, rank)
+            if at + len(entry) <= len(data) and is_at(data, at, entry):
+                return at, rank
+            rank = marks.find(character, rank + 1)
+        return -1, 0
+
+    def scan(self, cursor: int, count: int) -> tuple[int, list[bytes]]:
+        """Returns what `scan_keys` does for the names of all pairs, but reads only those near the cursor."""
+        if self._count < INDEXED_FROM or count >= int(self._count):
+            return scan_keys(unpack(self._data, 0, self._count, 2), cursor, count)
+        names: list[bytes] = []
+        wanted = count
+        for mark in range(cursor >> 24, 256):
+            before, rank = len(names), -1
+            while (rank := self._marks.find(_CHARACTERS[mark], rank + 1)) >= 0:
+                names.append(text_at(self._data, offset_of(self._data, self._count, 2, rank)))
+            if mark == cursor >> 24:
+                wanted += len(names)  # they may be before the cursor
+            elif wanted <= before < len(names):  # the last mark has the next cursor
+                break
+        return scan_keys(names, cursor, count)
+
+
+class Editor:
+    """Builds a changed copy of a packed collection in one pass. The changes come in the order of their ranks."""
+
+    def __init__(self, data: bytes, count: i64, width: i64) -> None:
+        self._data, self._count, self._width = data, count, width
+        self._entries: list[bytes] = []
+        self._marks: list[bytes] = []
+        self._starts: list[bytes] = []
+        self._rank: i64 = 0
+        self._at: i64 = 0
+        """The first item that is neither copied nor removed yet."""
+        self._new_rank: i64 = 0
+        self._new_at: i64 = 0
+        """The end of the copy."""
+
+    def replace(self, rank: i64, removed_count: i64, item: bytes, mark: i64) -> None:
+        """Removes some items from a rank on, and puts one there unless it is empty."""
+        self._copy_to(rank)
+        self._rank += removed_count
+        self._at = skip(self._data, self._at, removed_count * self._width)
+        if len(item) > 0:
+            if self._new_rank * self._width & (_STEP - 1) == 0:
+                self._starts.append(_start(self._new_at))
+            self._entries.append(item)
+            self._marks.append(BYTE[mark])
+            self._new_rank += 1
+            self._new_at += len(item)
+
+    def _copy_to(self, rank: i64) -> None:
+        if rank == self._rank:
+            return
+        data, count, width = self._data, self._count, self._width
+        end = offset_of(data, count, width, rank)
+        moved_ranks, moved = self._new_rank - self._rank, self._new_at - self._at
+        self._entries.append(data[self._at : end])
+        if count >= INDEXED_FROM:
+            marks = entries_bytes(data, count, width)
+            self._marks.append(data[marks + self._rank : marks + rank])
+            first, stop = (self._new_rank * width + _STEP - 1) >> 4, ((rank + moved_ranks) * width + _STEP - 1) >> 4
+            if moved == 0 and moved_ranks == 0:
+                self._starts.append(data[marks + count + 3 * first : marks + count + 3 * stop])
+            else:
+                step = _STEP // width
+                for number in range(first, stop):
+                    self._starts.append(_start(offset_of(data, count, width, number * step - moved_ranks) + moved))
+        self._rank, self._at, self._new_rank, self._new_at = rank, end, rank + moved_ranks, end + moved
+
+    def result(self) -> bytes:
+        """Returns the copy. Only pairs may have crossed `INDEXED_FROM`."""
+        self._copy_to(self._count)
+        if self._count < INDEXED_FROM or self._new_rank < INDEXED_FROM:
+            return with_index(b"".join(self._entries), self._new_rank)
+        return b"".join(self._entries + self._marks + self._starts)
+
+
+def find_pair(data: bytes, count: i64, name: bytes) -> tuple[i64, i64]:
+    """Returns the offset of the pair with a name, or -1, and its rank."""
+    return find_text(data, name, True, len(data)) if count < INDEXED_FROM else Finder(data, count, 2).find(name)
+
+
+def replace_pairs(data: bytes, count: i64, at: i64, rank: i64, removed_count: i64, pair: bytes) -> bytes:
+    """Returns a copy without some pairs from an offset and rank on, and with one there unless it is empty."""
+    if count + 1 < INDEXED_FROM:
+        return splice(data, at, skip(data, at, 2 * removed_count), pair)
+    editor = Editor(data, count, 2)
+    editor.replace(rank, removed_count, pair, mark_of(text_at(pair, 0)) if len(pair) > 0 else 0)
+    return editor.result()
