@@ -8,6 +8,7 @@ import pytest
 
 from tests.compat.conftest import connect
 from tests.compat.duet import Duet
+from tests.compat.test_introspection import wait_until
 from tests.compat.versions import IS_OLDER
 from tests.server_process import ServerProcess
 
@@ -285,6 +286,19 @@ def test_the_table_has_a_limit(makoredis_server: ServerProcess) -> None:
             assert stats["tracking_total_keys"] == stats["tracking_total_items"] == 10
         finally:
             client.config_set("tracking-table-max-keys", before)
+
+
+def test_closed_connections_leave_the_table(makoredis_server: ServerProcess) -> None:
+    with makoredis_server.client(protocol=3) as client:
+        client.execute_command("CLIENT", "TRACKING", "ON")
+        client.get("shared")
+        for number in range(6):
+            with makoredis_server.client(protocol=3) as other:
+                other.execute_command("CLIENT", "TRACKING", "ON")
+                other.mget("shared", f"own{number}")
+                other.execute_command("CLIENT", "TRACKING", "OFF" if number % 2 else "ON")
+        wait_until(lambda: client.info("stats")["tracking_total_items"] == 1)
+        assert client.info("stats")["tracking_total_keys"] == 1
 
 
 def test_a_script_is_tracked_by_what_it_reads(makoredis_server: ServerProcess) -> None:

@@ -19,6 +19,7 @@ from makoredis.cluster.net.messages import Listeners
 from makoredis.cluster.node import Node
 from makoredis.commands.glob import Matcher, matcher
 from makoredis.data import events
+from makoredis.data.tables import delete
 from makoredis.server.config.config import Config
 from makoredis.server.sessions.clients import ClientTable
 from makoredis.server.sessions.session import Session
@@ -121,8 +122,8 @@ class Interests:
         for kind, name, count in message.counts:
             if count:
                 known[kind, name] = count
-            else:
-                known.pop((kind, name), None)
+            elif (kind, name) in known:
+                delete(known, (kind, name))
         self._configured[sender] = known.get(OWN_EVENTS, 0)
         if message.is_all:  # a connection is new
             self._check_notes([sender])

@@ -13,6 +13,7 @@ from makoredis.cluster.node import Node
 from makoredis.commands.glob import Matcher, matcher
 from makoredis.data import events
 from makoredis.data.once import PRIVATE_RECORDS
+from makoredis.data.tables import delete
 from makoredis.server.config.config import Config
 from makoredis.server.notify.interests import CHANNEL, PATTERN, SHARD_CHANNEL, Interests, Subscribers
 from makoredis.server.sessions.clients import ClientTable
@@ -60,11 +61,11 @@ class PubSub:
         if name in own:
             self.interests.changed.add((kind, name))
             del own[name]
-            del table[name][session.id]
+            delete(table[name], session.id)
             if not table[name]:
-                del table[name]
+                delete(table, name)
                 if kind == PATTERN:
-                    del self._matchers[name]
+                    delete(self._matchers, name)
 
     def forget(self, session: Session) -> None:
         """Takes a session off everything."""

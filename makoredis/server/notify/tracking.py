@@ -14,9 +14,11 @@ from collections import Counter, OrderedDict, deque
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, field
 
+from makoredis.cluster.jobs import Steps
 from makoredis.cluster.net.feed_messages import Change
 from makoredis.cluster.node import Node
 from makoredis.commands.table import CommandRow
+from makoredis.data.tables import LARGE_SIZE, delete, shrink
 from makoredis.server.config.config import Config
 from makoredis.server.lookup.routes import Route
 from makoredis.server.sessions.caching import Tracking
@@ -27,6 +29,8 @@ from resp.replies import Push
 
 _TOLD_ALL_MAX = 64
 """Remembered so that the parts of one transaction in several shards are told once."""
+_CLOSED_SHARE = 8
+"""The table is swept when closed sessions may own an eighth of it, so each read pays for eight steps at most."""
 
 CHANNEL = b"__redis__:invalidate"
 """Where a client of RESP2 hears of another client's keys."""
@@ -44,7 +48,7 @@ class Prefix:
 
 
 class TrackingTable:
-    """Who has read what since it last changed. Clients are forgotten lazily, as in Redis."""
+    """Who has read what since it last changed. A job removes the entries of closed connections."""
 
     def __init__(self, node: Node, config: Config, clients: ClientTable) -> None:
         self.node = node
@@ -53,6 +57,11 @@ class TrackingTable:
         self.keys: OrderedDict[bytes, Readers] = OrderedDict()
         """By key, the sessions that have read it."""
         self.item_count = 0
+        self._added_counts: Counter[int] = Counter()
+        """By open session, how many entries it has ever added."""
+        self._closed_count = 0
+        """The sum of that over the sessions that have closed since the last sweep began."""
+        self._is_sweeping = False
         self.prefixes: dict[bytes, Prefix] = {}
         self._prefix_lengths: Counter[int] = Counter()
         self._changed_prefixes: dict[bytes, Prefix] = {}
@@ -79,14 +88,19 @@ class TrackingTable:
         session.refresh_special()
 
     def disable(self, session: Session) -> None:
-        """Ends a session's tracking. Its entries stay in the table until their keys change or are evicted."""
+        """Ends a session's tracking. As in Redis, its entries stay while it is open."""
+        if session.id not in self.clients.by_id:
+            self._closed_count += self._added_counts.pop(session.id, 0)
+            if self._is_sweep_due() and not self._is_sweeping:
+                self._is_sweeping = True
+                self.node.jobs.start("freeing", self._sweep())
         if session.tracking is None:
             return
         for prefix in session.tracking.prefixes:
             entry = self.prefixes[prefix]
             del entry.sessions[session.id]
             if not entry.sessions:
-                del self.prefixes[prefix]
+                delete(self.prefixes, prefix)
                 self._prefix_lengths -= Counter([len(prefix)])
         session.tracking = None
         del self.sessions[session.id]
@@ -95,6 +109,22 @@ class TrackingTable:
             # Nobody hears of changes from now on, so nothing in the table would be current.
             self.keys.clear()
             self.item_count = 0
+
+    def _is_sweep_due(self) -> bool:
+        return _CLOSED_SHARE * self._closed_count > self.item_count
+
+    def _sweep(self) -> Steps:
+        while self._is_sweep_due():
+            self._closed_count = 0
+            for key in list(dict.keys(self.keys)):  # the order of an OrderedDict takes a lookup for each key
+                readers = self.keys.get(key, {})
+                for id in [id for id in readers if id not in self.clients.by_id]:
+                    self._forget(key, readers, id)
+                shrink(readers)
+                yield None
+        if len(self.keys) < LARGE_SIZE // 8:  # a dict keeps its largest size, and this copy is short
+            self.keys = self.keys.copy()
+        self._is_sweeping = False
 
     # -- what is read
 
@@ -158,6 +188,7 @@ class TrackingTable:
                 tracking.stale.add(key)
             else:
                 self.item_count += 1
+                self._added_counts[session.id] += 1
             # Until it is known as of when the answer is; a change that is announced before goes behind it.
             readers[session.id] = (readers.get(session.id, (0, 0))[0], 0)
 
