@@ -80,6 +80,8 @@ USE_COUNTS: Final = 6
 
 DELAYS: Final = 7
 """Nodes report how long they wait for their disk and for a CPU, so that a slow one gives up its leaderships."""
+FIELD_COUNTS: Final = 7
+"""A shard's summary counts expired fields, and the hashes that have deadlines of fields."""
 
 LEVEL_MAX: Final = 7
 """CONTRIBUTING.md says how to add a level."""

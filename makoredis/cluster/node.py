@@ -11,7 +11,7 @@ from typing import Final, Protocol
 from makoredis.base import console
 from makoredis.base.clock import Skew
 from makoredis.base.ids import NodeId, ShardId
-from makoredis.base.levels import AGREED_ORDER, ARCHIVE, DELAYS, INTEREST, UNLOGGED_RESULTS
+from makoredis.base.levels import AGREED_ORDER, ARCHIVE, DELAYS, FIELD_COUNTS, INTEREST, UNLOGGED_RESULTS
 from makoredis.base.record import changed
 from makoredis.base.tls import Poller
 from makoredis.base.uptime import uptime_seconds
@@ -147,7 +147,7 @@ class Node(Host):
         self._databases = databases
         self._records_databases: ShardCheckpointer | None = None
         self._config = config
-        self._definitions = CommittedDefinitions(self._make_space())
+        self._definitions = CommittedDefinitions(self._make_space(METADATA))
         self.shards: Shards
         self.summaries: ShardSummaries
         self.metadata: ShardReplica
@@ -239,8 +239,8 @@ class Node(Host):
             return self._definitions.copy_ts > 0
         return self._has_caught_up() and not self.shards.definitions.local[METADATA].waiting_count()
 
-    def _make_space(self) -> Keyspace:
-        return Keyspace(self._databases, self._config, self.outbox.begin_long_command)
+    def _make_space(self, shard: ShardId) -> Keyspace:
+        return Keyspace(self._databases, self._config, self.outbox.begin_long_command, shard != METADATA)
 
     def _peers(self) -> list[NodeId]:
         return [] if self.transport is None else list(self.transport.links)
@@ -511,6 +511,7 @@ class Node(Host):
         self.shards.coordinator.confirms_results = self.levels.active >= UNLOGGED_RESULTS
         self.shards.freshness.may_register = self.levels.active >= INTEREST
         self.shards.roster.reports_clocks = self.levels.active >= ARCHIVE
+        self.summaries.sends_field_counts = self.levels.active >= FIELD_COUNTS
 
     def _resize(self) -> None:
         """Follows the shard set. Commands on all keys wait until every shard has a new one, so that is hurried."""

@@ -7,6 +7,7 @@ A leader sends a shard's summary to the nodes that are not its voters, whenever 
 from itertools import islice
 
 from makoredis.base.ids import NodeId, ShardId
+from makoredis.base.record import changed
 from makoredis.cluster.group.replica import ShardReplica
 from makoredis.cluster.membership.members import wanted_group
 from makoredis.cluster.net.messages import ShardSummary, Summaries
@@ -28,10 +29,10 @@ class ShardSummaries:
         """On the present connection to each peer."""
         self._due = 0.0
         self.sends_field_counts = False
-        self.expired_count = 0
-        """How many keys have expired in the shards that this node lacks, as far as their leaders have told."""
-        self._expired_before: dict[int, int] = {}
-        """By shard of this node, the keys that had expired at the last reset."""
+        self.expired_count = self.expired_field_count = 0
+        """How many keys and fields have expired in the shards that this node lacks, as their leaders report."""
+        self._expired_before: dict[int, tuple[int, int]] = {}
+        """By shard of this node, the keys and fields that had expired at the last reset."""
 
     def of(self, shard: ShardId) -> ShardSummary | None:
         """From the replica here, or else from the leader; None before it has been heard."""
@@ -41,8 +42,12 @@ class ShardSummaries:
         space = self._shards.snapshot.local[shard].space
         counts = {number: _counts(database) for number, database in space.used_by_number()}
         voters = len(replica.core.state.configuration.voters)
-        expired_count = self._expired_before.get(shard, 0) + space.expired_count
-        return ShardSummary(shard, replica.term, replica.applied_index, voters, counts, expired_count)
+        hashes = {number: each.tally.volatile_hash_count() for number, each in space.used_by_number()}
+        return ShardSummary(shard, replica.term, replica.applied_index, voters, counts, *self._expired(shard), hashes)
+
+    def _expired(self, shard: ShardId) -> tuple[int, int]:
+        space, (keys, fields) = self._shards.snapshot.local[shard].space, self._expired_before.get(shard, (0, 0))
+        return keys + space.expired_count, fields + space.expired_field_count
 
     def voters(self, shard: ShardId) -> int:
         """How many a shard has at least. A summary lags, but the placement shrinks before the shard does."""
@@ -65,6 +70,8 @@ class ShardSummaries:
         for shard, replica in shards.replicas.items():
             peers = [peer for peer in shards.peers() if not _is_voter(replica.core.state.configuration, peer)]
             if peers and replica.is_settled() and (summary := self.of(shard)) is not None:
+                if not self.sends_field_counts:
+                    summary = changed(summary, expired_field_count=0, volatile_hashes={})
                 for peer in peers:
                     sent = self._sent.setdefault(peer, {})
                     if sent.get(shard) != summary:
@@ -84,14 +91,15 @@ class ShardSummaries:
                 self._heard[summary.shard] = summary
             if known is not None and summary.term == known.term and not self._shards.holds(ShardId(summary.shard)):
                 self.expired_count += max(0, summary.expired_count - known.expired_count)
+                self.expired_field_count += max(0, summary.expired_field_count - known.expired_field_count)
 
     def reset_expired_counts(self) -> None:
         """For CONFIG RESETSTAT. The counts that other nodes are told keep growing."""
-        self.expired_count = 0
+        self.expired_count = self.expired_field_count = 0
         for shard in self._shards.replicas:
             space = self._shards.snapshot.local[shard].space
-            self._expired_before[shard] = self._expired_before.get(shard, 0) + space.expired_count
-            space.expired_count = 0
+            self._expired_before[shard] = self._expired(shard)
+            space.expired_count = space.expired_field_count = 0
 
 
 def _is_voter(configuration: Configuration, node: int) -> bool:

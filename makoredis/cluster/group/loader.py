@@ -106,7 +106,7 @@ class GroupLoader:
         host: Host,
         shards: Shards,
         keepers: Keepers,
-        make_space: Callable[[], Keyspace],
+        make_space: Callable[[ShardId], Keyspace],
         program: Program,
     ) -> None:
         self.store = store
@@ -130,7 +130,7 @@ class GroupLoader:
         """
         settings, shards, engine = self.settings, self.shards, self.store.engine
         reader: Reader = engine if members is None else WithoutRanges(engine)  # all rows of an earlier one are swept
-        table, space = StateTable(engine, shard), self.make_space()
+        table, space = StateTable(engine, shard), self.make_space(shard)
         snapshot = shards.definitions if shard == METADATA else shards.snapshot
         sibling = next(iter(snapshot.local.values()), None)
         if sibling is not None:

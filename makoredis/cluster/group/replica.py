@@ -28,7 +28,7 @@ from makoredis.consensus.raft import Raft
 from makoredis.consensus.reads import has_recent_quorum
 from makoredis.consensus.ready import Ready
 from makoredis.consensus.types import Configuration, Entry, EntryKind, Role, SnapshotMetadata, decode_configuration
-from makoredis.data.keyspace import Database, Keyspace
+from makoredis.data.keyspace import Database
 from makoredis.storage.log import ShardLog
 from makoredis.txn.encoding import encode_payload
 from makoredis.txn.entries import EntryPayload, TransactionRecord, decode_payload
@@ -196,7 +196,7 @@ class ShardReplica(LogOwner):
         """For a checkpoint that the leader sends."""
         space = self.snapshot.local[self.shard].space
         return ShardLoader(
-            self.shard, Keyspace(len(space.by_id), space.config, space.begins_long), blob, metadata.index
+            self.shard, space.empty_like(), blob, metadata.index
         )
 
     def give_up_state(self) -> list[Database]:
@@ -205,7 +205,7 @@ class ShardReplica(LogOwner):
         `take_state` has to follow.
         """
         old, contents = self._following(), list[Database]()
-        empty = Replica(self.shard, Keyspace(len(old.space.by_id), old.space.config, old.space.begins_long))
+        empty = Replica(self.shard, old.space.empty_like())
         empty.space.note_uses_like(old.space)
         empty.index, empty.version = old.index, old.version
         self.snapshot.local[self.shard] = empty

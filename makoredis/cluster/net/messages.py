@@ -372,6 +372,9 @@ class ShardSummary(Wire):
     """By number, of those with keys: the keys, those with a deadline, and an estimate of the mean deadline."""
     expired_count: int = 0
     """The leader's counter of expired keys. It is comparable only within a term."""
+    expired_field_count: int = 0
+    volatile_hashes: dict[int, int] = field(default_factory=dict)
+    """By database, the hashes with deadlines of fields. Both are from the level `FIELD_COUNTS`."""
 
 
 class Summaries(Wire, tag=64):

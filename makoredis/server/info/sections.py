@@ -38,7 +38,7 @@ def human_bytes(size: float) -> str:
 
 
 def _server(server: "Server") -> Lines:
-    uptime = int(server.clock.now - server.clock.started)
+    uptime = int(server.clock.steady - server.clock.started)
     return {
         "redis_version": server.config.redis_version,
         "redis_git_sha1": "00000000",
@@ -235,7 +235,7 @@ def _stats(server: "Server") -> Lines:
     stats, eviction = server.stats, server.eviction
     exceeding = eviction.exceeding_seconds()
     ops, input_kbps, output_kbps = server.rates.per_second()
-    expired_elsewhere = server.node.summaries.expired_count
+    spaces, elsewhere = list(server.node.spaces()), server.node.summaries
     return {
         "total_connections_received": stats.connections_received,
         "total_commands_processed": server.routes.call_count(),
@@ -252,7 +252,8 @@ def _stats(server: "Server") -> Lines:
         "sync_full": 0,
         "sync_partial_ok": 0,
         "sync_partial_err": 0,
-        "expired_keys": sum(space.expired_count for space in server.node.spaces()) + expired_elsewhere,
+        "expired_subkeys": sum(space.expired_field_count for space in spaces) + elsewhere.expired_field_count,
+        "expired_keys": sum(space.expired_count for space in spaces) + elsewhere.expired_count,
         "expired_stale_perc": "0.00",
         "expired_time_cap_reached_count": 0,
         "expire_cycle_cpu_milliseconds": int(1000 * stats.expiry_seconds),
@@ -366,13 +367,15 @@ def _keyspace(server: "Server") -> Lines:
 
 def keyspace(server: "Server", covered: Iterable[ShardId]) -> Lines:
     """The section `keyspace` of some shards. `avg_ttl` is an estimate, as Redis's is."""
-    shards = [summary.databases for shard in covered if (summary := server.node.summaries.of(shard))]
+    shards = [summary for shard in covered if (summary := server.node.summaries.of(shard))]
     lines: Lines = {}
-    for number in sorted({number for databases in shards for number in databases}):
-        counts = [databases[number] for databases in shards if number in databases]
+    for number in sorted({number for each in shards for number in each.databases}):
+        counts = [each.databases[number] for each in shards if number in each.databases]
         keys, expires = sum(each[0] for each in counts), sum(each[1] for each in counts)
         deadline = sum(count * mean for _, count, mean in counts) // max(1, expires)
-        lines[f"db{number}"] = f"keys={keys},expires={expires},avg_ttl={max(0, deadline - int(time.time() * 1000))}"
+        ttl_ms = max(0, deadline - int(time.time() * 1000))
+        hashes = sum(each.volatile_hashes.get(number, 0) for each in shards)
+        lines[f"db{number}"] = f"keys={keys},expires={expires},avg_ttl={ttl_ms},subexpiry={hashes}"
     return lines
 
 

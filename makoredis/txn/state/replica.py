@@ -14,7 +14,7 @@ from typing import Final
 
 from makoredis.base.marks import rare_branch
 from makoredis.data.damage import mark_failed
-from makoredis.data.effects import Delete, Effect
+from makoredis.data.effects import Delete, Effect, HashDelete
 from makoredis.data.keyspace import Keyspace
 from makoredis.txn.dedup.table import RequestTable, answers_of, request_count
 from makoredis.txn.entries import ClosedEpochs, EntryPayload, TransactionRecord
@@ -187,8 +187,10 @@ class Replica:
         if self.rows or ts <= self.rows_ts:
             apply_unless_included(self.space, effect, ts, self.rows, self.rows_ts, self.blocks)
         else:
-            if type(effect) is Delete and self.space.by_id[effect.db].is_expired(effect.key, ts // 1000):
-                self.space.expired_count += 1  # the log does not say why a key was deleted
+            if type(effect) is Delete:
+                self.space.count_expired(effect.db, effect.key, None, ts // 1000)
+            elif type(effect) is HashDelete:
+                self.space.count_expired(effect.db, effect.key, effect.fields, ts // 1000)
             effect.apply(self.space)
 
     def forget_committed(self, ts: int) -> None:

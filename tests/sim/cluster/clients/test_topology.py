@@ -42,7 +42,7 @@ def test_every_node_counts_the_keys_of_all_shards() -> None:
     for node in world.members:
         keyspace = info(world, node, "keyspace")
         assert keyspace.pop("db0").startswith("keys=4,expires=1,avg_ttl=9")
-        assert keyspace == {"db3": "keys=1,expires=0,avg_ttl=0"}
+        assert keyspace == {"db3": "keys=1,expires=0,avg_ttl=0,subexpiry=0"}
         for key in keys:
             assert world.ask(node, f"CLUSTER COUNTKEYSINSLOT {slot_of(key.encode())}") == 1
             assert world.ask(node, f"CLUSTER GETKEYSINSLOT {slot_of(key.encode())} 5") == [key]

@@ -94,6 +94,25 @@ def test_a_client_is_served_behind_the_whole_block_that_pushes(world):
     assert ask(world, "SLOWLOG GET")[0][3] == ["BLPOP", "k", "0"]
 
 
+@pytest.mark.parametrize("count", [3, 200])
+def test_every_node_counts_expiring_hashes_and_expired_fields(world, count):
+    def counts():
+        world.run(3000)
+        texts = [world.ask(each.id, "INFO stats keyspace") for each in world.up()]
+        return {tuple(int(text.split(name)[1].split()[0]) for name in ("subexpiry=", "subkeys:")) for text in texts}
+
+    fields = " ".join(map(str, range(count)))
+    for key in ("k", "a", "b"):
+        ask(world, f"HSET {key} {fields.replace(' ', ' v ')} v", f"HEXPIRE {key} 5 FIELDS {count} {fields}")
+    ask(world, "HSET k stays v", "HSET plain f v", "HDEL k 0")
+    assert counts() == {(3, 0)}
+    ask(world, "DEL b")
+    world.run(2000)
+    assert counts() == {(0, 2 * count - 1)}
+    ask(world, "CONFIG RESETSTAT")
+    assert info(world, "stats")["expired_subkeys"] == "0"
+
+
 def test_expired_keys_are_counted(world):
     def expire(count):
         ask(world, *[f"SET {{k}}{number} v PX 20" for number in range(count)], "SET a v PX 20", "SET b v PX 20")
