@@ -211,6 +211,7 @@ def test_a_dump_that_is_put_back_is_reported_and_kept(configured: Configured, tm
     os.replace(copy, dump)
     client = server.start().client()
     assert f"not loaded, because this is not the first start: {dump}" in server.output
+    assert f"`makoredis import --replace {dump}`" in server.output
     client.save()
     words = shlex.split(re.findall(r"kept as .*`makoredis (.*)`", server.read_output())[0])
     assert run_forked(*words, "--port", server.port)[0] == 0 and client.get("key") == b"1"
