@@ -46,6 +46,8 @@ from makoredis.server.transfer.archives import OTHER_HISTORY, HoldRequest
 ROUND_SECONDS = 1.0
 READING_SECONDS = 0.05
 """While timestamps are ahead of the nodes' clock, both are read this often."""
+AFTER_JUMP_US = 60_000_000
+"""They are also for this long after a jump, which is likely to be taken back."""
 LEASE_SECONDS = 10.0
 STALLED_SECONDS = 30.0
 """An archive that has not advanced for so long is reported, and again after each such time."""
@@ -197,8 +199,9 @@ class Archiver:
     # -- a round
 
     def _pause(self, until: float) -> None:
-        stop = self._archive.stop
-        while self.manifest.has_open_lead() and time.monotonic() < until and not stop.wait(READING_SECONDS):
+        stop, newest_ts = self._archive.stop, self.manifest.restorable_ts()
+        is_wrong = self.manifest.has_open_lead() or any(newest_ts < ts + AFTER_JUMP_US for _, ts in self.manifest.jumps)
+        while is_wrong and time.monotonic() < until and not stop.wait(READING_SECONDS):
             self._place_holds()
         stop.wait(until - time.monotonic())
 
