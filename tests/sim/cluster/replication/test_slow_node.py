@@ -73,12 +73,13 @@ def check_limping(layout, fault, *, leads=True):
 @pytest.mark.parametrize("fault", CAUSES)
 @pytest.mark.parametrize(
     "layout",
-    [each if each in ("shards", "witness") else pytest.param(each, marks=pytest.mark.long) for each in LAYOUTS],
+    [each if each == "witness" else pytest.param(each, marks=pytest.mark.long) for each in LAYOUTS],
 )
 def test_a_slow_leader(layout, fault):
     check_limping(layout, fault)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("fault", CAUSES)
 def test_a_slow_follower(fault):
     check_limping("replicas", fault, leads=False)
