@@ -202,12 +202,13 @@ class Archiver:
         stop, newest_ts = self._archive.stop, self.manifest.restorable_ts()
         is_wrong = self.manifest.has_open_lead() or any(newest_ts < ts + AFTER_JUMP_US for _, ts in self.manifest.jumps)
         while is_wrong and time.monotonic() < until and not stop.wait(READING_SECONDS):
-            self._place_holds()
+            self._place_holds(closes_logs=False)
         stop.wait(until - time.monotonic())
 
-    def _place_holds(self) -> Answers:
+    def _place_holds(self, *, closes_logs: bool = True) -> Answers:
         """Also reads the leaders' clocks. A node of 0.6.0 or earlier does not send its wall clock."""
         request = HoldRequest(self.manifest.history, self._archive.location, self._hold(), self.manifest.id)
+        request = changed(request, closes_logs=closes_logs)
         sent_us, answers, last = _uptime_us(), self._nodes.hold(request), self._reading
         leaders = [each for each in answers.values() if each.led] or list(answers.values())
         if leaders and all(each.wall_us for each in leaders):

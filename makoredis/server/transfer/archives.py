@@ -9,12 +9,13 @@ Nodes pass their holds on, so one that joins while the archiver is down keeps th
 """
 
 from collections.abc import Callable
+from contextlib import suppress
 from typing import Annotated
 
 import msgspec
 
 from makoredis.base import console
-from makoredis.base.errors import ClientError, StorageError
+from makoredis.base.errors import ClientError, Retryable, StorageError
 from makoredis.base.files import replace_file
 from makoredis.base.ids import NodeId, ShardId
 from makoredis.base.levels import ARCHIVE, CHANGE_FEED, HOLD_USERS, LEVEL_MAX, RESTORE, STANDBY
@@ -464,7 +465,11 @@ class Archives:
         for shard in led:
             shards.wake(ShardId(shard))
         shards.stir()
-        shards.announcer.asked(shards.node, Advance(dict.fromkeys(led, self._clock_ts())))
+        ts = self._clock_ts()
+        shards.announcer.asked(shards.node, Advance(dict.fromkeys(led, ts)))
+        for shard in led if ts - shards.wall_us > STEP_US_MIN else ():
+            with suppress(Retryable):  # timestamps stand still, and a new follower learns them only from an entry
+                shards.groups[ShardId(shard)].propose_empty()
 
     def _log(self, shard: int) -> KeptLog | None:
         if not self._node.store.is_open:
