@@ -284,7 +284,7 @@ def _wrong_clocks(layout: Layout, states: States) -> Iterator[str]:
     """Nodes whose clocks differ do not exchange reports. The minority is taken to be wrong."""
     ahead = {node for state in states.values() for node in state.refused_clocks}
     for nodes, way, opposite in ((ahead, "ahead", "behind"), ({*layout.clocks_behind}, "behind", "ahead")):
-        ids = sorted(nodes - states.keys())
+        ids = sorted((nodes & {member.id for member in layout.members}) - states.keys())
         if 2 * len(ids) > len(layout.members):
             yield f"the clock is too far {opposite} on {_names('node', sorted(states))}"
         elif ids:
