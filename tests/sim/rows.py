@@ -1,6 +1,7 @@
 """An ordered store in memory: what of a simulated node survives a crash."""
 
 from collections.abc import Iterator
+from random import Random
 
 from makoredis.storage.engine import Ops
 
@@ -11,6 +12,11 @@ class Rows:
     def __init__(self, place: str) -> None:
         self.place = place
         self.by_key: dict[bytes, bytes] = {}
+        self.unsynced: list[Ops] = []
+        """Each of these undoes one write that a power cut may take."""
+        self.is_full = False
+        self.delay_us = 0
+        """Each write takes this much longer."""
 
     def get(self, key: bytes) -> bytes | None:
         return self.by_key.get(key)
@@ -34,6 +40,11 @@ class Rows:
 
     def close(self) -> None:
         """Of a snapshot: it is not needed any more."""
+
+    def lose_unsynced(self, rng: Random) -> None:
+        for _ in range(rng.choice((len(self.unsynced), rng.randint(0, len(self.unsynced))))):
+            self.write(self.unsynced.pop())
+        self.unsynced.clear()
 
     def write(self, ops: Ops) -> None:
         for key, value in ops:

@@ -8,7 +8,7 @@ from makoredis.commands.table import TABLE, documents
 from tests.compat.test_random_documented import ODD_WORDS, START, WORDS, Maker
 from tests.sim.cluster.own_requests import CLOCKS_DIFFER_MS, FAR_AWAY, OwnRequests, Words
 
-_GROUPS = {"generic", "string", "list", "hash", "set", "sorted-set", "stream", "bitmap", "hyperloglog", "geo"}
+_GROUPS = {"generic", "string", "list", "hash", "set", "sorted_set", "stream", "bitmap", "hyperloglog", "geo"}
 _LEFT_OUT = {
     "RANDOMKEY", "SPOP", "SRANDMEMBER", "HRANDFIELD", "ZRANDMEMBER", "KEYS", "SCAN", "SSCAN", "HSCAN", "ZSCAN",
     "EXPIRE", "PEXPIRE", "SETEX", "PSETEX", "TTL", "PTTL", "OBJECT|IDLETIME", "OBJECT|FREQ",
@@ -107,7 +107,7 @@ def _encoded(documented: Any) -> Any:
 
 _CONTAINERS = {name.partition("|")[0] for name in TABLE if "|" in name}
 _COMMANDS = [
-    (name, TABLE[name].group, _encoded(documents()[name].get("arguments", [])))
+    (name, TABLE[name].group.replace("_", "-"), _encoded(documents()[name].get("arguments", [])))
     for name in sorted(TABLE.keys() & documents().keys() - _CONTAINERS - _LEFT_OUT)
     if TABLE[name].group in _GROUPS and not name.endswith("|HELP")
 ]

@@ -3,14 +3,19 @@
 import os
 from collections import deque
 from collections.abc import Iterable, Sequence
+from contextlib import nullcontext
+from functools import partial
 from pathlib import Path
 from typing import Any
 
 from makoredis.storage.disk import DiskThread, Durability
 from makoredis.storage.engine import Op, Ops
+from makoredis.storage.errors import DiskFull
 from makoredis.storage.store import Store
 from tests.sim.cluster.sockets import READABLE
 from tests.sim.rows import Rows
+
+DELAY_STEP_US = 10_000
 
 
 class MemoryEngine:
@@ -26,11 +31,22 @@ class MemoryEngine:
         return list(ops)
 
     def write(self, batches: Sequence[Ops], *, sync: bool) -> None:
-        for ops in batches:
-            self.rows.write(ops)
+        self.write_ops([op for ops in batches for op in ops], sync=sync)
 
     def write_ops(self, ops: Ops, *, sync: bool) -> None:
+        if self.rows.is_full:
+            raise DiskFull(f"{self.place}: No space left on device")
+        if sync:
+            self.sync()
+        else:
+            self.rows.unsynced.append([(key, self.get(key)) for key, _ in ops])
         self.rows.write(ops)
+
+    def sync(self) -> None:
+        self.rows.unsynced.clear()
+
+    def kept_open(self) -> nullcontext[bool]:
+        return nullcontext(True)
 
     def _nothing(self, *arguments: object) -> None:
         """There are no files, buffers or views."""
@@ -47,7 +63,7 @@ class MemoryEngine:
     def has_views(self) -> bool:
         return False
 
-    sync = flush = compact = close = _nothing
+    flush = compact = close = _nothing
     approximate_size = memory_bytes = buffered_bytes = unmerged_tables = _zero
 
 
@@ -67,7 +83,7 @@ class SimulatedDisk(DiskThread[Any]):
         self._is_dead = False
 
     def write(self, ops: Ops, token: Any) -> bool:
-        if self.is_quick:
+        if self.is_quick and not self.process.rows.delay_us:
             is_written = super().write(ops, token)
             if is_written and ops:
                 self.process.synced()
@@ -88,8 +104,19 @@ class SimulatedDisk(DiskThread[Any]):
     def finish(self) -> None:
         """Ends the write under way now."""
         if self._writing and not self._is_dead:
-            self._turn(self._poll())
+            while self._writing:
+                self._turn(self._poll())
             self._begin()
+
+    def drain(self) -> None:
+        """Writes all that is queued, as a clean stop does."""
+        self._begin()
+        while self._writing:
+            self.finish()
+
+    def recover(self) -> None:
+        super().recover()
+        self._begin()
 
     def close(self) -> None:
         raise AssertionError("a real node was opened in a simulation; its descriptor would close another's file")
@@ -104,7 +131,17 @@ class SimulatedDisk(DiskThread[Any]):
         if not self._writing and not self._queue.empty():
             while not self._queue.empty():
                 self._writing.append(self._queue.get())
-            self.process.world.clock.after(self.process.rng.randint(*self.process.disk_us), self.finish)
+            clock = self.process.world.clock
+            clock.after(self.process.rng.randint(*self.process.disk_us), partial(self._finish_when_due, clock.now))
+
+    def _finish_when_due(self, began_us: int) -> None:
+        from tests.sim.cluster.system import System  # it imports this module
+
+        clock, System.current = self.process.world.clock, self.process
+        if clock.now >= began_us + self.process.rows.delay_us:
+            self.finish()
+        elif not self._is_dead:
+            clock.after(DELAY_STEP_US, partial(self._finish_when_due, began_us))
 
     def _poll(self) -> Any:
         return self._writing.popleft() if self._writing else None
