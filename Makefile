@@ -16,7 +16,7 @@ ARGS ?=
 PACKAGE := .
 THROUGH_SHARDS := DIFFERENTIAL_SHARDS=3 DIFFERENTIAL_NODES=3
 # What `make test` runs: these folders whole, new files included, and some files of every other kind.
-SHORT := tests/test_tidy.py tests/golden tests/unit \
+SHORT := tests/test_tidy.py tests/golden tests/unit tests/swarm/test_tables.py tests/swarm/test_oracle.py \
 	$(patsubst %,tests/sim/%.py,cluster/replication/test_cluster cluster/transactions/test_transactions \
 		consensus/test_simulation txn/test_moves) \
 	tests/cluster/replication/test_three_replicas.py tests/cluster/transactions/test_shards.py \
@@ -29,7 +29,7 @@ QUICK := tests/test_tidy.py tests/golden tests/unit tests/compat/test_strings.py
 
 .DEFAULT_GOAL := help
 .PHONY: help setup run dist test test-all test-quick test-shards test-long check format docs bench performance sim chaos spec java clean
-.PHONY: lane-short-servers lane-short-simulations lane-clusters lane-servers lane-simulations
+.PHONY: release-check lane-short-servers lane-short-simulations lane-clusters lane-servers lane-simulations
 
 help: ## Shows this list
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-12s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
@@ -87,13 +87,13 @@ LANES = $(MAKE) --no-print-directory --keep-going --jobs 3
 # A test that hangs ends its lane after ten minutes, with the stacks of all threads: a new worker would run it again.
 # The long simulations get more, because they run at a low priority.
 LANE := $(RUN) -m pytest -o faulthandler_timeout=600 -o faulthandler_exit_on_timeout=true --max-worker-restart 0 --durations 10
-SIMULATIONS := tests/sim tests/golden tests/unit tests/test_tidy.py
+SIMULATIONS := tests/swarm tests/sim tests/golden tests/unit tests/test_tidy.py
 DONE := $(if $(AFTER_TEST),$(SHORT))
 REST := $(addprefix --ignore ,$(DONE))
 lane-short-servers:
-	$(LANE) -n 2 --dist loadfile $(filter-out $(SIMULATIONS) tests/sim/%,$(SHORT))
+	$(LANE) -n 2 --dist loadfile $(filter-out $(SIMULATIONS) tests/sim/% tests/swarm/%,$(SHORT))
 lane-short-simulations:
-	nice -n 8 $(LANE) -n 2 --dist loadfile $(filter $(SIMULATIONS) tests/sim/%,$(SHORT))
+	nice -n 8 $(LANE) -n 2 --dist loadfile $(filter $(SIMULATIONS) tests/sim/% tests/swarm/%,$(SHORT))
 lane-clusters:
 	$(LANE) -n 2 --dist loadfile $(REST) tests/cluster
 lane-servers:
@@ -133,8 +133,11 @@ performance: setup ## Measures for up to an hour and generates docs/performance.
 sim: $(if $(findstring --sources,$(ARGS)),$(VENV)/.tools,setup) ## Runs simulated clusters with random faults for MINUTES=30, or SEED= again (ARGS='--kind cluster')
 	$(RUN) -m tests.sim $(if $(SEED),--seed $(SEED)) $(if $(MINUTES),--minutes $(MINUTES)) $(ARGS)
 
-chaos: setup ## Kills, stops and cuts off real nodes for ten minutes (ARGS='shards --seconds N')
+chaos: setup ## Runs the random test on real processes for ten minutes (ARGS='shards --seconds N')
 	$(RUN) -m tools.chaos $(ARGS)
+
+release-check: setup ## Runs all that a release needs, for some hours; it resumes after an interruption (ARGS= names parts)
+	$(RUN) -m tools.release_check $(ARGS)
 
 spec: java $(TLC) ## Checks the TLA+ specification of transactions over several shards; needs Java (ARGS='skew' for a part)
 	$(RUN) -m tools.spec $(TLC) $(ARGS)

@@ -8,7 +8,6 @@ import time
 from collections import Counter
 from contextlib import suppress
 from itertools import count
-from pathlib import Path
 from random import Random
 from typing import Any
 
@@ -106,15 +105,3 @@ class Bank(Threads):
         with self.cluster.nodes[0].client() as client:
             pages = [keys[at : at + 1000] for at in range(0, len(keys), 1000)]
             return [int(value or 0) for page in pages for value in client.mget(page)]
-
-
-def run(folder: Path, seconds: float, seed: int, *, uses_once: bool = True, **settings: Any) -> str:
-    """One run. Returns what there is to say about it. Raises: AssertionError."""
-    with Cluster(folder, 3, **SETTINGS | settings).start() as cluster:
-        with Bank(cluster, seed, uses_once=uses_once) as bank:
-            end = time.monotonic() + seconds
-            while time.monotonic() < end and not bank.errors:
-                print(f"{time.strftime('%H:%M:%S')} {bank.disturb()}; {len(bank.transfers)} transfers", flush=True)
-        bank.check()
-        cluster.verify()
-        return f"{len(bank.transfers)} transfers, {len(bank.repeats)} answered from their records: all is well"

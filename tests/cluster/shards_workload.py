@@ -70,8 +70,6 @@ class Workload(Threads):
         self.done: dict[str, int] = {}
         self.errors: dict[str, int] = {}
         self.longest_seconds = 0.0
-        self.rests_until = 0.0
-        """All clients do nothing until then, monotonic seconds."""
         self._lock = threading.Lock()
         self._processes = 0
         self._next_value = 0
@@ -112,13 +110,6 @@ class Workload(Threads):
             key = REGISTERS[len(self.registers.events) % len(REGISTERS)]
             return self.registers.invoke(process, [[kind, key, value]], now_us())
 
-    def _rests(self) -> bool:
-        """Whether it is to be asked again whether there is anything to do."""
-        seconds = self.rests_until - time.monotonic()
-        if seconds > 0:
-            self.is_over.wait(seconds)
-        return seconds > 0
-
     def _process(self) -> int:
         with self._lock:
             self._processes += 1
@@ -133,8 +124,6 @@ class Workload(Threads):
                 if is_readonly:
                     client.execute_command("READONLY")
                 while not self.is_over.is_set():
-                    if self._rests():
-                        continue
                     started = time.monotonic()
                     step(self, client, rng, process)
                     self.longest_seconds = max(self.longest_seconds, time.monotonic() - started)

@@ -1,10 +1,8 @@
 """Clients of real clusters that remember what they did and saw, for `tests.sim.cluster.checker`."""
 
 import itertools
-import json
 import threading
 import time
-from pathlib import Path
 from random import Random
 from typing import Any
 
@@ -32,8 +30,6 @@ class Client:
         self.done = 0
         """Commands that were answered."""
         self.longest_seconds = 0.0
-        self.rests_until = 0.0
-        """It does nothing until then, monotonic seconds."""
         self.wrong: list[str] = []
         self._stop = threading.Event()
         self._thread = threading.Thread(target=self._run, daemon=True)
@@ -54,10 +50,6 @@ class Client:
             try:
                 client = self.node.client(single_connection_client=True, socket_timeout=ANSWER_SECONDS)
                 while not self._stop.is_set():
-                    rest_seconds = self.rests_until - time.monotonic()
-                    if rest_seconds > 0:
-                        self._stop.wait(rest_seconds)
-                        continue
                     started = time.monotonic()
                     self._step(client, session)
                     self.done += 1
@@ -129,37 +121,6 @@ class Banker(Client):
             return
 
 
-class Keeper(Client):
-    """Reads and rewrites long values, whose content never changes."""
-
-    def __init__(self, node: Node, seed: int, data_bytes: int) -> None:
-        super().__init__(node, seed)
-        self.values = range(data_bytes // len(self._value(0)))
-
-    @staticmethod
-    def _value(number: int) -> bytes:
-        return b"%09d " % number * 1000
-
-    def fill(self) -> None:
-        with self.node.client() as client:
-            for start in self.values[::20]:
-                client.mset({f"kept:{number}": self._value(number) for number in self.values[start : start + 20]})
-
-    def _step(self, client: Any, session: int) -> None:
-        number = self.rng.choice(self.values)
-        if self.rng.random() < 0.3:
-            client.setrange(f"kept:{number}", 10, self._value(number)[:10])
-        elif client.get(f"kept:{number}") != self._value(number):
-            self.wrong.append(f"value {number} has changed")
-
-    def check_replica(self) -> None:
-        """Its node has all of them, and most on disk only."""
-        with self.node.client(single_connection_client=True) as client:
-            client.execute_command("READONLY")
-            assert all(client.get(f"kept:{number}") == self._value(number) for number in self.values)
-            assert client.info("memory")["values_on_disk"] > 0.8 * len(self.values)
-
-
 def open_accounts(cluster: Cluster) -> None:
     share = ACCOUNT_TOTAL // len(ACCOUNTS)
     cluster[1].client().mset(dict.fromkeys(ACCOUNTS, share))
@@ -174,25 +135,3 @@ def check_appends(cluster: Cluster, appenders: list[Appender]) -> int:
     cluster.wait_until_shown(lambda client: {key: client.lrange(key, 0, -1) for key in keys}, final)
     check(operations, final)
     return len(operations)
-
-
-def write_history(path: Path, appenders: list[Appender]) -> None:
-    """The history as JSON lines, one event each, in the form that Jepsen's and Elle's tools understand."""
-    events: list[tuple[int, int, dict[str, Any]]] = []
-    for number, (appender, operation) in enumerate((each, op) for each in appenders for op in each.operations):
-        reads = iter(operation.reads)
-        asked: list[list[Any]] = []
-        told: list[list[Any]] = []
-        for key, value in appender.parts[operation.name]:
-            name = key.decode()
-            asked.append(["r", name, None] if value is None else ["append", name, int(value)])
-            if value is None and operation.end is not None:
-                told.append(["r", name, [int(each) for each in next(reads)[1]]])
-            else:
-                told.append(asked[-1])
-        event = {"process": number, "f": "txn"}
-        events.append((operation.begin, 1, {**event, "type": "invoke", "value": asked, "time_ns": operation.begin}))
-        if operation.end is not None:
-            events.append((operation.end, 0, {**event, "type": "ok", "value": told, "time_ns": operation.end}))
-    events.sort(key=lambda each: each[:2])
-    path.write_text("".join(json.dumps(event) + "\n" for _, _, event in events), encoding="utf-8")

@@ -1,17 +1,8 @@
 """`python -m tests.sim [--sources] [--minutes N] [--runs N] [--seed N | --seeds N] [--kind KIND] [--shards N] …`.
 
-By default it runs fresh seeds for 30 minutes, and each kind gets the same share of the time.
-
-Runs both worlds of the transaction protocol (`tests.sim.txn`), and whole servers (`tests.sim.cluster`): those whose
-every reply is `foretold`; those whose clients all want the same keys (`crowd`, `throng`, `tagged`; `chaos`, here
-`replicas`); those with subscribers and caching clients (`listening`); and those whose shards come and go (`resizing`).
-The kinds `placed…` have a replication factor, and nodes that join, leave and die.
-The kinds `mixed…` have witnesses and observers, and `cold…` drop every value from memory as soon as they may.
-In `loans` scripts have hot keys, and in `deadlines` keys keep expiring. `once` resends transfers under MAKO ONCE.
-In `checkpoints` scripts write undeclared keys while rows are captured.
-In `fast-path` leaders lose entries, and `bystanders` must not notice a node's failure.
-`mistakes` has emptied disks and strangers, and `lost-majority` ends with `makoctl recover`; `restarted` does that, or
-`--alone`, after the survivors have restarted.
+By default it runs fresh seeds for 30 minutes. The random test (`swarm`, see tests/README.md) gets two thirds of the
+time, and the kinds with checkers of their own (tests/sim/README.md) share the rest. A preset is the random test with
+some rows fixed.
 Says how to repeat what fails, and which rare branches no run has reached.
 Consensus alone has `tests.sim.consensus.run`.
 """
@@ -25,7 +16,6 @@ import time
 import traceback
 from collections.abc import Iterable, Iterator, Sequence
 from concurrent.futures import FIRST_COMPLETED, Future, ProcessPoolExecutor, as_completed, wait
-from functools import partial
 from itertools import count, islice, takewhile
 from math import inf
 from typing import NamedTuple
@@ -42,17 +32,16 @@ from tests.sim.cluster import (
     large_keys,
     listening,
     loans,
-    mixed,
     once,
     placed,
     resizing,
     upgrades,
 )
-from tests.sim.cluster.cold import Cold
 from tests.sim.cluster.system import IS_COMPILED, System
 from tests.sim.compiled import use_sources
 from tests.sim.marks import all_marks, recording
 from tests.sim.txn.run import Simulation
+from tests.swarm import hunt
 
 SERVERS = {
     "foretold": foretold.World,
@@ -67,24 +56,29 @@ SERVERS = {
     "replicas": chaos.World,
     "resizing": resizing.World,
     "placed": placed.Crowd,
-    "placed-replicas": placed.Pipelines,
-    "placed-foretold": placed.Foretold,
-    "placed-listening": placed.Listening,
-    "mixed": mixed.Crowd,
-    "mixed-foretold": mixed.Foretold,
-    "mixed-listening": mixed.Listening,
     "once": once.World,
     "mistakes": disasters.Crowd,
     "lost-majority": disasters.LostMajority,
     "restarted": disasters.Restarted,
     "upgrades": upgrades.Crowd,
     "upgrades-blocks": upgrades.ToBlocks,
-    "cold": partial(Cold, placed.Crowd),
-    "cold-foretold": partial(Cold, foretold.World),
     "large-keys": large_keys.World,
     "fast-path": lambda seed, shards: fast_path.Chaos(seed, 3 + seed // 4 % 3),
 }
-KINDS = ("model", "cluster", *SERVERS)
+KINDS = ("swarm", "model", "cluster", *SERVERS)
+SWARM_WEIGHT = 2 * (len(KINDS) - 1)
+_PLACED = "nodes=5,replication_factor,dead_after_ms,zone,add,remove,death"
+PRESETS = {
+    "swarm": "",
+    "placed-replicas": f"{_PLACED},crowd,pipelines",
+    "placed-foretold": _PLACED,
+    "placed-listening": f"{_PLACED},listeners",
+    "mixed": "nodes=3,witness,observer,crowd",
+    "mixed-foretold": "nodes=3,witness,observer",
+    "mixed-listening": "nodes=3,witness,observer,listeners",
+    "cold": f"{_PLACED},crowd,cold-values=always",
+    "cold-foretold": "cold-values=always",
+}
 MINUTES = 30
 
 
@@ -100,19 +94,25 @@ class Outcome(NamedTuple):
     cpu_seconds: float
     marks: frozenset[str] = frozenset()
     """Those that it has reached."""
+    result: hunt.Result | None = None
+    """Only the random test has one."""
 
 
-def run(seed: int, kind: str, shards: int | None = None) -> Outcome:
+def run(seed: int, kind: str, options: argparse.Namespace) -> Outcome:
     """An exception is a problem of this run, so the other seeds still run."""
-    began = time.process_time()
+    began, shards, result = time.process_time(), options.shards, None
     try:
         with recording() as marks:
-            problems, story, now_us = (_run_servers if kind in SERVERS else _run_protocol)(seed, kind, shards)
+            if kind in PRESETS:
+                result = hunt.run_seed(seed, "sim", options, PRESETS[kind] + f",shards={shards}" * bool(shards))
+                problems, story, now_us = [result.problem] * bool(result.problem), result.story, result.seconds * 1e6
+            else:
+                problems, story, now_us = (_run_servers if kind in SERVERS else _run_protocol)(seed, kind, shards)
     except Exception:  # noqa: BLE001 - see above
         problems, story, now_us = [traceback.format_exc(limit=-4)], "", 0
     finally:
         System.shut_down()
-    return Outcome(seed, kind, problems, story, now_us / 1e6, time.process_time() - began, frozenset(marks))
+    return Outcome(seed, kind, problems, story, now_us / 1e6, time.process_time() - began, frozenset(marks), result)
 
 
 def _run_protocol(seed: int, kind: str, shards: int | None) -> tuple[list[str], str, int]:
@@ -133,10 +133,10 @@ def _run_servers(seed: int, kind: str, shards: int | None) -> tuple[list[str], s
     return problems, world.story(), world.clock.now
 
 
-def run_all(runs: Iterable[tuple[int, str]], shards: int | None, jobs: int) -> Iterator[Outcome]:
+def run_all(runs: Iterable[tuple[int, str]], options: argparse.Namespace, jobs: int) -> Iterator[Outcome]:
     """Yields outcomes as they come. A seed and kind is taken from `runs` only when a process is free for it."""
     if jobs == 1 and not IS_COMPILED:
-        yield from (run(seed, kind, shards) for seed, kind in runs)
+        yield from (run(seed, kind, options) for seed, kind in runs)
         return
     with (
         ProcessPoolExecutor(jobs, multiprocessing.get_context("fork")) as own_build,
@@ -145,8 +145,8 @@ def run_all(runs: Iterable[tuple[int, str]], shards: int | None, jobs: int) -> I
     ):
         running: set[Future[Outcome]] = set()
         for seed, kind in runs:
-            pool = sources if IS_COMPILED and kind not in SERVERS else own_build
-            running.add(pool.submit(run, seed, kind, shards))
+            pool = sources if IS_COMPILED and kind in ("model", "cluster") else own_build
+            running.add(pool.submit(run, seed, kind, options))
             if len(running) == jobs:
                 done, running = wait(running, return_when=FIRST_COMPLETED)
                 yield from (future.result() for future in done)
@@ -158,7 +158,7 @@ def by_time(kinds: Sequence[str], first: int, outcomes: list[Outcome]) -> Iterat
     started, spent, counted = dict.fromkeys(kinds, 0), dict.fromkeys(kinds, 0.0), 0
     for seed in count(first):
         for outcome in outcomes[counted:]:
-            spent[outcome.kind] += outcome.cpu_seconds
+            spent[outcome.kind] += outcome.cpu_seconds / (SWARM_WEIGHT if outcome.kind == "swarm" else 1)
         counted = len(outcomes)
         kind = min(kinds, key=lambda each: (spent[each], started[each]))
         started[kind] += 1
@@ -186,9 +186,10 @@ def parse_arguments(words: list[str]) -> argparse.Namespace:
     parser.add_argument("--first", type=int, help="the first seed; by default a random one, or 0 with --seeds")
     parser.add_argument("--runs", type=int, help="so many runs in all")
     parser.add_argument("--minutes", type=float, help=f"start no run after this; {MINUTES} unless a count is given")
-    parser.add_argument("--kind", choices=KINDS, action="append", help="only this kind; may be repeated")
+    parser.add_argument("--kind", choices=[*PRESETS, *KINDS[1:]], action="append", help="may be repeated")
     parser.add_argument("--shards", type=int, help="so many, instead of one to four as the seed says")
     parser.add_argument("--jobs", type=int, help="how many processes; by default one per core, or one with --seed")
+    hunt.add_options(parser)
     arguments = parser.parse_args(words)
     if arguments.jobs is None:
         arguments.jobs = len(os.sched_getaffinity(0)) if arguments.seed is None else 1
@@ -207,7 +208,7 @@ def parse_arguments(words: list[str]) -> argparse.Namespace:
 
 def main(words: list[str]) -> int:
     arguments = parse_arguments(words)
-    kinds = arguments.kind or KINDS
+    kinds = arguments.kind or (KINDS[:1] if arguments.wanted or arguments.without or arguments.only else KINDS)
     first, ends_at = arguments.first, time.monotonic() + 60 * arguments.minutes
     outcomes: list[Outcome] = []
     print("whole servers run the compiled build" if IS_COMPILED else "all kinds run the sources", flush=True)
@@ -217,19 +218,22 @@ def main(words: list[str]) -> int:
     else:
         runs = ((seed, kind) for seed in range(first, first + arguments.seeds) for kind in kinds)
     runs = islice(runs, arguments.runs)
-    for outcome in run_all(takewhile(lambda _: time.monotonic() < ends_at, runs), arguments.shards, arguments.jobs):
+    for outcome in run_all(takewhile(lambda _: time.monotonic() < ends_at, runs), arguments, arguments.jobs):
         seed, kind, problems, story, *_ = outcome
         outcomes.append(outcome)
         if problems or arguments.seed is not None:
-            print(f"{kind} {seed}: {problems[:3] or 'nothing wrong'}\n  {story}", flush=True)
+            print(f"{kind} {seed}: {'; '.join(problems[:3]) or 'nothing wrong'}\n  {story}", flush=True)
         if problems:
             more = f" --shards {arguments.shards}" if arguments.shards else ""
+            more += f" --only {outcome.result.plan}" if outcome.result else ""
             more += "" if IS_COMPILED else " --sources"
             print(f"  repeat with: make sim SEED={seed} ARGS='--kind {kind}{more}'", flush=True)
         if len(outcomes) % 100 == 0:
             print(summary(f"up to seed {seed}", outcomes), flush=True)
     if arguments.seed is None:
         print(unreached(outcomes))
+        if results := [each.result for each in outcomes if each.result]:
+            print(hunt.coverage(results))
     for kind in kinds:
         print(summary(kind, [each for each in outcomes if each.kind == kind]))
     print(summary("all", outcomes))

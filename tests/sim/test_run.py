@@ -10,7 +10,8 @@ from tests.sim import run
 
 def test_several_processes_give_the_outcomes_of_one() -> None:
     runs = [(seed, "model") for seed in (3, 4, 5)]
-    alone, spread = (sorted(each._replace(cpu_seconds=0) for each in run.run_all(runs, 1, jobs)) for jobs in (1, 2))
+    one = run.parse_arguments(["--shards", "1"])
+    alone, spread = (sorted(each._replace(cpu_seconds=0) for each in run.run_all(runs, one, jobs)) for jobs in (1, 2))
     assert spread == alone and len(alone) == len(runs)
 
 
@@ -29,7 +30,7 @@ def ran(monkeypatch: pytest.MonkeyPatch) -> list[tuple[int, str]]:
     """The runs so far, on a clock of their own: `model` takes one second, and other kinds take nine."""
     runs, now = [], [0.0]
 
-    def timed(seed: int, kind: str, shards: int | None) -> run.Outcome:
+    def timed(seed: int, kind: str, options: object) -> run.Outcome:
         seconds = 1 if kind == "model" else 9
         runs.append((seed, kind))
         now[0] += seconds

@@ -102,8 +102,8 @@ class Wire:
     def __init__(self, address: Address | socket.socket, timeout_seconds: float = TIMEOUT_SECONDS) -> None:
         """Connects, or takes over a connection. Raises: Refused."""
         self._parser = ReplyParser()
-        self._place = "the node" if isinstance(address, socket.socket) else address.place
-        if isinstance(address, socket.socket):
+        self._place = address.place if isinstance(address, Address) else "the node"
+        if not isinstance(address, Address):
             self.socket = address
             self.set_timeout(timeout_seconds)
             return

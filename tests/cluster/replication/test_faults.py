@@ -16,23 +16,13 @@ import redis
 from tests.cluster.processes import Cluster, Node, wait_for
 from tests.cluster.threads import Threads
 from tests.cluster.workload import Appender, Banker, Client, check_appends, open_accounts
-from tools.chaos import failover, run
+from tools.chaos import failover
 
 
 @pytest.fixture
 def cluster(tmp_path: Path) -> Iterator[Cluster]:
     with Cluster(tmp_path, proxied=True).start() as running:
         yield running
-
-
-def test_some_chaos() -> None:
-    run(8, 4711, None, is_quiet=True)
-
-
-@pytest.mark.long
-@pytest.mark.parametrize("seed", range(5))
-def test_much_chaos(seed: int) -> None:
-    run(120, seed, None)
 
 
 def test_a_leader_that_is_cut_off_shows_nothing_old_and_acknowledges_nothing(cluster: Cluster) -> None:

@@ -17,7 +17,7 @@ from makoredis.cluster.membership.members import notes_of, placement_of, with_pl
 from makoredis.consensus.core import ChangeRefused
 from makoredis.consensus.types import Configuration
 from makoredis.placement.model import Labels
-from tests.sim.cluster import chaos, crowd, faults, foretold, listening
+from tests.sim.cluster import crowd, faults
 from tests.sim.cluster.node import Process
 from tests.sim.cluster.quorums import Quorums
 from tests.sim.cluster.world import MS, in_turn
@@ -187,22 +187,3 @@ class Placed(faults.World):
 
 class Crowd(Placed, crowd.World):
     """Strict serializability of transactions on common keys."""
-
-
-class Pipelines(Placed, chaos.World):
-    """The same, and the order of each connection's requests."""
-
-
-class Foretold(Placed, foretold.World):
-    """Every kind of command, through nodes without its keys."""
-
-    milliseconds = 4000
-
-
-class Listening(Placed, listening.World):
-    """Each message once."""
-
-    milliseconds = 5000
-
-    def __init__(self, seed: int, shards: int | None = None, **focus: Any) -> None:
-        super().__init__(seed, shards, is_configured=True, **focus)

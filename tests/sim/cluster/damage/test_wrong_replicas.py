@@ -334,8 +334,3 @@ def test_a_wrong_user_in_the_leaders_file_does_not_spread():
 
 
 # -- at random
-
-
-@pytest.mark.parametrize("seed", [0, 3, *(pytest.param(seed, marks=pytest.mark.long) for seed in range(4, 40))])
-def test_planted_differences_and_undecodable_values(seed):
-    planting.PlantedWorld(seed).play()

@@ -8,27 +8,11 @@ from makoredis.base.errors import Unreadable
 from makoredis.cluster.state.checkpointer import ShardCheckpointer
 from makoredis.cluster.state.cold_rows import ColdRows
 from makoredis.server.memory.cold_values import ColdValues
-from tests.sim.cluster import chaos, cold, crowd, foretold, listening, placed, resizing
-from tests.sim.cluster.cold import Cold, everything_cold
+from tests.sim.cluster import cold, foretold
+from tests.sim.cluster.cold import everything_cold
 from tests.sim.cluster.spread import SpreadWorld
 from tests.sim.cluster.system import System
 from tests.sim.cluster.world import World, replies
-
-KINDS = [foretold.World, crowd.World, chaos.World, listening.World, resizing.World, placed.Crowd]
-
-
-@pytest.mark.parametrize("kind", KINDS[:3], ids=lambda kind: kind.__module__.split(".")[-1])
-def test_replies_are_the_same(kind):
-    run = Cold(kind, 0)
-    run.run()
-    assert run.read_count > 10
-
-
-@pytest.mark.long
-@pytest.mark.parametrize("seed", range(30))
-@pytest.mark.parametrize("kind", KINDS, ids=lambda kind: kind.__module__.split(".")[-1])
-def test_more_of_it(kind, seed):
-    Cold(kind, seed).run()
 
 
 def test_dropping_a_value_before_its_row_is_valid_is_noticed(monkeypatch):
@@ -36,8 +20,8 @@ def test_dropping_a_value_before_its_row_is_valid_is_noticed(monkeypatch):
         return keys if isinstance(database.cold, ColdRows) else []
 
     monkeypatch.setattr(ShardCheckpointer, "droppable", droppable)
-    with pytest.raises(Exception, match=r"cannot be read|answered|expected"):
-        Cold(foretold.World, 0).run()
+    with pytest.raises(Exception, match=r"cannot be read|answered|expected"), everything_cold():
+        foretold.World(0).run()
 
 
 @pytest.fixture

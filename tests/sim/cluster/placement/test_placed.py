@@ -8,12 +8,10 @@ from tests.sim.cluster import placed
 from tests.sim.cluster.faults import PATIENCE_MS
 from tests.sim.cluster.world import MS
 
-WORLDS = [placed.Crowd, placed.Pipelines, placed.Foretold, placed.Listening]
 
-
-@pytest.mark.parametrize(("kind", "seed"), [(placed.Crowd, 3), (placed.Listening, 2)])
-def test_replicas_move_under_faults(kind: type[placed.Placed], seed: int) -> None:
-    class Moving(kind):
+@pytest.mark.parametrize("seed", [3])
+def test_replicas_move_under_faults(seed: int) -> None:
+    class Moving(placed.Crowd):
         def _disturb(self, end_us: int) -> None:
             """A seed may draw no move. So moves are ordered, and the faults go on, until a replica has moved."""
             self.clock.after(1000 * MS, self._keep_ordering)
@@ -38,9 +36,8 @@ def test_replicas_move_under_faults(kind: type[placed.Placed], seed: int) -> Non
 
 @pytest.mark.long
 @pytest.mark.parametrize("seed", range(50))
-@pytest.mark.parametrize("kind", WORLDS)
-def test_replicas_move_under_many_faults(kind: type[placed.Placed], seed: int) -> None:
-    kind(seed).run()
+def test_replicas_move_under_many_faults(seed: int) -> None:
+    placed.Crowd(seed).run()
 
 
 class MovesToCrashedNodes(placed.Crowd):

@@ -1,0 +1,206 @@
+"""The table of an operator's actions, other than `copies`. Among faults, any of them may be refused."""
+
+from contextlib import suppress
+
+from tests.swarm.connection import Unavailable, ask
+from tests.swarm.events import Events, When
+from tests.swarm.settings import MUTABLE
+
+ACTIONS = Events()
+NODES_MAX, SHARDS_MAX = 6, 5
+NOT_DRAWN = {"It reads and changes no data of a cluster.": "demo example"}
+
+
+def _ok(run, rng, *words):
+    return run.ctl(rng, *words).status == 0
+
+
+def _shards(run, rng):
+    return [shard["id"] for shard in run.ctl(rng, "status").json().get("shards", ())] or [1]
+
+
+@ACTIONS.row(0.4)
+def snapshot(run, rng):
+    if rng.random() < 0.2:
+        return _ok(run, rng, "snapshot")
+    with suppress(Unavailable):
+        return ask(run.any_node(rng), rng.choice(("SAVE", "BGSAVE", "BGSAVE", "BGREWRITEAOF", "MEMORY PURGE")))
+    return False
+
+
+@ACTIONS.row(0.2)
+def many_checkpoints(run, rng):
+    node, pause = run.any_node(rng), rng.choice((0.02, 0.1))
+    for _ in range(30):
+        with suppress(Unavailable):
+            ask(node, "BGREWRITEAOF")
+        if run.wait(lambda: not run.is_stormy, rng.expovariate(1 / pause)):
+            break
+
+
+@ACTIONS.row(0.05)
+def look(run, rng):
+    return _ok(run, rng, rng.choice(("status", "health", "plan", "slots")))
+
+
+@ACTIONS.row(0.2)
+def verify(run, rng):
+    report = run.ctl(rng, "verify", *rng.choice(((), ("--stored",)))).json()
+    assert not any(each["differing_keys"] for each in report.get("shards", ())), f"replicas differ: {report['text']}"
+    return "shards" in report
+
+
+@ACTIONS.row(0.25)
+def config_set(run, rng):
+    name = rng.choice([*filter(run.plan.has, MUTABLE), "cold-values"])
+    return _ok(run, rng, "each", "CONFIG", "SET", name, rng.choice(MUTABLE[name][1]))
+
+
+@ACTIONS.row(0.3)
+def transfer(run, rng):
+    if rng.random() < 0.2:
+        return _ok(run, rng, "spread")
+    shard = rng.choice(((), ("--shard", "all"), ("--shard", rng.choice(_shards(run, rng)))))
+    return _ok(run, rng, "transfer", rng.choice(run.nodes()).id, *shard)
+
+
+@ACTIONS.row(0.1)
+def drain(run, rng):
+    return _ok(run, rng, rng.choice(("drain", "undrain")), rng.choice(run.nodes()).id)
+
+
+@ACTIONS.row(0.08)
+def set_(run, rng):
+    key, value = rng.choice((("preferred_leader", rng.choice(run.nodes()).id), ("dead_after_ms", 2000)))
+    return _ok(run, rng, *rng.choice((("set", key, value), ("unset", key))))
+
+
+@ACTIONS.row(0.15)
+def balancer(run, rng):
+    _ok(run, rng, "balancer", "off")
+    run.await_calm()
+    run.insist(lambda: _ok(run, rng, "balancer", "on"), "the balancer is turned on")
+
+
+@ACTIONS.row(0.15)
+def add_shard(run, rng):
+    return len(_shards(run, rng)) < SHARDS_MAX and _ok(run, rng, "add-shard") and _ok(run, rng, "rebalance")
+
+
+@ACTIONS.row(0.1)
+def remove_shard(run, rng):
+    return _ok(run, rng, "remove-shard", rng.choice(_shards(run, rng)))
+
+
+@ACTIONS.row(0.3)
+def reshard(run, rng):
+    return _ok(run, rng, "reshard", *sorted(rng.sample(range(16384), 2)), rng.choice(_shards(run, rng)))
+
+
+@ACTIONS.row(0.12, When.MEMBERS)
+def add(run, rng):
+    if len(run.nodes()) >= NODES_MAX:
+        return False
+    node = run.driver.add_node()
+    return run.change_members(rng, ["add", node.id, node.peer_address], new=node)
+
+
+@ACTIONS.row(0.12, When.MEMBERS)
+def remove(run, rng):
+    node = rng.choice(run.voters())
+    is_spare = len(run.voters()) > (run.plan["replication_factor"] or 2)
+    return is_spare and run.change_members(rng, ["remove", node.id], gone=node)
+
+
+@ACTIONS.row(0.08, When.MEMBERS)
+def replace(run, rng):
+    old, new = rng.choice(run.voters()), run.driver.add_node()
+    return run.change_members(rng, ["replace", old.id, f"{new.id}={new.peer_address}"], new=new, gone=old)
+
+
+@ACTIONS.row(0.3, When.MEMBERS)
+def promote(run, rng):
+    for node in (each for each in run.nodes() if each.role == "observer"):
+        return run.change_members(rng, ["promote", node.id], new=node)
+    return False
+
+
+@ACTIONS.row(0.15, When.REST)
+def grow(run, rng):
+    """A standalone server gets a peer by `--join`."""
+    if len(run.nodes()) > 2 or any(node.is_old for node in run.nodes()):
+        return False
+    return run.change_members(rng, ["status"], new=run.driver.join_node())
+
+
+@ACTIONS.row(0.1, When.MEMBERS)
+def repair(run, rng):
+    return len(run.voters()) >= 3 and rng.choice(run.voters()).repair()
+
+
+def _switch(node, *, is_old):
+    node.stop()
+    node.is_old = is_old
+    node.start()
+
+
+@ACTIONS.row(1)
+def upgrade(run, rng):
+    old = [node for node in run.nodes() if node.is_old]
+    for node in rng.sample(old, min(len(old), rng.choice((1, 1, 5)))):
+        _switch(node, is_old=False)
+    return bool(old)
+
+
+@ACTIONS.row(0.5)
+def step_back(run, rng):
+    node = rng.choice(run.nodes())
+    node.stop()
+    node.is_old |= not run.driver.may_be_finalized
+    node.start()
+    return node.is_old
+
+
+@ACTIONS.row(0.8)
+def finalize(run, rng):
+    if any(node.is_old for node in run.nodes()):
+        return False
+    run.driver.may_be_finalized = True
+    return _ok(run, rng, "finalize")
+
+
+@ACTIONS.row(0.05, When.REST)
+def recover(run, rng):
+    """All but one node lose their disks. That one has caught up, so nothing may be missing."""
+    survivor = rng.choice(run.voters())
+    lost = [node for node in run.voters() if node is not survivor]
+    for node in lost:
+        node.kill()
+    run.has_new_history = True
+    words = ["recover", "--lost", ",".join(str(node.id) for node in lost), "--yes"]
+    if lost:
+        run.insist(lambda: run.ctl(rng, *words, node=survivor).status == 0, "the cluster recovers")
+    for node in lost:
+        node.retire()
+    return bool(lost)
+
+
+@ACTIONS.row(0.05, When.REST)
+def alone(run, rng):
+    survivor, run.has_new_history = rng.choice(run.voters()), True
+    for node in run.nodes():
+        node.kill() if node is survivor else node.retire()
+    survivor.start("--alone")
+
+
+@ACTIONS.row(0.15, When.REST)
+def salvage(run, rng):
+    """An intact directory loses nothing."""
+    node, *others = run.nodes()
+    if others or node.is_old:
+        return False
+    node.kill()
+    tool = run.finish(run.driver.launch("makoredis", ["salvage", node.data]))
+    assert tool.status == 0, f"salvage fails: {tool.errors()}"
+    node.start()
+    return True

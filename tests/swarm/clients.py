@@ -1,0 +1,370 @@
+"""The clients send batches of transactions in every form, and hand the replies to the history.
+
+A client owns one family of keys at a time. When a reply is lost, that family rests until the faults are over, and the
+client takes another. A batch with a command on all keys waits until it is the only one.
+"""
+
+from contextlib import closing, suppress
+from hashlib import sha1
+
+from makoredis.commands.table import TABLE
+from tests.swarm.commands import Commands, uses_all_keys
+from tests.swarm.connection import Connection, Unavailable
+from tests.swarm.contents import DEFINITIONS, Contents
+from tests.swarm.history import Transaction
+from tests.swarm.model import ANY, is_random_write, name_of
+from tests.swarm.replies import Error
+
+FORMS = ("multi", "watch", "atomic", "once", "script", "undeclared-script", "function")
+HABITS = dict.fromkeys(FORMS, 0.25) | {"pipelines": 0.5, "races": 0.4, "expiry": 0.25, "replica-reads": 0.2}
+HABITS["saves"] = 0.5
+"""These rows say how commands are sent. Each has its chance."""
+SCRIPT = b"""
+local replies, at = {}, 1
+while ARGV[at] do
+  replies[#replies + 1] = redis.pcall(unpack(ARGV, at + 1, at + ARGV[at]))
+  at = at + ARGV[at] + 1
+end
+return replies
+"""
+LIBRARY = b"""#!lua name=clients
+local function run(KEYS, ARGV) %b end
+redis.register_function('run', run)
+redis.register_function{function_name='run_RO', callback=run, flags={'no-writes'}}
+""" % SCRIPT  # fmt: skip
+OUTAGES = ("CLUSTERDOWN", "TRYAGAIN", "LOADING")
+REFUSALS = {
+    "needs feature level": ("old-release",),
+    "OOM": ("maxmemory",),
+    "MISCONF": ("full-disk",),
+    "NOREPLICAS": ("min-replicas-to-write",),
+    "BUSY": ("pause", "starve", "slow-disk", "hung-disk"),
+}
+"""These errors mean that nothing has happened. Each is right only with one of these rows."""
+WITH_OTHER_KEYS = ("once", "listeners", "crowd", "expiry", "standby", "changes", "redis-replica", "dump-file")
+"""With these rows a server has keys that the model lacks."""
+STALE_SECONDS = 12
+
+
+def row_of(words):
+    return TABLE[name_of(words)]
+
+
+def is_write(transaction):
+    return any(row_of(words).is_write for words in transaction.commands)
+
+
+class Clients:
+    """Holds what the clients of a run share."""
+
+    def __init__(self, run):
+        self.commands = Commands(run.plan)
+        self.family_count, self.free_families = 1, [1]
+        self.unsettled = []
+        """These batches wait for the next rest, each with its families."""
+        self.active_count, self.is_exclusive = 0, False
+        self.are_indexes_stale = False
+        self.all = [Client(run, self, number) for number in range(run.plan.rng("clients").choice((1, 2, 3, 5)))]
+
+    def take_family(self):
+        if self.free_families:
+            return self.free_families.pop(0)
+        self.family_count += 1
+        return self.family_count
+
+    def families(self):
+        return list(range(DEFINITIONS, self.family_count + 1))
+
+    def resolve(self, history, contents):
+        for batch, families in self.unsettled:
+            history.resolve(batch, families, contents)
+        self.unsettled, self.free_families = [], self.families()[1:]
+        self.is_exclusive = self.are_indexes_stale = False
+
+
+class Client:
+    def __init__(self, run, shared, number):
+        self.run, self.shared, self.plan, self.driver = run, shared, run.plan, run.driver
+        self.rng = run.plan.rng(f"client {number}")
+        self.evicts = run.model.policy != "noeviction"
+        self.forms = [*filter(self.plan.has, FORMS), "alone"]
+        self.refusals = [*OUTAGES, *(code for code, rows in REFUSALS.items() if self.plan.has(*rows))]
+        self.family, self.connections = None, {}
+
+    def work(self, pause_seconds):
+        """Sends batches until the storm ends. They come in bursts, so that several meet one job."""
+        self.family = self.shared.take_family()
+        while self.run.is_stormy:
+            for _ in range(count := self.rng.choice((1, 1, 3, 10))):
+                if not self.shared.is_exclusive and self.run.is_stormy:
+                    self._act()
+            self.run.wait(lambda: not self.run.is_stormy, self.rng.expovariate(1 / pause_seconds) * count)
+        self._disconnect()
+
+    def define(self):
+        """Changes functions and indexes. A node that is cut off may use the old ones, so this is done at rest."""
+        commands = self.shared.commands
+        lines = self.rng.choices(commands.definitions, k=6) if commands.definitions else []
+        own = [[b"FUNCTION", b"LOAD", b"REPLACE", LIBRARY]] * ("function" in self.plan)
+        self.send_at_rest(0, [*(commands.expand(line, 1) for line in lines), *own])
+
+    def send_at_rest(self, db, commands):
+        for words in commands:
+            if not self._settle(self._exchange([Transaction(db, [words])], 0), self.shared.families()):
+                self.shared.is_exclusive = True
+                break
+        self._disconnect()
+
+    def _disconnect(self):
+        while self.connections:
+            self.connections.popitem()[1].close()
+
+    def _act(self):
+        shared, chance, db = self.shared, self.rng.random(), self.rng.choice(self.shared.commands.databases)
+        shared.active_count += 1
+        if "expiry" in self.plan and chance < 0.08:
+            self._expire(db)
+        elif "replica-reads" in self.plan and chance > 0.9:
+            self._read_replica(db)
+        else:
+            self._send_batch(self._draw_batch(db))
+        shared.active_count -= 1
+
+    def _draw_batch(self, db):
+        """Returns the pipelines of several connections."""
+        rng = self.rng
+        width = rng.choice((1, 2, 3)) if "races" in self.plan else 1
+        lengths = [rng.randint(1, 5 // width) if "pipelines" in self.plan else 1 for _ in range(width)]
+        pipelines = [[self._draw_transaction(db) for _ in range(length)] for length in lengths]
+        for each in (each for pipeline in pipelines for each in pipeline):
+            for words in filter(is_random_write, each.commands):  # alone, its key tells what a lost reply was
+                return [[Transaction(db, [words], each.form)]]
+        return pipelines
+
+    def _draw_transaction(self, db):
+        form, commands = self.rng.choice(self.forms), self.shared.commands
+        count = 1 if form == "alone" else self.rng.choice((1, 2, 2, 4, 12))
+        return Transaction(db, [commands.draw(self.family) for _ in range(count)], form)
+
+    def _send_batch(self, pipelines):
+        shared, families = self.shared, [self.family]
+        names = [name_of(words) for pipeline in pipelines for each in pipeline for words in each.commands]
+        if is_wide := any(map(uses_all_keys, names)):
+            shared.is_exclusive = True
+            if shared.unsettled or not self.run.wait(lambda: shared.active_count == 1, 0.5, 0.002) or shared.unsettled:
+                shared.is_exclusive = False
+                return
+            families = shared.families()
+            shared.are_indexes_stale |= any(name.startswith("FLUSH") for name in names)
+        for each in (each for pipeline in pipelines for each in pipeline):
+            self._prepare(each, is_wide=is_wide)
+        tasks = [self.driver.spawn(self._exchange, pipeline, at) for at, pipeline in enumerate(pipelines)]
+        if self._settle([each for task in tasks for each in task.get()], families) and is_wide:
+            shared.is_exclusive = False
+        if "saves" in self.plan and self.rng.random() < (0.7 if is_wide else 0.05):
+            with suppress(Unavailable):  # the next commands meet the beginning of a checkpoint
+                self._connection(0).ask("BGREWRITEAOF")
+
+    def _settle(self, batch, families):
+        batch = [each for each in batch if each.commands and (each.replies is not None or is_write(each))]
+        if all(each.replies is not None for each in batch) and self.run.history.settle(batch, families, self._read):
+            return True
+        self._leave(batch, families)
+        return False
+
+    def _leave(self, batch, families):
+        self.shared.unsettled.append((batch, families))
+        self.family = self.shared.take_family()
+
+    def _read(self, names):
+        with suppress(Unavailable):
+            if all(db >= 0 for db, _ in names):
+                return self._connection(0).read(names, Contents(self.run.model.start_ms))
+
+    def _connection(self, number):
+        old = self.connections.get(number)
+        if old is None or old.socket is None or self.rng.random() < 0.05:
+            if old is not None:
+                old.close()
+            self.connections[number] = Connection(self.run.any_node(self.rng))
+        return self.connections[number]
+
+    # -- forms
+
+    def _prepare(self, transaction, *, is_wide=False):
+        """Gives a transaction a form that its commands allow. With eviction, it first asks which keys are left."""
+        rows, form = [row_of(words) for words in transaction.commands], transaction.form
+        if self.evicts:
+            transaction.commands = [*self._probes(transaction), *transaction.commands]
+        is_plain = not is_wide and all(row.key_specs for row in map(row_of, transaction.commands))
+        if (
+            (form in ("atomic", "once", "watch") and not is_plain)
+            or (form in FORMS[4:] and any("noscript" in row.flags for row in rows))
+            or (form == "function" and b"clients" not in self.run.model.space.libraries)
+            or (form in ("alone", "watch") and self.evicts)
+        ):
+            transaction.form = "multi"
+        elif form == "watch" and not is_random_write(transaction.commands[0]) and rows[0].is_write:
+            transaction.commands.insert(0, [b"TYPE", rows[0].keys(transaction.commands[0])[0]])
+
+    def _probes(self, transaction):
+        names = [name_of(words) for words in transaction.commands]
+        keys = [key for words in transaction.commands for key in row_of(words).keys(words) if key != b"nobody"]
+        if any(name.startswith(("SORT", "TS.", "RENAME")) for name in names):
+            keys += [key for _, key in self.run.model.families.get(self.family, {})]
+        probes = [[b"EXISTS", key] for key in dict.fromkeys(keys)]
+        if {"MOVE", "COPY", "SWAPDB"}.isdisjoint(names):
+            return probes
+        databases = [*sorted({1, *self.shared.commands.databases} - {transaction.db}), transaction.db]
+        return [words for db in databases for words in ([b"SELECT", b"%d" % db], *probes)]
+
+    def _requests(self, transaction):
+        rng, commands = self.rng, transaction.commands
+        keys = list(dict.fromkeys(key for words in commands for key in row_of(words).keys(words)))
+        match transaction.form:
+            case "alone":
+                return commands
+            case "watch" if not row_of(commands[0]).is_write and row_of(commands[0]).names_all_keys:
+                return [[b"WATCH", *keys], commands[0], "MULTI", *commands[1:], "EXEC"]
+            case "multi" | "watch":
+                transaction.form = "multi"
+                return ["MULTI", *commands, "DISCARD", "UNWATCH"] * (rng.random() < 0.05) + ["MULTI", *commands, "EXEC"]
+            case "atomic":
+                return ["MULTI", rng.choice(("MAKO ATOMIC", [b"MAKO.ATOMIC", keys[0]])), *commands, "EXEC"]
+            case "once":
+                guard = f"{rng.choice(('MAKO ONCE', 'MAKO.ONCE'))} once{rng.getrandbits(60)} 100000"
+                return ["MULTI", "PING" if self.plan["once"] == "no" else guard, *commands, "EXEC"]
+        if transaction.form == "undeclared-script":
+            keys = rng.sample(keys, min(len(keys), rng.choice((0, 1, 1, 2))))
+        rest = [b"%d" % len(keys), *keys, *(word for words in commands for word in (b"%d" % len(words), *words))]
+        is_read = all("readonly" in row.flags and "may_replicate" not in row.flags for row in map(row_of, commands))
+        suffix = b"_RO" * is_read
+        if transaction.form == "function":
+            return [[b"FCALL" + suffix, b"run" + suffix, *rest]]
+        if rng.random() < 0.2:
+            return [[b"SCRIPT", b"LOAD", SCRIPT], [b"EVALSHA" + suffix, sha1(SCRIPT).hexdigest().encode(), *rest]]
+        return [[b"EVAL" + suffix, SCRIPT, *rest]]
+
+    def _exchange(self, pipeline, number):
+        """Sends transactions on one connection, and returns those that were sent."""
+        connection, now = self._connection(number), self.driver.now
+        try:
+            connection.ask(f"SELECT {pipeline[0].db}")
+        except Unavailable:
+            connection.close()
+            return []
+        requests = [self._requests(each) for each in pipeline]
+        for at, each in enumerate(pipeline):
+            each.connection, each.number, each.sent = connection, at, now()
+        connection.send([request for some in requests for request in some])
+        with suppress(Unavailable):
+            for each, some in zip(pipeline, requests):
+                self._take(each, [connection.receive() for _ in some])
+        if len(pipeline) == 1 and pipeline[0].form == "once":
+            self._repeat(pipeline[0], requests[0])
+        self.run.note_requests(connection.node, pipeline)
+        return pipeline
+
+    def _repeat(self, transaction, requests):
+        """Resends a block under MAKO ONCE. A late copy must find the record, so nothing is flushed until the rest."""
+        while transaction.replies is None and self.run.is_stormy:
+            self.shared.unsettled.append(([], []))
+            self.driver.sleep(0.1)
+            with closing(Connection(self.run.any_node(self.rng))) as connection, suppress(Unavailable):
+                connection.ask(f"SELECT {transaction.db}")
+                self._take(transaction, [connection.ask(*requests)])
+
+    def _is_refusal(self, reply):
+        text = reply.text if isinstance(reply, Error) else ""
+        return any(text.startswith(code) or f" {code} " in text for code in self.refusals)
+
+    def _take(self, transaction, replies):
+        """Notes the outcome of a transaction, and removes its commands that were refused."""
+        last, form, commands = replies[-1], transaction.form, transaction.commands
+        if isinstance(last, Error) and last.code == "UNKNOWN":
+            return
+        transaction.answered = self.driver.now()
+        is_guarded = form in ("atomic", "once")
+        if form == "alone":
+            is_late = transaction.answered - transaction.sent > 1 and "blocking" in row_of(commands[0]).flags
+            results = [] if is_late and last is None else replies  # it has timed out without a leader
+        elif isinstance(last, list):
+            results = last[is_guarded:]
+            assert form != "atomic" or "Error(text" not in repr(last), f"an atomic block has an error: {transaction}"
+            if form == "watch":
+                results.insert(0, replies[1] if replies[0] == b"OK" else ANY)
+        else:
+            is_aborted = form == "watch" if last is None else is_guarded and last.code == "EXECABORT"
+            assert is_aborted or any(map(self._is_refusal, replies)), f"a transaction failed: {last}: {transaction}"
+            results = []
+        kept = [(words, reply) for words, reply in zip(commands, results) if not self._is_refusal(reply)]
+        assert len(results) in (0, len(commands)), f"replies are missing: {transaction}"
+        transaction.commands = [words for words, _ in kept]
+        transaction.replies = [ANY if self._is_open(name_of(words)) else reply for words, reply in kept]
+        self.run.succeeded.update(name_of(words) for words, reply in kept if not isinstance(reply, Error))
+        self.run.succeeded[form] += bool(kept)
+
+    def _is_open(self, name):
+        """Returns whether a reply depends on something that the model does not know."""
+        if name == "DBSIZE" and self.plan.has(*WITH_OTHER_KEYS):
+            return True
+        if TABLE[name].group == "search" and (self.shared.are_indexes_stale or self.evicts):
+            return True
+        return self.evicts and uses_all_keys(name) and not TABLE[name].is_write
+
+    # -- other habits
+
+    def _expire(self, db):
+        """Gives a key or a field a near deadline. It has to vanish then and not before, unless it is renewed."""
+        entries = [
+            (key, entry) for (at, key), entry in self.run.model.families.get(self.family, {}).items() if at == db
+        ]
+        if not entries:
+            return
+        key, (kind, content, _) = self.rng.choice(entries)
+        ms, began = self.rng.choice((1, 20, 100, 300, 1200)), self.driver.now()
+        field = [min(content)[0]] if kind == b"hash" and self.rng.random() < 0.7 else []
+        prefix, fields = (b"H", [b"FIELDS", b"1", *field]) if field else (b"", [])
+        expire = [prefix + b"PEXPIRE", key, b"%d" % ms, *fields]
+        if self.rng.random() < 0.4:
+            renew = self.rng.choice(([prefix + b"PERSIST", key], [prefix + b"PEXPIRE", key, b"1000000000"]))
+            self._send_batch([[Transaction(db, [expire, [*renew, *fields]], "multi")]])
+            return
+        if self.rng.random() < 0.5:
+            at_ms = self.driver.timestamp_of(began) // 1000 + ms
+            expire = [prefix + b"PEXPIREAT", key, b"%d" % at_ms, *fields]
+        batch = self._exchange([transaction := Transaction(db, [expire])], 0)
+        if batch and transaction.commands:
+            transaction.commands, transaction.sent = [[prefix + b"DEL", key, *field]], began
+            transaction.replies = transaction.replies and [ANY]
+            if self._settle(batch, [self.family]) and not self._awaits(
+                transaction, [prefix + b"EXISTS", key, *field], ms
+            ):
+                self._leave([], [self.family])
+
+    def _awaits(self, transaction, look, ms):
+        """Returns whether something is known to have expired."""
+        earliest = transaction.sent + (ms - 2) / 1000
+        latest = transaction.answered + (ms + 2) / 1000 + self.run.lateness_seconds
+        for _ in range(12):
+            self.driver.sleep(
+                max(0.005, (transaction.sent + ms / 1000 - self.driver.now()) * self.rng.uniform(0.5, 1.1))
+            )
+            sent = self.driver.now()
+            with suppress(Unavailable):
+                if not self._connection(0).ask(f"SELECT {transaction.db}", look):
+                    early = earliest - self.run.skew_seconds - self.driver.now()
+                    assert early <= 0 or self.evicts, f"a deadline has passed early: {early:.3f} s: {transaction}"
+                    return True
+                late = sent - latest - self.run.skew_seconds
+                assert late <= 0, f"a deadline has not passed: {late:.3f} s: {transaction}"
+        return False
+
+    def _read_replica(self, db):
+        """Reads some keys from a replica, which has to show one recent moment."""
+        names = [name for name in self.run.model.families.get(self.family, {}) if name[0] == db][-8:]
+        since = self.driver.now() - STALE_SECONDS
+        with closing(Connection(self.run.any_node(self.rng))) as connection, suppress(Unavailable):
+            connection.ask("READONLY")
+            contents, what = connection.read(names, Contents(self.run.model.start_ms)), f"a read at {connection}"
+            self.run.history.check(what, contents, since, self.driver.now(), [self.family], lambda at, _: at in names)

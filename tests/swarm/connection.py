@@ -1,0 +1,113 @@
+"""A client's connection to a node of either driver, and the reading of a server's data."""
+
+from contextlib import closing
+
+from makoredis.data.rdb.payload import restore
+from resp.encode import encode_command
+from tests.swarm.contents import Contents, family_of
+from tests.swarm.replies import Error, new_reader
+
+PATIENCE_SECONDS = 150
+"""This outlasts the longest fault and the request timeout behind it."""
+DATABASES = range(4)
+DUMP_ALL = b"""
+local found = {}
+for at, key in ipairs(KEYS) do
+  found[2 * at - 1], found[2 * at] = redis.pcall('DUMP', key), redis.call('PEXPIRETIME', key)
+end
+return found
+"""
+"""A full server would refuse a MULTI block."""
+
+
+class Unavailable(Exception):
+    """A request got an error, or lost its connection."""
+
+
+class Connection:
+    def __init__(self, node):
+        self.node, self._reader = node, new_reader()
+        try:
+            self.socket = node.connect(PATIENCE_SECONDS)
+        except OSError:
+            self.socket = None
+
+    def __repr__(self):
+        return f"node {self.node.id}"
+
+    def send(self, requests):
+        encoded = (encode_command(each.encode().split() if isinstance(each, str) else each) for each in requests)
+        try:
+            if self.socket is not None:
+                self.socket.sendall(b"".join(encoded))
+        except OSError:
+            self.close()
+
+    def receive(self):
+        """Returns the next reply, which may be an error. Raises: Unavailable if the connection is lost."""
+        while (reply := self._reader.gets()) is ...:
+            try:
+                data = self.socket and self.socket.recv(1 << 18)
+            except TimeoutError:
+                raise AssertionError(f"a request does not finish: at {self}") from None
+            except OSError:
+                data = b""
+            if not data:
+                self.close()
+                raise Unavailable(f"the connection to {self} is lost")
+            self._reader.feed(data)
+        return reply
+
+    def ask(self, *requests):
+        """Returns the last reply. Raises: Unavailable."""
+        self.send(requests)
+        replies = [self.receive() for _ in requests]
+        for reply in replies:
+            if isinstance(reply, Error):
+                raise Unavailable(f"{self}: {reply.text}")
+        return replies[-1]
+
+    def close(self):
+        socket, self.socket = self.socket, None
+        if socket is not None:
+            socket.close()
+
+    def read(self, names, contents):
+        """Adds some keys to `contents`. Those of one database are read in one transaction."""
+        for db in sorted({db for db, _ in names}):
+            keys = [key for at, key in names if at == db]
+            replies = self.ask(f"SELECT {db}", [b"EVAL_RO", DUMP_ALL, b"%d" % len(keys), *keys])
+            for key, payload, deadline_ms in zip(keys, replies[::2], replies[1::2], strict=True):
+                if isinstance(payload, Error):
+                    raise Unavailable(f"{self}: {key}: {payload.text}")
+                contents.add(db, key, payload and restore(payload), deadline_ms)
+        return contents
+
+    def names(self):
+        found = {}
+        for db in DATABASES:
+            cursor = None
+            while cursor != b"0":
+                cursor, keys = self.ask(f"SELECT {db}", [b"SCAN", cursor or b"0", b"COUNT", b"100000"])
+                found |= dict.fromkeys((db, key) for key in keys if family_of(key))
+        return sorted(found)
+
+
+def ask(node, *requests):
+    with closing(Connection(node)) as connection:
+        return connection.ask(*requests)
+
+
+def read_all(node, start_ms, *, is_replica=False, is_redis=False):
+    """Returns a quiet server's `Contents`. Raises: Unavailable."""
+    with closing(Connection(node)) as connection:
+        contents = Contents(start_ms)
+        libraries = {each[1]: each[-1] for each in connection.ask("FUNCTION LIST WITHCODE")}
+        catalog = [] if is_redis else connection.ask("MAKO DEFINITIONS")
+        contents.add_definitions(libraries, dict(zip(catalog[::2], catalog[1::2])))
+        if is_replica:
+            connection.ask("READONLY")
+        names = connection.names()
+        for at in range(0, len(names), 100):
+            connection.read(names[at : at + 100], contents)
+        return contents

@@ -1,0 +1,301 @@
+"""The table of the actions that copy data. Every copy has to equal the model at its moment.
+
+A copy that is taken in a storm is checked at the next rest, when the history up to its moment is known.
+"""
+
+import json
+from base64 import b64decode
+from contextlib import closing
+
+from makoredis.admin.archive.moments import moment_text, parse_moment
+from makoredis.admin.loader.backup_file import BackupFile
+from makoredis.data.rdb.file import Entry, read_file
+from tests.swarm.connection import Connection, ask, read_all
+from tests.swarm.contents import CATALOG, Contents, short
+from tests.swarm.events import Events, When
+from tests.swarm.model import Model
+from tests.swarm.replies import Error
+
+COPIES = Events()
+CORE_TYPES = (b"string", b"list", b"set", b"zset", b"stream", b"hash")
+MOMENT_SECONDS = 0.6
+"""A timestamp may be this far from the true time: a leader promises timestamps ahead, and clocks differ."""
+GAPS = ("full-disk", "remove-shard", "empty-disk", "damaged-disk", "repair", "death", "remove", "replace", "salvage")
+"""With these rows the log that a follower needs may be gone, and it has to say so."""
+
+
+def _is_key(name, entry):
+    return name[0] >= 0
+
+
+def _of_backup(run, path):
+    contents = Contents(run.model.start_ms)
+    with path.open("rb") as file:
+        backup = BackupFile(file)
+        for space in backup.pieces():
+            contents.add_space(space)
+        return contents.add_space(backup.definitions())
+
+
+def _of_dump(run, path):
+    contents = Contents(run.model.start_ms)
+    with path.open("rb") as file:
+        for each in read_file(file):
+            if isinstance(each, Entry):
+                contents.add(each.db, each.key, each.value, each.deadline_ms)
+    return contents
+
+
+def _copy(run, rng, kind, take):
+    """Takes a copy now, and another one at the next rest if this one fails."""
+    path, since = run.driver.new_path(kind), run.driver.now()
+
+    def check(until):
+        contents, keeps = (_of_backup(run, path), None) if kind == "backup" else (_of_dump(run, path), _is_key)
+        run.history.check(f"a copy by {kind}", contents, since, until, keeps=keeps)
+        run.files["backup" if kind == "backup" else "dump"].append((path, since, until))
+
+    def again():
+        run.insist(lambda: take(path), f"{kind} works without faults")
+        check(run.driver.now())
+
+    is_taken, until = take(path), run.driver.now()
+    run.at_rest.append((lambda: check(until)) if is_taken else again)
+    return is_taken
+
+
+@COPIES.row(0.3)
+def backup(run, rng):
+    return _copy(run, rng, "backup", lambda path: run.ctl(rng, "backup", path).status == 0)
+
+
+@COPIES.row(0.12)
+def export(run, rng):
+    return _copy(run, rng, "export", lambda path: run.tool(rng, "export", path).status == 0)
+
+
+@COPIES.row(0.15)
+def sync(run, rng):
+    def take(path):
+        return run.finish(run.driver.launch("redis-cli", [*run.any_node(rng).address(), "--rdb", path])).status == 0
+
+    return _copy(run, rng, "sync", take)
+
+
+@COPIES.row(0.6, When.REST)
+def dump_file(run, rng):
+    """SAVE writes a right dump. One that is put back while the server is down is never overwritten."""
+    node, *others = run.nodes()
+    if others or node.is_old:
+        return False
+    path = node.home / "dump.rdb"
+    run.insist(lambda: ask(node, "SAVE"), "SAVE works")
+    run.check_present("dump.rdb", _of_dump(run, path), _is_key)
+    saved = path.read_bytes()
+    run.write_mark(rng)
+    run.insist(lambda: ask(node, "SAVE"), "SAVE works")
+    node.kill()
+    path.write_bytes(saved)
+    node.start()
+    run.insist(lambda: ask(node, "SAVE"), "SAVE works")
+    assert saved in [each.read_bytes() for each in node.home.glob("dump.rdb*")], "a dump that was put back is gone"
+    return True
+
+
+def _load(run, what, load, since, until, keeps=None):
+    """Replaces the cluster's data by a copy, and goes on with that. Returns False if a memory limit refuses it."""
+    began, tool = run.driver.now(), load()
+    if tool.status and not run.plan.has("maxmemory"):
+        raise AssertionError(f"{what} fails: {tool.errors()}")
+    contents = run.read_all()
+    if tool.status == 0:
+        run.history.check(what, contents, since, until, run.clients.families()[bool(keeps) :])
+    run.history.adopt(contents, run.clients.families(), began)
+    return tool.status == 0
+
+
+@COPIES.row(0.15, When.REST)
+def restore(run, rng):
+    if not run.files["backup"]:
+        backup(run, rng)
+        run.at_rest.pop()()
+    path, since, until = rng.choice(run.files["backup"])
+    assert run.ctl(rng, "check", path).status == 0
+    return _load(run, "a restore", lambda: run.ctl(rng, "restore", "--replace", path, seconds=60), since, until)
+
+
+@COPIES.row(0.08, When.REST)
+def import_(run, rng):
+    if not run.files["dump"]:
+        export(run, rng)
+        run.at_rest.pop()()
+    path, since, until = rng.choice(run.files["dump"])
+
+    def load():
+        run.insist(lambda: ask(run.any_node(rng), "FLUSHALL", "FUNCTION FLUSH"), "a flush works")
+        return run.tool(rng, "import", path)
+
+    return _load(run, "an import", load, since, until, _is_key)
+
+
+class _Service:
+    """A tool that runs throughout. As under systemd, it is started again if it has ended, or if its node is gone."""
+
+    def __init__(self, run, rng, program, words):
+        self.run, self.rng, self.program, self.words = run, rng, program, words
+        self.output, self.tool, self.node = run.driver.new_path("output"), None, None
+        run.services.append(self)
+
+    def keep_running(self):
+        if self.tool is None or self.tool.status is not None or self.node not in self.run.nodes():
+            self.restart()
+
+    def restart(self):
+        if self.tool is not None:
+            assert "Traceback" not in self.tool.errors(), f"a tool has crashed: {self.tool.errors()}"
+            self.tool.kill()
+        self.node = self.run.any_node(self.rng)
+        self.tool = self.run.driver.launch(self.program, self.words(self.node), self.output)
+
+    def await_(self, condition, what):
+        def is_done():
+            self.run.last_refusal = self.tool and self.tool.errors()
+            return (self.tool and condition()) or self.keep_running()
+
+        return self.run.insist(is_done, what)
+
+    def has_lost_log(self):
+        is_lost = self.tool.status == 1 and any(each in self.tool.errors() for each in ("--snapshot", "--replace"))
+        may_lose = self.run.has_new_history or self.run.plan.has(*GAPS)
+        assert may_lose or not is_lost, f"a consumer has lost its log: {self.tool.errors()}"
+        return is_lost
+
+    def close(self):
+        self.run.services.remove(self)
+        self.tool.kill()
+
+
+@COPIES.row(0.4)
+def restart_tool(run, rng):
+    for service in run.services:
+        service.restart()
+    return bool(run.services)
+
+
+@COPIES.row(0.12, When.THROUGHOUT)
+def archive(run, rng):
+    place, driver = run.driver.new_path("archive"), run.driver
+    service = _Service(run, rng, "makoctl", lambda node: [*node.address(), "archive", place])
+
+    def periods():
+        found = run.ctl(rng, "archive-status", place).json().get("periods", ())
+        return [[driver.time_of(parse_moment(each[end], 0)) for end in ("from", "to")] for each in found]
+
+    service.await_(periods, "an archive begins")
+    while True:
+        yield
+        if run.has_new_history:
+            return service.close()
+        now = driver.now()
+        service.await_(lambda now=now: any(end >= now for _, end in periods()), "the archive reaches the present")
+        if rng.random() < 0.3:
+            run.ctl(rng, "--no-wait", "full-backup")
+        if known := [(max(0, first), min(last, now)) for first, last in periods() if first < now and last > 0]:
+            first, last = rng.choice(known)
+            at = rng.choice((rng.uniform(first, last), last))
+            words = ["restore", "--replace", "--at", moment_text(driver.timestamp_of(at)), place]
+            margin = MOMENT_SECONDS + 3 * ("clock-step" in run.plan)
+            if "clock-step" not in run.plan or run.ctl(rng, *words, "--dry-run").status == 0:
+                _load(run, "an archive", lambda words=words: run.ctl(rng, *words, seconds=60), at - margin, at + margin)
+
+
+@COPIES.row(0.15, When.THROUGHOUT)
+def changes(run, rng):
+    """The feed is replayed on a model of its own. Each of its lines has to lead to a state that has existed."""
+    position = run.driver.new_path("position")
+    words = ["changes", "--snapshot", "--consumer", position.name, "--position-file", position]
+    service = _Service(run, rng, "makoctl", lambda node: [*node.address(), *words])
+    copy, count = Model(run.model.start_ms - 10**7, run.model.space.config), 0
+    service.await_(position.exists, "the feed begins")
+    while True:
+        yield
+        mark = run.write_mark(rng)
+        service.await_(
+            lambda mark=mark: mark in service.output.read_text() or service.has_lost_log(), "the feed goes on"
+        )
+        if service.has_lost_log():
+            return service.close()
+        contents = Contents(run.model.start_ms)
+        for line in map(json.loads, service.output.read_bytes().split(b"\n")[count:-1]):
+            commands = [[_bytes(word) for word in each] for each in line["commands"]]
+            before, count = copy.families, count + 1
+            for each, reply in zip(commands, copy.run(0, commands)):
+                assert not isinstance(reply, Error), f"the feed cannot be replayed: {short(each)}: {reply}"
+            contents.families.update(copy.families)
+            changed = [family for family, entries in copy.families.items() if entries is not before.get(family)]
+            if line["position"]:
+                run.history.check("a line of the feed", contents, 0, run.driver.now(), filter(None, changed))
+        run.check_present("the feed", contents)
+
+
+def _bytes(word):
+    return word.encode() if isinstance(word, str) else b64decode(word["base64"])
+
+
+def _fits_redis(name, entry):
+    return name[0] != CATALOG and entry[0] in (*CORE_TYPES, b"definition")
+
+
+@COPIES.row(0.2, When.THROUGHOUT)
+def redis_replica(run, rng):
+    redis, port = run.driver.start_redis(), run.driver.free_port()
+    words = ["serve-replicas", "--port", port, "--skip-unsupported"]
+    service = _Service(run, rng, "makoctl", lambda node: [*node.address(), *words])
+    service.await_(lambda: ask(redis, f"REPLICAOF 127.0.0.1 {port}"), "Redis starts")
+    while True:
+        yield
+        mark = run.write_mark(rng)
+        service.await_(lambda mark=mark: ask(redis, "GET mark") == mark.encode(), "a Redis replica catches up")
+        if run.ctl(rng, "wait-replica", f"127.0.0.1:{redis.port}", seconds=30).status == 0:  # nothing was left out
+            run.check_present("a Redis replica", read_all(redis, run.model.start_ms, is_redis=True), _fits_redis)
+
+
+@COPIES.row(0.1, When.REST)
+def migrate(run, rng):
+    entries = {name: entry for each in run.model.families.values() for name, entry in each.items()}
+    names = [name for name, entry in entries.items() if entry[0] in CORE_TYPES[:-1] and entry[2] is None][:20]
+    redis = run.driver.start_redis()
+    for db, key in names:
+        words = [b"MIGRATE", b"127.0.0.1", b"%d" % redis.port, key, b"%d" % db, b"30000", b"COPY", b"REPLACE"]
+        run.insist(lambda db=db, words=words: ask(run.any_node(rng), f"SELECT {db}", words), "MIGRATE works")
+    with closing(Connection(redis)) as connection:
+        run.check_present("MIGRATE", connection.read(names, Contents(run.model.start_ms)), lambda at, _: at in names)
+    return bool(names)
+
+
+@COPIES.row(0.15, When.THROUGHOUT)
+def standby(run, rng):
+    """At the last rest the standby takes over, by a switch there and back or by a promotion."""
+    other = run.driver.start_standalone()
+    service = _Service(run, rng, "makoredis", lambda node: ["follow", f"127.0.0.1:{node.port}", *other.address()])
+    while True:
+        mark = run.write_mark(rng).encode()
+        service.await_(
+            lambda mark=mark: service.has_lost_log() or ask(other, "GET mark") == mark, "a standby catches up"
+        )
+        if service.has_lost_log():
+            return service.close()
+        run.check_present("a standby", read_all(other, run.model.start_ms))
+        if run.is_last_rest:
+            break
+        yield
+    node = run.any_node(rng)
+    service.close()
+    steps = [(other, ["promote-standby"])]
+    if rng.random() < 0.5:
+        steps = [(to, ["switchover", "--from", f"127.0.0.1:{of.port}"]) for to, of in ((other, node), (node, other))]
+    for at, words in steps:
+        run.insist(lambda at=at, words=words: run.ctl(rng, *words, node=at, seconds=30).status == 0, words[0])
+        run.check_present(
+            f"a standby after {words[0]}", run.insist(lambda: read_all(other, run.model.start_ms), "it is read")
+        )

@@ -1,0 +1,73 @@
+"""Many clients append to the same few lists and read them. Elle's method then checks the whole history.
+
+The other clients meet only in small races, so these are what fills the queues of locks and the group commits.
+"""
+
+from contextlib import suppress
+from itertools import count
+
+from tests.sim.txn.checkers import check
+from tests.swarm.clients import SCRIPT
+from tests.swarm.connection import Connection, Unavailable, ask
+from tests.swarm.replies import Error
+
+
+def throng(run, rng, storm, seconds):
+    """Plays during one storm, in which nothing is flushed or swapped, and checks at the rest behind it."""
+    keys = [f"{{{tag}}}crowd{storm}.{number}" for number in range(rng.choice((1, 3, 10))) for tag in "abc"]
+    numbers, size, first = count(1), rng.choice((4, 10, 20)), len(run.appends.events)
+    pause_seconds = seconds * size / rng.choice((200, 600)) / run.driver.stretch
+
+    def now_us():
+        return int(run.driver.now() * 1e6)
+
+    def append(process):
+        connection, form = None, rng.choice(("alone", "alone", "multi", "script"))
+        while not run.wait(lambda: not run.is_stormy, rng.expovariate(1 / pause_seconds)):
+            connection = connection if connection and connection.socket else Connection(run.any_node(rng))
+            names = [rng.choice(keys)] if form == "alone" else [rng.choice(keys[:3]), rng.choice(keys)]
+            operations = [("r", key, None) if rng.random() < 0.25 else ("append", key, next(numbers)) for key in names]
+            event = run.appends.invoke(process, operations, now_us())
+            with suppress(Unavailable):
+                connection.send(requests := _requests(form, operations, rng))
+                _complete(event, form, [connection.receive() for _ in requests][-1], now_us())
+        return connection and connection.close()
+
+    def judge():
+        for key in keys:
+            event = run.appends.invoke(0, [("r", key, None)], now_us())
+            (reply,) = run.insist(lambda key=key: [ask(run.any_node(rng), f"LRANGE {key} 0 -1")], "a list is read")
+            _complete(event, "alone", reply, now_us())
+        problems = check(run.appends.events[first:])
+        assert not problems, f"a history is not strictly serializable: {problems[:2]}"
+
+    run.at_rest.append(judge)
+    for task in [run.driver.spawn(append, 100 * storm + number + 1) for number in range(size)]:
+        task.get()
+
+
+def _requests(form, operations, rng):
+    texts = [f"LRANGE {key} 0 -1" if kind == "r" else f"RPUSH {key} {value}" for kind, key, value in operations]
+    commands = [text.encode().split() for text in texts]
+    if form != "script":
+        return commands if form == "alone" else ["MULTI", *commands, "EXEC"]
+    keys = [words[1] for words in commands[: rng.choice((1, 1, 2))]]
+    return [
+        [b"EVAL", SCRIPT, b"%d" % len(keys), *keys, *(word for each in commands for word in (b"%d" % len(each), *each))]
+    ]
+
+
+def _complete(event, form, reply, now_us):
+    if isinstance(reply, Error):
+        if reply.code != "UNKNOWN":
+            event.completed_us, event.is_failed = now_us, True
+        return
+    results = zip(event.operations, [reply] if form == "alone" else reply, strict=True)
+    event.completed_us, event.operations = (
+        now_us,
+        [
+            (kind, key, list(map(int, result)) if kind == "r" else value)
+            for (kind, key, value), result in results
+            if not isinstance(result, Error)
+        ],
+    )

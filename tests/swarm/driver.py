@@ -1,0 +1,43 @@
+"""What both drivers have in common.
+
+A driver has the `nodes`, a clock that begins at 0, tasks that run one at a time, and a way to `launch` a tool.
+Whatever is done to a node that is not in the state for it does nothing, so faults need no locks.
+"""
+
+import json
+import tempfile
+from itertools import count
+from pathlib import Path
+
+
+class Driver:
+    def __init__(self, plan):
+        self.plan, self.nodes = plan, []
+        self.may_be_finalized = "old-release" not in plan
+        self.folder = Path(tempfile.mkdtemp(prefix=f"makoredis-{plan.driver}-{plan.seed}-"))
+        self._numbers = count(1)
+
+    def new_path(self, kind):
+        return self.folder / f"{kind}-{next(self._numbers)}"
+
+    def timestamp_of(self, seconds):
+        return self.epoch_us + round(seconds * 1e6)
+
+    def time_of(self, timestamp):
+        return (timestamp - self.epoch_us) / 1e6
+
+
+class Tool:
+    """One run of a program. Its `status` is None until it has ended."""
+
+    def __init__(self, driver, output):
+        self.output, self.error_path = output or driver.new_path("output"), driver.new_path("errors")
+        self.output.touch()
+        self.error_path.touch()
+
+    def errors(self):
+        return self.error_path.read_text(errors="replace")[-3000:]
+
+    def json(self):
+        lines = self.output.read_text().splitlines()
+        return json.loads(lines[-1]) if lines else {}

@@ -1,0 +1,179 @@
+"""The table of faults. Each ends by itself, and several may overlap, also on one node."""
+
+from contextlib import suppress
+
+from tests.swarm.connection import Unavailable, ask
+from tests.swarm.contents import ABSOLUTE_MS
+from tests.swarm.events import Events, When
+
+FAULTS = Events()
+OF_ONE_NODE = ("kill", "stop", "pause", "hung-disk", "slow-disk", "starve", "partition")
+"""With `long-faults`, one of these outlasts every timeout, and the other nodes' clients have to be served."""
+LOW_BYTES = 8 << 20
+HOUR_MS = 3_600_000
+
+
+def _for_a_while(run, rng, begin, end, *, all_share=0.15):
+    nodes = run.victims(rng, all_share)
+    for node in nodes:
+        begin(node)
+    run.driver.sleep(run.fault_seconds(rng))
+    for node in nodes:
+        end(node)
+
+
+def _start(node):
+    node.start()
+
+
+@FAULTS.row(0.5)
+def kill(run, rng):
+    _for_a_while(run, rng, lambda node: node.kill(), _start)
+
+
+@FAULTS.row(0.3)
+def power_cut(run, rng):
+    _for_a_while(run, rng, lambda node: node.cut_power(rng), _start, all_share=0.5)
+
+
+@FAULTS.row(0.08)
+def stranger(run, rng):
+    """A node of another cluster with the same name runs at a member's peer address."""
+    (node,) = run.victims(rng, 0)
+    with node.displaced():
+        run.driver.sleep(1 + run.fault_seconds(rng))
+    node.start()
+
+
+@FAULTS.row(0.25)
+def stop(run, rng):
+    _for_a_while(run, rng, lambda node: node.stop(), _start)
+
+
+@FAULTS.row(0.2)
+def pause(run, rng):
+    _for_a_while(run, rng, lambda node: node.pause(), lambda node: node.resume(), all_share=0)
+
+
+@FAULTS.row(0.1)
+def starve(run, rng):
+    (node,), driver = run.victims(rng, 0), run.driver
+    for _ in range(1 + int(run.fault_seconds(rng) / 0.3)):
+        node.pause()
+        driver.sleep(0.28)
+        node.resume()
+        driver.sleep(0.02)
+
+
+@FAULTS.row(0.15)
+def slow_disk(run, rng):
+    ms = rng.choice((300, 600) if run.long_victim else (30, 300, 600))
+    _for_a_while(run, rng, lambda node: node.delay_syncs(ms), lambda node: node.delay_syncs(0))
+
+
+@FAULTS.row(0.12)
+def hung_disk(run, rng):
+    _for_a_while(run, rng, lambda node: node.delay_syncs(HOUR_MS), lambda node: node.delay_syncs(0), all_share=0)
+
+
+@FAULTS.row(0.15)
+def full_disk(run, rng):
+    free_bytes = rng.choice((0, LOW_BYTES))
+    _for_a_while(run, rng, lambda node: node.limit_disk(free_bytes), lambda node: node.limit_disk(None))
+
+
+@FAULTS.row(0.25)
+def skew(run, rng):
+    """The clocks differ by what `max_clock_offset_ms` allows, until they are set again."""
+    for node in run.nodes():
+        node.set_clock(rng.choice((0, rng.randint(0, 120))))
+
+
+@FAULTS.row(0.08)
+def clock_step(run, rng):
+    ms = rng.choice((-HOUR_MS, -3000, 3000, HOUR_MS))
+    run.has_wrong_clocks = True
+    _for_a_while(run, rng, lambda node: node.set_clock(ms), lambda node: node.set_clock(0), all_share=0.4)
+
+
+def _change_links(run, rng, seconds):
+    """Changes some ways to and from one node. None cuts them."""
+    (node,) = run.victims(rng, 0)
+    ways = [way for other in run.nodes() if other is not node for way in ((node, other), (other, node))]
+    if ways and rng.random() < 0.5 and not run.long_victim:
+        ways = rng.sample(ways, rng.randint(1, len(ways)))
+    for way in ways:
+        run.driver.set_link(*way, seconds)
+    run.driver.sleep(run.fault_seconds(rng))
+    for way in ways:
+        run.driver.set_link(*way, 0)
+
+
+@FAULTS.row(0.35)
+def partition(run, rng):
+    _change_links(run, rng, None)
+
+
+@FAULTS.row(0.15)
+def slow_link(run, rng):
+    _change_links(run, rng, rng.choice((0.02, 0.1, 0.7)))
+
+
+@FAULTS.row(0.15)
+def broken_link(run, rng):
+    if len(run.nodes()) > 1:
+        run.driver.break_link(*rng.sample(run.nodes(), 2))
+
+
+@FAULTS.row(0.08)
+def disconnect(run, rng):
+    with suppress(Unavailable):
+        ask(run.any_node(rng), rng.choice(("CLIENT KILL TYPE normal", "CLIENT PAUSE 100 WRITE")))
+
+
+def lose_copy(run, rng, spoil):
+    """Kills a node whose data two others have, and starts it on what is left."""
+    if len(run.voters()) < 3:
+        return False
+    node = rng.choice(run.voters())
+    node.kill()
+    spoil(node)
+    node.start()
+    return True
+
+
+@FAULTS.row(0.1, When.MEMBERS)
+def empty_disk(run, rng):
+    return lose_copy(run, rng, lambda node: node.wipe())
+
+
+@FAULTS.row(0.15, When.MEMBERS)
+def damaged_disk(run, rng):
+    return lose_copy(run, rng, lambda node: node.damage(rng))
+
+
+@FAULTS.row(0.3, When.MEMBERS)
+def death(run, rng):
+    if len(run.voters()) <= 3:
+        return False
+    node = rng.choice(run.voters())
+    node.retire()
+    run.driver.sleep(rng.uniform(0, 5))
+    return run.change_members(rng, ["remove", node.id], gone=node)
+
+
+@FAULTS.row(0.1, When.REST)
+def wrong_value(run, rng):
+    """One replica gets a wrong key. It is found and repaired, even if a node restarts meanwhile."""
+    names = [name for family, entries in run.model.families.items() for name in entries if family]
+    if len(run.voters()) < 3 or not names:
+        return False
+    db, key = rng.choice(names)
+    if (group := rng.choice(run.voters()).plant(db, key, rng)) is None:
+        return False
+    if not group.is_leader and rng.random() < 0.5:
+        run.clients.all[0].send_at_rest(db, [[b"PEXPIREAT", key, b"%d" % ABSOLUTE_MS]])
+    if run.ctl(rng, "verify").json().get("agrees") is False and "kill" in run.plan:
+        kill(run, rng)
+    run.insist(lambda: run.ctl(rng, "verify").status == 0, "a wrong value is repaired")
+    return True

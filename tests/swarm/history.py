@@ -1,0 +1,173 @@
+"""Finds a strictly serializable order of what clients saw, and remembers every state for the copies.
+
+Transactions come in small batches on one family, and the batches of a family do not overlap. So all orders of a batch
+can be tried (Wing and Gong, 1993). A transaction whose reply is lost may be left out, or take effect much later.
+"""
+
+from collections import defaultdict
+from dataclasses import dataclass
+from math import inf
+
+from tests.swarm.contents import DEFINITIONS, difference, short
+from tests.swarm.model import ANY, is_random_write
+
+
+@dataclass(eq=False)
+class Transaction:
+    db: int
+    commands: list
+    form: str = "alone"
+    replies: list | None = None
+    """None means that the outcome is unknown."""
+    sent: float = 0.0
+    answered: float = inf
+    connection: object = None
+    number: int = 0
+    """This is its place on its connection."""
+
+    def precedes(self, other):
+        return self.number < other.number if self.connection is other.connection else self.answered < other.sent
+
+    def __repr__(self):
+        times = f"{self.sent:.3f} to {self.answered:.3f} at {self.connection}"
+        return f"\n    {times}, db {self.db}, {self.form}: {short(self.commands)} -> {short(self.replies)}"
+
+
+@dataclass
+class Version:
+    """One state of a family, which has existed at most between two times. Without entries it stands for any state."""
+
+    entries: dict | None
+    since: float
+    until: float = inf
+
+
+class History:
+    def __init__(self, model, now, referee=None):
+        self.model, self.now, self.referee = model, now, referee
+        self.versions = defaultdict(lambda: [Version({}, -inf)])
+
+    def settle(self, batch, families, observe=None):
+        """Applies a batch to the model. Returns False, and changes nothing, if its result has to be read later.
+
+        Args:
+            observe: takes some names, and returns a server's `Contents` with at least these, or None.
+        """
+        if not batch:
+            return True
+        if all(each.replies is not None and each.connection is batch[0].connection for each in batch):
+            self._commit(batch, batch, [])
+            return True
+        ends = self._ends(batch, families)
+        names = {name for end in ends for pair in zip(end, next(iter(ends))) for name, _ in pair[0] ^ pair[1]}
+        if names and (contents := observe(sorted(names))) is None:
+            return False
+        for end, (order, states) in ends.items():
+            expected = {name: entry for family in end for name, entry in family if name in names}
+            found = (
+                {name: entry for each in families for name, entry in contents.families[each].items()} if names else {}
+            )
+            if not self.model.differing(expected, {name: found[name] for name in names & found.keys()}):
+                self._commit(batch, order, states)
+                return True
+        raise AssertionError(f"no order of these transactions leads to the stored {short(sorted(names))}: {batch}")
+
+    def _ends(self, batch, families):
+        """Returns each state that some order leads to, with one such order, and the states along all of them."""
+        model, seen, complaints = self.model, {}, []
+
+        def search(done):
+            state = tuple(frozenset(model.families.get(family, {}).items()) for family in families)
+            if (done, state) not in seen:
+                due = [each for each in batch if each not in done and each.replies is not None]
+                ends = {} if due else {state: ([], {})}
+                for each in batch:
+                    if each in done or any(other.precedes(each) for other in due) or any(map(each.precedes, done)):
+                        continue
+                    complaint, roll_back = self._apply(each)
+                    complaints.append(complaint)
+                    for end, (order, states) in ({} if complaint else search(done | {each})).items():
+                        ends.setdefault(end, ([each, *order], {}))[1].update(states)
+                    roll_back()
+                for _, states in ends.values():
+                    states[state] = {family: model.families.get(family, {}) for family in families}
+                seen[done, state] = ends
+            return seen[done, state]
+
+        ends = search(frozenset())
+        assert ends, f"no order explains the replies: {next(filter(None, complaints))}: {batch}"
+        return {end: (order, list(states.values())) for end, (order, states) in ends.items()}
+
+    def _apply(self, transaction, referee=None):
+        replies = transaction.replies or [ANY] * len(transaction.commands)
+        return self.model.apply(transaction.db, transaction.commands, replies, referee)
+
+    def _commit(self, batch, order, states):
+        for each in order:
+            complaint, _ = self._apply(each, self.referee)
+            assert not complaint, f"a reply is wrong: {complaint}: {batch}"
+            states.append(self.model.families)
+        self.record([*states, self.model.families], min(each.sent for each in batch))
+
+    def record(self, states, since):
+        """Notes that the families have gone through some states between a time and now."""
+        for state in states:
+            for family, entries in state.items():
+                versions = self.versions[family]
+                if entries is not versions[-1].entries and entries != versions[-1].entries:
+                    versions[-1].until = self.now()
+                    versions.append(Version(entries, since))
+
+    def adopt(self, contents, families, since):
+        """Takes over a server's data. Copies since then may have anything in these families."""
+        self.model.adopt(contents, families)
+        self.model.peak_bytes = inf
+        self.record([dict.fromkeys(families), self.model.families], since)
+
+    def resolve(self, batch, families, contents):
+        """Settles a batch whose outcome was unknown, now that nothing is under way."""
+        since = min((each.sent for each in batch), default=0)
+        if batch and self.model.policy != "noeviction":  # the lost replies would have said which keys were evicted
+            self.adopt(contents, families, since)
+            return
+        for each in batch:
+            if each.replies is None and is_random_write(each.commands[0]):
+                each.replies = self._lost_reply(each, families[0], contents)
+        self.settle(batch, [each for each in families if each != DEFINITIONS], lambda names: contents)
+        if DEFINITIONS in families:  # a flush drops the indexes in a second commit
+            self.adopt(contents, [DEFINITIONS], since)
+
+    def _lost_reply(self, transaction, family, contents):
+        """Returns what SPOP or XADD must have replied, if it has changed its key."""
+        (words,) = transaction.commands
+        name = transaction.db, words[1]
+        old, new = self.model.families.get(family, {}).get(name), contents.families[family].get(name)
+        if old == new:
+            return None
+        if words[0] == b"XADD":
+            return [b"%d-%d" % divmod(new[1][0], 1 << 64)]
+        popped = sorted(old[1] - new[1] if new else old[1])
+        return [popped] if len(words) > 2 else popped[:1]
+
+    def check(self, what, contents, since, until, families=None, keeps=None):
+        """Checks that each family of a copy is as it was at some moment between two times.
+
+        Args:
+            keeps: takes a name and an entry, and says whether this kind of copy has them.
+        """
+        for family in sorted({*self.versions, *contents.families}) if families is None else families:
+            found, misses = contents.families[family], []
+            for version in reversed(self.versions[family]):
+                if version.since <= until and version.until >= since:
+                    if (expected := version.entries) is None:
+                        break
+                    if keeps:
+                        expected = {name: entry for name, entry in expected.items() if keeps(name, entry)}
+                    if not (names := self.model.differing(expected, found)):
+                        break
+                    misses.append((names, expected))
+            else:
+                names, expected = min(misses, key=lambda miss: len(miss[0]))
+                detail = difference(expected.get(names[0]), found.get(names[0]))
+                when = f"between {since:.3f} and {until:.3f}"
+                raise AssertionError(f"{what} differs from the model: {when}, in {short(names)}: {detail}")

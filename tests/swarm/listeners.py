@@ -1,0 +1,65 @@
+"""A subscriber and a caching client at each node. While its connection is open, neither may miss anything."""
+
+from contextlib import suppress
+from itertools import count
+
+from tests.swarm.connection import Connection, Unavailable, ask
+
+
+class Listener:
+    def __init__(self, node, rng):
+        self.connection, self.heard, self.is_cached, self.value = Connection(node), [], False, None
+        self.connection.send(["HELLO 3", "CLIENT TRACKING ON", rng.choice(("SUBSCRIBE news", "PSUBSCRIBE new?"))])
+        if not isinstance([self.connection.receive() for _ in range(3)][-1], list):
+            raise Unavailable("the subscription is refused")
+
+    def catch_up(self):
+        """Takes the messages that have come, and fills the cache if it is empty."""
+        self._ask("PING")
+        if not self.is_cached:
+            self.is_cached = True
+            self.value = self._ask("GET cached")
+            self.is_cached &= isinstance(self.value, bytes)
+
+    def _ask(self, request):
+        self.connection.send([request])
+        while isinstance(reply := self.connection.receive(), list):
+            if reply[0] == b"invalidate":
+                self.is_cached = False
+            else:
+                self.heard.append(int(reply[-1]))
+        return reply
+
+
+def listen(run, rng, pause_seconds):
+    """Publishes and writes during one storm, and checks the listeners at the rest behind it."""
+    listeners, acknowledged = [], []
+    for node in run.nodes():
+        with suppress(Unavailable):
+            listeners.append(Listener(node, rng))
+    for number in count():
+        if not run.is_stormy or not listeners:
+            break
+        run.driver.sleep(pause_seconds)
+        with suppress(Unavailable):
+            ask(run.any_node(rng), "MULTI", f"SET cached {number}", f"PUBLISH news {number}", "EXEC")
+            acknowledged.append(number)
+            rng.choice(listeners).catch_up()
+
+    def is_complete(listener):
+        latest = ask(run.any_node(rng), "GET cached")
+        try:
+            listener.catch_up()
+        except Unavailable:
+            pass
+        heard = [each for each in listener.heard if each in acknowledged]
+        assert len({*listener.heard}) == len(listener.heard), f"a message came twice: {listener.heard}"
+        assert heard == acknowledged[: len(heard)], f"messages are missing or out of order: {heard} of {acknowledged}"
+        return listener.connection.socket is None or (heard == acknowledged and listener.value == latest)
+
+    def check():
+        for each in listeners:
+            run.insist(lambda each=each: is_complete(each), f"a listener hears everything: at {each.connection}")
+            each.connection.close()
+
+    run.at_rest.append(check)

@@ -1,0 +1,145 @@
+"""The model is one keyspace, on which the bare command handlers run one after the other.
+
+It has no request path, scripts, log, disk or clock. Where a result may vary, it checks the server's and adopts it.
+"""
+
+from functools import cache
+from random import Random
+
+from makoredis.base.errors import ClientError
+from makoredis.commands.lua.engine import ScriptEngine
+from makoredis.commands.registry import load
+from makoredis.commands.table import TABLE
+from makoredis.data.access import Access
+from makoredis.data.keyspace import Keyspace
+from resp.encode import encode
+from tests.swarm.contents import CATALOG, DEFINITIONS, LIBRARIES, Contents, family_of, short
+from tests.swarm.replies import Error, agrees, new_reader
+
+ANY = object()
+"""This stands for a reply that was lost, or that may be anything."""
+PICKS = {"SRANDMEMBER": b"SISMEMBER", "HRANDFIELD": b"HEXISTS", "ZRANDMEMBER": b"ZSCORE", "VRANDMEMBER": b"VISMEMBER"}
+_handlers = cache(load)
+
+
+def name_of(words):
+    both = b"|".join(words[:2]).decode("latin-1").upper()
+    return both if both in TABLE else words[0].decode().upper()
+
+
+def is_random_write(words):
+    return words[0] == b"SPOP" or (words[0] == b"XADD" and words[2] == b"*")
+
+
+class Model:
+    def __init__(self, start_ms, config=None, policy="noeviction"):
+        self.start_ms, self.policy = start_ms, policy
+        self.space = Keyspace(config=config)
+        self.space.scripting = ScriptEngine()
+        self.families = {}
+        """Each has its entries, as in `Contents`. A change replaces these dictionaries, so they can be kept."""
+        self.access, self.has_evicted, self.peak_bytes = None, False, 0
+
+    def run(self, db, commands):
+        """Returns the replies of one transaction."""
+        self._begin(db)
+        replies = [self._call(words) for words in commands]
+        self._end()
+        return replies
+
+    def apply(self, db, commands, replies, referee=None):
+        """Runs a transaction that a server has answered. Returns the first disagreement, and a way to roll back."""
+        access, before, complaint = self._begin(db), (self.families, self.has_evicted), ""
+        for words, found in zip(commands, replies, strict=True):
+            verdict = referee and referee.watch(self, words)
+            expected = self._call(words) if found is ANY else self._expected(words, found)
+            if verdict:
+                verdict(expected)
+            if found is not ANY and not agrees(name_of(words), expected, found):
+                complaint = complaint or f"{short(words)} in db {db} gave {short(found)}, not {short(expected)}"
+        self._end()
+        self.peak_bytes = max(self.peak_bytes, sum(self.space.counts()))
+
+        def roll_back():
+            access.rollback_to(0, 0)
+            self.families, self.has_evicted = before
+
+        return complaint, roll_back
+
+    def may_evict(self, entry):
+        is_victim = self.policy.startswith("allkeys") or (self.policy.startswith("volatile") and entry[2] is not None)
+        return is_victim and entry[0] != b"definition"
+
+    def differing(self, expected, found):
+        """Returns the names in which a family's entries differ, other than by eviction."""
+        names = [name for name in expected | found if expected.get(name) != found.get(name)]
+        return [name for name in names if name in found or not self.may_evict(expected[name])]
+
+    def adopt(self, contents, families):
+        """Takes over what a server has in some families."""
+        for family in families:
+            mine, theirs = self.families.get(family, {}), contents.families[family]
+            for db, key in [name for name in mine | theirs if mine.get(name) != theirs.get(name)]:
+                if family == DEFINITIONS:
+                    table = {LIBRARIES: self.space.libraries, CATALOG: self.space.catalog}[db]
+                    table.pop(key, None)
+                    table.update({key: theirs[db, key][1]} if (db, key) in theirs else {})
+                    continue
+                self.space.databases[db].remove(key)
+                if (db, key) in theirs:
+                    value, deadline_ms = contents.values[db, key]
+                    self.space.databases[db].put(key, value)
+                    self.space.databases[db].set_deadline(key, max(0, deadline_ms))
+            self.families = self.families | {family: theirs}
+
+    def _begin(self, db):
+        self.access = Access(self.space, Random(1), db, self.start_ms)
+        return self.access
+
+    def _call(self, words):
+        if words[0] == b"SELECT":
+            self.access.select(int(words[1]))
+            return b"OK"
+        name, reader = name_of(words), new_reader()
+        self.space.search = self.space.changes = None  # each search builds its index from nothing
+        try:
+            reader.feed(encode(_handlers()[name].handler(self.access, *words[1 + name.count("|") :]), 2))
+        except ClientError as error:
+            return Error(error.text.encode(errors="replace").decode())
+        return reader.gets()
+
+    def _expected(self, words, found):
+        name, call = name_of(words), self._call
+        if name == "EXISTS" and len(words) == 2 and found == 0:
+            if self.may_evict((b"", b"", self.access.database.expires.get(words[1]) or None)):
+                self.has_evicted |= call([b"DEL", words[1]])
+        elif not found or isinstance(found, Error):
+            pass
+        elif name in PICKS and call([PICKS[name], words[1], found]):
+            return found
+        elif name in ("RANDOMKEY", "SCAN"):
+            keys = [found] if name == "RANDOMKEY" else found[1]
+            return found if all(call([b"EXISTS", key]) for key in keys if family_of(key)) else "existing keys"
+        elif name == "XADD" and is_random_write(words):
+            return call([*words[:2], found, *words[3:]])
+        elif name == "SPOP" and isinstance(size := call([b"SCARD", words[1]]), int):
+            members, count = (found, int(words[2])) if len(words) > 2 else ([found], 1)
+            is_right = call([b"SREM", words[1], *members]) == len(members) == min(size, count)
+            return found if is_right else f"{count} of its {size} members"
+        return call(words)
+
+    def _end(self):
+        contents, names = Contents(self.start_ms), dict.fromkeys((each.db, each.key) for each in self.access.effects)
+        if any(key is None for _, key in names):
+            self.families = {family: {} for family in self.families} | contents.add_space(self.space).families
+            return
+        changed = {}
+        for db, key in names:
+            if (family := family_of(key)) is not None:
+                if family not in changed:
+                    changed[family] = dict(self.families.get(family, {}))
+                database = self.space.by_id[db]
+                changed[family][db, key] = contents.entry(db, key, database.get(key), database.expires.get(key))
+                if changed[family][db, key] is None:
+                    del changed[family][db, key]
+        self.families = self.families | changed

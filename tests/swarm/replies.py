@@ -1,0 +1,102 @@
+"""Decides whether a reply agrees with the model's, where more than one reply is right."""
+
+from typing import NamedTuple
+
+import hiredis
+
+from makoredis.data.rdb.payload import restore
+from tests.swarm.contents import RELATIVE_MS, family_of
+
+UNORDERED = [
+    "SMEMBERS",
+    "SUNION",
+    "SINTER",
+    "SDIFF",
+    "HKEYS",
+    "HVALS",
+    "VSIM",
+    "FT.SEARCH",
+    "FT.TAGVALS",
+    "FT._LIST",
+    "FT.DICTDUMP",
+    "FT.SUGGET",
+]
+UNORDERED += ["FUNCTION|LIST", "TS.MGET", "TS.MRANGE", "TS.MREVRANGE", "TS.QUERYINDEX", "TS.QUERYLABELS"]
+SECONDS = ["TTL", "EXPIRETIME", "HTTL", "HEXPIRETIME"]
+MILLISECONDS = ["PTTL", "PEXPIRETIME", "HPTTL", "HPEXPIRETIME"]
+ESTIMATES = [
+    "OBJECT|ENCODING",
+    "OBJECT|REFCOUNT",
+    "MEMORY|USAGE",
+    "JSON.DEBUG",
+    "XINFO|STREAM",
+    "XINFO|CONSUMERS",
+    "TS.INFO",
+    "VINFO",
+    "VLINKS",
+    "FT.INFO",
+    "FT.PROFILE",
+    "FT.HYBRID",
+    "FT.SPELLCHECK",
+    "FT.GET",
+    "FT.MGET",
+    "FUNCTION|DUMP",
+    "TDIGEST.INFO",
+    "TDIGEST.QUANTILE",
+    "TDIGEST.CDF",
+    "TDIGEST.RANK",
+    "TDIGEST.REVRANK",
+    "TDIGEST.BYRANK",
+    "TDIGEST.BYREVRANK",
+    "TDIGEST.TRIMMED_MEAN",
+    "PUBLISH",
+    "SPUBLISH",
+]
+"""These replies depend on a value's history or on a node, so only their type is compared."""
+
+
+class Error(NamedTuple):
+    """An error reply."""
+
+    text: str
+
+    @property
+    def code(self):
+        return self.text.partition(" ")[0]
+
+
+def new_reader():
+    return hiredis.Reader(replyError=Error, notEnoughData=...)
+
+
+def agrees(name, expected, found):
+    if name in ("OBJECT|FREQ", "OBJECT|IDLETIME"):  # the eviction policy decides which of them is an error
+        return (expected is None) == (found is None)
+    if isinstance(expected, Error) and isinstance(found, Error):
+        return expected.text in found.text or expected.code == found.code
+    if type(expected) is not type(found):
+        return False
+    if name in SECONDS or name in MILLISECONDS:
+        pairs = zip(expected, found, strict=True) if isinstance(found, list) else [(expected, found)]
+        margin = RELATIVE_MS // (50_000 if name in SECONDS else 50)
+        return all(one == other or (min(one, other) > 0 and abs(one - other) < margin) for one, other in pairs)
+    return expected == found or name in ESTIMATES or _normal(name, expected) == _normal(name, found)
+
+
+def _normal(name, reply):
+    if name in UNORDERED or name.startswith(("GEORADIUS", "GEOSEARCH")):
+        return sorted(map(repr, reply)) if isinstance(reply, list) else reply
+    match name:
+        case "HGETALL":
+            return sorted(zip(reply[::2], reply[1::2]))
+        case "HSCAN" | "ZSCAN":
+            return reply[0], _normal("HGETALL", reply[1])
+        case "SSCAN":
+            return reply[0], sorted(reply[1])
+        case "KEYS":
+            return sorted(filter(family_of, reply))
+        case "MAKO|RANGE":
+            return list(filter(family_of, reply))
+        case "DUMP":  # every rest compares the contents of all dumps
+            return type(restore(reply))
+    return reply

@@ -1,0 +1,341 @@
+"""One run of a plan, on either driver: storms and rests alternate.
+
+In a storm, clients write while actions and faults overlap. At a rest, health has to return. Then the lost replies are
+resolved, and the leaders, each replica, each disk and every copy are compared with the model.
+"""
+
+import re
+from collections import Counter, defaultdict
+from math import inf
+
+from makoredis.server.config.config import Config
+from makoredis.server.config.parameters import Hooks
+from makoredis.server.memory.policy import STARTUP_BYTES
+from tests.sim.txn import workload
+from tests.swarm import settings
+from tests.swarm.clients import Clients
+from tests.swarm.connection import Unavailable, ask, read_all
+from tests.swarm.crowd import throng
+from tests.swarm.events import When
+from tests.swarm.faults import FAULTS, OF_ONE_NODE
+from tests.swarm.history import History
+from tests.swarm.listeners import listen
+from tests.swarm.model import Model
+from tests.swarm.plan import EVENTS
+
+PATIENCE_SECONDS = 50
+LONG_FAULT_SECONDS = 45
+"""This is longer than a request's timeout, a replica's staleness, and the memory of committed transactions."""
+SERVICE_SECONDS = 20
+"""Beside one faulty node, a request through another one ends within this time."""
+SKEW_SECONDS = 0.125
+EMPTY_BYTES_MAX = 10_000
+
+
+class Run:
+    lateness_seconds = 0.6
+    """A key may outlive its deadline by this much, because a new leader's clock is not behind its predecessor's."""
+
+    def __init__(self, plan, driver):
+        self.plan, self.driver, self.rng = plan, driver, plan.rng("run")
+        config = Config()
+        fixed = {name: str(value) for name, value in settings.chosen(plan, settings.FIXED).items()}
+        config.set_many([pair for pair in fixed.items() if pair[0] != "databases"], Hooks({}, {}))
+        self.model = Model(driver.timestamp_of(0) // 1000, config.data, plan["maxmemory-policy"] or "noeviction")
+        self.history = History(self.model, driver.now)
+        self.clients = Clients(self)
+        self.succeeded = Counter()
+        """It counts the commands, forms, events and verbs that have really worked."""
+        self.story, self.appends = [], workload.History()
+        self.is_stormy = self.is_last_rest = self.has_wrong_clocks = self.has_new_history = False
+        self.long_victim, self.last_refusal = None, ""
+        self.at_rest, self.services, self.files = [], [], defaultdict(list)
+        self._faults, self._aimed_at, self._followers = [], None, {}
+
+    def play(self):
+        """Raises: AssertionError."""
+        self.history.referee = self.driver.begin()
+        self.await_health()
+        count = self.rng.choice((1, 1, 2, 3))
+        for number in range(count):
+            self.clients.all[0].define()
+            for name in self._rows(When.THROUGHOUT):
+                if name not in self._followers and self.plan.rng(f"{name} {number}").random() < (number + 1) / count:
+                    self._rest()
+                    self._followers[name] = EVENTS[name].play(self, self.plan.rng(name))
+                    next(self._followers[name], None)
+            self._storm(number)
+            self.is_last_rest = number == count - 1
+            self._rest()
+            self._check_copies()
+            for name in self._rows(When.REST):
+                if (rng := self.plan.rng(f"{name} {number}")).random() < 0.6:
+                    self._play(name, rng)
+                    self._rest()
+        self._check_restart()
+        self._check_shrinking()
+
+    def _rows(self, *whens):
+        return [name for name, event in EVENTS.items() if event.when in whens and name in self.plan]
+
+    def _play(self, name, rng):
+        self.tell(name)
+        self.succeeded[name] += EVENTS[name].play(self, rng) is not False
+
+    # -- a storm
+
+    def _storm(self, number):
+        rng, driver = self.plan.rng(f"storm {number}"), self.driver
+        seconds, self.is_stormy = rng.choice((0.5, 1.5, 4)) * driver.stretch, True
+        long = [name for name in OF_ONE_NODE if name in self.plan] if "long-faults" in self.plan and not number else []
+        if long:
+            seconds, self.long_victim = LONG_FAULT_SECONDS, rng.choice(self.nodes())
+            self._faults = [driver.spawn(self._play, rng.choice(long), rng)]
+        self.tell(f"a storm of {seconds} s")
+        pause = seconds * len(self.clients.all) / rng.choice((100, 200, 400)) / driver.stretch
+        pause /= 1 if "nodes" in self.plan else 2
+        tasks = [driver.spawn(client.work, pause) for client in self.clients.all]
+        if "listeners" in self.plan:
+            tasks.append(driver.spawn(listen, self, self.plan.rng(f"listeners {number}"), seconds / 40))
+        if "crowd" in self.plan and number != 1:
+            self.clients.unsettled.append(([], []))
+            tasks.append(driver.spawn(throng, self, self.plan.rng(f"crowd {number}"), number, seconds))
+        changes = self._rows(When.MEMBERS)
+        for name in [] if long else [*self._rows(When.STORM), *rng.sample(changes, min(1, len(changes)))]:
+            for at in range(1 if name in changes else self.plan.rng(f"{name} {number}").choice((0, 1, 1, 2, 3))):
+                task = driver.spawn(self._aim, name, self.plan.rng(f"{name} {number} {at}"), seconds)
+                (self._faults if name in FAULTS and name not in changes else tasks).append(task)
+        driver.sleep(seconds * 0.8)
+        self._check_diagnosis(rng)
+        driver.sleep(seconds * 0.2)
+        self.is_stormy = False
+        self.await_calm()
+        for task in tasks:
+            task.get()
+        self.long_victim = None
+
+    def _aim(self, name, rng, seconds):
+        """Plays an event at a random time, or from then on at the beginning, the middle or the end of a node's job."""
+        self.driver.sleep(rng.uniform(0, seconds))
+        if rng.random() < 0.5:
+            node, pause = rng.choice(self.nodes()), self.driver.poll_seconds
+            if self.wait(node.has_job, seconds / 4, pause):
+                self.wait(lambda: not node.has_job(), rng.choice((0, rng.expovariate(50), 0.5)), pause)
+                self._aimed_at = node
+                self.succeeded["aimed events"] += 1
+        self._play(name, rng)
+
+    def await_calm(self):
+        for task in self._faults:
+            task.get()
+        for node in self.driver.nodes:
+            node.start()
+
+    def victims(self, rng, all_share):
+        node, self._aimed_at = self.long_victim or self._aimed_at or rng.choice(self.driver.nodes), None
+        nodes = list(self.driver.nodes) if rng.random() < all_share and not self.long_victim else [node]
+        self.story[-1] += f" of {[each.id for each in nodes]}"
+        return nodes
+
+    def fault_seconds(self, rng):
+        seconds = LONG_FAULT_SECONDS if self.long_victim else rng.uniform(0, rng.choice((0.05, 0.5, 1.5, 3.5)))
+        self.story[-1] += f" for {seconds:.2f} s"
+        return seconds
+
+    def note_requests(self, node, transactions):
+        """Checks that a sound majority serves its clients."""
+        if self.long_victim not in (None, node) and len(self.voters()) >= 3 and "old-release" not in self.plan:
+            seconds = self.driver.now() - transactions[0].sent
+            assert seconds < SERVICE_SECONDS, f"a sound majority does not serve: {seconds:.1f} s for {transactions}"
+
+    def _check_diagnosis(self, rng):
+        """Checks that health names a node whose fault lasts."""
+        others = [node for node in self.voters() if node is not self.long_victim]
+        if self.long_victim in self.voters() and len(others) >= 2 and not self.plan.has("old-release", "durability"):
+            reasons = ask(rng.choice(others), "HELLO 3", "MAKO HEALTH")[b"reasons"]
+            assert b"%d" % self.long_victim.id in b"".join(reasons), f"health does not name a faulty node: {reasons}"
+
+    @property
+    def skew_seconds(self):
+        return inf if self.has_wrong_clocks else SKEW_SECONDS * ("skew" in self.plan)
+
+    # -- a rest
+
+    def await_health(self):
+        def is_healthy():
+            self.await_calm()
+            for node in self.nodes():
+                self.last_refusal = health = ask(node, "HELLO 3", "DBSIZE", "MAKO HEALTH")
+                is_full = "maxmemory" in self.plan and all(b"memory" in each for each in health[b"reasons"])
+                if health[b"verdict"] != b"healthy" and not is_full:
+                    return False
+            return True
+
+        self.insist(is_healthy, "health returns")
+
+    def _rest(self):
+        self.tell("a rest")
+        self.await_health()
+        if any(batch for batch, _ in self.clients.unsettled):
+            self.driver.sleep(1.5)  # what a slow link still holds arrives
+        contents = self.read_all()
+        self.clients.resolve(self.history, contents)
+        self.check_present("the cluster", contents)
+        self.model.has_evicted |= any(each != contents.families[at] for at, each in self.model.families.items())
+        self.model.adopt(contents, self.clients.families())
+        self.history.record([self.model.families], -inf)
+        self.has_wrong_clocks = False
+
+    def read_all(self):
+        """Returns the cluster's data, and deletes what is about to expire."""
+        contents = self.insist(lambda: read_all(self.any_node(self.rng), self.model.start_ms), "the data is read")
+        for db, words in contents.expiring:
+            self.insist(
+                lambda db=db, words=words: ask(self.any_node(self.rng), f"SELECT {db}", words, "PING"), "it goes"
+            )
+        return contents
+
+    def check_present(self, what, contents, keeps=None):
+        self.history.check(what, contents, inf, inf, keeps=keeps)
+
+    def _check_copies(self):
+        while self.at_rest:
+            self.at_rest.pop()()
+        self.insist(self._is_verified, "all replicas are compared")
+        for node in self.nodes() if "nodes" in self.plan and not self.has_new_history else ():
+            self.insist(lambda node=node: self._is_current(node), f"a replica equals the model: node {node.id}")
+        for name, follower in self._followers.items():
+            self.tell(name)
+            self.succeeded[name] += next(follower, False) is None or name == "standby"
+
+    def _is_verified(self):
+        report = self.ctl(self.rng, "verify", *["--stored"] * (self.plan["durability"] != "memory"), seconds=30).json()
+        assert not any(each["differing_keys"] for each in report.get("shards", ())), (
+            f"replicas differ: {report['text']}"
+        )
+        return report.get("agrees")
+
+    def _is_current(self, node):
+        try:
+            self.check_present("it", read_all(node, self.model.start_ms, is_replica=True))
+        except AssertionError as error:
+            raise Unavailable(str(error)) from None
+        return True
+
+    def _check_restart(self):
+        self.tell("all nodes restart")
+        for node in self.nodes():
+            {None: lambda node=node: node.cut_power(self.rng), "interval": node.kill}.get(
+                self.plan["durability"], node.stop
+            )()
+        self._rest()
+        if (
+            self.model.policy.startswith("allkeys") and "once" not in self.plan
+        ):  # a record of MAKO ONCE is never evicted
+            self.insist(lambda: ask(self.any_node(self.rng), "SET last 1"), "eviction makes room")
+        if self.model.has_evicted and not self.plan.has("config-set", "search", "once", "crowd", "full-disk"):
+            room, peak = self.plan["maxmemory"] - STARTUP_BYTES, self.model.peak_bytes
+            assert peak > room / 4, f"keys were evicted without need: the data took {peak} of {room} bytes"
+
+    def _check_shrinking(self):
+        """Without data, and without followers that hold the log, little memory and disk may stay in use."""
+        self.tell("all data is deleted")
+        self.insist(lambda: ask(self.any_node(self.rng), "FLUSHALL", "FUNCTION FLUSH"), "a flush works")
+
+        def is_small(node):
+            ask(node, "SET last 1", "DEL last", "BGREWRITEAOF")
+            memory = sum(map(int, re.findall(rb"mem_account_(?:keys|values):(\d+)", ask(node, "INFO memory"))))
+            self.last_refusal = f"node {node.id} has {memory} bytes in memory, and on its disk {node.leftovers()}"
+            return memory < STARTUP_BYTES + EMPTY_BYTES_MAX and not node.leftovers()
+
+        for node in self.voters():
+            self.insist(lambda node=node: is_small(node), "memory and disk shrink")
+
+    # -- for events and clients
+
+    def tell(self, text):
+        self.story.append(f"{self.driver.now():8.3f} {text}")
+
+    def nodes(self):
+        return [node for node in self.driver.nodes if node.role != "joining"]
+
+    def voters(self):
+        return [node for node in self.driver.nodes if node.role == "voter"]
+
+    def any_node(self, rng):
+        nodes = [node for node in self.nodes() if node.is_up and (node is not self.long_victim or rng.random() < 0.1)]
+        return rng.choice(nodes or self.driver.nodes)
+
+    def wait(self, condition, seconds, pause=0.1):
+        """Returns whether a condition comes true in time."""
+        end = self.driver.now() + seconds
+        while not condition():
+            if self.driver.now() >= end:
+                return False
+            self.driver.sleep(min(pause, end - self.driver.now()))
+        return True
+
+    def insist(self, attempt, what):
+        """Returns the first true result of some attempts. Without one in time, the run fails."""
+        began = self.driver.now()
+        while True:
+            try:
+                if result := attempt():
+                    return result
+            except Unavailable as error:
+                self.last_refusal = str(error)
+            waited = self.driver.now() - began
+            assert waited < PATIENCE_SECONDS * self.driver.stretch, (
+                f"it does not happen that {what}: {self.last_refusal}"
+            )
+            self.driver.sleep(0.1 + waited / 5)
+
+    def ctl(self, rng, *words, node=None, seconds=5):
+        """Runs `makoctl` to its end."""
+        options = [*(node or self.any_node(rng)).address(), "--json", "--timeout", seconds]
+        return self.finish(self.driver.launch("makoctl", [*options, *words]), words)
+
+    def tool(self, rng, *words):
+        return self.finish(self.driver.launch("makoredis", [*words, *self.any_node(rng).address()]), words)
+
+    def finish(self, tool, words=()):
+        assert self.wait(lambda: tool.status is not None, 7 * PATIENCE_SECONDS, 0.02), f"a tool hangs: {words}"
+        assert tool.status in (0, 1, 3) and "Traceback" not in tool.errors(), f"a tool has crashed: {tool.errors()}"
+        if tool.status:
+            self.last_refusal = tool.errors() or tool.json().get("text")
+        if words and words[0] not in ("status", "archive-status"):
+            self.tell(f"  {' '.join(map(str, words))}: {self.last_refusal[-200:].strip() if tool.status else 'done'}")
+        return tool
+
+    def change_members(self, rng, words, new=None, gone=None):
+        """Repeats a change until it is complete, and then stops the node that has left."""
+
+        def is_done():
+            node = rng.choice([each for each in self.nodes() if each is not gone] or [new])
+            status = self.ctl(rng, "status", node=node).json()
+            roles = {each["id"]: each["role"] for each in status.get("nodes", ())}
+            is_added = new is None or roles.get(new.id) in ("voter", "leader")
+            is_added |= (
+                "replication_factor" in self.plan and words[0] != "promote" and new is not None and new.id in roles
+            )
+            if roles and is_added and (gone is None or gone.id not in roles):
+                return not status["is_changing"] and not any(each["is_changing"] for each in status["shards"])
+            self.ctl(rng, *words, node=node)
+            return False
+
+        self.insist(is_done, f"a change of members ends: {words}")
+        if new is not None:
+            new.role = "voter"
+        if gone is not None:
+            self.await_calm()
+            self.driver.sleep(1)
+            gone.retire()
+        return True
+
+    def write_mark(self, rng):
+        """Writes a new value to the key `mark`. A follower that has it has everything before."""
+        mark = f"mark{rng.getrandbits(60)}"
+        script = [b"EVAL", b"#!lua flags=allow-oom\nreturn redis.call('SET', 'mark', ARGV[1])", b"0", mark.encode()]
+        self.driver.sleep(0.7)  # a shard with a slow clock could give it an earlier timestamp
+        self.insist(lambda: ask(self.any_node(rng), script), "a write works")
+        return mark

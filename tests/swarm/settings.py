@@ -1,0 +1,131 @@
+"""The table of settings. A row has the name of its key or parameter, its chance, and the values that it may take."""
+
+from makoredis.data.eviction import POLICIES
+from makoredis.server.memory.policy import STARTUP_BYTES
+from tests.sim.cluster.faults import LIMITS as PROTOCOL_LIMITS
+
+DEPLOYMENTS = {
+    "nodes": (0.6, (3, 3, 3, 3, 3, 2, 4, 5)),
+    "witness": (0.12, (True,)),
+    "observer": (0.12, (True,)),
+    "zone": (0.3, ("ab", "abc")),
+    "workers": (0.25, (2,)),
+    "redis.conf": (0.4, (True,)),
+    "tls": (0.15, (True,)),
+    "old-release": (0.15, (True,)),
+    "listeners": (0.15, (True,)),
+    "crowd": (0.2, (True,)),
+}
+FILE_KEYS = {
+    "shards": (0.6, (2, 2, 3, 4)),
+    "first_shards": (0.05, (1,)),
+    "replication_factor": (0.25, (3,)),
+    "dead_after_ms": (0.6, (1500, 4000)),
+    "consensus": (0.3, ("paxos",)),
+    "fast_path": (0.2, ("always", "adaptive")),
+    "durability": (0.15, ("interval", "interval", "memory")),
+    "execution": (0.1, ("synchronous",)),
+    "reads": (0.1, ("quorum",)),
+    "quiesce_ms": (0.3, (0, 1000)),
+    "prefer_spread_leaders": (0.3, (False,)),
+    "checkpoint_log_bytes": (0.8, (4096, 10_000, 60_000, 400_000)),
+    "log_keep_bytes": (0.6, (4096, 20_000)),
+    "peer_delay_ms": (0.2, (2, 10, 25)),
+}
+MUTABLE = {
+    "cold-values": (0.3, ("always", "always", "yes", "no")),
+    "maxmemory": (0.2, tuple(STARTUP_BYTES + room for room in (30_000, 200_000, 2_000_000))),
+    "maxmemory-samples": (0.05, (1, 20)),
+    "maxmemory-eviction-tenacity": (0.05, (0, 100)),
+    "min-replicas-to-write": (0.03, (0, 1)),
+    "notify-keyspace-events": (0.1, ("KEA", "")),
+    "request-timeout-ms": (0.3, (1000, 5000)),
+    "verify-period-seconds": (0.2, (2, 10)),
+    "tracking-table-max-keys": (0.05, (1, 1000)),
+    "save": (0.1, ("1 1", "")),
+    "rdbcompression": (0.1, ("no", "yes")),
+    "list-max-listpack-size": (0.1, (2, -1, 200)),
+    "set-max-intset-entries": (0.1, (2, 2000)),
+    **{
+        f"{kind}-max-listpack-{of}": (0.05, (3, 2000))
+        for kind in ("hash", "set", "zset")
+        for of in ("entries", "value")
+    },
+    "stream-node-max-entries": (0.2, (1, 3)),
+    "stream-node-max-bytes": (0.05, (100, 100_000)),
+}
+"""The action `config-set` also changes these in mid-run."""
+FIXED = {
+    "maxmemory-policy": (0.6, tuple(each for each in POLICIES if each != "noeviction")),
+    "databases": (0.1, (4, 40)),
+    "masterauth": (0.1, ("secret",)),
+    "hll-sparse-max-bytes": (0.1, (30,)),
+    "bf-initial-size": (0.05, (2,)),
+    "cf-initial-size": (0.05, (16,)),
+    "ts-duplicate-policy": (0.1, ("last",)),
+    "ts-retention-policy": (0.05, (60,)),
+}
+LIMITS = PROTOCOL_LIMITS | {
+    "blocks.BLOCK_KEYS": (1, 3, 8),
+    "chunked_stream.AHEAD_BYTES": (1500,),
+    "checkpointer.CHANGED_KEYS_MAX": (5, 50),
+    "checkpointer.RESTATED_FACTOR": (0,),
+    "journal.BYTES_PER_EFFECT": (1,),
+    "journal.EFFECTS_PER_PART_MIN": (1,),
+    "keyspace.SLOT_KEYS_MAX": (4,),
+    "parts.PART_LENGTH": (4, 100),
+    "sizes.LARGE_LENGTH": (3, 20),
+    "state.CHECKPOINT_BATCH_BYTES": (100, 2000),
+    "state.DELETE_ROWS": (2,),
+    "state.READ_ROWS": (2,),
+    "replay.PIECE_BYTES": (3000,),
+    "replay.HELD_BLOCKS_MAX": (1,),
+    "requests.PIECE_BYTES": (500,),
+    "load.WHOLE_LENGTH_MAX": (5,),
+    "backups.READ_BYTES": (3000,),
+    "staging.STEP_BYTES": (2000,),
+    "slot_migration.BATCH_BYTES": (2000,),
+}
+"""These constants of the source may be much lower in a simulation, so that little data reaches them."""
+OFTEN_LOW = ("blocks", "state", "sizes", "journal", "write_times")
+SETTINGS = DEPLOYMENTS | FILE_KEYS | MUTABLE | FIXED
+SETTINGS |= {name: (0.35 if name.startswith(OFTEN_LOW) else 0.08, values) for name, values in LIMITS.items()}
+
+NOT_DRAWN = {
+    "The driver sets it, as a name, an address or a place.": """
+        cluster parameters id host port bind dir previous_dir join *_port *-port announce_* *-announce-* unixsocket*
+        pidfile logfile dbfilename appenddirname appendfilename availability-zone machine disk_*
+    """,
+    "The row `tls` sets what it needs of these.": "tls-*",
+    "The row `redis.conf` sets these to choose its durability.": "appendonly appendfsync",
+    "The action `set` changes the placement in mid-run.": "preferred_leader leader_region region region_delay_ms",
+    "The oracle's bounds on time assume the default.": "heartbeat_ms election_ms max_staleness_ms max_clock_offset_ms",
+    "The clients follow no redirections.": "redirect shows_cluster",
+    "It closes or refuses connections, as the fault `disconnect` does.": """
+        client-*-limit maxclients maxmemory-clients timeout tcp-* proto-max-bulk-len protected-mode
+        busy-reply-threshold
+    """,
+    "The model has no users; tests/cluster/security has them.": "acl* requirepass audit-log enable-*",
+    "It changes only reports, or how the process runs.": """
+        latency-* slowlog-* loglevel redis-version daemonize server_cpulist http_api http-api aof-load-truncated
+    """,
+    "It is an argument's default, which the model would get from the same code.": "bf-* cf-* ts-* search-*",
+}
+
+
+def chosen(plan, *tables):
+    return {name: plan[name] for table in tables for name in table if name in plan}
+
+
+def parameters(plan):
+    return {name: str(value) for name, value in chosen(plan, MUTABLE, FIXED).items()}
+
+
+def roles(plan):
+    """Returns the role of each first node."""
+    voters = ["voter"] * ((plan["nodes"] or 1) - ("witness" in plan))
+    return [*voters, *["witness"] * ("witness" in plan), *["observer"] * ("observer" in plan)]
+
+
+def zone_of(plan, node):
+    return plan["zone"][node % len(plan["zone"])] if "zone" in plan else ""

@@ -1,0 +1,406 @@
+"""The driver of `make sim`: whole servers and the real tools, on the operating system of `tests.sim.cluster`."""
+
+import shutil
+import sys
+from contextlib import ExitStack, closing
+from dataclasses import replace
+from functools import cache, partial
+from importlib import import_module
+from pathlib import Path
+from pkgutil import walk_packages
+from types import SimpleNamespace
+from unittest.mock import patch
+
+from greenlet import getcurrent
+
+from makoredis import admin
+from makoredis.admin.archive.stores import DirectoryStore
+from makoredis.admin.common import wire
+from makoredis.admin.ctl import makoctl, options
+from makoredis.admin.from_redis import rdb_tool
+from makoredis.admin.start.stopping import Stopping
+from makoredis.admin.web.recorder import Recorder
+from makoredis.base.levels import LEVEL_MAX
+from makoredis.cluster.state.budget import UNLIMITED
+from makoredis.cluster.state.capture import Capture
+from makoredis.consensus.core import ElectionRule
+from makoredis.data.markers import Marked
+from makoredis.data.slot_table import SLOT_TABLE_DB
+from makoredis.placement.model import Labels
+from makoredis.server.config.config import Config
+from makoredis.server.config.parameters import ParameterTable
+from makoredis.server.memory import prefetch, reclaimer
+from makoredis.server.server import Server
+from makoredis.storage.directory import DataDirectory, successor_of
+from tests.recount import check_counts
+from tests.sim.cluster import node as processes
+from tests.sim.cluster import world
+from tests.sim.cluster.cold import ReadEvents
+from tests.sim.cluster.faults import set_limit
+from tests.sim.cluster.restarts import RestartChecker
+from tests.sim.cluster.sockets import ClientSocket
+from tests.sim.cluster.system import System
+from tests.sim.rows import Rows
+from tests.swarm import settings
+from tests.swarm.driver import Driver, Tool
+from tests.swarm.tasks import Event, Program, Task, substitute_threads
+
+for _module in walk_packages(admin.__path__, "makoredis.admin."):  # the tools import some only when they need them
+    if not _module.name.endswith((".s3", ".sealing")):
+        import_module(_module.name)
+_parser = cache(options._parser)
+POISON = b"poison"
+
+
+def _lock(store):
+    """Takes the place of an archive's lock, which only the end of a real process releases."""
+    Path(store.location).mkdir(exist_ok=True)
+    return True
+
+
+def _pausing(rng, is_held=Capture.is_held):
+    """Has checkpoints of little data last as long as those of much, so that commands and faults meet them."""
+
+    def is_held_or_pausing(capture, bytes_max):
+        now_us = System.current.uptime_us()
+        until_us, count = getattr(capture, "pause", (0, 0))
+        if now_us >= until_us and rng.random() < 0.5 / (1 + count) ** 2 and bytes_max < UNLIMITED:
+            until_us, _ = capture.pause = now_us + rng.randint(0, 30_000), count + 1
+        return now_us < until_us or is_held(capture, bytes_max)
+
+    return is_held_or_pausing
+
+
+def node_settings(plan):
+    """Returns the fields of `NodeSettings` for a plan."""
+    roles = dict(enumerate(settings.roles(plan), 1))
+    labels = {at: Labels(zone=settings.zone_of(plan, at), is_observer=role == "observer") for at, role in roles.items()}
+    return {
+        "witnesses": tuple(at for at, role in roles.items() if role == "witness"),
+        "labels": labels,
+        "shards": plan["shards"] or 1,
+        "first_shards": plan["first_shards"] or 0,
+        "replication_factor": plan["replication_factor"] or 0,
+        "dead_after_seconds": (plan["dead_after_ms"] or 300_000) / 1000,
+        "election_rule": ElectionRule.PAXOS if plan["consensus"] == "paxos" else ElectionRule.RAFT,
+        "fast_path": plan["fast_path"] or "never",
+        "is_synchronous": plan["execution"] == "synchronous",
+        "lease_reads": plan["reads"] != "quorum",
+        "quiesce_seconds": plan.rows.get("quiesce_ms", 5000) / 1000,
+        "spreads_leaders": plan.rows.get("prefer_spread_leaders", True),
+        "log_bytes_per_checkpoint": plan["checkpoint_log_bytes"] or 1 << 26,
+        "log_bytes_keep": plan["log_keep_bytes"] or 1 << 26,
+        "disk_free_bytes_min": 64 << 20,
+    }
+
+
+class Network(world.Network):
+    def __init__(self, driver):
+        self.driver, plan = driver, driver.plan
+        super().__init__(f"swarm {plan.seed}", len(settings.roles(plan)), **node_settings(plan))
+        self.distance_us = 1000 * (plan["peer_delay_ms"] or 0)
+
+    def delay_us(self, sender, to):
+        return self.rng.randint(50, 1500) + self.distance_us + self.slow.get((sender, to), 0)
+
+    def turned(self, process):
+        process.owner.look()
+
+
+class Socket:
+    """The blocking end of a client's connection."""
+
+    def __init__(self, node, seconds):
+        self.node, self.seconds, self.program = node, seconds, getcurrent().program
+        self._input, self._has_ended, self._changed = bytearray(), False, Event()
+        self._far = ClientSocket(node.process, self._take)
+        self._far.on_close, self._far.getpeername = self.end, lambda: ("127.0.0.1", 1)
+        world.Connection(self._far)
+        node.sockets[self] = self.program.sockets[self] = None
+
+    def _take(self, data):
+        self._input += data
+        self._changed.set()
+
+    def end(self):
+        self._has_ended = True
+        self.node.sockets.pop(self, None)
+        self.program.sockets.pop(self, None)
+        self._changed.set()
+
+    def settimeout(self, seconds):
+        self.seconds = seconds
+
+    def sendall(self, data):
+        if self._has_ended:
+            raise BrokenPipeError
+        if data:
+            self._far.feed(data)
+
+    def recv(self, size):
+        self._changed = Event()
+        if not (self._input or self._has_ended or self._changed.wait(self.seconds)):
+            raise TimeoutError
+        data, self._input = bytes(self._input), bytearray()
+        return data
+
+    def close(self):
+        if not self._has_ended:
+            self._far.feed(b"")
+            self.end()
+
+
+class Node:
+    def __init__(self, driver, process, role):
+        self.driver, self.process, self.role, self.id = driver, process, role, process.id
+        self.is_old, self.planted, self.sockets = not driver.may_be_finalized, None, {}
+        self.peer_address = ":".join(map(str, process.settings.listen or ()))
+        self._clock_ms = process.stalled_us = 0
+        self.pause, self.resume = process.pause, process.resume
+        self._restarts, self._turns_to_skip, self._is_replaced = RestartChecker(process), 0, False
+        rng = driver.plan.rng(f"node {self.id}")
+        process.disk_us = rng.choice(((100, 2_000), (1_000, 10_000)))
+        process.turn_us = rng.choice(((10, 300), (100, 2_000)))
+        process.owner, process.durability = self, driver.plan["durability"] or "sync"
+
+    @property
+    def is_up(self):
+        return self.process.is_up
+
+    def address(self):
+        return ["-p", self.id]
+
+    def connect(self, seconds):
+        if not self.is_up or getcurrent().program.is_killed:
+            raise ConnectionRefusedError
+        return Socket(self, seconds)
+
+    def look(self):
+        """Runs after each of the node's turns."""
+        node = self.process.node
+        self.set_clock(self._clock_ms)
+        planted = [each.planted for each in self.driver.nodes if each.planted]
+        for db, key in () if self.planted else planted:
+            assert all(each.by_id[db].stored(key) != POISON for each in node.spaces()), "a wrong value has spread"
+        if not planted:
+            assert not (problems := node.verifier.problems()), f"replicas differ: {problems}"
+        self._turns_to_skip -= 1
+        if not self.planted and node.store.is_open and self._turns_to_skip < 0:
+            count = self._restarts.count
+            self._restarts.look()
+            self._turns_to_skip = (self._restarts.count - count) * len(self.process.rows.by_key) // 2  # bounds the cost
+        if node.repairs.is_removed and not self._is_replaced:
+            self._is_replaced = True
+            self.driver.spawn(self._discard_store)
+
+    def has_job(self):
+        keepers = self.process.node.keepers.of.values() if self.is_up else ()
+        tables = [each.checkpointer.state().space.slot_table for each in keepers]
+        is_busy = any(each.checkpointer.is_running or each.receiver.is_installing for each in keepers)
+        return (
+            is_busy
+            or any(each and each.goals for each in tables)
+            or (self.is_up and self.process.server.backups.is_waiting())
+        )
+
+    def leftovers(self):
+        """Returns some rows that an empty server does not need: values, pieces, pages and blocks with keys."""
+        rows = [row for row in self.process.rows.by_key.items() if any(row[0][1:5])]  # without the metadata group
+        own = SLOT_TABLE_DB.to_bytes(2, "big") + bytes(2)
+        return [key for key, value in rows if key[:1] in b"spwqk" and len(value) > 100 and key[9:13] != own][:3]
+
+    # -- life
+
+    def start(self):
+        if not self.is_up and self in self.driver.nodes and self.process.free_bytes:
+            self.process.settings = replace(self.process.settings, level_max=self.driver.level_of(self))
+            self.process.skew_us = 1000 * self._clock_ms
+            self.process.start()
+
+    def kill(self):
+        if self.is_up:
+            for space in self.process.node.spaces():
+                check_counts(space)
+            self.process.crash()
+        for each in list(self.sockets):
+            each.end()
+
+    def cut_power(self, rng):
+        self.kill()
+        self.process.rows.lose_unsynced(rng)
+        (self.process.folder / "synced").unlink(missing_ok=True)  # it is never synced
+
+    def stop(self):
+        if self.is_up:
+            server, stopped = self.process.server, Event()
+            self.process.deliver(lambda: Stopping(server, stopped.set).begin())
+            while self.is_up and self.process.server is server and not stopped.wait(0.05):
+                continue
+            if self.is_up and self.process.server is server:
+                System.current = self.process
+                if self.process.durability == "memory":
+                    server.node.checkpoint_and_wait()
+                server.node.disk.drain()
+                self.kill()
+
+    def retire(self):
+        if self in self.driver.nodes:
+            self.kill()
+            self.driver.nodes.remove(self)
+            self.driver.network.kill(self.process)
+
+    # -- faults
+
+    def delay_syncs(self, ms):
+        self.process.rows.delay_us = 1000 * ms
+
+    def limit_disk(self, free_bytes):
+        self.process.free_bytes = processes.FREE_BYTES if free_bytes is None else free_bytes
+        self.process.rows.is_full = free_bytes == 0
+
+    def set_clock(self, ms):
+        self._clock_ms = ms
+        self.process.skew_us = 1000 * ms - self.process.stalled_us  # a stall advances only this node's clocks
+
+    def wipe(self):
+        self.process.wipe()
+
+    def repair(self):
+        self.process.deliver(lambda: self.process.node.repairs.report("the operator asks for a repair"))
+        return self.is_up
+
+    def _discard_store(self):
+        """Does what a damaged node's process does once its replicas are removed."""
+        self.kill()
+        with closing(DataDirectory(self.process.folder)) as directory:
+            directory.put_store_aside(successor_of(directory.read_identity()))
+        self.process.rows, self._is_replaced = Rows(f"node {self.id}"), False
+        self.start()
+
+    def plant(self, db, key, rng):
+        """Gives a key a wrong value in this node's memory. Returns the replica that has the key, if there is one."""
+        System.current = self.process
+        for keeper in self.process.node.keepers.of.values():
+            database = keeper.checkpointer.state().space.by_id[db]
+            if database.stored(key) is not None:
+                self.planted = db, key
+                mark = partial(database.put_cold, key, Marked("planted", ord("l"), b"\xc1" * 80))
+                rng.choice((partial(database.remove, key), partial(database.put, key, POISON), mark))()
+                if rng.random() < 0.5:
+                    self.process.deliver(keeper.checkpointer.request_rewrite)
+                return keeper.checkpointer.replica
+        return None
+
+
+class SimulatedTool(Tool):
+    def __init__(self, driver, main, words, output):
+        super().__init__(driver, output)
+        self.status = None
+        self.program = driver.new_program((self.output.open("a", 1), self.error_path.open("a", 1)))
+        Task(self.program, self._run, main, list(map(str, words)))
+
+    def _run(self, main, words):
+        with self.program.streams[0], self.program.streams[1]:
+            self.status = main(words)
+        self.kill()
+
+    def kill(self):
+        self.program.kill()
+
+
+class Simulated(Driver):
+    epoch_us = processes.EPOCH_US
+    stretch, poll_seconds = 1, 0.001
+
+    def run(self, play):
+        """Runs a function as the first task, and the simulation until that has ended."""
+        self.network, self._scheduler, self._programs = Network(self), getcurrent(), []
+        self._own = self.new_program((sys.stdout, sys.stderr))
+        with ExitStack() as stack:
+            self._substitute(stack)
+            stack.callback(self._end)
+            task = self.spawn(play)
+            while not task.dead:
+                self.network.clock.run_next()
+
+    def _substitute(self, stack):
+        for name, value in settings.chosen(self.plan, settings.LIMITS).items():
+            set_limit(stack, name, value)
+        if "slow-checkpoints" in self.plan:
+            stack.enter_context(patch.object(Capture, "is_held", _pausing(self.plan.rng("pauses"))))
+        substitute_threads(stack, self.plan.rng("names"))
+        for owner, name, value in [
+            (processes, "Server", partial(Server, make_reporter=Recorder)),
+            (processes, "Config", self._config),
+            (prefetch, "ReadThreads", ReadEvents),
+            (reclaimer, "Thread", lambda target, **_: SimpleNamespace(start=target, is_alive=bool)),
+            (wire.Address, "connect", lambda address, seconds: self._connect(address.port, seconds)),
+            (DirectoryStore, "lock", _lock),
+            (options, "_parser", _parser),
+        ]:
+            stack.enter_context(patch.object(owner, name, value))
+
+    def _config(self):
+        table = ParameterTable()
+        for name, value in (settings.parameters(self.plan) | {"durability": System.current.durability}).items():
+            table.set_at_start(name, value)
+        return Config(table)
+
+    def _connect(self, port, seconds):
+        if port not in self.network.processes:
+            raise ConnectionRefusedError
+        return self.network.node(port).owner.connect(seconds)
+
+    def _end(self):
+        for program in self._programs:
+            program.kill()
+            while program.tasks:
+                next(iter(program.tasks)).resume()
+        for process in System.processes:
+            process.error = process.error or AssertionError("the run has checked the counts")
+        System.shut_down()
+        shutil.rmtree(self.folder)
+
+    def begin(self):
+        roles = settings.roles(self.plan)
+        self.nodes = [Node(self, process, role) for process, role in zip(self.network.processes.values(), roles)]
+
+    def level_of(self, node):
+        return LEVEL_MAX - node.is_old * self.plan.rng("level").choice((1, 2))
+
+    def add_node(self):
+        number = max(self.network.processes | self.network.dead) + 1
+        with patch.object(processes.Process, "start"):
+            process = self.network.add_node(Labels(zone=settings.zone_of(self.plan, number)))
+        self.nodes.append(node := Node(self, process, "joining"))
+        node.start()
+        return node
+
+    def now(self):
+        return self.network.clock.now / 1e6
+
+    def sleep(self, seconds):
+        Event().wait(seconds)
+
+    def spawn(self, function, *arguments):
+        return Task(self._own, function, *arguments)
+
+    def new_program(self, streams):
+        self._programs.append(Program(self.network, self._scheduler, streams))
+        return self._programs[-1]
+
+    def launch(self, program, words, output=None):
+        return SimulatedTool(self, {"makoctl": makoctl.main, "makoredis": rdb_tool.main}[program], words, output)
+
+    def set_link(self, sender, to, seconds):
+        way, network = (sender.id, to.id), self.network
+        network.cuts.discard(way)
+        network.slow[way] = int((seconds or 0) * 1e6)
+        if seconds is None:
+            network.cut(way, is_noticed=network.rng.random() < 0.7 and sender in self.nodes)
+
+    def break_link(self, sender, to):
+        sender.process.hang_up(to.id)
+
+    def logs(self):
+        return {node.id: node.process.lines for node in self.nodes}

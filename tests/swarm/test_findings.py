@@ -1,0 +1,47 @@
+"""Each fault that the random test has found keeps a story here, because a change of the source changes every seed."""
+
+import pytest
+
+from tests.swarm import copies
+from tests.swarm.connection import ask
+from tests.swarm.faults import HOUR_MS
+from tests.swarm.plan import draw
+from tests.swarm.run import Run
+from tests.swarm.simulated import Simulated
+
+
+def tell(rows, story):
+    """Runs a story on a healthy cluster. It takes the run and the nodes."""
+    driver = Simulated(draw(1, "sim", rows, is_exact=True))
+    run = Run(driver.plan, driver)
+
+    def play():
+        driver.begin()
+        run.await_health()
+        story(run, *driver.nodes)
+
+    driver.run(play)
+
+
+@pytest.mark.parametrize("follower", [copies.changes, copies.archive])
+def test_a_follower_of_the_log_begins_after_the_clock_was_set_back(follower):
+    def story(run, node):
+        node.set_clock(HOUR_MS)
+        ask(node, "SET a 1")
+        node.set_clock(0)
+        for _ in range(2):  # the second one finds the logs closed already
+            next(follower(run, run.rng))
+        assert [service.tool.status for service in run.services] == [None, None]
+
+    tell("lists", story)
+
+
+@pytest.mark.parametrize("offset_ms", [-3000, 3000])
+def test_the_clock_of_a_removed_node_does_not_degrade_health(offset_ms):
+    def story(run, first, *others):
+        others[-1].set_clock(offset_ms)
+        run.insist(lambda: b"clock" in repr(ask(first, "SET a 1", "MAKO HEALTH")).encode(), "the clock is named")
+        run.change_members(run.rng, ["remove", others[-1].id], gone=others[-1])
+        assert ask(first, "HELLO 3", "MAKO HEALTH")[b"verdict"] == b"healthy"
+
+    tell("lists,nodes=3", story)

@@ -1,0 +1,66 @@
+"""The oracle accepts what may happen, and nothing else."""
+
+from math import inf
+
+import pytest
+
+from tests.swarm.contents import Contents
+from tests.swarm.history import History, Transaction
+from tests.swarm.model import Model
+
+START_MS = 1 << 40
+
+
+def sent(text, reply, start, end):
+    return Transaction(0, [text.encode().split()], "alone", None if end == inf else [reply], start, end, object())
+
+
+def stored(*texts):
+    model = Model(START_MS)
+    model.run(0, [text.encode().split() for text in texts])
+    return Contents(START_MS).add_space(model.space)
+
+
+@pytest.fixture
+def history():
+    return History(Model(START_MS), lambda: 10)
+
+
+def test_a_read_may_miss_a_write_only_while_they_overlap(history):
+    assert history.settle([sent("SET 1:a x", b"OK", 0, 2), sent("GET 1:a", None, 1, 3)], [1])
+    with pytest.raises(AssertionError, match="no order explains"):
+        history.settle([sent("SET 1:b x", b"OK", 0, 1), sent("GET 1:b", None, 2, 3)], [1])
+
+
+def test_a_lost_update_is_noticed(history):
+    with pytest.raises(AssertionError, match="no order explains"):
+        history.settle([sent("INCR 1:a", 1, 0, 2), sent("INCR 1:a", 1, 1, 3)], [1])
+
+
+@pytest.mark.parametrize("writes", [[], ["MSET 1:a x 1:b y"]])
+def test_a_write_without_a_reply_is_whole_or_absent(history, writes):
+    batch = [sent("MSET 1:a x 1:b y", None, 0, inf)]
+    with pytest.raises(AssertionError, match="no order of these"):
+        history.resolve(batch, [1], stored("SET 1:a x"))
+    history.resolve(batch, [1], stored(*writes))
+    history.check("it", stored(*writes), inf, inf)
+
+
+def test_a_random_result_is_checked_and_adopted(history):
+    history.settle([sent("SADD 1:s a b c", 3, 0, 1)], [1])
+    history.settle([sent("SPOP 1:s", b"b", 1, 2)], [1])
+    history.check("it", stored("SADD 1:s a c"), inf, inf)
+    with pytest.raises(AssertionError, match="a reply is wrong"):
+        history.settle([sent("SPOP 1:s", b"b", 2, 3)], [1])
+
+
+@pytest.mark.parametrize(
+    ("writes", "since", "until"),
+    [([], 11, 12), (["SET 1:a x"], 0, 4), (["SET 1:a x PXAT 5000000000000"], 0, 12), (["MSET 1:a x 2:a x"], 0, 12)],
+)
+def test_a_copy_has_to_be_of_its_moment(history, writes, since, until):
+    history.settle([sent("SET 1:a x", b"OK", 5, 10)], [1])
+    for contents in (stored(), stored("SET 1:a x")):
+        history.check("it", contents, 6, 7)
+    with pytest.raises(AssertionError, match="differs from the model"):
+        history.check("it", stored(*writes), since, until)

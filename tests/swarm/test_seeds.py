@@ -1,0 +1,51 @@
+"""Runs some fixed seeds of the random test on simulated nodes. tests/cluster/test_chaos.py has real ones."""
+
+import pytest
+
+from makoredis.cluster.state.block_capture import BlockCapture
+from makoredis.storage.store import Store
+from tests.sim.run import PRESETS
+from tests.sim.seeds import few_of
+from tests.swarm.hunt import play, shrink
+from tests.swarm.plan import draw
+
+
+def check(plan):
+    result = play(plan)
+    assert not result.problem, f"{result.story}\nmake sim SEED={plan.seed} ARGS='--sources --only {plan}'"
+    return result
+
+
+@pytest.mark.parametrize("seed", few_of(200, 10))
+def test_nothing_is_wrong(seed):
+    check(draw(seed, "sim"))
+
+
+@pytest.mark.parametrize(
+    "rows", [*map(PRESETS.get, ("placed-listening", "mixed", "cold-foretold")), "nodes=3,wrong-value,kill"]
+)
+def test_nothing_is_wrong_with_some_rows(rows):
+    check(draw(15, "sim", rows))
+
+
+def test_a_seed_repeats_exactly():
+    plan = draw(15, "sim", "lists,nodes=3,kill,backup,changes", is_exact=True)
+    assert check(plan)[3:] == check(plan)[3:]
+
+
+def first_failure(rows):
+    results = (play(draw(seed, "sim", rows, is_exact=True)) for seed in range(40))
+    return next(each for each in results if each.problem)
+
+
+def test_a_forgotten_sync_is_found_and_shrunk(monkeypatch):
+    monkeypatch.setattr(Store, "write_numbered", lambda store, ops, _, sync: store.engine.write_ops(ops, sync=False))
+    monkeypatch.setattr(Store, "write", lambda store, batches, *_, sync: store.engine.write(batches, sync=False))
+    result = shrink(first_failure("lists,multi,pipelines"), 600)
+    assert "differs from the model" in result.problem and str(result.plan) == "lists"
+
+
+@pytest.mark.long
+def test_flushed_rows_are_found(monkeypatch, write=BlockCapture._write_block):
+    monkeypatch.setattr(BlockCapture, "_write_block", lambda *given, is_emptied: write(*given, is_emptied=False))
+    assert "restart" in first_failure("lists,flushes,long-values,saves,slow-checkpoints").problem
