@@ -70,7 +70,9 @@ HOT = {
 
 `*` is a wildcard, which skips `__init__` and `*messages` (msgspec cannot decode compiled records). `-name` excludes.
 """
-FULLY_OPTIMISED = "resp makoredis/base makoredis/server makoredis/server/execute makoredis/server/request"
+FULLY_OPTIMISED = (
+    "resp makoredis/base makoredis/data/values makoredis/server makoredis/server/execute makoredis/server/request"
+)
 """The groups that earn -O2, with the most instructions per line of C. The others get -O1, in about half the time."""
 ACCELERATOR = "makoredis.commands.lua.accelerator"
 GENERATED = Path("build/c")

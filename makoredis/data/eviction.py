@@ -81,7 +81,9 @@ class Chooser:
         if self._pool_policy is not policy:
             self._pool_policy = policy
             self._pool.clear()
-        self._sample(policy, databases, samples, now_ms)
+        # No sample could beat a key whose last use is too old to be known.
+        if not (policy.order is Order.USE and len(self._pool) > 0 and self._pool[-1][0] == 0):
+            self._sample(policy, databases, samples, now_ms)
         chosen = self._best(policy, now_ms)
         if chosen is None:
             self._sample(policy, databases, SEARCH_KEYS_MAX, now_ms)

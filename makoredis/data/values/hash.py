@@ -385,7 +385,9 @@ class Hash:
             return []
         for place in sorted(fields):
             field, rank = fields[place], min(i64(place), count)
-            editor.replace(rank, 1 if rank < count else 0, entry_of(field) + entry_of(values[field]), mark_of(field))
+            is_marked = rank < count and count >= INDEXED_FROM
+            mark = i64(packed[entries_bytes(packed, count, 2) + rank]) if is_marked else mark_of(field)
+            editor.replace(rank, 1 if rank < count else 0, entry_of(field) + entry_of(values[field]), mark)
         self._packed, self._count, self._payload = editor.result(), int(new_count), payload
         return replaced
 

@@ -56,7 +56,7 @@ def set_number_at(data: bytes, at: i64, mark_at: i64) -> i64:
     """Returns an integer member of a set. Without an index, the offset of its mark is beyond the data."""
     if mark_at >= len(data):
         return integer_at(data, at)
-    high: i64 = 0 if data[at] == INTEGER else integer_at(data, at)
+    high = i64(0) if data[at] == INTEGER else integer_at(data, at)
     return high * 256 + ((i64(data[mark_at]) - high % 251) & 255)
 
 
@@ -179,10 +179,14 @@ class Editor:
             marks = entries_bytes(data, count, width)
             self._marks.append(data[marks + self._rank : marks + rank])
             first, stop = (self._new_rank * width + _STEP - 1) >> 4, ((rank + moved_ranks) * width + _STEP - 1) >> 4
-            if moved == 0 and moved_ranks == 0:
-                self._starts.append(data[marks + count + 3 * first : marks + count + 3 * stop])
+            if moved_ranks == 0 and stop - first > (8 if moved else 0):
+                starts = data[marks + count + 3 * first : marks + count + 3 * stop]
+                if moved:  # one addition moves them all
+                    shift = int(moved) * int.from_bytes(b"\0\0\1" * int(stop - first))
+                    starts = (int.from_bytes(starts) + shift).to_bytes(len(starts))
+                self._starts.append(starts)
             else:
-                step = _STEP // width
+                step = _STEP >> (width - 1)
                 for number in range(first, stop):
                     self._starts.append(_start(offset_of(data, count, width, number * step - moved_ranks) + moved))
         self._rank, self._at, self._new_rank, self._new_at = rank, end, rank + moved_ranks, end + moved
@@ -205,5 +209,5 @@ def replace_pairs(data: bytes, count: i64, at: i64, rank: i64, removed_count: i6
     if count + 1 < INDEXED_FROM:
         return splice(data, at, skip(data, at, 2 * removed_count), pair)
     editor = Editor(data, count, 2)
-    editor.replace(rank, removed_count, pair, mark_of(text_at(pair, 0)) if len(pair) > 0 else 0)
+    editor.replace(rank, removed_count, pair, mark_of(text_at(pair, 0)) if len(pair) > 0 else i64(0))
     return editor.result()

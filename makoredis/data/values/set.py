@@ -24,6 +24,7 @@ from makoredis.data.values.packed import (
     find_text,
     fits,
     integer_entry,
+    is_at,
     pack,
     text_at,
 )
@@ -41,7 +42,7 @@ from resp.numbers import integer_text
 
 PACKED_MEMBERS_MAX: Final = 1100
 """As for the fields of a hash."""
-_SEARCH_COST: Final = 3
+_SEARCH_COST: Final = 2
 """A search takes about as long as putting this many members into a table."""
 
 _UNKNOWN: Final = 0
@@ -51,14 +52,37 @@ _HASHTABLE: Final = 3
 _NAMES = (b"", b"intset", b"listpack", b"hashtable")
 
 
-def _find(finder: Finder, count: i64, member: bytes) -> i64:
-    """Returns the place of a packed member, or -1."""
-    if count < INDEXED_FROM or len(member) >> 16:
-        at, place = finder.find(member)
-    else:
+def _places(data: bytes, count: i64, members: list[bytes]) -> list[int]:
+    """Returns the place of each member in a packed set, or -1. From 12 members on, one walk beats their searches."""
+    places = [-1] * len(members)
+    if count < INDEXED_FROM or not 12 <= len(members) < 256 or total_length(members) >> 16:
+        finder = Finder(data, count, 1)
+        for index, member in enumerate(members):
+            if count < INDEXED_FROM or len(member) >> 16:
+                at, place = finder.find(member)
+            else:
+                entry, mark = set_item(member)
+                at, place = finder.find_entry(entry, mark)
+            places[index] = int(place) if at >= 0 else -1
+        return places
+    # A hash table of the members, by mark and last byte. Its chains hold their indexes plus 1.
+    entries, nexts, firsts = [b""] * len(members), [0] * len(members), bytearray(4096)
+    for index, member in enumerate(members):
         entry, mark = set_item(member)
-        at, place = finder.find_entry(entry, mark)
-    return -1 if at < 0 else place
+        bucket = mark << 4 | i64(entry[-1]) & 15
+        entries[index], nexts[index], firsts[bucket] = entry, firsts[bucket], index + 1
+    at, marks, chains = 0, entries_bytes(data, count, 1), bytes(firsts)
+    for place in range(count):
+        size = i64(data[at]) & 127
+        end = at + 1 + size if size < 127 else end_of(data, at)
+        link = chains[i64(data[marks + place]) << 4 | i64(data[end - 1]) & 15]
+        while link:
+            entry = entries[link - 1]
+            if end - at == len(entry) and is_at(data, at, entry):
+                places[link - 1] = int(place)
+            link = nexts[link - 1]
+        at = end
+    return places
 
 
 class _Table:
@@ -106,9 +130,10 @@ class Set:
     def __contains__(self, member: bytes) -> bool:
         if self._table is not None:
             return member in self._table.positions
-        if self._count < INDEXED_FROM:
+        if self._count < INDEXED_FROM or len(member) >> 16:
             return find_text(self._packed, member, False, len(self._packed))[0] >= 0
-        return _find(Finder(self._packed, i64(self._count), 1), i64(self._count), member) >= 0
+        entry, mark = set_item(member)
+        return Finder(self._packed, i64(self._count), 1).find_entry(entry, mark)[0] >= 0
 
     def __iter__(self) -> Iterator[bytes]:
         return iter(self.members)
@@ -181,8 +206,7 @@ class Set:
         if _SEARCH_COST * len(members) > count:
             own = set(self.members)
             return [1 if member in own else 0 for member in members]
-        finder = Finder(self._packed, count, 1)
-        return [1 if _find(finder, count, member) >= 0 else 0 for member in members]
+        return [1 if place >= 0 else 0 for place in _places(self._packed, count, members)]
 
     def select(self, members: list[bytes], are_in: bool) -> list[bytes]:
         """Returns those of some members that are in the set, or those that are not."""
@@ -295,7 +319,7 @@ class Set:
             self._pack_if_small()
         elif fits(count + len(members), INDEXED_FROM - 1, self.payload_bytes):
             for member in members:
-                self._packed += entry_of(member)
+                self._packed = self._packed + entry_of(member)
             self._count = count + len(members)
         else:
             self._edit({}, count, members)
@@ -307,20 +331,22 @@ class Set:
             places = [self._discard_from(table, member) for member in members]
             self._pack_if_small()
             return places
-        finder, tail, places = Finder(self._packed, count, 1), self.between(max(0, count - len(members)), count), []
+        places, first = _places(self._packed, count, members), max(0, count - len(members))
+        tail = self.between(first, count)
         replaced: dict[int, bytes] = {}
         moved: dict[bytes, int] = {}
-        for member in members:
-            place = moved[member] if member in moved else int(_find(finder, i64(self._count), member))
-            places.append(place)
+        for index, member in enumerate(members):
+            place = places[index] = moved.get(member, places[index])
             if place >= 0:
                 count -= 1
-                last = replaced.pop(count, tail.pop())
-                if place < count:
-                    replaced[place], moved[last] = last, place
-                moved[member] = -1
+                last = tail.pop()
+                if place < first:
+                    replaced[place] = last
+                elif place < count:
+                    tail[place - first] = last
+                moved[last], moved[member] = place, -1
                 self.payload_bytes -= len(member)
-        self._edit(replaced, count, [])
+        self._edit(replaced, first, tail)
         return places
 
     def _discard_from(self, table: _Table, member: bytes) -> int:

@@ -19,6 +19,7 @@ from typing import Final
 from makoredis.base.ids import NodeId
 from makoredis.cluster.net.batch_messages import Stop, WakeWaiter
 from makoredis.commands.table import CommandRow
+from makoredis.data.tables import delete
 from makoredis.data.values import List, SortedSet, Stream
 from makoredis.server.lookup.keys import Name
 from makoredis.server.sessions.request import Request
@@ -149,7 +150,8 @@ class Waiters:
             if not queues[waiter.queue]:
                 del queues[waiter.queue]
             if not queues:
-                del self._queues[name], self.participant.awaited.names[name]
+                delete(self._queues, name)
+                delete(self.participant.awaited.names, name)
 
     def dismiss(self, waiters: list[Waiter]) -> None:
         """Hands waiters back to their nodes, which try their commands again."""
