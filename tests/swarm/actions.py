@@ -130,6 +130,7 @@ def grow(run, rng):
     """A standalone server gets a peer by `--join`."""
     if len(run.nodes()) > 2 or any(node.is_old for node in run.nodes()):
         return False
+    run.driver.may_be_finalized = True
     return run.change_members(rng, ["status"], new=run.driver.join_node())
 
 

@@ -123,7 +123,8 @@ class Node(Server):
     def leftovers(self):
         size = EMPTY_DISK_BYTES_MAX + 1
         with suppress(FileNotFoundError):
-            size = sum(path.stat().st_size for path in self.machine.files() if "damaged" not in str(path))
+            files = [path for path in self.machine.files() if path.name != "ballast" and "damaged" not in str(path)]
+            size = sum(path.stat().st_size for path in files)
         return size if size > EMPTY_DISK_BYTES_MAX else 0
 
     # -- life
