@@ -9,8 +9,9 @@ from tests.swarm.connection import Connection, Unavailable, ask
 class Listener:
     def __init__(self, node, rng):
         self.connection, self.heard, self.is_cached, self.value = Connection(node), [], False, None
-        self.connection.send(["HELLO 3", "CLIENT TRACKING ON", rng.choice(("SUBSCRIBE news", "PSUBSCRIBE new?"))])
-        if not isinstance([self.connection.receive() for _ in range(3)][-1], list):
+        self.connection.send(["HELLO 3", rng.choice(("SUBSCRIBE news", "PSUBSCRIBE new?"))])
+        replies = [self.connection.receive() for _ in range(2)]
+        if not isinstance(replies[-1], list) or self._ask("CLIENT TRACKING ON") != b"OK":
             raise Unavailable("the subscription is refused")
 
     def catch_up(self):
