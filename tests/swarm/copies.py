@@ -28,7 +28,7 @@ def _is_key(name, entry):
     return name[0] >= 0
 
 
-def _of_backup(run, path):
+def of_backup(run, path):
     contents = Contents(run.model.start_ms)
     with path.open("rb") as file:
         backup = BackupFile(file)
@@ -37,7 +37,7 @@ def _of_backup(run, path):
         return contents.add_space(backup.definitions())
 
 
-def _of_dump(run, path):
+def of_dump(run, path):
     contents = Contents(run.model.start_ms)
     with path.open("rb") as file:
         for each in read_file(file):
@@ -51,7 +51,7 @@ def _copy(run, rng, kind, take):
     path, since = run.driver.new_path(kind), run.driver.now()
 
     def check(until):
-        contents, keeps = (_of_backup(run, path), None) if kind == "backup" else (_of_dump(run, path), _is_key)
+        contents, keeps = (of_backup(run, path), None) if kind == "backup" else (of_dump(run, path), _is_key)
         run.history.check(f"a copy by {kind}", contents, since, until, keeps=keeps)
         run.files["backup" if kind == "backup" else "dump"].append((path, since, until))
 
@@ -90,7 +90,7 @@ def dump_file(run, rng):
         return False
     path = node.home / "dump.rdb"
     run.insist(lambda: ask(node, "SAVE"), "SAVE works")
-    run.check_present("dump.rdb", _of_dump(run, path), _is_key)
+    run.check_present("dump.rdb", of_dump(run, path), _is_key)
     saved = path.read_bytes()
     run.write_mark(rng)
     run.insist(lambda: ask(node, "SAVE"), "SAVE works")

@@ -2,7 +2,7 @@
 
 import pytest
 
-from tests.swarm import copies
+from tests.swarm import copies, simulated
 from tests.swarm.connection import ask
 from tests.swarm.faults import HOUR_MS
 from tests.swarm.plan import draw
@@ -45,3 +45,21 @@ def test_the_clock_of_a_removed_node_does_not_degrade_health(offset_ms):
         assert ask(first, "HELLO 3", "MAKO HEALTH")[b"verdict"] == b"healthy"
 
     tell("lists,nodes=3", story)
+
+
+@pytest.mark.parametrize("verb", ["backup", "export"])
+def test_a_copy_through_a_late_node_that_redirects_has_all_acknowledged_writes(monkeypatch, verb):
+    def story(run, first, second, late):
+        run.insist(lambda: run.ctl(run.rng, "transfer", first.id, "--shard", "all").status == 0, "one node leads")
+        run.driver.sleep(1)
+        run.driver.set_link(first, late, 0.2)
+        run.insist(lambda: ask(first, "SET 1:a new"), "a write works")
+        path, program = run.driver.new_path(verb), "makoctl" if verb == "backup" else "makoredis"
+        tool = run.finish(run.driver.launch(program, [verb, path, *late.address()]))
+        assert tool.status == 0, tool.errors()
+        assert (0, b"1:a") in (copies.of_backup if verb == "backup" else copies.of_dump)(run, path).values
+        assert b"keyspace_misses:0" in ask(late, "INFO stats")
+
+    settings = simulated.node_settings
+    monkeypatch.setattr(simulated, "node_settings", lambda plan: settings(plan) | {"redirects": True})
+    tell("lists,nodes=3,shards=2", story)

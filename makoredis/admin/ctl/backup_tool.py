@@ -84,6 +84,8 @@ def begin_backup(wire: Wire, deadline: float) -> Outcome:
             if not str(error).startswith("MISCONF"):  # on a full disk, the backup carries a longer log
                 raise
         break
+    # A node that redirects has only now learned that this is a tool, for which it asks the other leaders too.
+    _ask_patiently(wire, (b"DBSIZE",), deadline, "a shard's leader has not responded yet")
     reply = _ask_patiently(wire, (b"MAKO", b"BACKUP", b"BEGIN"), deadline, "the backup has not begun yet")
     facts: Outcome = reply if isinstance(reply, dict) else dict(zip(reply[::2], reply[1::2]))
     if "warning" in facts:

@@ -64,7 +64,6 @@ def export_file(address: Address, path: Path, *, pauses: bool, seconds: float = 
     """
     wire = Wire(address)
     try:
-        _check_has_all(wire)
         with (
             written_beside(path) as temporary,
             open_large(temporary) as file,
@@ -113,6 +112,7 @@ def _from_backup(wire: Wire, file: IO[bytes], folder: Path, seconds: float) -> s
 
 def _key_by_key(wire: Wire, file: IO[bytes], definitions: Keyspace) -> str:
     """Returns what was exported."""
+    _check_has_all(wire)
     wire.ask_all([(b"CLIENT", b"NO-TOUCH", b"ON")])  # without that right, the keys count as used
     try:
         count = _dump_keys(wire, begin_file(file, definitions, REDIS_VERSION, has_field_deadlines=False))

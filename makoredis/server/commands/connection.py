@@ -46,7 +46,7 @@ def reset(server: "Server", session: Session) -> Reply:
     session.name = b""
     session.reply_mode = ""
     session.no_evict = session.no_touch = session.reads_here = False
-    session.is_restoring = session.ignores_maxmemory = False
+    session.is_tool = session.is_restoring = session.ignores_maxmemory = False
     session.parser.set_limits(server.config.request_limits)
     server.tracking.disable(session)
     server.acl.log_out(session)

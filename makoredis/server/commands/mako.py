@@ -559,7 +559,7 @@ def mako_backup(server: "Server", session: Session, action: bytes) -> Reply:
     A backup belongs to the connection that began it and ends with it. The node that is asked reads the shards that it
     holds from its own disk, so that a follower can spare the leader the work.
     """
-    word = action.upper()
+    word, session.is_tool = action.upper(), True
     if word == b"END":
         server.backups.end(session)
         return OK
@@ -569,7 +569,6 @@ def mako_backup(server: "Server", session: Session, action: bytes) -> Reply:
         raise ClientError("ERR syntax error: MAKO BACKUP PREPARE | BEGIN | READ | END")
     if session.in_exec:
         raise ClientError("ERR Command not allowed inside a transaction")
-    session.is_tool = True
     if word == b"BEGIN":
         server.archives.check_backup_reader(session)
         server.backups.begin(session)

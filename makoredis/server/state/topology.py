@@ -57,7 +57,7 @@ def shown_masters(node: Node) -> dict[ShardId, NodeId]:
 
 def is_cluster_client(node: Node, session: Session) -> bool:
     """Whether a client takes the nodes for a Redis Cluster."""
-    is_exempt = session.is_internal or session.is_restoring
+    is_exempt = session.is_internal or session.is_tool
     return (session.is_cluster_client or node.settings.redirects) and not is_exempt
 
 

@@ -637,8 +637,11 @@ def test_clients_are_redirected_if_they_are_to_be(tmp_path: Path) -> None:
             with pytest.raises(redis.ResponseError, match="not found"):
                 client.function_delete("l")
         client.close()
+        address = Address("127.0.0.1", cluster[1].port, "default", "")
+        assert export_file(address, tmp_path / "all.rdb", pauses=False).startswith("3 keys")
+        cluster[1].client().execute_command("ACL", "SETUSER", "default", "-mako|backup")
         with pytest.raises(Failed, match="redirects clients for some keys"):
-            export_file(Address("127.0.0.1", cluster[1].port, "default", ""), tmp_path / "all.rdb", pauses=False)
+            export_file(address, tmp_path / "all.rdb", pauses=False)
 
 
 def test_a_node_that_was_away_gets_what_the_logs_have_lost(tmp_path: Path) -> None:
