@@ -126,6 +126,8 @@ class Client:
             self._expire(db)
         elif "replica-reads" in self.plan and chance > 0.9:
             self._read_replica(db)
+        elif 0.4 < chance < 0.5:
+            self.run.check_time(self._connection(0))
         else:
             self._send_batch(self._draw_batch(db))
         shared.active_count -= 1

@@ -114,7 +114,7 @@ def _load(run, what, load, since, until, keeps=None):
     return tool.status == 0
 
 
-@COPIES.row(0.15, When.REST)
+@COPIES.row(0.4, When.REST)
 def restore(run, rng):
     if not run.files["backup"]:
         backup(run, rng)
@@ -175,6 +175,11 @@ class _Service:
         self.tool.kill()
 
 
+@COPIES.row(0.8)
+def full_backup(run, rng):
+    return run.ctl(rng, "--no-wait", "full-backup").status == 0
+
+
 @COPIES.row(0.4)
 def restart_tool(run, rng):
     for service in run.services:
@@ -182,7 +187,7 @@ def restart_tool(run, rng):
     return bool(run.services)
 
 
-@COPIES.row(0.12, When.THROUGHOUT)
+@COPIES.row(0.2, When.THROUGHOUT)
 def archive(run, rng):
     place, driver = run.driver.new_path("archive"), run.driver
     service = _Service(run, rng, "makoctl", lambda node: [*node.address(), "archive", place])
@@ -198,8 +203,6 @@ def archive(run, rng):
             return service.close()
         now = driver.now()
         service.await_(lambda now=now: any(end >= now for _, end in periods()), "the archive reaches the present")
-        if rng.random() < 0.3:
-            run.ctl(rng, "--no-wait", "full-backup")
         if known := [(max(0, first), min(last, now)) for first, last in periods() if first < now and last > 0]:
             first, last = rng.choice(known)
             at = rng.choice((rng.uniform(first, last), last))
@@ -209,7 +212,7 @@ def archive(run, rng):
                 _load(run, "an archive", lambda words=words: run.ctl(rng, *words, seconds=60), at - margin, at + margin)
 
 
-@COPIES.row(0.15, When.THROUGHOUT)
+@COPIES.row(0.3, When.THROUGHOUT)
 def changes(run, rng):
     """The feed is replayed on a model of its own. Each of its lines has to lead to a state that has existed."""
     position = run.driver.new_path("position")

@@ -14,6 +14,8 @@ class Driver:
     def __init__(self, plan):
         self.plan, self.nodes = plan, []
         self.may_be_finalized = "old-release" not in plan
+        self.has_old_leaders = "old-release" in plan and plan.driver != "sim"
+        """A leader of 0.6.0 starts its clock ahead."""
         self.folder = Path(tempfile.mkdtemp(prefix=f"makoredis-{plan.driver}-{plan.seed}-"))
         self._numbers = count(1)
 

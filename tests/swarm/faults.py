@@ -89,7 +89,7 @@ def skew(run, rng):
         node.set_clock(rng.choice((0, rng.randint(0, 120))))
 
 
-@FAULTS.row(0.08)
+@FAULTS.row(0.15)
 def clock_step(run, rng):
     ms = rng.choice((-HOUR_MS, -3000, 3000, HOUR_MS))
     run.has_wrong_clocks = True
@@ -162,13 +162,15 @@ def death(run, rng):
     return run.change_members(rng, ["remove", node.id], gone=node)
 
 
-@FAULTS.row(0.1, When.REST)
+@FAULTS.row(0.4, When.REST)
 def wrong_value(run, rng):
     """One replica gets a wrong key. It is found and repaired, even if a node restarts meanwhile."""
     names = [name for family, entries in run.model.families.items() for name in entries if family]
     if len(run.voters()) < 3 or not names:
         return False
     db, key = rng.choice(names)
+    run.clients.all[0].send_at_rest(db, [[b"PEXPIREAT", key, b"%d" % (ABSOLUTE_MS + 1)]] * (rng.random() < 0.5))
+    run.driver.sleep(1)
     if (group := rng.choice(run.voters()).plant(db, key, rng)) is None:
         return False
     if not group.is_leader and rng.random() < 0.5:

@@ -16,12 +16,12 @@ from tests.swarm.settings import LIMITS, SETTINGS
 CORE = ("strings", "lists", "hashes", "sets", "sorted-sets", "streams")
 EVENTS = ACTIONS | COPIES | FAULTS
 CHANCES = {
-    **{name: 0.2 if name in CORE else 0.07 if name in TYPED else 0.3 for name in SECTIONS},
+    **{name: 0.22 if name in CORE else 0.12 if name in TYPED else 0.5 for name in SECTIONS},
     **SHAPES,
     **HABITS,
     **{name: chance for name, (chance, _) in SETTINGS.items()},
     **{name: event.chance for name, event in EVENTS.items()},
-    "long-faults": 0.1,
+    "long-faults": 0.15,
     "slow-checkpoints": 0.6,
 }
 """These are all rows."""
@@ -114,6 +114,7 @@ def impossible(plan):
         ("replication_factor" in plan, "No node may have all data.", "recover alone"),
         ("replication_factor" not in plan, "It needs a placement.", "dead_after_ms balancer death"),
         ("witness" in plan, "A witness cannot return empty, and needs both full replicas.", "recover remove replace"),
+        ("archive" not in plan, "It needs an archive.", "full-backup"),
         ("observer" not in plan, "It needs an observer.", "promote"),
         ("shards" not in plan, "It needs several shards.", "first_shards"),
         (

@@ -6,6 +6,7 @@ resolved, and the leaders, each replica, each disk and every copy are compared w
 
 import re
 from collections import Counter, defaultdict
+from contextlib import closing, suppress
 from math import inf
 
 from makoredis.server.config.config import Config
@@ -14,7 +15,7 @@ from makoredis.server.memory.policy import STARTUP_BYTES
 from tests.sim.txn import workload
 from tests.swarm import settings
 from tests.swarm.clients import Clients
-from tests.swarm.connection import Unavailable, ask, read_all
+from tests.swarm.connection import Connection, Unavailable, ask, read_all
 from tests.swarm.crowd import throng
 from tests.swarm.events import When
 from tests.swarm.faults import FAULTS, OF_ONE_NODE
@@ -155,9 +156,18 @@ class Run:
             reasons = ask(rng.choice(others), "HELLO 3", "MAKO HEALTH")[b"reasons"]
             assert b"%d" % self.long_victim.id in b"".join(reasons), f"health does not name a faulty node: {reasons}"
 
+    def check_time(self, connection):
+        """Checks that commands see no time that is still to come, with which a lock would expire early."""
+        with suppress(Unavailable):
+            key = b"%d" % self.rng.randrange(9)
+            seconds, microseconds = connection.ask([b"EVAL", b"return redis.call('TIME')", b"1", key])
+            ahead = self.driver.time_of(int(seconds) * 10**6 + int(microseconds)) - self.driver.now()
+            assert ahead < self.skew_seconds + 0.01, f"commands see a later time: {ahead:.3f} s at {connection}"
+
     @property
     def skew_seconds(self):
-        return inf if self.has_wrong_clocks else SKEW_SECONDS * ("skew" in self.plan)
+        is_unbounded = self.has_wrong_clocks or self.driver.has_old_leaders
+        return inf if is_unbounded else SKEW_SECONDS * ("skew" in self.plan)
 
     # -- a rest
 
@@ -184,7 +194,11 @@ class Run:
         self.model.has_evicted |= any(each != contents.families[at] for at, each in self.model.families.items())
         self.model.adopt(contents, self.clients.families())
         self.history.record([self.model.families], -inf)
+        if self.has_wrong_clocks:
+            self.driver.sleep(1)
         self.has_wrong_clocks = False
+        with closing(Connection(self.any_node(self.rng))) as connection:
+            self.check_time(connection)
 
     def read_all(self):
         """Returns the cluster's data, and deletes what is about to expire."""

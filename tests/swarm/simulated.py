@@ -32,6 +32,7 @@ from makoredis.server.config.parameters import ParameterTable
 from makoredis.server.memory import prefetch, reclaimer
 from makoredis.server.server import Server
 from makoredis.storage.directory import DataDirectory, successor_of
+from makoredis.storage.log import load_log
 from tests.recount import check_counts
 from tests.sim.cluster import node as processes
 from tests.sim.cluster import world
@@ -155,6 +156,7 @@ class Node:
         self.driver, self.process, self.role, self.id = driver, process, role, process.id
         self.is_old, self.planted, self.sockets = not driver.may_be_finalized, None, {}
         self.peer_address = ":".join(map(str, process.settings.listen or ()))
+        self._log_ends = {}
         self._clock_ms = process.stalled_us = 0
         self.pause, self.resume = process.pause, process.resume
         self._restarts, self._turns_to_skip, self._is_replaced = RestartChecker(process), 0, False
@@ -189,9 +191,18 @@ class Node:
             count = self._restarts.count
             self._restarts.look()
             self._turns_to_skip = (self._restarts.count - count) * len(self.process.rows.by_key) // 2  # bounds the cost
+        self._check_logs(node)
         if node.repairs.is_removed and not self._is_replaced:
             self._is_replaced = True
             self.driver.spawn(self._discard_store)
+
+    def _check_logs(self, node):
+        """Loads a log that has become shorter, as a restart would. The next entries would hide what is left over."""
+        for shard, group in node.shards.groups.items() if node.disk.is_idle else ():
+            before, self._log_ends[shard] = self._log_ends.get(shard, 0), group.log.last_index
+            if 0 < group.log.last_index < before:
+                end = load_log(self.process.rows, shard).log.last_index
+                assert end <= group.log.last_index, f"a restart would load a longer log: node {self.id}, group {shard}"
 
     def has_job(self):
         keepers = self.process.node.keepers.of.values() if self.is_up else ()
@@ -286,6 +297,9 @@ class Node:
                 self.planted = db, key
                 mark = partial(database.put_cold, key, Marked("planted", ord("l"), b"\xc1" * 80))
                 rng.choice((partial(database.remove, key), partial(database.put, key, POISON), mark))()
+                written = keeper.checkpointer.state().written  # as after a faulty effect, it reaches the disk too
+                written.put_back_changed({db: {key: None}})
+                written.journals.drop(db, key)
                 if rng.random() < 0.5:
                     self.process.deliver(keeper.checkpointer.request_rewrite)
                 return keeper.checkpointer.replica
