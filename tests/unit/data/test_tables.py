@@ -20,7 +20,7 @@ KEPT = NAMES[::1000]
     ("make", "remove"),
     [
         (lambda: Hash(dict.fromkeys(NAMES, b"")), Hash.remove),
-        (lambda: Set(NAMES), Set.discard),
+        (lambda: Set(NAMES), lambda value, name: value.discard([name])),
         (lambda: SortedSet(dict.fromkeys(NAMES, 1.0)), SortedSet.remove),
         (lambda: Deadlines(dict.fromkeys(NAMES, 5)), lambda deadlines, name: deadlines.put(name, 0)),
     ],
