@@ -134,6 +134,13 @@ def grow(run, rng):
     return run.change_members(rng, ["status"], new=run.driver.join_node())
 
 
+@ACTIONS.row(0.06, When.REST)
+def join(run, rng):
+    """A cluster gets another node by `--join`."""
+    is_fit = len(run.nodes()) < 5 and not any(node.is_old for node in run.nodes())
+    return is_fit and run.change_members(rng, ["status"], new=run.driver.join_node())
+
+
 @ACTIONS.row(0.1, When.MEMBERS)
 def repair(run, rng):
     return len(run.voters()) >= 3 and rng.choice(run.voters()).repair()

@@ -99,6 +99,7 @@ def impossible(plan):
             "It changes the program's memory.",
             " ".join([*LIMITS, "wrong-value", "slow-checkpoints"]),
         ),
+        (plan.driver == "chaos", "A joined node would bypass the proxies; `grow` has none.", "join"),
         (not shutil.which("redis-server"), "It needs redis-server.", "redis-replica migrate"),
         (not shutil.which("openssl"), "It needs openssl.", "tls"),
         (nodes > 1, "It is for a standalone server.", "workers redis.conf salvage grow" + " durability" * is_volatile),
@@ -106,7 +107,7 @@ def impossible(plan):
             nodes == 1,
             "It needs peers.",
             """witness observer zone consensus fast_path peer_delay_ms min-replicas-to-write partition slow-link
-            broken-link stranger transfer drain add remove replace set recover alone replica-reads""",
+            broken-link stranger transfer drain add join remove replace set recover alone replica-reads""",
         ),
         (nodes < 3, "Fewer than three nodes have none to spare.", "witness replication_factor"),
         (nodes - ("witness" in plan) < 3, "It needs two other copies.", "empty-disk damaged-disk repair wrong-value"),

@@ -2,7 +2,7 @@
 
 import shutil
 import sys
-from contextlib import ExitStack, closing
+from contextlib import ExitStack
 from dataclasses import replace
 from functools import cache, partial
 from importlib import import_module
@@ -31,7 +31,7 @@ from makoredis.server.config.config import Config
 from makoredis.server.config.parameters import ParameterTable
 from makoredis.server.memory import prefetch, reclaimer
 from makoredis.server.server import Server
-from makoredis.storage.directory import DataDirectory, successor_of
+from makoredis.storage.directory import intent_files
 from makoredis.storage.log import load_log
 from tests.recount import check_counts
 from tests.sim.cluster import node as processes
@@ -40,8 +40,8 @@ from tests.sim.cluster.cold import ReadEvents
 from tests.sim.cluster.faults import set_limit
 from tests.sim.cluster.restarts import RestartChecker
 from tests.sim.cluster.sockets import ClientSocket
+from tests.sim.cluster.starting import Start, join
 from tests.sim.cluster.system import System
-from tests.sim.rows import Rows
 from tests.swarm import settings
 from tests.swarm.driver import Driver, Tool
 from tests.swarm.tasks import Event, Program, Task, substitute_threads
@@ -156,7 +156,7 @@ class Node:
         self.driver, self.process, self.role, self.id = driver, process, role, process.id
         self.is_old, self.planted, self.sockets = not driver.may_be_finalized, None, {}
         self.peer_address = ":".join(map(str, process.settings.listen or ()))
-        self._log_ends = {}
+        self._log_ends, self.starting = {}, None
         self._clock_ms = process.stalled_us = 0
         self.pause, self.resume = process.pause, process.resume
         self._restarts, self._turns_to_skip, self._is_replaced = RestartChecker(process), 0, False
@@ -194,7 +194,7 @@ class Node:
         self._check_logs(node)
         if node.repairs.is_removed and not self._is_replaced:
             self._is_replaced = True
-            self.driver.spawn(self._discard_store)
+            self.driver.spawn(self._restart_for, node.repairs.damage.reason)
 
     def _check_logs(self, node):
         """Loads a log that has become shorter, as a restart would. The next entries would hide what is left over."""
@@ -222,13 +222,19 @@ class Node:
 
     # -- life
 
-    def start(self):
-        if not self.is_up and self in self.driver.nodes and self.process.free_bytes:
+    def start(self, *words, damage=""):
+        is_starting = self.starting is not None and self.starting.is_running
+        if not self.is_up and not is_starting and self in self.driver.nodes and self.process.free_bytes:
             self.process.settings = replace(self.process.settings, level_max=self.driver.level_of(self))
-            self.process.skew_us = 1000 * self._clock_ms
-            self.process.start()
+            self.process.skew_us, self._is_replaced = 1000 * self._clock_ms, False
+            if words or damage or intent_files(self.process.folder):
+                self.starting = Start(self.process, *words, damage=damage)
+            else:
+                self.process.start()
 
     def kill(self):
+        if self.starting is not None:
+            self.starting.remove()
         if self.is_up:
             for space in self.process.node.spaces():
                 check_counts(space)
@@ -277,16 +283,17 @@ class Node:
         self.process.wipe()
 
     def repair(self):
-        self.process.deliver(lambda: self.process.node.repairs.report("the operator asks for a repair"))
-        return self.is_up
+        if self.process.rng.random() < 0.5:
+            self.process.deliver(lambda: self.process.node.repairs.report("the operator asks for a repair"))
+            return self.is_up
+        self.stop()
+        self.start("--repair")
+        return self.starting is not None
 
-    def _discard_store(self):
+    def _restart_for(self, damage):
         """Does what a damaged node's process does once its replicas are removed."""
         self.kill()
-        with closing(DataDirectory(self.process.folder)) as directory:
-            directory.put_store_aside(successor_of(directory.read_identity()))
-        self.process.rows, self._is_replaced = Rows(f"node {self.id}"), False
-        self.start()
+        self.start(damage=damage)
 
     def plant(self, db, key, rng):
         """Gives a key a wrong value in this node's memory. Returns the replica that has the key, if there is one."""
@@ -382,12 +389,19 @@ class Simulated(Driver):
     def level_of(self, node):
         return LEVEL_MAX - node.is_old * self.plan.rng("level").choice((1, 2))
 
-    def add_node(self):
+    def _new_node(self):
         number = max(self.network.processes | self.network.dead) + 1
-        with patch.object(processes.Process, "start"):
-            process = self.network.add_node(Labels(zone=settings.zone_of(self.plan, number)))
-        self.nodes.append(node := Node(self, process, "joining"))
+        return Node(self, self.network.new_node(Labels(zone=settings.zone_of(self.plan, number))), "joining")
+
+    def add_node(self):
+        self.nodes.append(node := self._new_node())
         node.start()
+        return node
+
+    def join_node(self):
+        node = self._new_node()
+        node.starting = join(node.process, self.nodes[0].process)
+        self.nodes.append(node)
         return node
 
     def now(self):

@@ -60,6 +60,12 @@ class Network:
 
     def add_node(self, labels: Labels | None = None, **settings: Any) -> Process:
         """Starts a node with the next id and `join: true`. It waits for `add_command`."""
+        process = self.new_node(labels, **settings)
+        process.start()
+        return process
+
+    def new_node(self, labels: Labels | None = None, **settings: Any) -> Process:
+        """Returns such a node, which is not started yet."""
         node = NodeId(max(self.processes | self.dead) + 1)
         known = {each: at for process in self.processes.values() for each, at in process.settings.labels.items()}
         own = {"members": (), "witnesses": (), "labels": known | {node: labels or Labels()}}
@@ -68,7 +74,6 @@ class Network:
             self, settings_for(node, self.members, **self._settings | own | settings)
         )
         process.parameters = dict(self.node(self.members[0]).parameters)
-        process.start()
         return process
 
     def add_command(self, node: NodeId) -> str:

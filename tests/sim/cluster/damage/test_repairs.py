@@ -11,6 +11,7 @@ from makoredis.cluster.membership.members import placement_of
 from makoredis.consensus.core import ElectionRule
 from makoredis.storage.directory import DataDirectory, successor_of
 from tests.sim.cluster.damage.test_identity import KEYS, empty, write_keys
+from tests.sim.cluster.starting import Start
 from tests.sim.cluster.world import World
 from tests.sim.rows import Rows
 
@@ -49,8 +50,8 @@ def step(world):
     assert fewest_voters(world) >= 2
     for process in world.up():
         if process.node.repairs.is_removed:
-            discard(process)
-            process.start()
+            process.crash()
+            Start(process, damage=process.node.repairs.damage.reason)
     return not any(map(problems, world.up()))
 
 

@@ -1,0 +1,62 @@
+"""Simulated nodes carry out the outcomes of a start that need other nodes, by the real command line."""
+
+import pytest
+
+from makoredis.admin.start.decision import Outcome
+from makoredis.base.errors import Fatal
+from makoredis.base.levels import REPAIR
+from makoredis.storage.directory import intent_files
+from tests.sim.cluster.damage.test_identity import KEYS, write_keys
+from tests.sim.cluster.starting import Start, join
+from tests.sim.cluster.world import World
+
+
+def await_data(world, process):
+    def has_all():
+        space = process.is_up and process.has_group() and process.node.shards.snapshot.local[1].space
+        return space and all(space.by_id[0].get(key.encode()) for key in KEYS)
+
+    world.until(has_all, 60_000)
+    world.until(lambda: all(process.id in each.group(0).core.state.configuration.voters for each in world.up()))
+    assert not intent_files(process.folder)
+
+
+def test_a_node_joins():
+    world = World(size=2)
+    write_keys(world, 1)
+    start = join(world.new_node(), world.follower(0))
+    await_data(world, start.process)
+    assert start.outcome is Outcome.JOIN and start.process.settings.has_joined
+
+
+@pytest.mark.parametrize("is_interrupted", [False, True])
+@pytest.mark.parametrize(("level", "outcome"), [(REPAIR, Outcome.REPAIR), (REPAIR - 1, Outcome.REPLACE)])
+def test_a_node_is_started_for_a_repair(level, outcome, is_interrupted):
+    world = World(level_max=level)
+    write_keys(world, 1)
+    process = world.leader()
+    before = process.node.identity.directory_id
+    process.crash()
+    start = Start(process, "--repair")
+    if is_interrupted:
+        world.run(50)
+        start.remove()
+        with pytest.raises(Fatal, match="--repair was interrupted"):
+            process.start()
+        start = Start(process)
+    await_data(world, process)
+    assert start.outcome is outcome and process.node.identity.directory_id != before
+
+
+def test_a_repair_without_a_majority_is_refused_and_changes_nothing():
+    world = World()
+    write_keys(world, 1)
+    process, absent = world.node(1), world.node(2)
+    before = process.node.identity.directory_id
+    process.crash(), absent.crash()
+    start = Start(process, "--repair")
+    world.until(lambda: not start.is_running, 120_000)
+    assert "nothing was changed here" in str(start.refusal)
+    process.start()
+    await_data(world, process)
+    assert process.node.identity.directory_id == before
