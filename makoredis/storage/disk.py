@@ -3,9 +3,9 @@
 The turn loop hands over once per turn (`submit`) and polls `wakeup_fd` together with its sockets; the thread writes,
 then lists the tokens of what is written (`take_completed`). Order is kept: tokens complete in the order of submission.
 
-On a quick disk the loop does better to write by itself and wait (`write`): the hand-over there and back costs two
-changes of threads, an answer to the eventfd and a turn of its own, some 100 µs of processor time, and it has clients
-come back in small groups. That is done while nothing is queued and writes take less than `DIRECT_SECONDS_MAX`.
+On a quick disk the loop does better to wait for the thread (`write`): otherwise the two contend for the interpreter's
+lock, and clients come back in small groups. Any sync may be the one that hangs, so the loop makes none, and waits for
+`DIRECT_SECONDS_MAX` at most. It makes an unsynced write itself, unless the thread's last sync is overdue.
 
 * `sync`: a token completes when its operations are on the disk.
 * `interval`: it completes when they are with the operating system; the disk has them within `SYNC_INTERVAL_SECONDS`,
@@ -14,10 +14,6 @@ come back in small groups. That is done while nothing is queued and writes take 
 
 States: RUNNING; FULL when the disk is full, where all that was not written is kept in order until `recover` succeeds;
 FAILED after any other error, for good.
-
-Measured (2 cores): a synced batch of 1 / 100 / 1000 records of 100 B, encoding included,
-takes 0.31 / 0.72 / 2.5 ms; 50 producers that each wait for their token get 105,000 acknowledgements/s with `sync`,
-373,000 with `interval`.
 
 Python's lock: `submit` makes the engine's batch in the loop's thread, and the disk thread only joins batches, because
 each call into plyvel that gives up the interpreter's lock can cost the disk thread a switch interval to get it back.
@@ -28,6 +24,7 @@ import threading
 import time
 from collections import deque
 from enum import Enum
+from math import inf
 from queue import Empty, SimpleQueue
 from typing import Final, Generic, TypeVar
 
@@ -44,8 +41,8 @@ WRITE_BYTES_MAX = 2 << 20
 memory for its copies."""
 SYNC_INTERVAL_SECONDS = 1.0
 DIRECT_SECONDS_MAX: Final = 0.005
-"""While writes take no longer than this (a moving average), the loop may wait for them. All others wait meanwhile, also
-those who only read, as they do in redis-server with `appendfsync always`, however long that takes there."""
+"""The loop waits for a write for so long, and not at all while writes take longer (a moving average). All clients wait
+meanwhile, also those who only read, as they do in redis-server with `appendfsync always`."""
 DIRECT_BYTES_MAX: Final = 1 << 20
 """Larger writes are the thread's."""
 AVERAGED_WRITES: Final = 8
@@ -139,6 +136,10 @@ class DiskThread(Generic[T]):
         self._finished_bytes = self._finished_count = 0  # written by the disk thread alone
         self._unwritten: deque[_Submission[T]] = deque()
         self._unsynced_since: float | None = None
+        self._sync_overdue_at = inf
+        self._is_awaited = False
+        """Whether the loop waits in `write`. A completion is then reported to `_signals`, not to `wakeup_fd`."""
+        self._signals: SimpleQueue[None] = SimpleQueue()
         self._direct_bytes = self._unpaced_bytes = 0
         self._halvings, self._halvings_at = -1.0, time.monotonic()
         """How often the paced rate was halved at that time. Below 0, writes are not paced."""
@@ -195,8 +196,8 @@ class DiskThread(Generic[T]):
         size = ops_size(ops)
         number, ops = self._store.numbered(ops)
         # While full, the engine may be closed at any moment, so the batch is made when there is a new one. A long one
-        # is the thread's: it copies without the interpreter's lock.
-        is_made_here = self.state is DiskState.RUNNING and size <= DIRECT_BYTES_MAX
+        # is the thread's: it copies without the interpreter's lock. So is an awaited one, which saves a copy.
+        is_made_here = self.state is DiskState.RUNNING and size <= DIRECT_BYTES_MAX and not self._is_awaited
         batch = self._store.engine.batch(ops) if is_made_here else None
         self._submitted_bytes += size
         self._queue.put(_Submission(number, ops, batch, size, token))
@@ -214,15 +215,22 @@ class DiskThread(Generic[T]):
             or self.average_write_seconds > DIRECT_SECONDS_MAX
             or self.state is not DiskState.RUNNING
             or size > DIRECT_BYTES_MAX
+            or _seconds() > self._sync_overdue_at
         ):
             self.submit(ops, token)
             return False
+        if ops and self._is_synced:
+            self._is_awaited = True
+            self.submit(ops, token)
+            self._wait()
+            self._is_awaited = False  # before the look: the thread lists a token before it reads this
+            return len(self._completed) > 0 and self._completed.popleft() is token
         if ops:
             # The thread waits for its next order, so the store is this one's.
             number, ops = self._store.numbered(ops)
             try:
                 started = _seconds()
-                self._store.write_numbered(ops, number, sync=self._is_synced)
+                self._store.write_numbered(ops, number, sync=False)
                 self._note_write(started)
             except DiskFull as error:
                 self.failure = error
@@ -235,10 +243,16 @@ class DiskThread(Generic[T]):
                 raise
             self._direct_bytes += size
             self.delay_seconds = self.last_write_seconds
-            if not self._is_synced and self._unsynced_since is None:
+            if self._unsynced_since is None:
                 self._unsynced_since = time.monotonic()
                 self._queue.put(_Command.SYNC)
         return True
+
+    def _wait(self) -> None:
+        try:
+            self._signals.get(True, DIRECT_SECONDS_MAX)
+        except Empty:
+            return  # a signal that comes just now ends the next wait early, which does no harm
 
     def _keep(self, submission: "_Submission[T]") -> None:
         """Leaves to the thread what did not fit on the disk; it keeps that until there is space."""
@@ -335,7 +349,7 @@ class DiskThread(Generic[T]):
                     break
                 group.append(submission)
                 size += submission.size
-            self._pace(size)
+            self._pace(0 if self._is_awaited else size)
             if size >= PACED_BYTES_MIN:
                 self._excuse(size / SOUND_BYTES_PER_SECOND)
             self._write_group(group)
@@ -348,7 +362,10 @@ class DiskThread(Generic[T]):
             self._completed.extend([submission.token for submission in group])
             self._finished_bytes += size
             self._finished_count += len(group)
-            self._wake()
+            if self._is_awaited:
+                self._signals.put(None)
+            else:
+                self._wake()
 
     def _pace(self, size: int) -> None:
         """Waits before a write while compactions are behind."""
@@ -409,7 +426,9 @@ class DiskThread(Generic[T]):
         if now or time.monotonic() >= since + self._sync_interval_seconds:
             self._unsynced_since = None  # before: what the loop writes during the sync is not part of it
             started = _seconds()
+            self._sync_overdue_at = started + self._sync_interval_seconds
             self._store.sync()
+            self._sync_overdue_at = inf
             self.syncs.add(_seconds() - started)
 
     def _recover(self) -> None:

@@ -553,7 +553,8 @@ class Archives:
                 self._release()
                 self._reclaim()
         state = self._state()
-        if _outline(state) != _outline(self._saved) or (state != self._saved and now >= self._save_due):
+        is_due = _outline(state) != _outline(self._saved) or (state != self._saved and now >= self._save_due)
+        if is_due and self._node.disk.wait_seconds() < LOOK_SECONDS:  # a disk that hangs would hold the loop
             self._save(state, now)
             for peer in self._node.shards.peers():
                 self.tell(peer)

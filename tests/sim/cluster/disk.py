@@ -6,6 +6,7 @@ from collections.abc import Iterable, Sequence
 from contextlib import nullcontext
 from functools import partial
 from pathlib import Path
+from queue import SimpleQueue
 from typing import Any
 
 from makoredis.storage.disk import DiskThread, Durability
@@ -78,7 +79,7 @@ class SimulatedDisk(DiskThread[Any]):
         self.wakeup_fd = process.open_file(self)
         self.average_write_seconds = 0.001
         self.is_quick = process.rng.random() < 0.5
-        """Whether the loop writes by itself while nothing is queued."""
+        """Whether a write ends within the loop's wait while nothing is queued."""
         self._writing: deque[Any] = deque()
         self._is_dead = False
 
@@ -93,7 +94,13 @@ class SimulatedDisk(DiskThread[Any]):
 
     def submit(self, ops: Ops, token: Any) -> None:
         super().submit(ops, token)
-        self._begin()
+        if not self._is_awaited:
+            self._begin()
+
+    def _wait(self) -> None:
+        while not self._queue.empty():
+            self._turn(self._queue.get())
+        self._signals = SimpleQueue()
 
     def take_completed(self) -> list[Any]:
         return [self._completed.popleft() for _ in range(len(self._completed))]

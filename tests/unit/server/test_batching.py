@@ -1,6 +1,5 @@
 """Commands that run in batches do what they would do one by one."""
 
-import math
 import select
 import socket
 import threading
@@ -76,8 +75,8 @@ def one_moment(monkeypatch: pytest.MonkeyPatch) -> None:
 
 @pytest.fixture
 def quick_disk(monkeypatch: pytest.MonkeyPatch) -> None:
-    """The loop writes by itself, however busy the machine is: a turn that has requests answers them."""
-    monkeypatch.setattr(disk, "DIRECT_SECONDS_MAX", math.inf)
+    """The loop waits for its writes, however busy the machine is: a turn that has requests answers them."""
+    monkeypatch.setattr(disk, "DIRECT_SECONDS_MAX", 60.0)
 
 
 def one_by_one(server: Server) -> Server:

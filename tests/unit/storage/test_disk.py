@@ -6,6 +6,7 @@ import sys
 import threading
 import time
 from collections.abc import Callable, Iterable, Iterator, Sequence
+from itertools import count
 from pathlib import Path
 
 import pytest
@@ -43,12 +44,14 @@ class FaultyEngine(LevelDbEngine):
         self.writes.append(sync)
 
     def write_ops(self, ops: Iterable[Op], *, sync: bool) -> None:
+        assert not sync or self.gate.wait(DEADLINE_SECONDS)
         if self.errors:
             raise self.errors.pop(0)
         super().write_ops(ops, sync=sync)
         self.writes.append(sync)
 
     def sync(self) -> None:
+        assert self.gate.wait(DEADLINE_SECONDS)
         super().sync()
         self.sync_count += 1
 
@@ -90,6 +93,7 @@ class Bench:
 @pytest.fixture
 def bench(data_path: Path, monkeypatch) -> Iterator[Bench]:
     monkeypatch.setattr("makoredis.storage.disk._seconds", float)  # one slow sync would end the direct writes
+    monkeypatch.setattr("makoredis.storage.disk.DIRECT_SECONDS_MAX", 0.9 * DEADLINE_SECONDS)
     opened = Bench(data_path)
     yield opened
     opened.close()
@@ -322,31 +326,61 @@ def test_a_direct_write_does_not_overtake_what_is_queued_or_not_taken(bench: Ben
     assert stored(bench.store) == [0, 1, 3, 4]
 
 
+@pytest.mark.parametrize("durability", [Durability.SYNC, Durability.INTERVAL])
+def test_a_quick_disk_that_hangs_does_not_hold_the_loop(bench: Bench, monkeypatch, durability: Durability) -> None:
+    monkeypatch.setattr("makoredis.storage.disk.DIRECT_SECONDS_MAX", 0.005)
+    monkeypatch.setattr("makoredis.storage.disk._seconds", time.perf_counter)
+    disk, numbers = bench.thread(durability), count()
+    bench.gate.clear()
+
+    def is_held() -> bool:
+        disk.average_write_seconds = 0.0
+        return not disk.write(put(number := next(numbers)), number)
+
+    wait_for(disk, is_held)
+    assert disk.wait_seconds() > 0
+    bench.gate.set()
+    assert select.select([disk.wakeup_fd], [], [], DEADLINE_SECONDS)[0]
+    assert completed(disk, 1) == [next(numbers) - 1]
+
+
 def test_while_the_disk_is_slow_writes_are_the_threads(bench: Bench) -> None:
     disk = bench.thread()
-    disk.average_write_seconds = 1.0
+    disk.average_write_seconds = 100.0
     writes = 0
     while not disk.write(put(writes), writes):
         assert completed(disk, 1) == [writes]
         writes += 1
-        assert disk.average_write_seconds < 1.0
+        assert disk.average_write_seconds < 100.0
     assert writes > 1
 
 
-def test_a_direct_write_on_a_full_disk_is_kept(bench: Bench) -> None:
-    disk = bench.thread()
+@pytest.mark.parametrize("durability", [Durability.SYNC, Durability.INTERVAL])
+def test_a_direct_write_on_a_full_disk_is_kept(bench: Bench, monkeypatch, durability: Durability) -> None:
+    monkeypatch.setattr("makoredis.storage.disk.DIRECT_SECONDS_MAX", 0.005)
+    disk = bench.thread(durability)
     bench.errors.append(DiskFull("full"))
     assert not disk.write(put(0), 0)
-    assert disk.state is DiskState.FULL
-    assert select.select([disk.wakeup_fd], [], [], 0)[0], "nobody would hear of it"
+    wait_for(disk, lambda: disk.state is DiskState.FULL)
+    assert select.select([disk.wakeup_fd], [], [], DEADLINE_SECONDS)[0], "nobody would hear of it"
     assert not disk.write(put(1), 1)
     disk.recover()
     assert completed(disk, 2) == [0, 1]
     assert stored(bench.store) == [0, 1]
 
 
-def test_an_io_error_of_a_direct_write_is_final(bench: Bench) -> None:
+def test_an_io_error_of_an_awaited_write_is_final(bench: Bench, monkeypatch) -> None:
+    monkeypatch.setattr("makoredis.storage.disk.DIRECT_SECONDS_MAX", 0.005)
     disk = bench.thread()
+    bench.errors.append(StorageError("Input/output error"))
+    assert not disk.write(put(0), 0)
+    assert select.select([disk.wakeup_fd], [], [], DEADLINE_SECONDS)[0], "nobody would hear of it"
+    with pytest.raises(StorageError, match="Input/output error"):
+        disk.write(put(1), 1)
+
+
+def test_an_io_error_of_a_direct_write_is_final(bench: Bench) -> None:
+    disk = bench.thread(Durability.INTERVAL)
     bench.errors.append(StorageError("Input/output error"))
     with pytest.raises(StorageError, match="Input/output error"):
         disk.write(put(0), 0)

@@ -5,10 +5,13 @@ from itertools import pairwise
 import pytest
 
 from makoredis.base.levels import DELAYS
+from makoredis.base.record import wire_encode
 from makoredis.cluster.membership import connectivity, slowness
+from makoredis.cluster.state.log_retention import Hold
 from makoredis.consensus.core import ElectionRule
+from makoredis.server.transfer import archives
 from tests.sim.cluster.health import health, recorder_of
-from tests.sim.cluster.world import MS, World, in_turn, replies
+from tests.sim.cluster.world import MS, Client, World, in_turn, replies
 
 CAUSES = {"hung": "its disk hangs", "slow": "its disk is much slower", "starved": "its process is stalled"}
 LAYOUTS = {
@@ -143,6 +146,25 @@ def test_requests_end_when_hung_disks_leave_no_majority(case, shards):
     clients = [world.send(each.id, WRITE) for each in world.up()]
     world.until(lambda: all(client.replies for client in clients), 8000)
     assert all(client.replies.startswith((b"-UNKNOWN", b"-CLUSTERDOWN")) for client in clients)
+
+
+def test_the_loop_saves_no_holds_to_a_disk_that_hangs(monkeypatch):
+    world, saved = World(size=1), []
+    monkeypatch.setattr(archives, "replace_file", lambda path, content: saved.append(path))
+    process, hold = world.node(1), Hold(1 << 20, is_consumer=True)
+    request = wire_encode(archives.HoldRequest("", "reader", hold, "reader"))
+    Client(process).say([b"MAKO", b"ARCHIVE", b"HOLD", request])
+    world.run(500)
+    limp(process, "hung")
+    world.send(1, WRITE)
+    world.run(500)
+    saved.clear()
+    process.server.archives._saved = archives._Saved({}, {}, 0)
+    world.run(500)
+    assert not saved
+    set_sync_ms(process, 1)
+    process.node.disk.drain()
+    world.until(lambda: saved)
 
 
 def test_slow_disks_elect_a_leader():
