@@ -79,6 +79,7 @@ _DATABASE_SLOTS: Final = (
     "_now_ms",
     "_schedule",
     "_size",
+    "_step_ms",
     "_tag",
     "_tag_slot",
     "_touched_before",
@@ -145,12 +146,12 @@ class Database:
         self._size = 0
         self.tally = Tally()
         self.touched: dict[bytes, int] = {}
-        """When keys were last used, Unix milliseconds; see `last_use`. Not part of the replicated state."""
+        """When keys were last used, Unix milliseconds less `_step_ms`; see `last_use`. Not replicated."""
         self.touched_max = TOUCHED_MIN
         """Entries of `touched` from which `forget_oldest_uses` is to be called."""
         self.ranks_uses = False
         """Whether keys are evicted by their last use, which is worth more memory."""
-        self._touched_since_ms = 0
+        self._touched_since_ms = self._step_ms = 0
         self._touched_before: dict[bytes, int] = {}
         self._touched_before_since_ms = 0
         self._now_ms = 0
@@ -438,7 +439,7 @@ class Database:
 
     def forget_oldest_uses(self, now_ms: int) -> None:
         """Starts a new generation of `touched` if this one is full; the one before the last is forgotten."""
-        touched = self.touched
+        touched, now_ms = self.touched, now_ms - self._step_ms
         self._forget_absent_uses(now_ms)
         generation_max = max(TOUCHED_MAX, self._size // TOUCHED_SHARE if self.ranks_uses else 0)
         if self.cold_count:  # the uses decide which values stay in memory, and take some of it
@@ -491,7 +492,7 @@ class Database:
     def note_use_now(self, key: bytes, now_ms: int) -> None:
         """Notes that a key is used."""
         if now_ms != self._now_ms:
-            self._now_ms, self._boxed_now = now_ms, now_ms
+            self._now_ms, self._boxed_now = now_ms, now_ms - self._step_ms
         touched = self.touched
         touched[key] = self._boxed_now
         if len(touched) > self.touched_max:
@@ -499,7 +500,7 @@ class Database:
 
     def note_use(self, key: bytes, now_ms: int, idle_ms: int, count: int | None) -> None:
         """Notes that a key was last used so long ago, and how often, as whoever restores it says."""
-        touched = self.touched
+        touched, now_ms = self.touched, now_ms - self._step_ms
         if not isinstance(touched, UseCounts):
             touched[key] = now_ms - idle_ms
         elif count is not None:
@@ -514,19 +515,22 @@ class Database:
     def use_count(self, key: bytes, now_ms: int) -> int:
         """How often a key is used, from 0 to 255; 0 also if that is not known."""
         touched = self.touched
-        return touched.count(key, now_ms) or 0 if isinstance(touched, UseCounts) else 0
+        return touched.count(key, now_ms - self._step_ms) or 0 if isinstance(touched, UseCounts) else 0
 
     def last_use(self, key: bytes, now_ms: int) -> int:
         """When a key was last used, Unix milliseconds: exact for the most recently used ones (`TOUCHED_MAX` to twice
         as many), for all others the latest time that it can have been."""
-        used = self.touched.get(key) or self._touched_before.get(key)
-        if used is not None:
-            return used
-        return self._touched_before_since_ms or min(self.touched.values(), default=now_ms)
+        used = self.touched.get(key) or self._touched_before.get(key, self._touched_before_since_ms)
+        return (used or min(self.touched.values(), default=now_ms - self._step_ms)) + self._step_ms
 
     def known_use(self, key: bytes) -> int:
         """When a key was last used, Unix milliseconds; 0 if that was too long ago to be known."""
-        return self.touched.get(key) or self._touched_before.get(key, 0)
+        used = self.touched.get(key) or self._touched_before.get(key, 0)
+        return used + self._step_ms if used else 0
+
+    def shift_uses(self, step_ms: int) -> None:
+        """Moves all past uses with a step of the wall clock, so that idle times stay as they are."""
+        self._step_ms, self._now_ms = self._step_ms + step_ms, 0
 
     def forget_use(self, key: bytes) -> None:
         """A key that was evicted is not told from others if it comes again."""

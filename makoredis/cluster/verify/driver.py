@@ -1,6 +1,6 @@
 """Starts the comparisons of the groups that this node leads, sends their findings to all nodes, and repairs keys.
 
-The wall clock says which slots are due, so that the periodic comparison goes on across elections and restarts.
+The time says which slots are due, so that the periodic comparison goes on across elections and restarts.
 
 A key is repaired when a second comparison has confirmed its finding. By then the outvoted nodes have kept their values.
 """
@@ -85,7 +85,7 @@ class Verifier:
         self._running: dict[tuple[int, bytes | _Own], _Running] = {}
         """By shard, and the name that its requester has chosen or its kind."""
         self._next_segment: dict[tuple[int, int], int] = {}
-        """By shard and period, counted from the beginning of the wall clock."""
+        """By shard and period, counted from the beginning of `Roster.time_us`, which no step of the clock moves."""
         self._suspects: dict[int, dict[Name, None]] = {}
         """By shard, the keys of the next recheck."""
         self._wanted_whole: set[int] = set()
@@ -159,7 +159,7 @@ class Verifier:
 
     def _take_due_slots(self, group: ShardReplica) -> range:
         """Returns the slots whose time has come since the last call, up to the last slot."""
-        key, due = (group.shard, self.period_seconds), group.roster.wall_us * SEGMENTS // (self.period_seconds * 10**6)
+        key, due = (group.shard, self.period_seconds), group.roster.time_us * SEGMENTS // (self.period_seconds * 10**6)
         first = max(due - SEGMENTS, min(due, self._next_segment.get(key, due)))
         start, width = first % SEGMENTS, SLOT_COUNT // SEGMENTS
         count = min(due - first, SEGMENTS - start)

@@ -27,7 +27,7 @@ def quoted(key: bytes) -> str:
 
 
 class LatencyMonitor:
-    """Events and their latest spikes: (Unix seconds, milliseconds)."""
+    """Events and their latest spikes: (seconds of `TurnClock.steady`, milliseconds)."""
 
     def __init__(self, clock: TurnClock) -> None:
         self._clock = clock
@@ -43,7 +43,7 @@ class LatencyMonitor:
         count as their highest."""
         if not milliseconds >= self.threshold_ms > 0:
             return
-        at = int(self._clock.now)
+        at = int(self._clock.steady)
         samples = self._events.setdefault(event, deque(maxlen=SAMPLES_PER_EVENT))
         if samples and samples[-1][0] == at:
             if samples[-1][1] >= milliseconds:
@@ -55,10 +55,10 @@ class LatencyMonitor:
 
     def latest(self) -> list[tuple[str, tuple[int, int, int]]]:
         """Per event: when, how long, and the longest ever."""
-        return [(name, (*samples[-1], self._highest[name])) for name, samples in self._events.items()]
+        return [(name, (*self.history(name)[-1], self._highest[name])) for name in self._events]
 
     def history(self, event: str) -> list[tuple[int, int]]:
-        return list(self._events.get(event, ()))
+        return [(at + self._clock.stepped_seconds, ms) for at, ms in self._events.get(event, ())]
 
     def reset(self, events: list[str]) -> int:
         """Forgets these events, or all. Returns how many there were."""
@@ -93,7 +93,7 @@ class LatencyMonitor:
 
     def _weight(self, event: str) -> tuple[int, int]:
         """A cause that returns every second outranks one long spike, and old spikes come last."""
-        since = self._clock.now - RECENT_SECONDS
+        since = self._clock.steady - RECENT_SECONDS
         return sum(ms for at, ms in self._events[event] if at >= since), self._highest[event]
 
     def _finding(self, event: str) -> str:
@@ -101,6 +101,6 @@ class LatencyMonitor:
         at, ms = samples[-1]
         return (
             f"{event}: {len(samples)} latency spikes (worst {self._highest[event]} ms).\n"
-            f"  The latest took {ms} ms, {max(0, int(self._clock.now) - at)} s ago{subject and ': '}{subject}.\n"
+            f"  The latest took {ms} ms, {int(self._clock.steady) - at} s ago{subject and ': '}{subject}.\n"
             f"  {_ADVICE.get(event.partition('-')[0], _JOB_ADVICE)}\n"
         )

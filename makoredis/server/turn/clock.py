@@ -25,6 +25,8 @@ class TurnClock:
         self._origin = time() - node.now()
         self.steady = 0.0
         """Unix seconds as if nobody had set the clock since the start. All durations and timeouts use it."""
+        self.stepped_seconds = 0
+        """The sum of the wall clock's steps since the start."""
         self.advance()
         self.started = self.steady
 
@@ -49,6 +51,10 @@ class TurnClock:
         now_us = int(time() * 1e6 + 0.5)  # `time_ns` would allocate a long integer
         if not 0 <= now_us - self._checked_us < CHECK_US:
             now_us = self._checked_us = self._node.clocks.trusted_us(now_us, self.uptime)
+            if step := round(now_us / 1e6 - self.steady - self.stepped_seconds):
+                self.stepped_seconds += step
+                for database in [each for space in self._node.spaces() for each in space.distinct()]:
+                    database.shift_uses(1000 * step)
         self.now = now_us / 1e6
         self.now_ms = now_us // 1000
         self.wall_us = now_us
