@@ -7,6 +7,7 @@ the leadership to a replica that is right.
 
 import os
 import time
+from collections import deque
 from contextlib import suppress
 from functools import partial
 from itertools import count
@@ -85,6 +86,7 @@ def keep_values(directory: Path, shard: int, space: Keyspace, names: list[Name])
     """Writes a replica's values of some keys to a new RDB file. Returns None if it has none of them.
 
     What is no value of Redis, such as the bytes of a damaged one, becomes an auxiliary field of the file.
+    For a value that cannot be read from the disk, that field has the reason.
 
     Raises: OSError, Unreadable.
     """
@@ -94,8 +96,8 @@ def keep_values(directory: Path, shard: int, space: Keyspace, names: list[Name])
             libraries += [space.libraries[key]] if key in space.libraries else []
         elif db == CATALOG_DB:
             others += [(b"definition " + key, space.catalog[key])] if key in space.catalog else []
-        elif db != SLOT_TABLE_DB and (marker := space.by_id[db].marked.get(key)) is not None:
-            others += [(b"damaged %d %b" % (db, key), marker.encoded()[1:])] if marker.body else []
+        elif db != SLOT_TABLE_DB and (remains := _remains(space, db, key)) is not None:
+            others += [(b"damaged %d %b" % (db, key), remains)] if remains else []
         elif db != SLOT_TABLE_DB and space.by_id[db].stored(key) is not None:
             keys.append((db, key))
     if not (keys or libraries or others):
@@ -117,3 +119,15 @@ def keep_values(directory: Path, shard: int, space: Keyspace, names: list[Name])
         os.fsync(file.fileno())
     sync_directory(directory)
     return path
+
+
+def _remains(space: Keyspace, db: int, key: bytes) -> bytes | None:
+    """Returns what is left of a damaged value; None for any other. It reads all pages, as the file's writer will."""
+    try:
+        if (value := space.by_id[db].scan(key)) is not None:
+            deque(value_pieces(value, space)[1], maxlen=0)
+    except Unreadable as error:
+        if (marker := space.by_id[db].marked.get(key)) is None:
+            return str(error).encode(errors="replace")
+        return marker.encoded()[1:] if marker.body else b""
+    return None

@@ -192,6 +192,21 @@ def test_three_nodes_that_are_each_wrong_on_another_key_become_healthy():
         assert process.node.verifier.standing.found_count == 4
 
 
+@pytest.mark.parametrize("row", ["of another type", "undecodable", "missing"])
+def test_a_cold_value_that_cannot_be_read_does_not_keep_the_others_from_their_file(row, tmp_path):
+    world = filled(size=1)
+    node, names = world.node(1), [(0, b"a"), (0, b"bad"), (0, b"z")]
+    node.parameters["cold-values"] = "yes"
+    world.ask(1, "CONFIG SET cold-values yes", f"MSET a first z last text {'x' * 5000}")
+    undecodable(world, node, b"bad")
+    if row != "undecodable":
+        names[1] = 0, b"text" if row == "of another type" else b"none"
+        database(node).put_cold(names[1][1], database(node).stored(b"bad"))
+    kept = repair.keep_values(tmp_path, 1, node.node.shards.snapshot.local[1].space, names).read_bytes()
+    assert b"first" in kept and b"last" in kept and b"damaged 0 " + names[1][1] in kept
+    assert (planting.GARBAGE in kept) == (row == "undecodable")
+
+
 def test_a_key_that_is_written_all_the_time_is_repaired_on_its_leader():
     world = filled()
     database(world.leader()).put(b"list", List([b"wrong"]))
