@@ -21,7 +21,7 @@ from makoredis.admin.start.decision import Content, Outcome, Peers, Refusal, Req
 from makoredis.admin.start.joining import NEEDS_FACTOR, Joiner, read_seeds
 from makoredis.admin.start.launcher import launch
 from makoredis.admin.start.lookout import Lookout
-from makoredis.admin.start.member import Member, configured, describes_cluster, founder
+from makoredis.admin.start.member import Member, configured, describes_cluster, founder, inherit
 from makoredis.admin.start.repair import Repair, advice, check_room, recorded
 from makoredis.admin.start.serving import holding_ports, serve
 from makoredis.admin.start.settings import configure, labels_of
@@ -120,12 +120,13 @@ def _run_node(words: list[str], options: argparse.Namespace, file: FileConfig) -
         return 0
     directory = Path(configure(options, file, node).directory)
     damage = os.environ.pop(DAMAGE_VARIABLE, "")
+    count = options.workers = workers.worker_count(directory, options.workers)  # before a repair moves them
     with keeping_owner(directory):
         with _stopped_by_sigterm():
             outcome = _decide(options, file, node, directory, damage)
             is_new_repair = options.repair and not damage and read_intent(directory) is not Intent.REPAIR
             with recorded(directory) if is_new_repair else nullcontext():
-                config, settings, count, first = _prepare(outcome, options, file, node, directory)
+                config, settings, first = _prepare(outcome, options, file, node, directory)
         if describes_cluster(file, node):
             settings = replace(settings, first_labels=in_file)
         # With more members the file has all addresses, and no node can found a cluster alone.
@@ -161,10 +162,10 @@ def _decide(options: argparse.Namespace, file: FileConfig, node: NodeConfig, dir
 
 def _prepare(
     outcome: Outcome, options: argparse.Namespace, file: FileConfig, node: NodeConfig, directory: Path
-) -> tuple[Config, NodeSettings, int, Member | None]:
+) -> tuple[Config, NodeSettings, Member | None]:
     """Carries an outcome out, up to the opening of the store. Raises: ConfigError, Fatal, OSError.
 
-    Returns: what the node runs with, its number of workers, and the member that a standalone node becomes for them.
+    Returns: what the node runs with, and the member that a standalone node becomes for its workers.
     """
     joined = None
     if outcome is Outcome.REPAIR and not _is_repaired_by_planner(options, file, node, directory):
@@ -173,19 +174,20 @@ def _prepare(
     if outcome is Outcome.ALONE:
         console.log("info", carry_on(file, node, directory))
     elif outcome in (Outcome.JOIN, Outcome.REPLACE) and options.join:
+        if outcome is Outcome.REPLACE:
+            inherit(options, file, node, directory)
         joined = Joiner(options, file, node).join(sets_aside=outcome is Outcome.REPLACE)
-    count = workers.worker_count(directory, options.workers)
-    has_workers = count > 1 or worker_directories(directory)
+    has_workers = options.workers > 1 or worker_directories(directory)
     first = workers.prepare_first_worker(options, file, node) if has_workers and joined is None else None
     config, settings = configured(options, file, node, joined or first)
-    if count > 1 and not settings.replication_factor:
+    if options.workers > 1 and not settings.replication_factor:
         raise ConfigError(NEEDS_FACTOR)
     if options.observer and settings.members:
         raise ConfigError("--observer is for a node that joins; add --join HOST:PORT")
     if outcome is Outcome.REPLACE and not options.join:
         with holding_ports(config):
             Repair(file, node, config.tls.of_tools()).replace(directory)
-    return config, settings, count, first
+    return config, settings, first
 
 
 @contextmanager

@@ -301,6 +301,11 @@ def intent_files(path: Path) -> list[Path]:
     return [Path(file) for place in places for file in glob.glob(glob.escape(str(path)) + place)]
 
 
+def old_places(path: Path) -> list[Path]:
+    """Returns a directory, and the folders to which an unfinished repair has moved its content."""
+    return [path, *(file.parent for file in intent_files(path))]
+
+
 def read_intent(path: Path) -> Intent:
     """Returns what an earlier start has left unfinished."""
     names = {file.name for file in intent_files(path)}

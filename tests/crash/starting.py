@@ -54,7 +54,7 @@ def start(told: Path, cluster_id: str, damage: str, *words: str) -> Loaded | Non
     def ask(*request):
         if request[2] == b"ADD":
             told.touch()
-        offer = Offer({"cluster": "test", "disk_ballast_bytes": 0}, 16, "", 0, "")
+        offer = Offer({"cluster": "test", "disk_ballast_bytes": 0, "replication_factor": 3}, 16, "", 0, "")
         roster = Roster(cluster_id, 4, dict.fromkeys((1, 2, 4), ("127.0.0.1", 0)), [], 0, {})
         return msgspec.json.encode(offer if request[2] == b"OFFER" else roster)
 

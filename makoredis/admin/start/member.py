@@ -27,7 +27,7 @@ from makoredis.cluster.membership.joining import DEFAULT_REPLICATION_FACTOR, Ros
 from makoredis.cluster.settings import Invitation, NodeSettings, SharedKeys
 from makoredis.server.config.config import Config
 from makoredis.storage.bad_sectors import read_with_zeros
-from makoredis.storage.directory import MEMBER_FILE, DataDirectory, has_data
+from makoredis.storage.directory import MEMBER_FILE, DataDirectory, has_data, old_places
 from makoredis.storage.errors import Damaged
 
 LOOPBACK = "127.0.0.1"
@@ -231,15 +231,35 @@ def _taken_over(
     options, node = copy(options), copy(node)
     member.announce_host = node.announce_host or member.announce_host
     member.host = node.announce_peer_host or node.announce_host or _present_host(member, options.bind or "")
-    if options.peer_port or node.peer_port not in (0, node.port + PEER_PORT_OFFSET):
+    if _has_peer_port(options, node):
         member.peer_port = node.peer_port
-    if options.port is None and not file.nodes:
-        options.port = member.port or None
     if options.bind is None and node.host == LOOPBACK:
         options.bind = member.host if is_loopback(member.host) else f"{LOOPBACK} {member.host}"
-    for name in LABELS:
-        setattr(node, name, getattr(node, name) or getattr(member, name))
+    _fill(options, file, node, member)
+    node.observer = node.observer or member.observer
     return options, _with_keys(file, member), node
+
+
+def inherit(options: argparse.Namespace, file: FileConfig, node: NodeConfig, directory: Path) -> None:
+    """Gives a node that joins again the ports and labels of its old member file, where its options leave them open."""
+    for place in old_places(directory):
+        with suppress(Damaged, OSError):
+            if (member := read_member(place)) is not None:
+                _fill(options, file, node, member)
+                if (options.port or 0) == member.port and not _has_peer_port(options, node):
+                    node.peer_port = member.peer_port  # at this address, it replaces the old member
+
+
+def _fill(options: argparse.Namespace, file: FileConfig, node: NodeConfig, member: Member) -> None:
+    """Leaves out `observer`, because the node may have been promoted since."""
+    if options.port is None and not file.nodes:
+        options.port = member.port or None
+    for name in ("announce_host", "zone", "machine", "region"):
+        setattr(node, name, getattr(node, name) or getattr(member, name))
+
+
+def _has_peer_port(options: argparse.Namespace, node: NodeConfig) -> bool:
+    return bool(options.peer_port) or node.peer_port not in (0, node.port + PEER_PORT_OFFSET)
 
 
 def _present_host(member: Member, bind: str) -> str:

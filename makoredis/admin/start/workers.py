@@ -60,7 +60,7 @@ from makoredis.placement.model import Labels
 from makoredis.server.config.config import Config
 from makoredis.server.net.listeners import Endpoint, open_listeners, open_shared
 from makoredis.server.server import Server
-from makoredis.storage.directory import WORKER_PREFIX, DataDirectory, has_data, worker_directories
+from makoredis.storage.directory import WORKER_PREFIX, DataDirectory, has_data, old_places, worker_directories
 from makoredis.version import VERSION
 
 PORT_STEP = 100
@@ -95,8 +95,8 @@ def _both_shifted(ports: tuple[int, int], number: int) -> tuple[int, int]:
 
 
 def worker_count(directory: Path, wanted: int | None) -> int:
-    """Without `--workers`, the number stays as it was."""
-    return wanted or max(worker_directories(directory), default=1)
+    """Without `--workers`, the number stays as it was, also through a repair."""
+    return wanted or max((number for each in old_places(directory) for number in worker_directories(each)), default=1)
 
 
 def check_no_save_points(config: Config, wanted: int | None) -> None:

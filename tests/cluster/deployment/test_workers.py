@@ -162,6 +162,18 @@ def test_a_member_that_is_given_workers_without_its_file_stays_as_it_was(tmp_pat
 
 
 @pytest.mark.long
+def test_a_repaired_machine_returns_with_its_workers(tmp_path: Path) -> None:
+    with Commands(tmp_path) as commands:
+        first = commands.new().start().ready()
+        commands.new().start("--join", first.address).ready()
+        third = commands.new().start("--join", first.address, "--workers", "2").ready()
+        wait_for(lambda: len(first.members()) == 4 and not first.status()["placement"]["moves"], "all have joined")
+        third.stop()
+        assert "2 workers" in third.start("--repair", "--join", first.address).ready().output()
+        wait_for(lambda: first.members() == [1, 2, 5, 6], "the new workers replace the old ones")
+
+
+@pytest.mark.long
 def test_machines_with_workers_never_hold_a_shard_twice(tmp_path: Path) -> None:
     with Cluster(tmp_path, 2, shards=4, replication_factor=3) as cluster, Commands(tmp_path) as commands:
         for node in (cluster[1], cluster[2]):

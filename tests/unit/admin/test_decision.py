@@ -2,19 +2,21 @@
 
 from itertools import product
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 
 import makoredis
-from makoredis.admin.start import repair
+from makoredis.admin.start import repair, workers
 from makoredis.admin.start.data_path import VOLUME, volume_or
 from makoredis.admin.start.decision import Content, Outcome, Peers, Refusal, Request, decide
-from makoredis.admin.start.member import Member, record_founder
+from makoredis.admin.start.member import Member, read_member, record_founder
 from makoredis.base.config import DEFAULT_DIRECTORY, FileConfig
 from makoredis.base.errors import Fatal
 from makoredis.command_line import main
 from makoredis.storage.directory import Intent, read_intent
 from makoredis.storage.store import open_store
+from tests.crash.starting import start
 from tools.ports import free_ports
 
 ROOT = Path(__file__).parents[3]
@@ -105,3 +107,21 @@ def test_the_library_opens_the_directory_of_a_sole_member(data):
     with makoredis.open(data) as db:
         db.put(b"key", b"value")
         assert db.get(b"key") == b"value"
+
+
+@pytest.mark.parametrize("is_resumed", [False, True])
+@pytest.mark.parametrize("has_options", [False, True])
+def test_a_replaced_directory_passes_on_what_the_options_leave_open(data, monkeypatch, is_resumed, has_options):
+    port, peer_port, new_port, new_peer_port, seed = free_ports(5)
+    kept = {"announce_host": "localhost", "zone": "a", "machine": "m", "region": "r"}
+    record_founder(data, Member(1, "localhost", peer_port, "id", is_founder=True, port=port, **kept))
+    open_store(data / "worker-3", cluster="makoredis", node_id=2, now_ms=0, ballast_bytes=0).close()
+    if is_resumed:
+        repair.put_aside(data)
+    monkeypatch.setattr(workers, "Workers", supervisor := Mock(return_value=Mock(run=lambda *_, **__: 1)))
+    words = f"--workers 2 --zone b --port {new_port} --peer-port {new_peer_port}".split() * has_options
+    start(data.with_name("told"), "id", "", "--dir", str(data), "--repair", "--join", f"127.0.0.1:{seed}", *words)
+    member = read_member(data)
+    found = supervisor.call_args.args[2], member.port, member.peer_port
+    assert found == ((2, new_port, new_peer_port) if has_options else (3, port, peer_port))
+    assert {name: getattr(member, name) for name in kept} == kept | {"zone": "b" if has_options else "a"}
