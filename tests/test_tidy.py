@@ -206,6 +206,25 @@ def test_only_the_engine_knows_leveldb() -> None:
     assert users == {"makoredis/storage/engine.py"}
 
 
+@pytest.mark.parametrize(
+    ("file", "owner"),
+    [
+        (r"IDENTITY_FILE|identity\.(json|new)", "makoredis/storage/directory.py"),
+        (r"Intent\.\w+\.value|intent_files|-unfinished", "makoredis/storage/directory.py"),
+        (r"MEMBER_FILE|member\.json", "makoredis/admin/start/member.py"),
+    ],
+)
+def test_the_files_of_a_start_have_one_writer(file: str, owner: str) -> None:
+    change = re.compile(r"\b(replace_file|_write_synced|write_text|write_bytes|open|touch|rename|unlink|copyfile)\(")
+    lines = ((path, line) for path in _files("makoredis") for line in path.read_text(encoding="utf-8").splitlines())
+    assert {_name(path) for path, line in lines if change.search(line) and re.search(file, line)} == {owner}
+
+
+def test_only_the_store_replaces_the_identity_of_its_directory() -> None:
+    users = {_name(path) for path in _files("makoredis") if "change_identity(" in path.read_text(encoding="utf-8")}
+    assert users == {"makoredis/storage/directory.py", "makoredis/storage/store.py"}
+
+
 def test_files_stay_small() -> None:
     long = []
     for path in _files(*EVERYTHING):

@@ -57,6 +57,7 @@ _OF_OTHERS = re.compile(rf"{re.escape(MEMBER_FILE)}(\.new)?|{WORKER_PREFIX}\d+(\
 """What belongs to the node but not to its store. Initialising leaves it, and a repair moves it."""
 _REPLACING, MEMBER_STANDING = 1, 3
 """Values of the cluster layer's `Standing`."""
+ADMISSION_FIELDS = {"directory_id", "cluster_id", "standing", "admitted", "forgotten_index", "lost"}
 PROCESSES_MAX = 16
 """So many of the latest are known."""
 
@@ -133,7 +134,7 @@ class DataDirectory:
         return read_identity(self.path)
 
     def change_identity(self, identity: Identity) -> None:
-        """Replaces the identity of a directory that is in use."""
+        """Replaces the identity of a directory that is in use. Other layers call `Store`'s named changes."""
         try:
             self._write_identity(identity)
         except OSError as error:
@@ -170,6 +171,16 @@ class DataDirectory:
             sync_directory(self.path)
         except OSError as error:
             raise failure(error, f"{self.path}: {error.strerror}; cannot initialise the directory") from error
+
+    def adopt(self, loaded: Path) -> None:
+        """Finishes initialising with the content of another data directory, except for files that both have."""
+        identity = read_identity(loaded)
+        assert identity is not None
+        for entry in loaded.iterdir():
+            if entry.name != IDENTITY_FILE and not (self.path / entry.name).exists():
+                entry.rename(self.path / entry.name)
+        sync_directory(self.path)
+        self.change_identity(identity)
 
     def note_damage(self, damage: str) -> None:
         """Changes `Identity.damage` of a stopped node."""
@@ -299,6 +310,13 @@ def intent_files(path: Path) -> list[Path]:
     moved = f"{DAMAGED_PREFIX}*/{Intent.REPAIR.value}"
     places = (f"/{Intent.REPAIR.value}", f"/{moved}", f".{moved}", "/db/repair-requested", f"/{Intent.ALONE.value}")
     return [Path(file) for place in places for file in glob.glob(glob.escape(str(path)) + place)]
+
+
+def withdraw_repair(path: Path) -> None:
+    """Deletes the record of a repair, unless that has moved with the data. Raises: OSError."""
+    with suppress(FileNotFoundError):
+        (path / Intent.REPAIR.value).unlink()
+        sync_directory(path)
 
 
 def old_places(path: Path) -> list[Path]:

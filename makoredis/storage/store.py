@@ -6,11 +6,12 @@ Order of opening: lock, identity, store, batch number against the synced mark. E
 from collections.abc import Callable, Sequence
 from dataclasses import replace
 from pathlib import Path
+from typing import Any
 
 from makoredis.base.errors import StorageError
 from makoredis.base.files import sync_directory
 from makoredis.base.ids import NodeId
-from makoredis.storage.directory import MARK_FILE, DataDirectory, Identity, check_identity
+from makoredis.storage.directory import ADMISSION_FIELDS, MARK_FILE, DataDirectory, Identity, check_identity
 from makoredis.storage.engine import WRITE_BUFFER_BYTES, Batch, Engine, LevelDbEngine, Ops
 from makoredis.storage.errors import Damaged, DiskFull, read_failure
 from makoredis.storage.file_sizes import FileSizes
@@ -131,10 +132,28 @@ class Store:
     def set_format(self, version: int) -> None:
         """Notes that what is written from now on may be of a later format."""
         if version != self.identity.format_version:
-            self.change_identity(replace(self.identity, format_version=version))
+            self._change_identity(format_version=version)
 
-    def change_identity(self, identity: Identity) -> None:
-        """Returns when it is on the disk. Raises: StorageError."""
+    def raise_level(self, level: int) -> None:
+        """Notes that the stored forms of a later feature level may follow. Raises: StorageError."""
+        self._change_identity(level=level)
+
+    def keep_damage(self, reason: str) -> None:
+        """Notes why the node waits for a repair; empty when it no longer does. Raises: StorageError."""
+        self._change_identity(damage=reason)
+
+    def keep_admission(self, **fields: Any) -> None:
+        """Notes a step of `cluster.identity`, in the fields that are kept for it. Raises: StorageError."""
+        assert fields.keys() <= ADMISSION_FIELDS, fields
+        self._change_identity(**fields)
+
+    def leave_cluster(self, cluster: str, cluster_id: str, former_id: str) -> None:
+        """Notes the cluster of one that `--alone` has made. No replica is left for a repair. Raises: StorageError."""
+        self._change_identity(cluster=cluster, cluster_id=cluster_id, former_cluster_id=former_id, damage="")
+
+    def _change_identity(self, **fields: Any) -> None:
+        """Returns when the change is on the disk."""
+        identity = replace(self.identity, **fields)
         self.directory.change_identity(identity)
         self.identity = identity
 

@@ -22,12 +22,11 @@ from makoredis.admin.from_redis.replay import Replay
 from makoredis.base import console
 from makoredis.base.config import DEFAULT_DIRECTORY
 from makoredis.base.errors import Fatal
-from makoredis.base.files import sync_directory
 from makoredis.cluster.settings import NodeSettings
 from makoredis.server.config.config import Config
 from makoredis.server.config.redis_conf import RedisConf
 from makoredis.server.transfer.redis_files import KNOWN_FILE, RedisFiles, is_known, load_advice, marks_of, write_known
-from makoredis.storage.directory import IDENTITY_FILE, DataDirectory, Identity, read_identity
+from makoredis.storage.directory import DataDirectory, Identity, has_data
 from makoredis.storage.layout import FORMAT_VERSION
 
 REDIS_SAVE_POINTS = "3600 1 300 100 60 10000"
@@ -48,7 +47,7 @@ def take_place_of_redis(config: Config, conf: RedisConf) -> None:
     Raises: OSError.
     """
     data = Path(config.directory)
-    is_data = (data / IDENTITY_FILE).exists() or (data / "db").exists()
+    is_data = has_data(data) or (data / "db").exists()
     is_configured = conf.has_file or not _NAMING_FILES.isdisjoint(conf.parameters)
     is_beside = data == Path(DEFAULT_DIRECTORY) and (
         (data / KNOWN_FILE).exists() if is_data else RedisFiles(data.parent, config.table).exist()
@@ -76,7 +75,7 @@ def load_redis_files(config: Config, settings: NodeSettings, progress: Callable[
         return
     files, data = RedisFiles(config.redis_directory, config.table), Path(config.directory)
     is_append_only = files.has_append_only() and (config.table["appendonly"] == "yes" or not files.dump.exists())
-    if (data / IDENTITY_FILE).exists():
+    if has_data(data):
         shutil.rmtree(data / STAGING, ignore_errors=True)
         _report_unknown(files, data, is_append_only=is_append_only)
     elif files.exist():
@@ -148,21 +147,10 @@ def _load(
             if known != {path.name: marks_of(path) for path in paths}:
                 raise Failed("it changed during the load; stop the Redis that writes it, or use makoredis follow")
             write_known(data, known)
-            directory.change_identity(_move_up(staging, data))
+            directory.adopt(staging)
         finally:
             shutil.rmtree(staging, ignore_errors=True)
     return text
-
-
-def _move_up(loaded: Path, data: Path) -> Identity:
-    """Moves everything but the identity, which is returned, and the files that both directories have."""
-    identity = read_identity(loaded)
-    assert identity is not None
-    for entry in loaded.iterdir():
-        if entry.name != IDENTITY_FILE and not (data / entry.name).exists():
-            entry.rename(data / entry.name)
-    sync_directory(data)
-    return identity
 
 
 def _replay(config: Config, address: Address, parts: list[Path]) -> str:

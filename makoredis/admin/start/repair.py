@@ -22,7 +22,14 @@ from makoredis.base.config import ConfigError, FileConfig, NodeConfig
 from makoredis.base.errors import Fatal
 from makoredis.base.ids import NodeId
 from makoredis.cluster.balancer.damage import repair_bytes
-from makoredis.storage.directory import DataDirectory, Intent, check_identity, is_empty, worker_directories
+from makoredis.storage.directory import (
+    DataDirectory,
+    Intent,
+    check_identity,
+    is_empty,
+    withdraw_repair,
+    worker_directories,
+)
 from makoredis.storage.errors import SALVAGE_ADVICE, Damaged
 from makoredis.storage.space import DiskSpace
 from resp.replies import Reply
@@ -115,11 +122,8 @@ class Repair:
             reason = ""
             for each in self.others:
                 try:
-                    wire = Wire(self._address(each), 10.0)
-                    try:
+                    with closing(Wire(self._address(each), 10.0)) as wire:
                         return wire.ask(*words)
-                    finally:
-                        wire.close()
                 except Refused as error:
                     reason = str(error)
                     if reason.startswith(("ERR", "NOAUTH", "NOPERM", "WRONGPASS")):
@@ -165,7 +169,7 @@ def recorded(path: Path) -> Iterator[None]:
     try:
         yield
     except (ConfigError, Fatal):
-        (path / Intent.REPAIR.value).unlink(missing_ok=True)
+        withdraw_repair(path)
         raise
 
 

@@ -85,8 +85,7 @@ def carry_on(file: FileConfig, node: NodeConfig, path: Path) -> str:
         store.write_ops(ops, sync=True)
         cluster_id = notes_of(stored_group(store.engine, METADATA)[1]).cluster_id or old.cluster_id
         former = old.former_cluster_id if cluster_id == old.cluster_id else old.cluster_id or before.cluster_id
-        identity = replace(store.identity, cluster=name, cluster_id=cluster_id, former_cluster_id=former)
-        store.change_identity(replace(identity, damage=""))  # no replica is left to be compared with
+        store.leave_cluster(name, cluster_id, former)
         member = None if is_described else member or founder(file, replace(node, id=old.node_id), *address)
         record_alone(path, member, name, cluster_id)
         store.directory.finish_intent()

@@ -12,7 +12,6 @@
 
 from collections.abc import Callable
 from contextlib import suppress
-from dataclasses import replace
 from typing import Any
 
 from makoredis.base import console
@@ -170,7 +169,7 @@ class Repairs:
         report = changed(report, is_withdrawn=damage is not self.damage)
         if not self._store.identity.damage:
             with suppress(StorageError):  # the disk is full; the next report tries again
-                self._store.change_identity(replace(self._store.identity, damage=damage.reason))
+                self._store.keep_damage(damage.reason)
         for peer in self._membership.shards.peers():
             self._outbox.send(peer, report)
         self._hear_report(self._node, report)
@@ -190,7 +189,7 @@ class Repairs:
             self._set_damage(damage)
         elif verdict.is_withdrawn and self._now() > since + REPORT_LIFE_SECONDS:  # no later leader has the report
             with suppress(StorageError):
-                self._store.change_identity(replace(self._store.identity, damage=""))
+                self._store.keep_damage("")
                 self._withdrawn = None
 
     # -- every node

@@ -9,7 +9,6 @@ disk before the node acts on it. A sole first member, and a directory that an ea
 """
 
 from contextlib import suppress
-from dataclasses import replace
 from random import Random
 from typing import Any, get_args
 
@@ -295,7 +294,7 @@ class NodeIdentity:
             self._campaign_first()
 
     def _save(self, **fields: Any) -> None:
-        self._store.change_identity(replace(self._store.identity, **fields))
+        self._store.keep_admission(**fields)
         self._hurry()
 
     def _hurry(self) -> None:

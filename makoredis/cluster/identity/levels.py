@@ -8,7 +8,6 @@
 
 from collections.abc import Mapping
 from contextlib import suppress
-from dataclasses import replace
 
 from makoredis.base import console
 from makoredis.base.errors import ClientError, Fatal, Retryable, StorageError
@@ -93,7 +92,7 @@ class Levels:
             )
         if level > self.active:
             try:
-                self._store.change_identity(replace(self._store.identity, level=level))
+                self._store.raise_level(level)
             except StorageError:  # the disk is full
                 return False
             if self._outbox.transport is not None:
