@@ -57,7 +57,7 @@ class GroupReports:
         ]
         if not all(status.node in status.configuration.voters for status in statuses.values()):
             self._votes = False
-        elif all(_is_chosen(status) for status in statuses.values()):
+        elif all(is_committed(status) for status in statuses.values()):
             if self._votes is False:
                 reports.append(("info", "this node is now a voter in every group and counts toward the majority"))
             self._votes = True
@@ -137,7 +137,7 @@ class CatchingUp:
         return f"caught up with {what} in {now - self.started:.1f} s"
 
 
-def _is_chosen(status: Status) -> bool:
+def is_committed(status: Status) -> bool:
     """Whether the configuration in force stays."""
     return status.configuration_index <= status.commit_index and not status.configuration.is_joint
 

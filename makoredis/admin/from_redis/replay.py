@@ -42,11 +42,6 @@ class Replay:
         self._db = 0
         self._transaction: list[Request] = []
 
-    @property
-    def is_in_transaction(self) -> bool:
-        """Whether the last MULTI has had no EXEC. Nothing of it has been applied."""
-        return bool(self._transaction)
-
     def load(self, path: Path, *, replaces: bool) -> Contents:
         """Imports an RDB file. Raises: Failed, Refused, OSError."""
         return import_contents(self._target, path, replaces=replaces, held=self.held)

@@ -34,7 +34,7 @@ from makoredis.cluster.membership.members import (
     with_shards,
     without_repair,
 )
-from makoredis.cluster.reports import group_name
+from makoredis.cluster.reports import group_name, is_committed
 from makoredis.commands.arguments import SYNTAX_ERROR, unsigned
 from makoredis.consensus.core import ChangeRefused, Status
 from makoredis.consensus.types import Configuration
@@ -94,8 +94,8 @@ def local_status(server: "Server") -> Map:
             (b"term", main.term),
             (b"commit_index", main.commit_index),
             (b"configuration_index", status.configuration_index),
-            (b"is_changing", int(not _is_committed(status) or bool(leavers(status.configuration)))),
-            (b"is_committed", int(_is_committed(status))),
+            (b"is_changing", int(not is_committed(status) or bool(leavers(status.configuration)))),
+            (b"is_committed", int(is_committed(status))),
             (b"goal", notes.goal),
             (b"nodes", nodes),
             (b"shards", shards_status(server)),
@@ -107,10 +107,6 @@ def local_status(server: "Server") -> Map:
             (b"standby", server.standby.status()),
         ]
     )
-
-
-def _is_committed(status: Status) -> bool:
-    return status.configuration_index <= status.commit_index and not status.configuration.is_joint
 
 
 @session_command("MAKO|HEALTH", "Returns whether the cluster is healthy, degraded or unavailable, and why.")
@@ -235,7 +231,7 @@ def mako_remove(server: "Server", session: Session, id: bytes, *options: bytes) 
 
 def _removal_progress(status: Status, node: NodeId) -> Reply:
     """At the metadata leader: OK once the node is gone, and null until then. Raises: ClientError."""
-    if not _is_committed(status) or node in leavers(status.configuration):
+    if not is_committed(status) or node in leavers(status.configuration):
         return None
     if node in status.configuration.members():
         raise ClientError(f"ERR the removal of node {node} was cancelled")
