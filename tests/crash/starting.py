@@ -20,6 +20,7 @@ from makoredis.cluster.membership.joining import Offer, Roster
 from makoredis.cluster.membership.members import notes_of
 from makoredis.cluster.net.messages import RepairVerdict
 from makoredis.server.config.places import Places
+from makoredis.storage.space import DiskSpace
 
 VALUE = b"an acknowledged value"
 
@@ -65,6 +66,7 @@ def start(told: Path, cluster_id: str, damage: str, *words: str) -> Loaded | Non
         (command_line, "restart", lambda _, reason: restarts.append(reason)),
         (joining, "Wire", lambda *_: wire),
         (serving, "_listen_for_peers", lambda *_: None),
+        (DiskSpace, "place_ballast", lambda _: None),  # each recorded moment would hold a copy
         (Waiting, "run", lambda *_, **__: told.touch() or verdict),
         (Repair, "is_member", lambda _: told.touch() or True),
     ]

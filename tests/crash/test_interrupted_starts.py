@@ -9,6 +9,7 @@ import json
 import os
 import shutil
 import sys
+from contextlib import closing
 from itertools import count
 from random import Random
 from typing import NamedTuple
@@ -16,7 +17,12 @@ from unittest.mock import patch
 
 import pytest
 
-from makoredis.storage.directory import intent_files
+from makoredis import command_line
+from makoredis.admin.start.decision import Outcome, decide
+from makoredis.admin.start.first_start import STAGING
+from makoredis.data.config import DataConfig
+from makoredis.data.rdb.file import FileWriter
+from makoredis.storage.directory import DataDirectory, intent_files, successor_of
 from tests.cluster.commands import Commands
 from tests.cluster.processes import ROOT, Cluster, wait_for
 from tests.crash.power import Recorder, write_tree
@@ -24,6 +30,7 @@ from tests.crash.starting import VALUE, Loaded, start
 
 
 class Case(NamedTuple):
+    outcome: Outcome
     node: str
     options: str
     after: Loaded
@@ -33,19 +40,30 @@ class Case(NamedTuple):
     damage: str = ""
 
 
-BEFORE = {"new": Loaded(1, {1}, False), "listed": Loaded(2, {1, 2, 3}, True), "joined": Loaded(3, {1, 2, 3}, True)}
+BEFORE = {
+    "new": Loaded(1, {1}, False),
+    "new and listed": Loaded(2, {1, 2}, False),
+    "new beside a dump": Loaded(1, {1}, True),
+    "emptied": Loaded(2, set(), False),
+    "listed": Loaded(2, {1, 2, 3}, True),
+    "joined": Loaded(3, {1, 2, 3}, True),
+}
+AS_SECOND, AS_THIRD, AS_FOURTH = (Loaded(node, set(), False) for node in (2, 3, 4))
 CASES = {
-    "found": Case("new", "", BEFORE["new"]),
-    "join": Case("new", "--join SEED", Loaded(4, set(), False)),
-    "resume": Case("joined", "", BEFORE["joined"]),
-    "report and rejoin": Case("joined", "", Loaded(3, set(), False), damage="a bad sector"),
-    "repair and rejoin": Case("listed", "--repair", Loaded(2, set(), False)),
-    "repair a joined node": Case("joined", "--repair --join SEED", Loaded(3, set(), False)),
-    "replace and rejoin": Case("listed", "--repair", Loaded(2, set(), False), level=4),
-    "replace and join": Case("joined", "--repair --join SEED", Loaded(4, set(), False), level=4),
-    "replace on a volume": Case("joined", "--repair --join SEED", Loaded(4, set(), False), level=4, is_link=True),
-    "replace a removed node": Case("joined", "--join SEED", Loaded(4, set(), False)),
-    "alone": Case("joined", "--alone", Loaded(3, {3}, True)),
+    "found": Case(Outcome.FOUND, "new", "", BEFORE["new"]),
+    "found with peers": Case(Outcome.FOUND, "new and listed", "", BEFORE["new and listed"]),
+    "found from a dump": Case(Outcome.FOUND, "new beside a dump", "", BEFORE["new beside a dump"]),
+    "join": Case(Outcome.JOIN, "new", "--join SEED", AS_FOURTH),
+    "resume": Case(Outcome.RESUME, "joined", "", BEFORE["joined"]),
+    "rejoin": Case(Outcome.REJOIN, "emptied", "", AS_SECOND),
+    "report and rejoin": Case(Outcome.REPORT, "joined", "", AS_THIRD, damage="a bad sector"),
+    "repair and rejoin": Case(Outcome.REPAIR, "listed", "--repair", AS_SECOND),
+    "repair a joined node": Case(Outcome.REPAIR, "joined", "--repair --join SEED", AS_THIRD),
+    "replace and rejoin": Case(Outcome.REPLACE, "listed", "--repair", AS_SECOND, level=4),
+    "replace and join": Case(Outcome.REPLACE, "joined", "--repair --join SEED", AS_FOURTH, level=4),
+    "replace on a volume": Case(Outcome.REPLACE, "joined", "--repair --join SEED", AS_FOURTH, level=4, is_link=True),
+    "replace a removed node": Case(Outcome.REPLACE, "joined", "--join SEED", AS_FOURTH),
+    "alone": Case(Outcome.ALONE, "joined", "--alone", Loaded(3, {3}, True)),
 }
 
 
@@ -76,9 +94,13 @@ class Start:
             (folder / "removed").touch()
         if case.is_link:
             self.data.symlink_to(self.disk / "data")
+        listed = [str(cluster[2].config), "--node", "n2"]
         self.source, own = {
             "new": (None, [str(small), "--port", str(joined.port)]),
-            "listed": (cluster[2].data, [str(cluster[2].config), "--node", "n2"]),
+            "new and listed": (None, listed),
+            "new beside a dump": (None, ["--port", str(joined.port)]),
+            "emptied": (cluster[2].data, listed),
+            "listed": (cluster[2].data, listed),
             "joined": (joined.data, ["--port", str(joined.port)]),
         }[case.node]
         cluster_id = json.loads((joined.data / "identity.json").read_text())["cluster_id"]
@@ -94,6 +116,15 @@ class Start:
             file = shutil.copytree(self.source, self.disk / "data") / "identity.json"
             if self.case.level:
                 file.write_text(json.dumps(json.loads(file.read_text()) | {"level": self.case.level}))
+        if self.case.node == "emptied":
+            with closing(DataDirectory(self.data)) as directory:
+                directory.put_store_aside(successor_of(directory.read_identity()))
+        elif "dump" in self.case.node:
+            self.data.mkdir()
+            with (self.data / "dump.rdb").open("wb") as dump:
+                writer = FileWriter(dump, DataConfig())
+                writer.put(0, b"key", VALUE, 0)
+                writer.finish()
 
     def check_next(self, was_told, moment):
         loaded = start(*self.usual)
@@ -105,6 +136,15 @@ class Start:
         if self.source is not None:
             files = [each for each in self.disk.glob("**/db/*") if each.suffix in (".log", ".ldb")]
             assert any(VALUE in each.read_bytes() for each in files), f"{moment}: the old data is gone"
+
+
+def used(tree):
+    """Leaves out the content of the folder in which a dump is loaded. The next start deletes that unread."""
+    return tree if isinstance(tree, bytes) else {name: name == STAGING or used(each) for name, each in tree.items()}
+
+
+def test_every_outcome_has_a_case():
+    assert {case.outcome for case in CASES.values()} == {*Outcome}
 
 
 @pytest.mark.parametrize("name", cases("replace and join"))
@@ -120,8 +160,8 @@ def test_a_power_cut(name, stopped, tmp_path):
     for number, moment in enumerate(recorder.moments):
         for loss, tree in moment.outcomes(Random(number)):
             # With "some directories", a rename between two could lose both names, which no journal allows.
-            if "some" not in loss and "zeroed" not in loss and (moment.promised, tree) not in tried:
-                tried.append((moment.promised, tree))
+            if "some" not in loss and "zeroed" not in loss and (state := (moment.promised, used(tree))) not in tried:
+                tried.append(state)
                 shutil.rmtree(run.disk)
                 write_tree(run.disk, tree)
                 run.check_next(moment.promised, f"sync {number}, {loss}")
@@ -144,8 +184,9 @@ def test_a_full_disk(name, stopped, tmp_path):
     run = Start(name, stopped, tmp_path)
     for number in count():
         run.reset()
-        with full_from(number, syncs := count()):
+        with full_from(number, syncs := count()), patch.object(command_line, "decide", wraps=decide) as decided:
             loaded = start(*run.first)
+        assert decide(*decided.call_args.args) is run.case.outcome or "removed" in name
         assert loaded in (None, run.case.after), number
         if next(syncs) <= number:
             break
