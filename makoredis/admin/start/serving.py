@@ -312,7 +312,7 @@ def _raise_open_files(config: Config) -> None:
         config.maxclients = possible
         config.table.set_at_start("maxclients", str(possible))
         allowed = resource.getrlimit(resource.RLIMIT_NOFILE)[0]
-        _progress(f"maxclients is {possible}, because the system allows only {allowed} open files")
+        console.log("info", f"maxclients is {possible}, because the system allows only {allowed} open files")
 
 
 def _first(group: BaseExceptionGroup[Fatal]) -> Fatal:
@@ -326,10 +326,6 @@ def _first(group: BaseExceptionGroup[Fatal]) -> Fatal:
 
 def _nothing() -> None:
     """Nobody waits for this process to be ready."""
-
-
-def _progress(text: str) -> None:
-    console.log("info", text)
 
 
 async def _run(server: Server, recorder: Recorder, announce: Callable[[], None], stops_with_stdin: bool) -> None:
