@@ -340,7 +340,7 @@ class Execution:
         self._call_before(request, at)
         if route.kind & (WATCH | UNWATCH):
             if self.participant is not None:
-                self._watching().follow(request, route, argv)
+                self._watching().follow(request, route, argv, handlers.conditions.node.incarnation)
             return OK
         if route.kind == SELECT:
             return OK  # the next command has the switch

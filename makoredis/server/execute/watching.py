@@ -24,15 +24,15 @@ class Watching:
         """By key, how many effects there were behind its last write."""
         self._seen_count = 0
 
-    def follow(self, request: Request, route: Route, argv: list[bytes]) -> None:
+    def follow(self, request: Request, route: Route, argv: list[bytes], own_incarnation: int) -> None:
         """Runs WATCH or UNWATCH."""
-        access = self._access
+        access, origin = self._access, (request.incarnation or own_incarnation, request.id)
         if route.kind == UNWATCH:
             self._watched.pop(request, None)
             return
         for key in argv[1:]:
             # `peek` deletes a key that has expired, which must not count as a change later.
-            self._participant.written.watch(access.number, key, is_missing=access.find(key) is None)
+            self._participant.written.watch(access.number, key, origin, is_missing=access.find(key) is None)
             self._watched.setdefault(request, {}).setdefault((access.number, key), len(access.effects))
 
     def allows_exec(self, request: Request, at: int) -> bool:

@@ -59,7 +59,7 @@ def requests_in(scripting: Scripting, message: Submit) -> list[Request]:
     for sent in message.requests:
         request, options, commands = Request(sent.session, sent.database, sent.protocol), sent.options, sent.commands
         request.sequence, request.attempt, request.scripts = sent.sequence, sent.attempt, scripts
-        request.forwarded = sent if is_forwarded else None
+        request.forwarded, request.incarnation = sent if is_forwarded else None, message.incarnation
         try:
             routes = [table.direct.get(argv[0]) or table.find_admitted(argv) for argv in commands]
         except ClientError:

@@ -49,6 +49,8 @@ class Request:
     def __init__(self, id: int, database: int, protocol: int) -> None:
         self.id = id
         """The session's."""
+        self.incarnation = 0
+        """That of the session's node, if the request has come in a message."""
         self.sequence = 0
         """Numbers the session's requests."""
         self.attempt = 0
@@ -117,7 +119,7 @@ class Request:
         other.is_write, other.mode, other.watches = self.is_write, self.mode, self.watches
         other.scripts, other.is_recorded, other.part = self.scripts, self.is_recorded, self.part
         other.before, other.switches, other.user = self.before, self.switches, self.user
-        other.forwarded = self.forwarded
+        other.forwarded, other.incarnation = self.forwarded, self.incarnation
         return other
 
     def restricted_user(self) -> User | None:

@@ -33,7 +33,7 @@ from makoredis.base.record import changed
 from makoredis.data.access import Access
 from makoredis.data.effects import PutSlotTable
 from makoredis.txn.dedup.records import RequestRecord
-from makoredis.txn.dedup.sessions import Interval
+from makoredis.txn.dedup.sessions import Interval, Intervals
 from makoredis.txn.encoding import encode_payload
 from makoredis.txn.entries import EntryPayload, TransactionRecord
 from makoredis.txn.gate import Gate, void
@@ -239,6 +239,7 @@ class Participant(ShardState):
             else:
                 self.asked.close_range(incarnation, *interval)
                 done.append(interval)
+        self.written.close_watchers(incarnation, Intervals(done))
         return done
 
     def sessions_in_progress(self, incarnation: int) -> set[int]:
@@ -277,6 +278,7 @@ class Participant(ShardState):
             if isinstance(place.owner, Gate):
                 self.output.voided += void(place.owner)
         self.held = Held()
+        self.written.forget_watched()
         everything = list(self.pending.items)
         later = self.pending.take_back(self.chosen_index)
         for item in everything:

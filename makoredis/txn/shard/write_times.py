@@ -3,7 +3,8 @@ the last checkpoint began.
 
 Bounded: there are two generations of keys, and when the younger is full the older is forgotten. What is not known
 counts as written at `floor`, the latest time among all that is forgotten; so a WATCH older than that may fail although
-its key was left alone, and one that should fail always does. The keys that were watched last are exempt from the floor.
+its key was left alone, and one that should fail always does. The keys that were watched last are exempt from the floor,
+until the sessions that have watched them are gone.
 
 What arrives from another shard counts as written when it did, also where there is no key: this shard does not know what
 was there before.
@@ -12,6 +13,7 @@ What a checkpoint has to write is what was changed: written, or taken back. If t
 change of whole databases was rolled back, it is everything.
 """
 
+from bisect import bisect_left
 from collections.abc import Iterable
 from itertools import chain, repeat
 from typing import Any, Final
@@ -19,6 +21,8 @@ from typing import Any, Final
 from makoredis.data.effects import AssignSlots, Delete, Effect, ExchangeDatabases, FlushDatabase
 from makoredis.data.keyspace import Keyspace
 from makoredis.data.slot_table import POSITION_MAX, SLOT_TABLE_DB, position_of
+from makoredis.txn.dedup.records import Origin
+from makoredis.txn.dedup.sessions import Intervals
 from makoredis.txn.state.journal import Journals
 
 WRITES_MAX: Final = 200_000
@@ -34,7 +38,10 @@ RUNS_KEEP_US = 10_000_000
 WATCHED_BYTES_MAX = 64 * 1024 * 1024
 """Of the watched keys whose last write is kept exactly. Beyond it the older half counts as any other key."""
 WATCHED_ENTRY_BYTES = 200
+_SWEPT_SHARE: Final = 8
+"""The watched keys are swept when closed sessions may own an eighth of them."""
 _NONE: Final[dict[bytes, int]] = {}
+_Watched = dict[tuple[int, bytes], tuple[int, bool, Origin, Origin]]
 
 
 def _count(by_database: dict[int, dict[bytes, Any]]) -> int:
@@ -44,11 +51,17 @@ def _count(by_database: dict[int, dict[bytes, Any]]) -> int:
     return count
 
 
+def _has_any(ordered: list[Origin], lowest: Origin, highest: Origin) -> bool:
+    at = bisect_left(ordered, lowest)
+    return at < len(ordered) and ordered[at] <= highest
+
+
 class WriteTimes:
     """Timestamps of last writes by database and key."""
 
     __slots__ = (
         "_changed",
+        "_closed_count",
         "_exchange",
         "_latest",
         "_old",
@@ -59,6 +72,7 @@ class WriteTimes:
         "_taken_ts",
         "_watched",
         "_watched_bytes",
+        "_watchers",
         "_young",
         "_young_bytes",
         "_young_count",
@@ -77,8 +91,13 @@ class WriteTimes:
         self._old: dict[int, dict[bytes, int]] = {}
         self._exchange: tuple[int, ExchangeDatabases, WriteTimes] | None = None
         """If the last change of the whole shard was SWAPDB: its timestamp, and the times before it."""
-        self._watched: dict[tuple[int, bytes], tuple[int, bool]] = {}
-        """The last write of each, unless a generation has a later one; and whether the key was missing after it."""
+        self._watched: _Watched = {}
+        """The last write of each, unless a generation has a later one; whether the key was missing after it; and the
+        lowest and the highest of the sessions that have watched it."""
+        self._watchers: dict[Origin, int] = {}
+        """By open session, how many keys it has ever watched."""
+        self._closed_count = 0
+        """The sum of that over the sessions that have closed since the last sweep."""
         self._watched_bytes = 0
         self._young_bytes = self._old_bytes = 0
         self._young_count = 0
@@ -118,19 +137,37 @@ class WriteTimes:
         """The highest timestamp that was noted."""
         return self._latest
 
-    def watch(self, db: int, key: bytes, *, is_missing: bool) -> None:
+    def watch(self, db: int, key: bytes, origin: Origin, *, is_missing: bool) -> None:
         """Keeps a key's last write exact while other keys and databases change."""
         if self._runs:
             return
         ts = self._of_watched(db, key)
         if not self._watched:
             self._watched_bytes = 0
-        if self._watched.pop((db, key), None) is None:
+        known = self._watched.pop((db, key), None)
+        if known is None:
             self._watched_bytes += WATCHED_ENTRY_BYTES + len(key)
-        self._watched[db, key] = (ts, is_missing)
+        lowest, highest = (origin, origin) if known is None else (min(origin, known[2]), max(origin, known[3]))
+        self._watched[db, key] = (ts, is_missing, lowest, highest)
+        self._watchers[origin] = self._watchers.get(origin, 0) + 1
         if self._watched_bytes > WATCHED_BYTES_MAX:
-            self._watched = dict(list(self._watched.items())[len(self._watched) // 2 :])
-            self._watched_bytes = sum([WATCHED_ENTRY_BYTES + len(name[1]) for name in self._watched])
+            self._keep_watched(list(self._watched)[len(self._watched) // 2 :])
+
+    def close_watchers(self, incarnation: int, closed: Intervals) -> None:
+        """Forgets the watched keys that no open session can have watched."""
+        for origin in [each for each in self._watchers if each[0] == incarnation and each[1] in closed]:
+            self._closed_count += self._watchers.pop(origin)
+        if _SWEPT_SHARE * self._closed_count > len(self._watched) or len(self._watchers) == 0:
+            self._closed_count, left = 0, sorted(self._watchers)
+            self._keep_watched([name for name, known in self._watched.items() if _has_any(left, known[2], known[3])])
+
+    def _keep_watched(self, names: list[tuple[int, bytes]]) -> None:
+        self._watched = {name: self._watched[name] for name in names}
+        self._watched_bytes = sum([WATCHED_ENTRY_BYTES + len(name[1]) for name in names])
+
+    def forget_watched(self) -> None:
+        """Forgets all watched keys, because only a leader hears that their sessions are gone."""
+        self._watched, self._watchers = {}, {}
 
     def _of_watched(self, db: int, key: bytes) -> int:
         known = self._watched.get((db, key))
@@ -138,12 +175,12 @@ class WriteTimes:
             return self.of(db, key)
         return max(known[0], self._young.get(db, _NONE).get(key, 0), self._old.get(db, _NONE).get(key, 0))
 
-    def _watched_now(self) -> dict[tuple[int, bytes], tuple[int, bool]]:
+    def _watched_now(self) -> _Watched:
         """`_watched` with what the generations say."""
-        current: dict[tuple[int, bytes], tuple[int, bool]] = {}
-        for (db, key), (ts, is_missing) in self._watched.items():
+        current: _Watched = {}
+        for (db, key), (ts, is_missing, lowest, highest) in self._watched.items():
             latest = self._of_watched(db, key)
-            current[db, key] = (latest, is_missing and latest == ts)
+            current[db, key] = (latest, is_missing and latest == ts, lowest, highest)
         return current
 
     def is_unchanged(self, db: int, key: bytes, ts: int, space: Keyspace, now_ms: int) -> bool:

@@ -114,3 +114,33 @@ def test_a_watch_outlasts_the_write_times_that_a_leader_keeps(monkeypatch, is_wr
     monkeypatch.setattr(write_times, "WRITES_MAX", 2)
     others = [[b"SET", b"other%d" % number, b"v"] for number in range(10)]
     assert _guarded_after(EXISTS, EXISTS * is_written + others) != is_written
+
+
+@pytest.mark.parametrize("is_leader", [True, False])
+def test_watched_keys_are_forgotten_with_their_last_connection(is_leader):
+    world = World()
+    written = world.leader().node.shards.leading(1).written
+    stays = Client(world.member(leads=not is_leader), [[b"WATCH", b"k"]])
+    world.run(50)
+    alone = written.watched_bytes()
+    for number in range(3):
+        client = Client(world.member(leads=is_leader), [[b"WATCH", b"k", b"shared", b"own%d" % number]])
+        world.run(50)
+        client.close()
+    world.until(lambda: written.watched_bytes() == alone, 3000)
+    Client(world.leader(), OTHER_FLUSH)
+    world.run(50)
+    stays.say(*GUARDED)
+    world.run(100)
+    assert replies(stays)[-1] == ["OK"]
+    stays.close()
+    world.until(lambda: written.watched_bytes() == 0, 3000)
+
+
+def test_a_former_leader_forgets_the_watched_keys():
+    world = World()
+    written = world.leader().node.shards.leading(1).written
+    Client(world.leader(), [[b"WATCH", b"k"]])
+    world.run(50)
+    world.transfer(world.follower())
+    world.until(lambda: written.watched_bytes() == 0, 3000)
