@@ -9,7 +9,7 @@ from itertools import chain
 from typing import Any, Final
 from zlib import crc32
 
-from makoredis.data.tables import shrink
+from makoredis.data.tables import NO_ENTRIES, shrink
 
 DIVIDED_FROM: Final = 87_000
 """Just below a size at which a dict doubles. Dividing so many takes about 20 ms."""
@@ -23,7 +23,7 @@ class KeyDeadlines:
     __slots__ = ("_parts", "_size", "_whole")
 
     def __init__(self) -> None:
-        self._whole: dict[bytes, Any] = {}
+        self._whole: dict[bytes, Any] = NO_ENTRIES
         self._parts: list[dict[bytes, Any]] | None = None
         """In place of `_whole`."""
         self._size = 0
@@ -66,6 +66,8 @@ class KeyDeadlines:
 
     def swap(self, key: bytes, deadline_ms: Any) -> int:
         """Sets a deadline, and returns the former one. It takes an object, which the caller may share."""
+        if self._whole is NO_ENTRIES:
+            self._whole = {}
         table = self._table(key)
         old: int | None = table.get(key)
         table[key] = deadline_ms

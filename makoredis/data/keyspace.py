@@ -46,7 +46,7 @@ from makoredis.data.slot_array import Slot as Slot
 from makoredis.data.slot_table import SLOT_TABLE_DB, SlotTable
 from makoredis.data.slots import slot_of, tag_start
 from makoredis.data.stored_ids import StoredIds
-from makoredis.data.tables import shrink
+from makoredis.data.tables import NO_ENTRIES, shrink
 from makoredis.data.tally import DEADLINE_BYTES, USE_BYTES, Tally, database_bytes
 from makoredis.data.uses import UseCounts
 from makoredis.data.values import Hash, List, Stream, Value
@@ -63,6 +63,8 @@ TOUCHED_SHARE: Final = 4
 """While keys are evicted by their last use, a generation holds one in so many keys if that is more: the last quarter to
 half of all keys in use are told from the others."""
 TOUCHED_COLD_MIN: Final = 4096
+_NO_DEADLINES: Final = Deadlines()
+"""The same as `NO_ENTRIES`."""
 
 
 def kind_of(content: Content) -> type:
@@ -131,7 +133,7 @@ class Database:
         """False while the census knows that its counts are outdated."""
         self.slots = SlotArray(id == 0)
         self.expires = KeyDeadlines()
-        self.hash_deadlines = Deadlines()
+        self.hash_deadlines = _NO_DEADLINES
         self.order: KeyOrder | None = None
         """The keys in byte order; None until a range is read."""
         self.listing: Listing | None = None
@@ -141,7 +143,7 @@ class Database:
         self.cold: ColdSource | None = None
         self.cold_count = self.cold_bytes = self.cold_size_max = 0
         """Of the markers in the slots; the last of all that have ever been there."""
-        self.marked: dict[bytes, Marked] = {}
+        self.marked: dict[bytes, Marked] = NO_ENTRIES
         """Those of the markers that stand for damaged values."""
         self._size = 0
         self.tally = Tally()
@@ -152,7 +154,7 @@ class Database:
         self.ranks_uses = False
         """Whether keys are evicted by their last use, which is worth more memory."""
         self._touched_since_ms = self._step_ms = 0
-        self._touched_before: dict[bytes, int] = {}
+        self._touched_before: dict[bytes, int] = NO_ENTRIES
         self._touched_before_since_ms = 0
         self._now_ms = 0
         self._boxed_now: Any = 0
@@ -307,6 +309,7 @@ class Database:
         self.cold_size_max = max(self.cold_size_max, marker.size)
         old = self._store(key, marker)
         if isinstance(marker, Marked):
+            self.marked = self.marked or {}
             self.marked[key] = marker
         return old
 
@@ -420,6 +423,8 @@ class Database:
         """Notes that a field of this hash expires then (0: none does)."""
         old = self.hash_deadlines.by_name.get(key)
         if deadline_ms and (old is None or deadline_ms < old):
+            if self.hash_deadlines is _NO_DEADLINES:
+                self.hash_deadlines = Deadlines()
             self.hash_deadlines.put(key, deadline_ms)
         if deadline_ms:
             self._report_due(deadline_ms)

@@ -10,6 +10,8 @@ LARGE_ENTRY_BYTES_MAX: Final = 200
 """Rebuilding a larger table holds up all clients, so that waits until the table is mostly empty."""
 SIZE_MIN: Final = 8
 """A table for so many entries is not worth shrinking."""
+NO_ENTRIES: Final[dict[Any, Any]] = {}
+"""Stands for a database's table until its first entry, and stays empty. A dict takes 64 bytes."""
 
 
 def has_room_to_spare(table: dict[Any, Any]) -> bool:

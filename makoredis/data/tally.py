@@ -8,6 +8,7 @@ from typing import Final
 
 from makoredis.data.sizes import STRING_BYTES, can_be_cold, is_droppable, memory_bytes
 from makoredis.data.slot_array import DENSE_FROM
+from makoredis.data.tables import NO_ENTRIES
 from makoredis.data.values import Hash, List, Stream, Value
 
 KEY_BYTES: Final = STRING_BYTES + 45
@@ -47,10 +48,11 @@ class Tally:
         self._edited: Value | None = None
         self._edited_bytes = 0
         """What that value took before its latest change."""
-        self._paged: dict[bytes, List | Stream] = {}
+        self._paged: dict[bytes, List | Stream] = NO_ENTRIES
 
     def add(self, key: bytes, value: Value) -> None:
         if isinstance(value, (List, Stream)) and value.is_paged:
+            self._paged = self._paged or {}
             self._paged[key] = value
         self._count(value, 1)
 

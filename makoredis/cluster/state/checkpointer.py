@@ -168,7 +168,7 @@ class ShardCheckpointer:
         # A transaction that no row shows has its keys among the changed ones.
         items = local.pending.items if isinstance(local, Participant) else []
         shown = (item for item in items if item.record.ts <= self._saved_rows_ts)
-        busy = rows.reading.union(effect.key for item in shown for effect in item.record.effects)
+        busy = {*rows.reading, *(effect.key for item in shown for effect in item.record.effects)}
         busy.update(local.written.copied.by_db.get(db, ()))
         unsaved, saving = changed.get(db, ()), (self._saving or {}).get(local.space.stored_ids.of(db), ())
         return [key for key in keys if key not in unsaved and key not in saving and key not in busy]

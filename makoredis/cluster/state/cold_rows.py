@@ -99,16 +99,18 @@ class _InThread(LoopReader):
 class ColdRows:
     """Where the markers of one database's content lead. It moves with that content, through SWAPDB or into an undo."""
 
+    __slots__ = ("_config", "_reads", "_shard", "_store", "loaded", "places", "reading")
+
     def __init__(
         self, store: Store, shard: ShardId, reads: ColdReads, generation: int, db: int, config: DataConfig | None = None
     ) -> None:
         self._config = config
-        self._in_loop, self._in_thread = LoopReader(store, reads), _InThread(store, reads)
+        self._store = store
         self._shard = shard
         self._reads = reads
         self.places = [(generation, db)]
         """Generation and stored id of the rows; two while the disk switches to a full checkpoint."""
-        self.reading: set[bytes] = set()
+        self.reading: dict[bytes, None] = {}
         """The keys that a thread reads. Their values are not dropped, so a marker at the end is still that value's."""
         self.loaded: set[bytes] | None = None
         """The keys whose values came back since the full checkpoint under way began."""
@@ -154,13 +156,14 @@ class ColdRows:
         if isinstance(value, Marked):
             return value
         if TYPE_NAMES[type(value)] != TYPE_NAMES[marker.kind]:
-            raise unreadable(Damaged(self._in_loop.place, f"shard {self._shard}, the row of {key!r} has another type"))
+            place = self._store.engine.place
+            raise unreadable(Damaged(place, f"shard {self._shard}, the row of {key!r} has another type"))
         restore_form(value, marker)
         return value
 
     def row(self, key: bytes, size: int, *, is_in_thread: bool = False) -> tuple[int, bytes | Iterator[bytes]]:
         """The tag of a key's row, and its value, or else its pieces or parts. Raises: Unreadable, as they do."""
-        slot, reader = Slot(slot_of(key)), self._in_thread if is_in_thread else self._in_loop
+        slot, reader = Slot(slot_of(key)), (_InThread if is_in_thread else LoopReader)(self._store, self._reads)
         places = self.places
         for generation, db in places:
             try:

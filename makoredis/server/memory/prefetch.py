@@ -255,7 +255,7 @@ class Prefetch:
             if type(marker) is not Cold or marker.size < bytes_min or not isinstance(rows, ColdRows):
                 continue
             if key not in rows.reading:
-                rows.reading.add(key)
+                rows.reading[key] = None
                 self._threads.submit(partial(self._read, database, rows, key, marker))
             self._reading.setdefault((rows, key), []).append(wait)
             wait.lacking += 1
@@ -274,7 +274,7 @@ class Prefetch:
         return partial(self._take, database, rows, key, value, perf_counter() - started)
 
     def _take(self, database: Database, rows: ColdRows, key: bytes, value: Value | None, seconds: float) -> None:
-        rows.reading.remove(key)
+        del rows.reading[key]
         if value is not None and database.cold is rows and type(database.stored(key)) is Cold:
             database.put(key, value)
             rows.note_loaded(key, value, seconds)

@@ -178,7 +178,7 @@ def test_a_closed_store_is_waited_for_once(monkeypatch):
     world.do("SET k v")
     world.save_and_drop()
     monkeypatch.setattr(cold_rows, "time", SimpleNamespace(sleep=naps.append, monotonic=lambda: sum(naps)))
-    monkeypatch.setattr(world.local.space.by_id[0].cold._in_loop._store, "is_open", False)
+    monkeypatch.setattr(world.local.space.by_id[0].cold._store, "is_open", False)
     for _ in range(2):
         with pytest.raises(Unreadable, match="free some space"):
             world.call("GET k")

@@ -25,7 +25,7 @@ def test_a_database_with_one_key_is_small_and_counted():
         used = tracemalloc.get_traced_memory()[0] - unused
     finally:
         tracemalloc.stop()
-    assert unused < 500 * 1500 and counted == pytest.approx(used, rel=0.25) and used < 500 * 1500
+    assert unused < 500 * 1000 and counted == pytest.approx(used, rel=0.25) and used < 500 * 1500
 
 
 def test_a_keyspace_for_definitions_has_few_databases():
