@@ -56,7 +56,7 @@ def pfadd(access: Access, key: bytes, *elements: bytes) -> Reply:
 def _create(access: Access, key: bytes, wanted: list[tuple[int, int]]) -> None:
     editor = SparseEditor(sparse.EMPTY, access.space.config.hll_sparse_max_bytes)
     grown = _raised(editor, wanted)
-    created = editor.data if grown is None else grown
+    created = bytearray(editor.data) if grown is None else grown
     created[STALE_AT] |= STALE
     access.apply(SetRange(access.database.id, key, 0, bytes(created)))
 
@@ -70,8 +70,7 @@ def _raise_sparse(access: Access, key: bytes, value: bytes | bytearray, wanted: 
         _splice(access, key, 0, size, bytes(grown))
     elif editor.start < size:
         start, tail = editor.start, editor.tail
-        data = bytes(editor.data[start : len(editor.data) - tail])
-        _splice(access, key, start, size - tail - start, data)
+        _splice(access, key, start, size - tail - start, editor.data[start : len(editor.data) - tail])
     else:
         return False
     _invalidate(access, key, value)
@@ -197,7 +196,7 @@ def pfdebug(access: Access, subcommand: bytes, key: bytes) -> Reply:
     if name == b"DECODE":
         if not is_sparse:
             raise _NOT_SPARSE
-        return sparse.describe(value)
+        return sparse.describe(bytes(value))
     if name not in (b"GETREG", b"TODENSE"):
         raise ClientError(f"ERR Unknown PFDEBUG subcommand '{printable(subcommand)}'")
     registers = _registers(value)

@@ -8,9 +8,6 @@ How runs are cut and joined depends on the order of the changes, and clients can
 follows the steps of Redis: cut the run in up to three, then try to join equal VALs in five runs from the one before.
 """
 
-import re
-from bisect import bisect_left, bisect_right
-from itertools import accumulate
 from typing import Final
 
 from mypy_extensions import i64
@@ -25,7 +22,7 @@ from makoredis.data.hyperloglog import (
     Corrupted,
     pack_dense,
 )
-from makoredis.data.values.packed import BYTE
+from makoredis.data.values.packed import BYTE, splice
 
 VALUE_MAX: Final = 32
 _ZERO_LENGTH_MAX: Final = 64
@@ -35,19 +32,17 @@ _JOIN_STEPS: Final = 5
 EMPTY: Final = MAGIC + bytes([SPARSE]) + bytes(11) + b"\x7f\xff"
 """A HyperLogLog that has seen nothing."""
 
-_SEARCHES_MAX: Final = 64
-"""With so many registers to raise an index is built."""
+_MARK_BYTES: Final = 64
+"""An editor remembers where a run begins, at about this distance."""
 
 _GROWTH_MAX: Final = 4
 """Bytes that raising one register may take: an XZERO of two becomes XZERO, VAL, XZERO."""
 
-_XZERO: Final = re.compile(rb"[\x40-\x7f].", re.DOTALL)
-"""Found from left to right this matches true XZEROs only: what precedes the first is one byte each."""
 _LENGTHS: Final = bytes(byte + 1 if byte < 0x40 else (byte & 3) + 1 if byte >= 0x80 else 0 for byte in range(256))
 """Registers that a run of one byte stands for."""
 
 
-def _xzero_length(data: bytes | bytearray, at: int) -> int:
+def _xzero_length(data: bytes, at: int) -> int:
     return ((data[at] & 63) << 8 | data[at + 1]) + 1
 
 
@@ -130,7 +125,7 @@ def _different_neighbours(registers: bytearray) -> int:
 class SparseEditor:
     """Raises registers of a copy of a sparse HyperLogLog, and knows which bytes have become different.
 
-    The first few registers are searched for from the beginning; for more it keeps an index of the runs.
+    A search leaves *marks* on the runs that it passes, and the next one begins at a mark.
 
     Attributes:
         data: the whole string as it is now.
@@ -138,14 +133,15 @@ class SparseEditor:
         start, tail: the bytes before `start`, and the last `tail` ones, are those of the original.
     """
 
-    __slots__ = ("_index", "_searches", "data", "size_max", "start", "tail")
+    __slots__ = ("_firsts", "_offsets", "data", "size_max", "start", "tail")
 
     def __init__(self, data: bytes | bytearray, size_max: int) -> None:
-        self.data = bytearray(data)
+        self.data = data if isinstance(data, bytes) else bytes(data)
         self.size_max = size_max
         self.start = self.tail = len(data)
-        self._searches = 0
-        self._index: _RunIndex | None = None
+        self._offsets = [HEADER_SIZE]
+        self._firsts = [0]
+        """The offsets of the marked runs, and their first registers."""
 
     def raise_register(self, index: int, count: int) -> bool | None:
         """Sets a register to `count` if it is lower.
@@ -166,111 +162,61 @@ class SparseEditor:
         replacement = (_run(value, left) if left else b"") + _run(count, 1) + (_run(value, right) if right else b"")
         if len(replacement) > old_size and len(data) + len(replacement) - old_size > self.size_max:
             return None
-        data[at : at + old_size] = replacement
         start = at if before < 0 else before
-        end = _join(data, start)
-        if self._index is not None:
-            self._index.replace(data, index, start, end)
+        self.data, end = _join(splice(data, at, at + old_size, replacement), start)
+        self._move_marks(start, end, len(self.data) - len(data))
         self.start = min(self.start, start)
-        self.tail = min(self.tail, len(data) - end)
+        self.tail = min(self.tail, len(self.data) - end)
         return True
 
-    def _find(self, index: int) -> tuple[int, int, int]:
+    def _find(self, index: i64) -> tuple[i64, i64, i64]:
         """The run that covers a register: where it starts, where the one before does (-1: none), its first register."""
-        if self._index is None:
-            self._searches += 1
-            if self._searches < _SEARCHES_MAX:
-                return _search(bytes(self.data), index)
-            self._index = _RunIndex(self.data)
-        return self._index.find(index)
+        data, mark = self.data, len(self._firsts) - 1
+        while mark > 0 and self._firsts[mark] > index:
+            mark -= 1
+        if mark > 0 and self._firsts[mark] + _span(data, self._offsets[mark])[0] > index:
+            mark -= 1  # the run before is wanted too
+        at, first, before, size = i64(self._offsets[mark]), i64(self._firsts[mark]), i64(-1), i64(len(data))
+        lengths, next_mark = _LENGTHS, i64(self._offsets[-1] + _MARK_BYTES)
+        while at < size:
+            if at >= next_mark and at + 1 < size:
+                self._offsets.append(at)
+                self._firsts.append(first)
+                next_mark = at + _MARK_BYTES
+            byte: i64 = data[at]
+            length: i64 = lengths[byte]
+            end = at + 1
+            if length == 0 and end < size:
+                length, end = ((byte & 63) << 8 | i64(data[end])) + 1, end + 1
+            if first + length > index:
+                return at, before, first
+            before, at, first = at, end, first + length
+        raise Corrupted
+
+    def _move_marks(self, start: int, end: int, growth: int) -> None:
+        """The bytes between two offsets are new, and the string has grown by so many."""
+        offsets, mark = self._offsets, len(self._offsets) - 1
+        while offsets[mark] > start:
+            offsets[mark] = offsets[mark] + growth
+            if offsets[mark] < end:
+                del offsets[mark], self._firsts[mark]
+            mark -= 1
 
 
-def _search(data: bytes, index: i64) -> tuple[int, int, int]:
-    """Finds the run that covers a register by adding up those before it."""
-    at: i64 = HEADER_SIZE
-    first: i64 = 0
-    before: i64 = -1
-    size: i64 = len(data)
-    while at < size:
-        byte: i64 = data[at]
-        length: i64 = _LENGTHS[byte]
-        end = at + 1
-        if length == 0 and end < size:
-            length, end = ((byte & 63) << 8 | i64(data[end])) + 1, end + 1
-        if first + length > index:
-            return int(at), int(before), int(first)
-        before, at, first = at, end, first + length
-    raise Corrupted
-
-
-class _RunIndex:
-    """Where runs start, for many changes in a row. It holds registers, not offsets, so a change is local.
-
-    `firsts` are the first registers of all runs, and the number of registers at the end; `xzeros` those of the XZEROs:
-    the runs before a run take one byte each, and one more for each XZERO among them.
-    """
-
-    __slots__ = ("firsts", "xzeros")
-
-    def __init__(self, data: bytearray) -> None:
-        self.firsts: list[int] = [0]
-        self.xzeros: list[int] = []
-        at = HEADER_SIZE
-        for match in _XZERO.finditer(data, at):
-            self._extend(data[at : match.start()])
-            self.xzeros.append(self.firsts[-1])
-            self.firsts.append(self.firsts[-1] + _xzero_length(data, match.start()))
-            at = match.end()
-        if data[at:] and 0x40 <= data[-1] < 0x80:
-            raise Corrupted
-        self._extend(data[at:])
-
-    def _extend(self, runs: bytearray) -> None:
-        """Adds runs of one byte each."""
-        self.firsts += accumulate(runs.translate(_LENGTHS), initial=self.firsts.pop())
-
-    def find(self, index: int) -> tuple[int, int, int]:
-        """As `SparseEditor._find`."""
-        run = bisect_right(self.firsts, index) - 1
-        if run == len(self.firsts) - 1:
-            raise Corrupted
-        return self._offset(run), self._offset(run - 1) if run else -1, self.firsts[run]
-
-    def _offset(self, run: int) -> int:
-        return HEADER_SIZE + run + bisect_left(self.xzeros, self.firsts[run])
-
-    def replace(self, data: bytearray, index: int, start: int, end: int) -> None:
-        """Takes notice that the run of a register was cut, and what is now between two offsets (whole runs; the first
-        is that of the run before, if there is one)."""
-        run = max(bisect_right(self.firsts, index) - 2, 0)
-        first = register = self.firsts[run]
-        firsts, xzeros = [], []
-        at = start
-        while at < end:
-            firsts.append(register)
-            if 0x40 <= data[at] < 0x80:
-                xzeros.append(register)
-            length, size = _span(data, at)
-            register += length
-            at += size
-        self.firsts[run : bisect_left(self.firsts, register)] = firsts
-        self.xzeros[bisect_left(self.xzeros, first) : bisect_left(self.xzeros, register)] = xzeros
-
-
-def _span(data: bytes | bytearray, at: int) -> tuple[int, int]:
+def _span(data: bytes, at: int) -> tuple[int, int]:
     """How many registers the run at an offset stands for, and how many bytes it takes."""
     byte = data[at]
     return (_xzero_length(data, at), 2) if 0x40 <= byte < 0x80 else (_LENGTHS[byte], 1)
 
 
-def _join(data: bytearray, at: int) -> int:
+def _join(data: bytes, at: int) -> tuple[bytes, int]:
     """Joins neighbouring VALs of one value that fit in one run, looking at five runs.
 
-    Returns: an offset between two runs behind all changes.
+    Returns: the new bytes, and an offset between two runs behind all changes.
     """
     for _ in range(_JOIN_STEPS):
         if at >= len(data):
-            return len(data)
+            break
         byte = data[at]
         if byte < 0x80:
             at += 2 if byte >= 0x40 else 1
@@ -278,13 +224,13 @@ def _join(data: bytearray, at: int) -> int:
         if at + 1 < len(data) and data[at + 1] & 0xFC == byte & 0xFC:
             length = (byte & 3) + (data[at + 1] & 3) + 2
             if length <= _VALUE_LENGTH_MAX:
-                data[at : at + 2] = _run(_value(byte), length)
+                data = splice(data, at, at + 2, _run(_value(byte), length))
                 continue
         at += 1
-    return min(at + (2 if 0x40 <= data[at] < 0x80 else 1), len(data)) if at < len(data) else len(data)
+    return data, min(at + (2 if 0x40 <= data[at] < 0x80 else 1), len(data)) if at < len(data) else len(data)
 
 
-def describe(data: bytes | bytearray) -> bytes:
+def describe(data: bytes) -> bytes:
     """The runs in words, as PFDEBUG DECODE has them: `Z:1000 v:2,1 z:19`."""
     words = []
     at = HEADER_SIZE

@@ -16,7 +16,7 @@ RUNS = b"Z:5938 v:2,1 z:10 v:1,1 Z:1342 v:1,1 Z:1143 v:1,1 Z:779 v:1,1 Z:3494 v:
 """What PFDEBUG DECODE of a Redis 7.0.15 says after PFADD of these elements."""
 
 
-def _sparse(elements: list[bytes]) -> bytearray:
+def _sparse(elements: list[bytes]) -> bytes:
     editor = SparseEditor(sparse.EMPTY, 3000)
     for element in elements:
         assert editor.raise_register(*dense.register_of(element)) is not None
@@ -76,7 +76,7 @@ def test_what_does_not_fit_changes_nothing() -> None:
 
 @given(seed=st.integers(0, 2**32), is_sorted=st.booleans(), index_max=st.sampled_from([12, 200, 16383]))
 def test_an_editor_knows_what_it_changed(seed: int, is_sorted: bool, index_max: int) -> None:
-    """And registers in ascending order, which it finds faster, give the same bytes as one editor for each."""
+    """And its marks give the same bytes as one editor for each register."""
     rng = Random(seed)
     before = _sparse([rng.randbytes(8) for _ in range(rng.randrange(300))])
     changes = [(rng.randint(0, index_max), rng.randrange(1, 4)) for _ in range(rng.randrange(80))]
