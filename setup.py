@@ -36,7 +36,8 @@ HOT = {
     "slot_array deadline_heap deadline_schedule eviction hyperloglog",
     "makoredis/data/effects": "base bodies/hashes bodies/keys bodies/lists bodies/sets bodies/sorted_sets "
     "bodies/streams bodies/strings",
-    "makoredis/data/rdb": "lzf listpack reader writer module encode decode payload crc64 decode_stream encode_stream",
+    "makoredis/data/rdb": "lzf listpack reader writer module encode decode payload crc64 decode_stream encode_stream "
+    "old_packs",
     "makoredis/data/values": "list hash set sorted_set ranking scan_dict stream stream_group bloom_bits "
     "cuckoo_buckets centroids stream_node frozen field_index page packed list_blocks packed_index",
     "makoredis/consensus": "state raft ready log replication progress quorum follower reads heartbeat dispatch support "

@@ -4,7 +4,7 @@ Nothing is believed: what does not add up, repeats a member, or is empty where n
 """
 
 import math
-from collections.abc import Callable, Iterable
+from collections.abc import Callable
 
 from makoredis.data.deadlines import FIELD_DEADLINE_MAX
 from makoredis.data.rdb import listpack, types
@@ -14,6 +14,7 @@ from makoredis.data.rdb.module import read_module
 from makoredis.data.rdb.old_packs import decode_intset, decode_ziplist, decode_zipmap
 from makoredis.data.rdb.reader import Reader
 from makoredis.data.values import Hash, List, Set, SortedSet, Value
+from resp.numbers import integer_text
 
 
 def read_value(reader: Reader, type: int, version: int) -> Value:
@@ -38,10 +39,6 @@ def read_value(reader: Reader, type: int, version: int) -> Value:
         raise reader.fail("a packed collection that is cut off") from None
 
 
-def _texts(elements: Iterable[bytes | int]) -> list[bytes]:
-    return [element if isinstance(element, bytes) else b"%d" % element for element in elements]
-
-
 # -- lists
 
 
@@ -56,13 +53,13 @@ def _read_list(reader: Reader) -> Value:
 
 
 def _read_list_ziplist(reader: Reader) -> Value:
-    return _list(_texts(decode_ziplist(reader.string())))
+    return _list(listpack.texts(decode_ziplist(reader.string())))
 
 
 def _read_quicklist(reader: Reader) -> Value:
     elements: list[bytes] = []
     for _ in range(reader.length()):
-        elements += _texts(decode_ziplist(reader.string()))
+        elements += listpack.texts(decode_ziplist(reader.string()))
     return _list(elements)
 
 
@@ -74,7 +71,7 @@ def _read_quicklist_2(reader: Reader) -> Value:
         if container == types.QUICKLIST_PLAIN:
             elements.append(node)
         elif container == types.QUICKLIST_PACKED:
-            elements += _texts(listpack.decode(node))
+            elements += listpack.texts(listpack.decode(node))
         else:
             raise BadFormat("a list node of an unknown kind")
     return _list(elements)
@@ -96,11 +93,11 @@ def _read_set(reader: Reader) -> Value:
 
 
 def _read_intset(reader: Reader) -> Value:
-    return _set(_texts(decode_intset(reader.string())))
+    return _set([integer_text(number) for number in decode_intset(reader.string())])
 
 
 def _read_set_listpack(reader: Reader) -> Value:
-    return _set(_texts(listpack.decode(reader.string())))
+    return _set(listpack.texts(listpack.decode(reader.string())))
 
 
 # -- sorted sets
@@ -139,7 +136,7 @@ def _packed_sorted_set(elements: list[bytes | int]) -> SortedSet:
         scores = [float(score) for score in elements[1::2]]
     except (ValueError, OverflowError):
         raise BadFormat("a score that is not a number") from None
-    return _sorted_set(_texts(elements[::2]), scores)
+    return _sorted_set(listpack.texts(elements[::2]), scores)
 
 
 # -- hashes
@@ -177,7 +174,7 @@ def _read_hash_listpack_deadlines(reader: Reader) -> Value:
     if len(elements) % 3 or not all(isinstance(deadline, int) and deadline >= 0 for deadline in deadlines):
         raise BadFormat("a hash whose deadlines are no times")
     del elements[2::3]
-    return _with_deadlines(_texts(elements), [int(deadline) for deadline in deadlines])
+    return _with_deadlines(listpack.texts(elements), [int(deadline) for deadline in deadlines])
 
 
 def _read_valkey_hash_deadlines(reader: Reader) -> Value:
@@ -213,10 +210,10 @@ _READERS: dict[int, Callable[[Reader], Value]] = {
     types.LIST_ZIPLIST: _read_list_ziplist,
     types.SET_INTSET: _read_intset,
     types.SORTED_SET_ZIPLIST: lambda reader: _packed_sorted_set(decode_ziplist(reader.string())),
-    types.HASH_ZIPLIST: lambda reader: _hash(_texts(decode_ziplist(reader.string()))),
+    types.HASH_ZIPLIST: lambda reader: _hash(listpack.texts(decode_ziplist(reader.string()))),
     types.LIST_QUICKLIST: _read_quicklist,
     types.STREAM: lambda reader: read_stream(reader, 1),
-    types.HASH_LISTPACK: lambda reader: _hash(_texts(listpack.decode(reader.string()))),
+    types.HASH_LISTPACK: lambda reader: _hash(listpack.texts(listpack.decode(reader.string()))),
     types.SORTED_SET_LISTPACK: lambda reader: _packed_sorted_set(listpack.decode(reader.string())),
     types.LIST_QUICKLIST_2: _read_quicklist_2,
     types.STREAM_2: lambda reader: read_stream(reader, 2),

@@ -90,7 +90,7 @@ def _node(key: StreamId, elements: list[bytes | int], pack_bytes: int) -> Node:
     if count < 0 or deleted < 0 or name_count < 0:
         raise BadFormat("a stream node with less than nothing in it")
     at = 3 + name_count
-    node = Node(key, tuple(_texts(elements[3:at])))
+    node = Node(key, tuple(listpack.texts(elements[3:at])))
     if elements[at] != 0:
         raise BadFormat("a stream node whose master entry does not end")
     at += 1
@@ -113,14 +113,14 @@ def _read_entry(node: Node, elements: list[bytes | int], at: int) -> int:
     if flags & STREAM_SAME_FIELDS:
         names = node.names
         end = at + 3 + len(names)
-        values = _texts(elements[at + 3 : end])
+        values = listpack.texts(elements[at + 3 : end])
         fields = (names[0], values[0]) if len(names) == 1 else tuple(chain.from_iterable(zip(names, values)))
     else:
         count = _integer(elements[at + 3])
         if count < 0:
             raise BadFormat("a stream entry with less than no fields")
         end = at + 4 + 2 * count
-        fields = tuple(_texts(elements[at + 4 : end]))
+        fields = tuple(listpack.texts(elements[at + 4 : end]))
     if elements[end] != end - at:
         raise BadFormat("a stream entry of another length than it says")
     if id < key or (id <= node.last_id and (node.count or node.deleted)):
@@ -137,10 +137,6 @@ def _integer(element: bytes | int) -> int:
     if not isinstance(element, int):
         raise BadFormat("a string where a stream has a number")
     return element
-
-
-def _texts(elements: list[bytes | int]) -> list[bytes]:
-    return [element if isinstance(element, bytes) else b"%d" % element for element in elements]
 
 
 # -- groups

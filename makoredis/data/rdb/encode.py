@@ -60,7 +60,7 @@ def _write_list(writer: Writer, value: List, config: DataConfig) -> None:
 
 def _write_set(writer: Writer, type: int, value: Set) -> None:
     if type == types.SET_INTSET:
-        writer.string(encode_intset([int(member) for member in value.members]))
+        writer.string(encode_intset(value.numbers()))
         return
     writer.length(len(value))
     for member in value.members:
@@ -69,15 +69,16 @@ def _write_set(writer: Writer, type: int, value: Set) -> None:
 
 def _write_hash(writer: Writer, type: int, value: Hash) -> None:
     if type == types.HASH_LISTPACK:
-        writer.string(listpack.encode(word for pair in value.fields.items() for word in pair))
+        writer.string(listpack.encode(value.flat()))
         return
     deadlines = {} if value.deadlines is None else value.deadlines.by_name
     earliest_ms = min(deadlines.values(), default=0)
-    if type == types.HASH_DEADLINES:
+    has_deadlines = type == types.HASH_DEADLINES
+    if has_deadlines:
         writer.integer(earliest_ms, 8)
     writer.length(len(value))
     for field, content in value.fields.items():
-        if type == types.HASH_DEADLINES:
+        if has_deadlines:
             deadline_ms = deadlines.get(field, 0)
             writer.length(deadline_ms - earliest_ms + 1 if deadline_ms else 0)
         writer.string(field)
@@ -86,8 +87,8 @@ def _write_hash(writer: Writer, type: int, value: Hash) -> None:
 
 def _write_sorted_set(writer: Writer, type: int, value: SortedSet) -> None:
     if type == types.SORTED_SET_LISTPACK:
-        pairs = ((member, _packed_score(score)) for member, score in value.items())
-        writer.string(listpack.encode(element for pair in pairs for element in pair))
+        pairs = zip(value.members(0, len(value)), value.scores(0, len(value)))
+        writer.string(listpack.encode([each for member, score in pairs for each in (member, _packed_score(score))]))
         return
     writer.length(len(value))
     # From the greatest to the least, so that Redis, reading it, always inserts at its list's head.
@@ -98,6 +99,6 @@ def _write_sorted_set(writer: Writer, type: int, value: SortedSet) -> None:
 
 def _packed_score(score: float) -> bytes | int:
     """A score as it stands in a listpack."""
-    if -_INTEGER_SCORE_MAX <= score <= _INTEGER_SCORE_MAX and score.is_integer():
+    if -_INTEGER_SCORE_MAX <= score <= _INTEGER_SCORE_MAX and float(int(score)) == score:
         return int(score)
     return b"%.17g" % score

@@ -11,8 +11,10 @@ from collections.abc import Iterable
 from struct import Struct
 from typing import Final
 
-from makoredis.data.listpack import exceeds_limit, is_int64, trailer_bytes
+from makoredis.data.listpack import exceeds_limit, trailer_bytes
 from makoredis.data.rdb.errors import BadFormat
+from makoredis.data.values.packed import BYTE, integer_of
+from resp.numbers import integer_text
 
 HEADER_BYTES: Final = 6
 END: Final = 0xFF
@@ -21,64 +23,53 @@ COUNT_UNKNOWN: Final = 0xFFFF
 _SIZE_ESTIMATE_OVERHEAD: Final = 8
 """What Redis reckons an element to take besides its data when it asks whether a list's node is full."""
 
-_HEADER = Struct("<IH")
+_HEADER: Final = Struct("<IH")
 _NINE: Final = ord("9")
 
 
 def encode(elements: Iterable[bytes | int]) -> bytes:
     """A listpack of the elements, as Redis would build it by appending them."""
-    out = bytearray(HEADER_BYTES)
-    count = 0
-    for element in elements:
-        count += 1
-        _append(out, element)
-    return _finished(out, count)
+    return _finished([_entry(element) for element in elements])
 
 
 def encode_nodes(elements: Iterable[bytes], list_max_listpack_size: int) -> list[bytes]:
     """The elements of a list in listpacks that are as full as Redis makes them."""
     nodes: list[bytes] = []
-    out = bytearray(HEADER_BYTES)
-    count = 0
+    entries: list[bytes] = []
+    size = HEADER_BYTES
     for element in elements:
-        needed = len(out) + 1 + len(element) + _SIZE_ESTIMATE_OVERHEAD
-        if count and exceeds_limit(list_max_listpack_size, needed, count + 1):
-            nodes.append(_finished(out, count))
-            out = bytearray(HEADER_BYTES)
-            count = 0
-        count += 1
-        _append(out, element)
-    nodes.append(_finished(out, count))
+        needed = size + 1 + len(element) + _SIZE_ESTIMATE_OVERHEAD
+        if len(entries) > 0 and exceeds_limit(list_max_listpack_size, needed, len(entries) + 1):
+            nodes.append(_finished(entries))
+            entries, size = [], HEADER_BYTES
+        entries.append(entry := _entry(element))
+        size += len(entry)
+    nodes.append(_finished(entries))
     return nodes
 
 
-def _append(out: bytearray, element: bytes | int) -> None:
-    if isinstance(element, bytes) and 0 < len(element) < 64 and element[0] > _NINE:  # as most, and no number
-        size = len(element)
-        out.append(0x80 | size)
-        out += element
-        out.append(size + 1)
-        return
-    if isinstance(element, int) or is_int64(element):
-        data = _encode_integer(int(element))
+def _entry(element: bytes | int) -> bytes:
+    if isinstance(element, int):
+        data = _encode_integer(element)
+    elif 0 < len(element) < 64 and element[0] > _NINE:  # as most, and no number
+        return b"%b%b%b" % (BYTE[0x80 + len(element)], element, BYTE[len(element) + 1])
     else:
-        data = _encode_string(element)
-    out += data
-    out += _trailer(len(data))
+        number = integer_of(element)
+        data = _encode_string(element) if number is None else _encode_integer(number)
+    return data + _trailer(len(data))
 
 
-def _finished(out: bytearray, count: int) -> bytes:
-    """Adds the end, and what the header says of all."""
-    out.append(END)
-    _HEADER.pack_into(out, 0, len(out), min(count, COUNT_UNKNOWN))
-    return bytes(out)
+def _finished(entries: list[bytes]) -> bytes:
+    """Adds the header and the end."""
+    body = b"".join(entries)
+    return b"%b%b\xff" % (_HEADER.pack(HEADER_BYTES + len(body) + 1, min(len(entries), COUNT_UNKNOWN)), body)
 
 
 def _encode_integer(value: int) -> bytes:
     if 0 <= value < 128:
-        return bytes((value,))
+        return BYTE[value]
     if -4096 <= value < 4096:
-        return (0xC000 | (value & 0x1FFF)).to_bytes(2, "big")
+        return BYTE[0xC0 | value >> 8 & 0x1F] + BYTE[value & 255]
     for tag, size in ((b"\xf1", 2), (b"\xf2", 3), (b"\xf3", 4)):
         limit = 1 << (8 * size - 1)
         if -limit <= value < limit:
@@ -89,7 +80,7 @@ def _encode_integer(value: int) -> bytes:
 def _encode_string(text: bytes) -> bytes:
     size = len(text)
     if size < 64:
-        return bytes((0x80 | size,)) + text
+        return BYTE[0x80 | size] + text
     if size < 4096:
         return (0xE000 | size).to_bytes(2, "big") + text
     return b"\xf0" + size.to_bytes(4, "little") + text
@@ -98,7 +89,7 @@ def _encode_string(text: bytes) -> bytes:
 def _trailer(size: int) -> bytes:
     """The length of an element written so that it can be read backwards: seven bits per byte, the lowest ones last."""
     if size < 128:
-        return bytes((size,))
+        return BYTE[size]
     count = trailer_bytes(size)
     return bytes(((size >> 7 * (count - 1 - at)) & 127) | (128 if at else 0) for at in range(count))
 
@@ -110,7 +101,8 @@ def decode(pack: bytes) -> list[bytes | int]:
     """
     if len(pack) <= HEADER_BYTES:
         raise BadFormat("listpack shorter than its header")
-    total, count = _HEADER.unpack_from(pack)
+    header: tuple[int, int] = _HEADER.unpack_from(pack)
+    total, count = header
     if total != len(pack) or pack[-1] != END:
         raise BadFormat("listpack of a wrong length")
     elements: list[bytes | int] = []
@@ -137,6 +129,10 @@ def decode(pack: bytes) -> list[bytes | int]:
     if at != end or (count != COUNT_UNKNOWN and count != len(elements)):
         raise BadFormat("listpack with a wrong number of elements")
     return elements
+
+
+def texts(elements: list[bytes | int]) -> list[bytes]:
+    return [element if isinstance(element, bytes) else integer_text(element) for element in elements]
 
 
 _FIXED_INTEGERS = {0xF1: 2, 0xF2: 3, 0xF3: 4, 0xF4: 8}

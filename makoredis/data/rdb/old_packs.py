@@ -4,7 +4,7 @@ Every length is checked against the bytes that are there.
 """
 
 from collections.abc import Sequence
-from itertools import pairwise
+from operator import ge
 from struct import Struct
 
 from makoredis.data.rdb.errors import BadFormat
@@ -109,7 +109,7 @@ def decode_intset(pack: bytes) -> list[int]:
     if letter is None or len(pack) != _INTSET_HEADER.size + width * count:
         raise BadFormat("intset of a wrong length")
     members = list(Struct(f"<{count}{letter}").unpack_from(pack, _INTSET_HEADER.size))
-    if any(left >= right for left, right in pairwise(members)):
+    if any(map(ge, members, members[1:])):
         raise BadFormat("intset out of order")
     return members
 

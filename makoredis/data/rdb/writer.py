@@ -2,16 +2,16 @@
 
 from array import array
 from struct import Struct
-from typing import Any
+from typing import Any, Final
 
 from makoredis.data.frozen_buffers import PIECE_BYTES
-from makoredis.data.listpack import is_int64
 from makoredis.data.rdb.lzf import compress
+from makoredis.data.values.packed import BYTE, integer_of
 
-_DOUBLE = Struct("<d")
-_INTEGER_TEXT_MAX = 11
+_DOUBLE: Final = Struct("<d")
+_INTEGER_TEXT_MAX: Final = 11
 """Strings up to this length may be stored as an integer of up to 32 bits."""
-_COMPRESSED_MIN = 21
+_COMPRESSED_MIN: Final = 21
 """Shorter strings never become shorter by compressing."""
 COMPRESSIBLE_BYTES = 16 * 1024
 """How much a payload may have compressed, since clients wait meanwhile. The rest is stored as it is."""
@@ -30,7 +30,7 @@ class Writer:
         self.compressible_bytes = compressible_bytes
 
     def byte(self, value: int) -> None:
-        self.out.append(value)
+        self.out += BYTE[value]
 
     def raw(self, data: bytes | bytearray) -> None:
         self.out += data
@@ -42,7 +42,7 @@ class Writer:
     def length(self, value: int) -> None:
         """A length or count."""
         if value < 1 << 6:
-            self.out.append(value)
+            self.out += BYTE[value]
         elif value < 1 << 14:
             self.out += (1 << 14 | value).to_bytes(2, "big")
         elif value < 1 << 32:
@@ -54,7 +54,11 @@ class Writer:
         """A string in its shortest form."""
         size = len(text)
         if size <= _INTEGER_TEXT_MAX:
-            if is_int64(bytes(text)) and self._small_integer(int(text)):
+            short = text if isinstance(text, bytes) else bytes(text)
+            number = integer_of(short)
+            if number is not None and -(1 << 31) <= number < 1 << 31:
+                form = 0 if -128 <= number < 128 else 1 if -32768 <= number < 32768 else 2
+                self.out += BYTE[0xC0 + form] + number.to_bytes(1 << form, "little", signed=True)
                 return
         elif _COMPRESSED_MIN <= size <= self.compressible_bytes:
             self.compressible_bytes -= size
@@ -79,16 +83,6 @@ class Writer:
             self.deferred.append((len(self.out), table))
         else:
             self.string(table.tobytes())
-
-    def _small_integer(self, value: int) -> bool:
-        """Writes a string that prints an integer as that integer, if it has at most 32 bits."""
-        for form, size in ((0xC0, 1), (0xC1, 2), (0xC2, 4)):
-            limit = 1 << (8 * size - 1)
-            if -limit <= value < limit:
-                self.byte(form)
-                self.integer(value, size, signed=True)
-                return True
-        return False
 
     def double(self, value: float) -> None:
         self.out += _DOUBLE.pack(value)
