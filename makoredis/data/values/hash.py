@@ -30,7 +30,7 @@ from makoredis.data.values.packed import (
     unpack,
 )
 from makoredis.data.values.packed_index import (
-    INDEXED_FROM,
+    PAIRS_INDEXED_FROM,
     Editor,
     Finder,
     entries_bytes,
@@ -39,6 +39,7 @@ from makoredis.data.values.packed_index import (
     offset_of,
     replace_pairs,
     with_index,
+    with_values,
 )
 from makoredis.data.values.scan_dict import ScanDict
 
@@ -122,6 +123,13 @@ class Hash:
         made._encoding = _UNKNOWN
         return made
 
+    def copy(self) -> "Hash":
+        """Returns a packed hash without deadlines that shares the bytes of this one."""
+        made = Hash()
+        made._packed, made._count, made._payload = self._packed, self._count, self._payload
+        made.keep_form(self.form)
+        return made
+
     def __len__(self) -> int:
         return int(self._count) if self._table is None else len(self._table)
 
@@ -142,7 +150,7 @@ class Hash:
         table, packed = self._table, self._packed
         if table is not None:
             return [table.get(field) for field in fields]
-        finder = Finder(packed, i64(self._count), 2)
+        finder = Finder(packed, i64(self._count), 2, len(fields))
         return [None if (at := finder.find(field)[0]) < 0 else text_at(packed, end_of(packed, at)) for field in fields]
 
     def flat(self) -> list[bytes]:
@@ -174,7 +182,7 @@ class Hash:
     def packed(self) -> bytes:
         """The packed form; empty if it has another."""
         packed = self._packed
-        return packed if self._count < INDEXED_FROM else packed[: entries_bytes(packed, int(self._count), 2)]
+        return packed if self._count < PAIRS_INDEXED_FROM else packed[: entries_bytes(packed, int(self._count), 2)]
 
     @property
     def packed_bytes(self) -> int:
@@ -317,7 +325,7 @@ class Hash:
 
     def _put_packed(self, field: bytes, value: bytes) -> bytes | None:
         packed, count = self._packed, int(self._count)
-        at, rank = self._find(field)
+        at = self._find(field)[0]
         if at < 0:
             self._insert(entries_bytes(packed, count, 2), count, field, value)
             return None
@@ -327,10 +335,10 @@ class Hash:
         if not fits(count, PACKED_FIELDS_MAX, payload):
             return self._put_in(self._unpacked(), field, value)
         entry, end = entry_of(value), end_of(packed, start)
-        if len(entry) == end - start:  # the index stays
+        if len(entry) == end - start or count < PAIRS_INDEXED_FROM:  # no index changes
             self._packed = splice(packed, start, end, entry)
         else:
-            self._packed = replace_pairs(packed, count, at, rank, 1, packed[at:start] + entry)
+            self._packed = with_values(packed, count, {start: entry})
         self._payload = payload
         return old
 
@@ -364,31 +372,31 @@ class Hash:
     def _put_all_packed(self, pairs: list[bytes]) -> list[tuple[bytes, bytes | None]]:
         """Does the same in one pass. Returns and changes nothing if the hash would not stay packed."""
         packed, count, payload = self._packed, i64(self._count), int(self._payload)
-        finder, editor, new_count = Finder(packed, count, 2), Editor(packed, count, 2), count
+        finder, values, added = Finder(packed, count, 2, len(pairs) >> 1), dict[int, bytes](), dict[bytes, bytes]()
         replaced: list[tuple[bytes, bytes | None]] = []
-        values: dict[bytes, bytes] = {}
-        fields: dict[int, bytes] = {}
         for each in range(0, len(pairs), 2):
             field, value = pairs[each], pairs[each + 1]
-            old = values.get(field)
-            if old is None:
-                at, rank = finder.find(field)
-                if at < 0:
-                    rank, new_count = new_count, new_count + 1
-                else:
-                    old = text_at(packed, end_of(packed, at))
-                fields[rank] = field
-            values[field] = value
+            at = finder.find(field)[0]
+            if len(value) >> 16:
+                return []
+            if at < 0:
+                old, added[field] = added.get(field), value
+            else:
+                start = end_of(packed, at)
+                earlier, values[start] = values.get(start), entry_of(value)
+                old = text_at(packed, start) if earlier is None else text_at(earlier, 0)
             payload += len(value) + (len(field) if old is None else -len(old))
             replaced.append((field, old))
-        if not fits(new_count, PACKED_FIELDS_MAX, payload):
+        if not fits(count + len(added), PACKED_FIELDS_MAX, payload):
             return []
-        for place in sorted(fields):
-            field, rank = fields[place], min(i64(place), count)
-            is_marked = rank < count and count >= INDEXED_FROM
-            mark = i64(packed[entries_bytes(packed, count, 2) + rank]) if is_marked else mark_of(field)
-            editor.replace(rank, 1 if rank < count else 0, entry_of(field) + entry_of(values[field]), mark)
-        self._packed, self._count, self._payload = editor.result(), int(new_count), payload
+        if len(values) > 0:
+            packed = with_values(packed, count, values)
+        if len(added) > 0:
+            editor = Editor(packed, count, 2)
+            for field, value in added.items():
+                editor.replace(count, 0, entry_of(field) + entry_of(value), mark_of(field))
+            packed = editor.result()
+        self._packed, self._count, self._payload = packed, int(count) + len(added), payload
         return replaced
 
     def overwrite(self, pairs: list[bytes]) -> bytes | None:
@@ -397,7 +405,7 @@ class Hash:
         Returns None and changes nothing in any other case.
         """
         before = packed = self._packed
-        if self._table is not None or len(packed) > _SAVED_BYTES_MAX or self._count >= INDEXED_FROM:
+        if self._table is not None or len(packed) > _SAVED_BYTES_MAX or self._count >= PAIRS_INDEXED_FROM:
             return None
         payload = int(self._payload)
         for each in range(0, len(pairs), 2):
@@ -452,7 +460,7 @@ class Hash:
             taken = [(field, self._pop_from(table, field), self.set_deadline(field, 0), -1) for field in fields]
             self._pack_if_small(table)
             return taken
-        finder, editor, taken = Finder(packed, count, 2), Editor(packed, count, 2), []
+        finder, editor, taken = Finder(packed, count, 2, len(fields)), Editor(packed, count, 2), []
         found: dict[int, tuple[bytes, bytes]] = {}
         for field in fields:
             at, place = finder.find(field)

@@ -6,7 +6,7 @@ An *item* is `width` entries, of which the first is its name. The index has two 
     starts    the offset of every 16th entry, in three bytes
 
 A search finds a mark at the speed of C, and walks from the start before it. So it visits a few dozen entries.
-In a set, the mark of an integer takes the place of its lowest byte, so the index adds next to nothing to a set of ids.
+In a set, the mark of an integer or a short string takes the place of its last byte, so the index adds under a tenth.
 """
 
 from typing import Final
@@ -17,6 +17,7 @@ from mypy_extensions import i64, mypyc_attr
 from makoredis.data.values.packed import (
     BYTE,
     INTEGER,
+    end_of,
     entry_of,
     find_text,
     integer_at,
@@ -29,10 +30,16 @@ from makoredis.data.values.packed import (
     unpack,
 )
 from makoredis.data.values.scan_dict import scan_keys
+from resp.numbers import integer_text
 
 INDEXED_FROM: Final = 57
 """Among fewer items a walk is as fast. Crossing this length builds the index, so it is no usual cap."""
+PAIRS_INDEXED_FROM: Final = 137
+"""A pair's mark takes a byte of its own, which adds a seventh to a pair of ids."""
+SHORT_BYTES_MAX: Final = 10
 _STEP: Final = 16
+_ONES: Final = [int.from_bytes(b"\0\0\1" * count) for count in range(140)]
+"""By a number of starts, the number that moves each of them by one."""
 _CHARACTERS: Final = [chr(mark) for mark in range(256)]
 _crc32: Final = crc32
 
@@ -42,18 +49,46 @@ def mark_of(name: bytes) -> i64:
     return checksum >> 24
 
 
+def _is_indexed(count: i64, width: i64) -> bool:
+    return count >= (INDEXED_FROM if width == 1 else PAIRS_INDEXED_FROM)
+
+
+def _mix(data: bytes, at: i64, end: i64) -> i64:
+    mixed: i64 = 0
+    while at < end:
+        mixed = (mixed + data[at]) * 11
+        at += 1
+    return mixed
+
+
 def set_item(member: bytes) -> tuple[bytes, i64]:
-    """Returns the entry and the mark of a member in a set with an index. The head `INTEGER` alone stands for 0."""
+    """Returns the entry and the mark of a member in a set with an index.
+
+    The head `INTEGER` alone stands for 0, and the empty string has the head of a long one.
+    """
     parsed = integer_of(member)
-    if parsed is None:
-        return entry_of(member), mark_of(member)
-    number: i64 = parsed
-    high = number >> 8
-    return integer_entry(high) if high else b"\x80", ((number & 255) + high % 251) & 255
+    if parsed is not None:
+        number: i64 = parsed
+        high = number >> 8
+        return integer_entry(high) if high else b"\x80", ((number & 255) + high % 251) & 255
+    last: i64 = len(member) - 1
+    if 0 <= last < SHORT_BYTES_MAX:
+        return BYTE[last] + member[:last], (member[last] + _mix(member, 0, last)) & 255
+    return entry_of(member) if last >= 0 else b"\x7f\0\0", mark_of(member)
+
+
+def set_member_at(data: bytes, at: i64, mark_at: i64) -> bytes:
+    """Returns a member of a set. Without an index, the offset of its mark is beyond the data."""
+    head: i64 = data[at]
+    if head >= INTEGER:
+        return integer_text(set_number_at(data, at, mark_at))
+    if head >= SHORT_BYTES_MAX or mark_at >= len(data):
+        return text_at(data, at)
+    return data[at + 1 : at + 1 + head] + BYTE[(data[mark_at] - _mix(data, at + 1, at + 1 + head)) & 255]
 
 
 def set_number_at(data: bytes, at: i64, mark_at: i64) -> i64:
-    """Returns an integer member of a set. Without an index, the offset of its mark is beyond the data."""
+    """Does the same for an integer."""
     if mark_at >= len(data):
         return integer_at(data, at)
     high = i64(0) if data[at] == INTEGER else integer_at(data, at)
@@ -63,7 +98,7 @@ def set_number_at(data: bytes, at: i64, mark_at: i64) -> i64:
 def entries_bytes(data: bytes, count: i64, width: i64) -> i64:
     """Returns where the entries of `count` items end, and their index begins."""
     size: i64 = len(data)
-    return size if count < INDEXED_FROM else size - count - 3 * ((count * width + _STEP - 1) >> 4)
+    return size - count - 3 * ((count * width + _STEP - 1) >> 4) if _is_indexed(count, width) else size
 
 
 def offset_of(data: bytes, count: i64, width: i64, rank: i64) -> i64:
@@ -71,14 +106,50 @@ def offset_of(data: bytes, count: i64, width: i64, rank: i64) -> i64:
     size, number = entries_bytes(data, count, width), rank * width
     if rank == count:
         return size
-    if count < INDEXED_FROM:
+    if not _is_indexed(count, width):
         return skip(data, 0, number)
-    at = size + count + 3 * (number >> 4)
-    return skip(data, i64(data[at]) << 16 | i64(data[at + 1]) << 8 | i64(data[at + 2]), number & (_STEP - 1))
+    return skip(data, _start_at(data, size + count + 3 * (number >> 4)), number & (_STEP - 1))
+
+
+def _start_at(data: bytes, at: i64) -> i64:
+    return i64(data[at]) << 16 | i64(data[at + 1]) << 8 | i64(data[at + 2])
 
 
 def _start(at: i64) -> bytes:
     return b"%b%b%b" % (BYTE[at >> 16], BYTE[at >> 8 & 255], BYTE[at & 255])
+
+
+def _add_starts(pieces: list[bytes], data: bytes, at: i64, stop: i64, moved: i64) -> None:
+    """Appends the starts between two offsets, for entries that have moved by some bytes."""
+    if moved == 0:
+        pieces.append(data[at:stop])
+    elif stop - at > 3 * 12:  # one addition moves them all
+        pieces.append((int.from_bytes(data[at:stop]) + int(moved) * _ONES[(stop - at) // 3]).to_bytes(stop - at))
+    else:
+        while at < stop:
+            pieces.append(_start(_start_at(data, at) + moved))
+            at += 3
+
+
+def with_values(data: bytes, count: i64, values: dict[int, bytes]) -> bytes:
+    """Returns a copy of `count` pairs with some other values, which are entries by the offsets of the old ones."""
+    pieces, starts, size = list[bytes](), list[bytes](), entries_bytes(data, count, 2)
+    end = min(size + count, i64(len(data)))
+    copied, moved, start = i64(0), i64(0), end
+    for offset in sorted(values):
+        at, stop, entry = i64(offset), start, values[offset]
+        while stop + 24 < len(data) and _start_at(data, stop + 24) < at:
+            stop += 24
+        while stop < len(data) and _start_at(data, stop) < at:
+            stop += 3
+        _add_starts(starts, data, start, stop, moved)
+        pieces.append(data[copied:at])
+        pieces.append(entry)
+        copied, start = end_of(data, at), stop
+        moved += len(entry) - (copied - at)
+    pieces.append(data[copied:end])
+    _add_starts(starts, data, start, len(data), moved)
+    return b"".join(pieces + starts)
 
 
 def with_marks(entries: bytes, width: i64, marks: list[int]) -> bytes:
@@ -93,7 +164,7 @@ def with_marks(entries: bytes, width: i64, marks: list[int]) -> bytes:
 
 def with_index(pairs: bytes, count: i64, names: list[bytes] | None = None) -> bytes:
     """Returns the entries of `count` pairs, and their index if they need one. A caller may have their names."""
-    if count < INDEXED_FROM:
+    if count < PAIRS_INDEXED_FROM:
         return pairs
     return with_marks(pairs, 2, [int(mark_of(name)) for name in names or unpack(pairs, 0, count, 2)])
 
@@ -102,14 +173,25 @@ def with_index(pairs: bytes, count: i64, names: list[bytes] | None = None) -> by
 class Finder:
     """Searches a packed collection. A result is an offset, or -1, and a rank."""
 
-    def __init__(self, data: bytes, count: i64, width: i64) -> None:
+    def __init__(self, data: bytes, count: i64, width: i64, searches: i64 = 1) -> None:
         self._data, self._count, self._width = data, count, width
         size = entries_bytes(data, count, width)
         self._marks = data[size : size + count].decode("latin1")
         """Compiled, `str.find` is a direct call, and `bytes.find` is not."""
+        self._places: dict[bytes, tuple[int, int]] | None = None
+        """By name. Without an index, building it takes as long as 20 walks."""
+        if searches > 20 and size == len(data):
+            self._places = places = {}
+            at: i64 = 0
+            for rank in range(count):
+                places[text_at(data, at)] = int(at), int(rank)
+                at = skip(data, at, width)
 
     def find(self, name: bytes) -> tuple[i64, i64]:
-        if self._count < INDEXED_FROM or len(name) >> 16:
+        if self._places is not None:
+            at, rank = self._places.get(name, (-1, 0))
+            return at, rank
+        if len(self._marks) == 0 or len(name) >> 16:
             return find_text(self._data, name, self._width == 2, len(self._data))
         return self.find_entry(entry_of(name), mark_of(name))
 
@@ -125,7 +207,7 @@ class Finder:
 
     def scan(self, cursor: int, count: int) -> tuple[int, list[bytes]]:
         """Returns what `scan_keys` does for the names of all pairs, but reads only those near the cursor."""
-        if self._count < INDEXED_FROM or count >= int(self._count):
+        if len(self._marks) == 0 or count >= int(self._count):
             return scan_keys(unpack(self._data, 0, self._count, 2), cursor, count)
         names: list[bytes] = []
         wanted = count
@@ -172,19 +254,16 @@ class Editor:
         if rank == self._rank:
             return
         data, count, width = self._data, self._count, self._width
-        end = offset_of(data, count, width, rank)
+        is_near = rank < count and not _is_indexed(count, width)
+        end = skip(data, self._at, (rank - self._rank) * width) if is_near else offset_of(data, count, width, rank)
         moved_ranks, moved = self._new_rank - self._rank, self._new_at - self._at
         self._entries.append(data[self._at : end])
-        if count >= INDEXED_FROM:
+        if _is_indexed(count, width):
             marks = entries_bytes(data, count, width)
             self._marks.append(data[marks + self._rank : marks + rank])
             first, stop = (self._new_rank * width + _STEP - 1) >> 4, ((rank + moved_ranks) * width + _STEP - 1) >> 4
-            if moved_ranks == 0 and stop - first > (8 if moved else 0):
-                starts = data[marks + count + 3 * first : marks + count + 3 * stop]
-                if moved:  # one addition moves them all
-                    shift = int(moved) * int.from_bytes(b"\0\0\1" * int(stop - first))
-                    starts = (int.from_bytes(starts) + shift).to_bytes(len(starts))
-                self._starts.append(starts)
+            if moved_ranks == 0:
+                _add_starts(self._starts, data, marks + count + 3 * first, marks + count + 3 * stop, moved)
             else:
                 step = _STEP >> (width - 1)
                 for number in range(first, stop):
@@ -192,21 +271,21 @@ class Editor:
         self._rank, self._at, self._new_rank, self._new_at = rank, end, rank + moved_ranks, end + moved
 
     def result(self) -> bytes:
-        """Returns the copy. Only pairs may have crossed `INDEXED_FROM`."""
+        """Returns the copy. Only pairs may have gained or lost their index."""
         self._copy_to(self._count)
-        if self._count < INDEXED_FROM or self._new_rank < INDEXED_FROM:
+        if not _is_indexed(min(self._count, self._new_rank), self._width):
             return with_index(b"".join(self._entries), self._new_rank)
         return b"".join(self._entries + self._marks + self._starts)
 
 
 def find_pair(data: bytes, count: i64, name: bytes) -> tuple[i64, i64]:
     """Returns the offset of the pair with a name, or -1, and its rank."""
-    return find_text(data, name, True, len(data)) if count < INDEXED_FROM else Finder(data, count, 2).find(name)
+    return Finder(data, count, 2).find(name) if count >= PAIRS_INDEXED_FROM else find_text(data, name, True, len(data))
 
 
 def replace_pairs(data: bytes, count: i64, at: i64, rank: i64, removed_count: i64, pair: bytes) -> bytes:
     """Returns a copy without some pairs from an offset and rank on, and with one there unless it is empty."""
-    if count + 1 < INDEXED_FROM:
+    if count + 1 < PAIRS_INDEXED_FROM:
         return splice(data, at, skip(data, at, 2 * removed_count), pair)
     editor = Editor(data, count, 2)
     editor.replace(rank, removed_count, pair, mark_of(text_at(pair, 0)) if len(pair) > 0 else i64(0))

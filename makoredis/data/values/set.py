@@ -26,15 +26,16 @@ from makoredis.data.values.packed import (
     integer_entry,
     is_at,
     pack,
-    text_at,
 )
 from makoredis.data.values.packed_index import (
     INDEXED_FROM,
+    SHORT_BYTES_MAX,
     Editor,
     Finder,
     entries_bytes,
     offset_of,
     set_item,
+    set_member_at,
     set_number_at,
     with_marks,
 )
@@ -124,6 +125,13 @@ class Set:
             made._assign(members)
         return made
 
+    def copy(self) -> "Set":
+        """Returns a packed set that shares the bytes of this one."""
+        made = Set()
+        made._packed, made._count, made.payload_bytes = self._packed, self._count, self.payload_bytes
+        made._encoding = self._encoding
+        return made
+
     def __len__(self) -> int:
         return int(self._count) if self._table is None else len(self._table.members)
 
@@ -150,11 +158,7 @@ class Set:
         data, members = self._packed, []
         at, marks = offset_of(data, i64(self._count), 1, start), entries_bytes(data, i64(self._count), 1)
         for place in range(start, stop):
-            head: i64 = data[at]
-            if head < INTEGER:
-                members.append(text_at(data, at))
-            else:
-                members.append(integer_text(set_number_at(data, at, marks + place)))
+            members.append(set_member_at(data, at, marks + place))
             at = end_of(data, at)
         return members
 
@@ -184,8 +188,13 @@ class Set:
         at: i64 = 0
         copied: i64 = 0
         for place in range(i64(self._count)):
-            if data[at] >= INTEGER:
-                pieces.append(data[copied:at] + integer_entry(set_number_at(data, at, marks + place)))
+            if not SHORT_BYTES_MAX <= data[at] < 127:
+                if copied < at:
+                    pieces.append(data[copied:at])
+                if data[at] >= INTEGER:
+                    pieces.append(integer_entry(set_number_at(data, at, marks + place)))
+                else:
+                    pieces.append(entry_of(set_member_at(data, at, marks + place)))
                 copied = end_of(data, at)
             at = end_of(data, at)
         return b"".join(pieces) + data[copied:at]

@@ -26,6 +26,7 @@ from makoredis.data.values.packed import (
     unpack,
 )
 from makoredis.data.values.packed_index import (
+    PAIRS_INDEXED_FROM,
     Editor,
     Finder,
     entries_bytes,
@@ -118,6 +119,13 @@ class SortedSet:
             made._by_member, made._ranking = ScanDict(None, length), Ranking([], [])
         return made
 
+    def copy(self) -> "SortedSet":
+        """Returns a packed sorted set that shares the bytes of this one."""
+        made = SortedSet()
+        made._packed, made._count, made.payload_bytes = self._packed, self._count, self.payload_bytes
+        made._form = self._form
+        return made
+
     def extend(self, members: list[bytes], scores: list[float]) -> None:
         """Adds the next members, in order, to one that is being loaded."""
         if self._by_member is None or self._ranking is None:
@@ -185,7 +193,7 @@ class SortedSet:
     def _change_packed(self, scores: list[tuple[bytes, Any]]) -> list[tuple[bytes, float | None]]:
         """Does the same in one pass. Returns and changes nothing if the set would not stay packed."""
         packed, count, payload = self._packed, int(self._count), self.payload_bytes
-        finder, editor = Finder(packed, count, 2), Editor(packed, count, 2)
+        finder, editor = Finder(packed, count, 2, len(scores)), Editor(packed, count, 2)
         olds: list[tuple[bytes, float | None]] = []
         edits: list[tuple[int, bool, float, bytes]] = []
         for member, new in scores:
@@ -329,7 +337,8 @@ class SortedSet:
         high = i64(self._count)
         while low < high:
             rank = (low + high) >> 1
-            middle = skip(packed, at, 2 * (rank - low)) if rank - low < 16 else self._offset(rank)
+            is_near = rank - low < 16 or self._count < PAIRS_INDEXED_FROM
+            middle = skip(packed, at, 2 * (rank - low)) if is_near else self._offset(rank)
             behind, is_below, is_equal = end_of(packed, middle), False, True
             if score is not None:
                 own = score_at(packed, behind)

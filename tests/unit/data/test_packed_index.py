@@ -9,7 +9,7 @@ from makoredis.data.encoding import decode_apart, encode_packed
 from makoredis.data.keyspace import Keyspace
 from makoredis.data.sizes import PACKED_BYTES, memory_bytes
 from makoredis.data.values import Hash, Set, packed
-from makoredis.data.values.packed_index import INDEXED_FROM
+from makoredis.data.values.packed_index import INDEXED_FROM, PAIRS_INDEXED_FROM
 from makoredis.data.values.scan_dict import scan_keys
 from tests.recount import check_counts
 from tests.unit.data.test_counts import COMMANDS
@@ -51,11 +51,12 @@ def change_sorted_set(access, rng, model, names, is_growing):
     return dict(sorted(model.items(), key=lambda pair: (packed.score_at(pair[1], 0), pair[0])))
 
 
-@pytest.mark.parametrize("size", [INDEXED_FROM, 200])
+@pytest.mark.parametrize("size", [INDEXED_FROM, PAIRS_INDEXED_FROM, 250])
 @pytest.mark.parametrize("change", [change_set, change_hash, change_sorted_set])
 def test_changes_and_undos_give_the_bytes_of_a_model(change, size):
     rng, access, history = Random(size), Access(Keyspace(1), Random(0)), []
-    pool = [*TEXTS, *(form % at for at in range(size // 2) for form in (b"m%d", b"%d", b"-7%d00"))]
+    forms = (b"m%d", b"member:%03d", b"member:%04d", b"%d", b"-7%d00")
+    pool = [*TEXTS, *(form % at for at in range(size // 2) for form in forms)]
     model = change(access, rng, {}, pool[:size], True)
     for _ in range(120):
         if history and rng.random() < 0.3:
@@ -89,7 +90,7 @@ def test_a_scan_by_marks_has_the_cursors_of_any_other(count):
     assert value.scan(2**64 - 1, count) == (0, [])
 
 
-@pytest.mark.parametrize("form", [b"%d", b"7%d31", b"member:%05d"])
+@pytest.mark.parametrize("form", [b"%d", b"7%d31", b"m%03d", b"member:%03d", b"member:%04d"])
 def test_the_index_adds_less_than_a_tenth_to_a_set(form):
     value = Set([form % at for at in range(500)])
     assert memory_bytes(value) < 1.1 * (PACKED_BYTES + len(value.packed))
