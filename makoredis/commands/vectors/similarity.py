@@ -28,10 +28,6 @@ _DISTANCE_MAX: Final = 2.0
 _COMPONENTS_PER_ELEMENT: Final = 40_000
 """So many are compared while another command is done with an element (`Keyspace.begins_long`)."""
 _FILTERED_PER_ELEMENT: Final = 4
-_TOGETHER_MIN: Final = 4
-"""Two or three searches take longer together than one after the other."""
-_TOGETHER_MAX: Final = 16
-"""Each has four bytes for every vector meanwhile."""
 _SYNTAX_ERROR: Final = ClientError("ERR syntax error in VSIM command")
 _FLAGS = frozenset((b"WITHSCORES", b"WITHATTRIBS", b"TRUTH", b"NOTHREAD"))
 
