@@ -31,9 +31,6 @@ from resp.encode import encode_command
 
 SIZES = (10, 100, 1000, 20_000)
 RATIO_MAX = 3.0
-GROWTH_EXEMPT = ("RENAME big", "PFADD big")
-"""RENAME logs a collection of under 1,024 elements whole, so that checkpoints need not tie the two keys together.
-PFADD walks a small HyperLogLog, as in Redis, whose format it has."""
 MANY = 40
 """The number of elements in a case with many, but at most half of the collection."""
 ROUND_US = 10_000
@@ -69,8 +66,7 @@ class Cell:
         return self.costs[MINE] / surplus / (other.costs.get(server) or inf)
 
     def worst(self) -> float:
-        is_exempt = any(each in self.title for each in GROWTH_EXEMPT)
-        return max(0.0 if is_exempt else self.to_larger, self.ratio(OTHER))
+        return max(self.to_larger, self.ratio(OTHER))
 
 
 class _Server:
@@ -243,6 +239,5 @@ def report(cells: list[Cell]) -> str:
         figures = [*map(cell.costs.get, (MINE, OTHER, REDIS)), cell.to_larger, cell.ratio(OTHER), cell.ratio(REDIS)]
         rows.append((cell.title, f"{cell.size:,}", *(f"{each:,.1f}" if each else "-" for each in figures)))
     head = ("CPU µs", "elements", MINE, OTHER, REDIS, "to larger", "to other", "to Redis")
-    exempt = f"{' and '.join(GROWTH_EXEMPT)} are compared only with the other build."
     verdict = f"cost over {RATIO_MAX:g} times as much as on a larger collection or in the other build"
-    return f"{table(head, rows)}\n{len(broken)} of {len(cells):,} rows {verdict}.\n{exempt}"
+    return f"{table(head, rows)}\n{len(broken)} of {len(cells):,} rows {verdict}."

@@ -82,6 +82,8 @@ DELAYS: Final = 7
 """Nodes report how long they wait for their disk and for a CPU, so that a slow one gives up its leaderships."""
 FIELD_COUNTS: Final = 7
 """A shard's summary counts expired fields, and the hashes that have deadlines of fields."""
+PACKED_PUTS: Final = 7
+"""RENAME, COPY and RESTORE log a packed collection as it is."""
 
 LEVEL_MAX: Final = 7
 """CONTRIBUTING.md says how to add a level."""

@@ -9,7 +9,7 @@ from makoredis.commands.time_series.ties import cut_ties
 from makoredis.data import blocks, events
 from makoredis.data.access import Access
 from makoredis.data.effects import Delete, PutValue
-from makoredis.data.encoding import encode_value
+from makoredis.data.encoding import encode_put
 from makoredis.data.keyspace import Cold
 from makoredis.data.rdb.errors import BadFormat
 from makoredis.data.rdb.payload import dump as dump_value
@@ -67,7 +67,8 @@ def restore(access: Access, key: bytes, time_to_live: bytes, payload: bytes, *wo
             access.apply(Delete(db, key))
             access.notify(events.GENERIC, b"del", key)
         return OK
-    access.put_used(PutValue(db, key, encode_value(value), deadline_ms), options.idle_ms, options.use_count)
+    encoded = encode_put(value, access.space, is_new=True)
+    access.put_used(PutValue(db, key, encoded, deadline_ms), options.idle_ms, options.use_count)
     if type(value) is TimeSeries:
         cut_ties(access, key)
     access.notify(events.NEW, b"new", key)

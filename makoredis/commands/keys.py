@@ -1,5 +1,7 @@
 """Commands on keys of any type: whether they are there, deleting, renaming, copying."""
 
+from typing import Final
+
 from makoredis.base.errors import ClientError
 from makoredis.commands.arguments import SYNTAX_ERROR, database_number
 from makoredis.commands.registry import command
@@ -7,7 +9,7 @@ from makoredis.commands.time_series.ties import cut_ties, take_ties_along
 from makoredis.data import events, sizes
 from makoredis.data.access import Access
 from makoredis.data.effects import Delete, MoveValue, PutValue, SetDeadline
-from makoredis.data.encoding import encode_moved, weight
+from makoredis.data.encoding import encode_put, weight
 from makoredis.data.keyspace import kind_of
 from makoredis.data.paging import check_copy, is_shared_by_copies
 from makoredis.data.values import TYPE_NAMES, List, Stream, TimeSeries, Value
@@ -18,6 +20,8 @@ SAME_OBJECT = ClientError("ERR source and destination objects are the same")
 
 NO_TYPE = Simple(b"none")
 _TYPE_REPLIES = {kind: Simple(name) for kind, name in TYPE_NAMES.items()}
+_MOVED_FROM: Final = 256
+"""A lighter value is logged whole, because a move ties two keys together until a checkpoint (`data.moves`)."""
 
 
 @command("DEL", "Deletes one or more keys.")
@@ -85,12 +89,13 @@ def _rename(access: Access, source: bytes, destination: bytes, overwrites: bool)
 def _move(access: Access, source: bytes, value: Value, target: Access, destination: bytes, *, is_taken: bool) -> None:
     """Moves a value and its deadline to a key of the target's database. A large one is not copied within a shard."""
     db, use_count = access.database.id, access.use_count(source)
-    if _is_local(access, source, destination) and (weight(value) >= sizes.LARGE_LENGTH or sizes.is_large(value)):
+    is_heavy = isinstance(value, Stream) or weight(value) >= _MOVED_FROM or sizes.is_large(value)
+    if is_heavy and _is_local(access, source, destination):
         target.apply(MoveValue(target.database.id, destination, db, source))
         target.database.note_use(destination, access.now_ms, 0, use_count)
         target.notify(events.NEW, b"new", destination)
     else:
-        effect = PutValue(target.database.id, destination, _copied(value), access.deadline(source))
+        effect = PutValue(target.database.id, destination, _copied(access, value), access.deadline(source))
         target.put_used(effect, 0, use_count)
         if is_taken:
             target.notify(events.NEW, b"new", destination)
@@ -112,10 +117,10 @@ def _is_paged(value: Value) -> bool:
     return isinstance(value, (List, Stream)) and value.is_paged
 
 
-def _copied(value: Value) -> bytes:
+def _copied(access: Access, value: Value) -> bytes:
     if _is_paged(value):
         check_copy(value)
-    return encode_moved(value)
+    return encode_put(value, access.space, is_new=False)
 
 
 @command("COPY", "Copies the value of a key to a new key.")
@@ -136,7 +141,7 @@ def copy(access: Access, source: bytes, destination: bytes, *options: bytes) -> 
         access.apply(SetDeadline(access.database.id, source, access.deadline(source)))
         is_taken = True  # `apply` has not noticed a new key
     else:
-        target.apply(PutValue(target.database.id, destination, _copied(value), access.deadline(source)))
+        target.apply(PutValue(target.database.id, destination, _copied(access, value), access.deadline(source)))
     if type(value) is TimeSeries:
         cut_ties(target, destination)
     if is_taken:

@@ -81,6 +81,8 @@ class DataConfig:
     """Whether the change feed has a consumer. It implies the feature level `CHANGE_FEED`."""
     is_followed_in_part: bool = False
     """Whether a consumer takes only some keys, so that no effect may refer to another key's value."""
+    logs_packed: bool = False
+    """Whether the feature level `PACKED_PUTS` is active."""
     is_standby: bool = False
     """Whether the cluster follows another one. Then nothing expires: the source's deletions arrive as commands."""
     filters: FilterConfig = field(default_factory=FilterConfig)

@@ -12,12 +12,13 @@ import msgspec
 from makoredis.data.deadlines import Deadlines
 from makoredis.data.encoding_stream import decode_stream, encode_stream
 from makoredis.data.excerpts import decode_excerpt
-from makoredis.data.keyspace import Cold, Content
+from makoredis.data.keyspace import Cold, Content, Keyspace
 from makoredis.data.rdb.module import read_module, write_module
 from makoredis.data.rdb.reader import Reader
 from makoredis.data.rdb.writer import Writer
 from makoredis.data.values import Hash, List, ModuleValue, Set, SortedSet, Stream, Value
 from makoredis.data.values.module import BYTES_PER_ELEMENT
+from makoredis.data.values.packed import BYTE
 from makoredis.data.values.page import Page
 
 _STRING: Final = 0x73
@@ -112,6 +113,21 @@ def encode_moved(value: Value) -> bytes:
     this one does. `encode_value` has that found anew from the content, as Redis does for what it loads."""
     form = value.form if isinstance(value, Hash | List | Set | SortedSet) else 0
     return b"f%c" % form + encode_value(value) if form else encode_value(value)
+
+
+def encode_put(value: Value, space: Keyspace, *, is_new: bool) -> bytes:
+    """Does the same for a `PutValue` that is applied next, and spares it the decoding where it can.
+
+    Args:
+        is_new: whether no key has the value, so that the effect may take it. Else it takes a packed one's copy.
+    """
+    if not isinstance(value, (Hash, List, Set, SortedSet)) or (isinstance(value, List) and value.is_paged):
+        return encode_moved(value)
+    tag, body = encode_packed(value) if space.config.logs_packed else encode_apart(value)
+    encoded = b"%b%b%b" % (b"f" + BYTE[value.form] if value.form else b"", BYTE[tag], body)
+    if is_new or tag <= PACKED_LIST:
+        space.decoded = encoded, value if is_new else value.copy()
+    return encoded
 
 
 def encode_members(members: list[bytes]) -> bytes:

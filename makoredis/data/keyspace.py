@@ -605,6 +605,7 @@ class Keyspace:
         "changes",
         "config",
         "databases",
+        "decoded",
         "exchanged_count",
         "expired_count",
         "expired_field_count",
@@ -647,6 +648,8 @@ class Keyspace:
         self._frozen: WeakSet[FrozenBuffer] | None = None
         self.has_frozen = False
         """Whether effects have to call `note_overwritten`."""
+        self.decoded: tuple[bytes, Value] | None = None
+        """The bytes of the next `PutValue`, and their value (`encode_put`); no part of the state."""
         self.stored_ids = StoredIds()
         self.moves = Moves()
         """For the next checkpoint; no part of the state."""

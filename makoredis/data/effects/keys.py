@@ -24,7 +24,7 @@ class PutValue(CoreEffect, tag=3):
     db: int
     key: bytes
     encoded: bytes
-    """As `encode_value` or `encode_moved` of `makoredis.data.encoding` gives it."""
+    """As a function of `makoredis.data.encoding` gives it."""
     deadline_ms: int = 0
     use: tuple[int, int] | None = None
     """The time and the LFU counter of the key's last use, if a coordinator has set one; from feature level 6 on."""

@@ -14,7 +14,7 @@ import time
 from math import inf
 
 from makoredis.base.ids import NodeId, ShardId
-from makoredis.base.levels import CLIENT_MEMORY, EVICTION_RANKS
+from makoredis.base.levels import CLIENT_MEMORY, EVICTION_RANKS, PACKED_PUTS
 from makoredis.cluster.jobs import SLICE_SECONDS, repeat
 from makoredis.cluster.net.messages import EvictRequest
 from makoredis.cluster.node import Node
@@ -150,6 +150,7 @@ class Eviction:
         """With cold values, a search query may hold a quarter of the limit, and one value may take three quarters."""
         data, node = self.config.data, self.node
         data.query_bytes_max = self.limit // 4 if self.cold.is_on and node.levels.active >= CLIENT_MEMORY else 0
+        data.logs_packed = node.levels.active >= PACKED_PUTS
         data.drops_values = self.cold.is_on and node.durability is not Durability.MEMORY
         is_bounded = data.drops_values and self.limit > 0 and not data.is_standby
         data.value_bytes_max = value_bytes_max(self.limit) if is_bounded else 0

@@ -140,6 +140,7 @@ def test_a_value_that_an_earlier_release_stored_whole_is_stored_in_parts_once_it
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr("makoredis.data.sizes.LARGE_LENGTH", 1 << 60)
         patch.setattr("makoredis.data.sizes.is_large", lambda value: False)
+        patch.setattr("makoredis.commands.keys._MOVED_FROM", 1 << 60)
         world.do("RENAME zset other")
         world.batch_sizes()
     assert type(decode_payload(world.log[-1]).transactions[-1].effects[0]) is PutValue

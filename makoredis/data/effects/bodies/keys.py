@@ -54,7 +54,9 @@ def put_value(effect: PutValue, space: Keyspace) -> Undo:
     if len(effect.encoded) > 0 and effect.encoded[0] == NO_VALUE:
         old = database.put_cold(effect.key, Marked("it was damaged where it came from", NO_VALUE, effect.encoded[1:]))
     else:
-        old = database.put(effect.key, decode_value(effect.encoded))
+        known, space.decoded = space.decoded, None
+        value = known[1] if known is not None and known[0] is effect.encoded else decode_value(effect.encoded)
+        old = database.put(effect.key, value)
     database.set_deadline(effect.key, min(effect.deadline_ms, _DEADLINE_MS_MAX))
     use = effect.use
     if use is not None:
