@@ -2,7 +2,8 @@
 
 * The tables are `commands`, `settings`, `actions`, `copies` and `faults`; the last three hold `events`.
   `plan` draws from them.
-* `run` alternates between storms and rests. `clients`, `crowd` and `listeners` send requests on a `connection`.
+* `run` alternates between storms and rests. `clients`, `crowd` and `listeners` send requests on a `connection`,
+  at the pace of `load`.
 * The oracle is `model` with `contents` and `replies`, and `history`. `referee` holds the model against Redis.
 * A `driver` is `simulated` with `tasks`, or `real` with `machine`.
 * `hunt` runs many seeds and shrinks failures. `known_faults` puts old faults back.

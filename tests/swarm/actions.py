@@ -34,7 +34,7 @@ def many_checkpoints(run, rng):
     for _ in range(30):
         with suppress(Unavailable):
             ask(node, "BGREWRITEAOF")
-        if run.wait(lambda: not run.is_stormy, rng.expovariate(1 / pause)):
+        if run.wait(lambda: not run.load.is_on, rng.expovariate(1 / pause)):
             break
 
 
@@ -56,7 +56,7 @@ def config_set(run, rng):
     return _ok(run, rng, "each", "CONFIG", "SET", name, rng.choice(MUTABLE[name][1]))
 
 
-@ACTIONS.row(0.3)
+@ACTIONS.row(0.45)
 def transfer(run, rng):
     if rng.random() < 0.2:
         return _ok(run, rng, "spread")

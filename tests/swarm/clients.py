@@ -17,7 +17,7 @@ from tests.swarm.replies import Error
 
 FORMS = ("multi", "watch", "atomic", "once", "script", "undeclared-script", "function")
 HABITS = dict.fromkeys(FORMS, 0.25) | {"pipelines": 0.5, "races": 0.4, "expiry": 0.25, "replica-reads": 0.2}
-HABITS["saves"] = 0.5
+HABITS |= {"saves": 0.5, "segments": 0.5}
 """These rows say how commands are sent. Each has its chance."""
 SCRIPT = b"""
 local replies, at = {}, 1
@@ -44,6 +44,7 @@ REFUSALS = {
 WITH_OTHER_KEYS = ("once", "listeners", "crowd", "expiry", "standby", "changes", "redis-replica", "dump-file")
 """With these rows a server has keys that the model lacks."""
 STALE_SECONDS = 12
+CLIENTS_MAX = 8
 
 
 def row_of(words):
@@ -58,13 +59,26 @@ class Clients:
     """Holds what the clients of a run share."""
 
     def __init__(self, run):
-        self.commands = Commands(run.plan)
+        self.run = run
         self.family_count, self.free_families = 1, [1]
         self.unsettled = []
         """These batches wait for the next rest, each with its families."""
         self.active_count, self.is_exclusive = 0, False
         self.are_indexes_stale = False
-        self.all = [Client(run, self, number) for number in range(run.plan.rng("clients").choice((1, 2, 3, 5)))]
+        self.all = [Client(run, self, number) for number in range(CLIENTS_MAX)]
+
+    def work(self):
+        """Runs some clients during one storm. While all of them wait for replies, each burst adds another one."""
+        run, tasks = self.run, []
+
+        def add():
+            if len(tasks) < CLIENTS_MAX and all(each.is_stuck() for each in self.all[: len(tasks)]):
+                tasks.append(run.driver.spawn(self.all[len(tasks)].work))
+
+        tasks += [run.driver.spawn(each.work) for each in self.all[: run.rng.choice((1, 3, 4, 6))]]
+        run.load.on_burst = add
+        for task in tasks:
+            task.get()
 
     def take_family(self):
         if self.free_families:
@@ -89,21 +103,29 @@ class Client:
         self.evicts = run.model.policy != "noeviction"
         self.forms = [*filter(self.plan.has, FORMS), "alone"]
         self.refusals = [*OUTAGES, *(code for code, rows in REFUSALS.items() if self.plan.has(*rows))]
-        self.family, self.connections = None, {}
+        self.family, self.connections, self._busy_since = None, {}, None
+        self.commands = Commands(run.plan, number)
 
-    def work(self, pause_seconds):
-        """Sends batches until the storm ends. They come in bursts, so that several meet one job."""
+    def work(self):
+        """Sends batches until the storm ends."""
         self.family = self.shared.take_family()
-        while self.run.is_stormy:
-            for _ in range(count := self.rng.choice((1, 1, 3, 10))):
-                if not self.shared.is_exclusive and self.run.is_stormy:
-                    self._act()
-            self.run.wait(lambda: not self.run.is_stormy, self.rng.expovariate(1 / pause_seconds) * count)
+        while self.run.load.pause(self.rng):
+            while self.shared.is_exclusive and self.run.load.is_on:
+                self.driver.sleep(0.01)
+            self._busy_since = began = self.driver.now()
+            if not self.shared.is_exclusive:
+                self._act()
+            self._busy_since = None
+            if self.driver.now() - began < 0.0001:  # it has reached no node
+                self.driver.sleep(0.03)
         self._disconnect()
+
+    def is_stuck(self):
+        return self._busy_since is not None and self.driver.now() - self._busy_since > 0.1
 
     def define(self):
         """Changes functions and indexes. A node that is cut off may use the old ones, so this is done at rest."""
-        commands = self.shared.commands
+        commands = self.commands
         lines = self.rng.choices(commands.definitions, k=6) if commands.definitions else []
         own = [[b"FUNCTION", b"LOAD", b"REPLACE", LIBRARY]] * ("function" in self.plan)
         self.send_at_rest(0, [*(commands.expand(line, 1) for line in lines), *own])
@@ -120,13 +142,15 @@ class Client:
             self.connections.popitem()[1].close()
 
     def _act(self):
-        shared, chance, db = self.shared, self.rng.random(), self.rng.choice(self.shared.commands.databases)
+        shared, chance, db = self.shared, self.rng.random(), self.rng.choice(self.commands.databases)
+        if self.rng.random() < 0.03:
+            self.commands.refocus()
         shared.active_count += 1
         if "expiry" in self.plan and chance < 0.08:
             self._expire(db)
         elif "replica-reads" in self.plan and chance > 0.9:
             self._read_replica(db)
-        elif 0.4 < chance < 0.5:
+        elif 0.4 < chance < 0.44:
             self.run.check_time(self._connection(0))
         else:
             self._send_batch(self._draw_batch(db))
@@ -135,7 +159,7 @@ class Client:
     def _draw_batch(self, db):
         """Returns the pipelines of several connections."""
         rng = self.rng
-        width = rng.choice((1, 2, 3)) if "races" in self.plan else 1
+        width = rng.choice((1, 1, 2, 3)) if "races" in self.plan else 1
         lengths = [rng.randint(1, 5 // width) if "pipelines" in self.plan else 1 for _ in range(width)]
         pipelines = [[self._draw_transaction(db) for _ in range(length)] for length in lengths]
         for each in (each for pipeline in pipelines for each in pipeline):
@@ -144,8 +168,8 @@ class Client:
         return pipelines
 
     def _draw_transaction(self, db):
-        form, commands = self.rng.choice(self.forms), self.shared.commands
-        count = 1 if form == "alone" else self.rng.choice((1, 2, 2, 4, 12))
+        form, commands = self.rng.choice(self.forms), self.commands
+        count = 1 if form == "alone" else self.rng.choices((1, 2, 4, 12, 50), (10, 15, 10, 10, 1))[0]
         return Transaction(db, [commands.draw(self.family) for _ in range(count)], form)
 
     def _send_batch(self, pipelines):
@@ -217,7 +241,7 @@ class Client:
         probes = [[b"EXISTS", key] for key in dict.fromkeys(keys)]
         if {"MOVE", "COPY", "SWAPDB"}.isdisjoint(names):
             return probes
-        databases = [*sorted({1, *self.shared.commands.databases} - {transaction.db}), transaction.db]
+        databases = [*sorted({1, *self.commands.databases} - {transaction.db}), transaction.db]
         return [words for db in databases for words in ([b"SELECT", b"%d" % db], *probes)]
 
     def _requests(self, transaction):
@@ -251,14 +275,14 @@ class Client:
         """Sends transactions on one connection, and returns those that were sent."""
         connection, now = self._connection(number), self.driver.now
         try:
-            connection.ask(f"SELECT {pipeline[0].db}")
+            connection.select(pipeline[0].db)
         except Unavailable:
             connection.close()
             return []
         requests = [self._requests(each) for each in pipeline]
         for at, each in enumerate(pipeline):
             each.connection, each.number, each.sent = connection, at, now()
-        connection.send([request for some in requests for request in some])
+        connection.send([request for some in requests for request in some], "segments" in self.plan and self.rng)
         with suppress(Unavailable):
             for each, some in zip(pipeline, requests):
                 self._take(each, [connection.receive() for _ in some])
@@ -269,11 +293,11 @@ class Client:
 
     def _repeat(self, transaction, requests):
         """Resends a block under MAKO ONCE. A late copy must find the record, so nothing is flushed until the rest."""
-        while transaction.replies is None and self.run.is_stormy:
+        while transaction.replies is None and self.run.load.is_on:
             self.shared.unsettled.append(([], []))
             self.driver.sleep(0.1)
             with closing(Connection(self.run.any_node(self.rng))) as connection, suppress(Unavailable):
-                connection.ask(f"SELECT {transaction.db}")
+                connection.select(transaction.db)
                 self._take(transaction, [connection.ask(*requests)])
 
     def _is_refusal(self, reply):
@@ -354,7 +378,8 @@ class Client:
             )
             sent = self.driver.now()
             with suppress(Unavailable):
-                if not self._connection(0).ask(f"SELECT {transaction.db}", look):
+                (connection := self._connection(0)).select(transaction.db)
+                if not connection.ask(look):
                     early = earliest - self.run.skew_seconds - self.driver.now()
                     assert early <= 0 or self.evicts, f"a deadline has passed early: {early:.3f} s: {transaction}"
                     return True

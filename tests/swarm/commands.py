@@ -1,6 +1,7 @@
 """The table of commands: it expands the grammar of `commands.txt`, and says why the other commands are not drawn."""
 
 import re
+from functools import cache
 from pathlib import Path
 
 from makoredis.commands.table import TABLE
@@ -25,8 +26,9 @@ COUNTS = ((4, 12), (30, 70), (126, 130), (254, 284), (510, 514), (1020, 1104))
 """Collections do the same for the limits of listpacks, chunks, packing and parts."""
 COMMAND_BYTES_MAX = 1_400_000
 STREAM_MS = 9_000_000_000_000
-SHAPES = {"long-values": 0.5, "large-collections": 0.35, "many-names": 0.4, "tags": 0.3, "wrong-types": 0.25}
-SHAPES |= {"several-databases": 0.4, "odd-bytes": 0.2}
+_BLANK = re.compile(r"<([a-z-]+)>")
+SHAPES = {"long-values": 0.5, "large-collections": 0.35, "many-names": 0.5, "tags": 0.3, "wrong-types": 0.25}
+SHAPES |= {"several-databases": 0.5, "odd-bytes": 0.2}
 """These rows change the arguments of all commands. Each has its chance."""
 
 SENT_BY_THE_RUN = [
@@ -104,6 +106,7 @@ def types_in(lines):
     return [name for name in TYPES.split() if any(f"<{name}>" in line for line in lines)]
 
 
+@cache
 def names_in(line):
     """Returns the commands that a line can become."""
     first, second, *_ = (word.encode().split(b"|") for word in [*line.removeprefix("+ ").split(), ""])
@@ -113,6 +116,10 @@ def names_in(line):
 def is_definition(name):
     """Returns whether a command changes functions or indexes, which reach the other nodes with a delay."""
     return name.startswith("FUNCTION") or (TABLE[name].group == "search" and TABLE[name].is_write)
+
+
+def _defines(line):
+    return any(map(is_definition, names_in(line)))
 
 
 def uses_all_keys(name):
@@ -125,33 +132,51 @@ TYPED = [name for name, lines in SECTIONS.items() if types_in(lines)]
 
 
 class Commands:
-    """Makes the commands of one seed."""
+    """Makes the commands of one client. For a while they have a *focus*: a few types and lines, with their own weights."""
 
-    def __init__(self, plan):
-        self.plan, self.rng = plan, plan.rng("commands")
-        self.weights, self.definitions = {}, []
-        for section in filter(plan.has, SECTIONS):
-            self._draw_lines(section, plan.rng(section))
+    def __init__(self, plan, client=0):
+        self.plan, self.rng = plan, plan.rng(f"commands {client}")
+        self.definitions = [
+            line.removeprefix("+ ")
+            for section in filter(plan.has, SECTIONS)
+            for line in SECTIONS[section]
+            if _defines(line)
+            for _ in range(3 if line[0] == "+" else 1)
+        ]
         self.creators = [line[2:] for name in TYPED if name in plan for line in SECTIONS[name] if line[0] == "+"]
-        self.types = types_in(self.creators)
         self.lengths = plan.rng("lengths").choices(LENGTHS, (2, 3, 2, 3, 5, 5, 2, 1), k=2)
         self.counts = plan.rng("counts").sample(COUNTS, 2)
-        rng = plan.rng("shapes")
-        self.long_share, self.integer_share = rng.choice((0.1, 0.5, 1)), rng.choice((0, 0.5, 1))
-        self.name_count = rng.choice((15, 60, 300) if "many-names" in plan else (1, 2, 4))
-        self.databases = (0, 1, rng.choice((1, 2, 3))) if "several-databases" in plan else (0,)
+        self.databases = (0, 1, plan.rng("shapes").choice((1, 2, 3))) if "several-databases" in plan else (0,)
         self.serial = 0
+        self.refocus()
 
-    def _draw_lines(self, section, rng):
-        lines, share = SECTIONS[section], rng.choice((0.2, 0.5, 1))
-        chosen = [line for line in lines if line[0] == "+" or rng.random() < share] or [rng.choice(lines)]
-        for line in chosen:
-            names, weight = names_in(line), rng.choice((1, 1, 4)) * (2 if line[0] == "+" else 3 / len(chosen))
-            if any(map(is_definition, names)):
-                self.definitions += [line.removeprefix("+ ")] * (3 if line[0] == "+" else 1)
-            else:
-                weight *= 0.06 if uses_all_keys(names[0]) else 1 if section in TYPED else 0.3
-                self.weights[line.removeprefix("+ ")] = weight
+    def refocus(self):
+        plan, rng = self.plan, self.rng
+        typed = rng.choices([name for name in TYPED if name in plan], k=rng.choice((1, 1, 2)))
+        others = [name for name in SECTIONS if name in plan and name not in TYPED and rng.random() < 0.6]
+        self.weights, self._tastes = {}, {}
+        for section in dict.fromkeys([*typed, *others]):
+            self._draw_lines(section)
+        self.types = types_in([line for name in typed for line in SECTIONS[name] if line[0] == "+"])
+        self.long_share, self.integer_share = rng.choice((0, 0.1, 0.5, 1)), rng.choice((0, 0.5, 1))
+        self.name_count = rng.choice((2, 15, 60, 300) if "many-names" in plan else (1, 2, 4))
+        self.spread = rng.choice((2, 6, 6))
+        """It is the number of members, and the scale of times and ids."""
+
+    def _draw_lines(self, section):
+        rng, lines = self.rng, [line for line in SECTIONS[section] if not _defines(line)]
+        share = rng.choice((0.1, 0.3, 1))
+        chosen = [line for line in lines if line[0] == "+" or rng.random() < share]
+        for line in chosen or rng.sample(lines, min(1, len(lines))):
+            weight = rng.choice((1, 1, 4)) * (2 if line[0] == "+" else 4 / max(1, len(chosen)))
+            weight *= 0.06 if uses_all_keys(names_in(line)[0]) else 1 if section in TYPED else 0.3
+            self.weights[line.removeprefix("+ ")] = weight
+
+    def _choose(self, token):
+        choices = token.removesuffix("...").split("|")
+        if len(choices) > 1 and token not in self._tastes:
+            self._tastes[token] = [self.rng.choice((1, 1, 1, 10)) for _ in choices]
+        return self.rng.choices(choices, self._tastes[token])[0] if len(choices) > 1 else choices[0]
 
     def draw(self, family):
         return self.expand(self.rng.choices(list(self.weights), list(self.weights.values()))[0], family)
@@ -163,8 +188,8 @@ class Commands:
         for token in line.split():
             self._repeats = self._count() if token.endswith("...") else 1
             for _ in range(self._repeats):
-                choice = self.rng.choice(token.removesuffix("...").split("|"))
-                words += [re.sub(r"<([a-z-]+)>", self._fill, word) for word in choice.split(",") if word]
+                choice = self._choose(token).split(",")
+                words += [_BLANK.sub(self._fill, word) if "<" in word else word for word in choice if word]
         return [word.encode("latin-1") for word in words if word != "<none>"]
 
     def _fill(self, match):
@@ -202,7 +227,7 @@ class Commands:
         return (f"{self.serial}v" * length)[:length]
 
     def _member(self):
-        number = self.rng.randrange(6 if self._repeats < 4 else 8 * self._repeats)
+        number = self.rng.randrange(self.spread if self._repeats < 4 else 8 * self._repeats)
         if self.rng.random() < self.integer_share:
             return number
         length = self._length() if self.rng.random() < 0.2 else 0
@@ -224,7 +249,7 @@ class Commands:
         return self.rng.choice(self.databases)
 
     def _time(self):
-        return self.rng.randint(1, 100 * self._repeats)
+        return self.rng.randint(1, self.spread**2 * 3 * self._repeats)
 
     def _ms(self):
         return RELATIVE_MS * self.rng.randint(1, 99)
@@ -242,7 +267,7 @@ class Commands:
         return f"{STREAM_MS}-*"
 
     def _id(self):
-        return f"{STREAM_MS}-{self.rng.randrange(8 * self._repeats)}"
+        return f"{STREAM_MS}-{self.rng.randrange((self.spread + 2) * self._repeats)}"
 
     def _second_hll(self):
         """A lone key may cache its count or not, which string commands could show."""
@@ -279,4 +304,4 @@ class Commands:
 
 
 def _last_reply(*commands):
-    return Model(ABSOLUTE_MS * 2 // 3).run(0, commands)[-1]
+    return Model(ABSOLUTE_MS * 2 // 3, has_scripts=False).run(0, commands)[-1]

@@ -1,6 +1,7 @@
 """A client's connection to a node of either driver, and the reading of a server's data."""
 
-from contextlib import closing
+from contextlib import closing, suppress
+from itertools import pairwise
 
 from makoredis.data.rdb.payload import restore
 from resp.encode import encode_command
@@ -26,7 +27,7 @@ class Unavailable(Exception):
 
 class Connection:
     def __init__(self, node):
-        self.node, self._reader = node, new_reader()
+        self.node, self._reader, self._db = node, new_reader(), 0
         try:
             self.socket = node.connect(PATIENCE_SECONDS)
         except OSError:
@@ -35,13 +36,24 @@ class Connection:
     def __repr__(self):
         return f"node {self.node.id}"
 
-    def send(self, requests):
-        encoded = (encode_command(each.encode().split() if isinstance(each, str) else each) for each in requests)
+    def send(self, requests, rng=None):
+        """Sends some requests. With random numbers they arrive in several segments, which end anywhere."""
+        data = b"".join(encode_command(each.encode().split() if isinstance(each, str) else each) for each in requests)
+        ends = [0, *sorted(rng.randrange(len(data)) for _ in range(rng.randrange(4) if rng else 0)), len(data)]
         try:
-            if self.socket is not None:
-                self.socket.sendall(b"".join(encoded))
+            for start, end in pairwise(ends if self.socket is not None else ()):
+                if start:
+                    self.node.driver.sleep(rng.uniform(0, 0.002))
+                self.socket.sendall(data[start:end])
         except OSError:
             self.close()
+
+    def select(self, db):
+        """Raises: Unavailable."""
+        if db != self._db or self.socket is None:
+            self._db = None
+            self.ask(f"SELECT {db}")
+            self._db = db
 
     def receive(self):
         """Returns the next reply, which may be an error. Raises: Unavailable if the connection is lost."""
@@ -76,7 +88,8 @@ class Connection:
         """Adds some keys to `contents`. Those of one database are read in one transaction."""
         for db in sorted({db for db, _ in names}):
             keys = [key for at, key in names if at == db]
-            replies = self.ask(f"SELECT {db}", [b"EVAL_RO", DUMP_ALL, b"%d" % len(keys), *keys])
+            self.select(db)
+            replies = self.ask([b"EVAL_RO", DUMP_ALL, b"%d" % len(keys), *keys])
             for key, payload, deadline_ms in zip(keys, replies[::2], replies[1::2], strict=True):
                 if isinstance(payload, Error):
                     raise Unavailable(f"{self}: {key}: {payload.text}")
@@ -87,8 +100,9 @@ class Connection:
         found = {}
         for db in DATABASES:
             cursor = None
+            self.select(db)
             while cursor != b"0":
-                cursor, keys = self.ask(f"SELECT {db}", [b"SCAN", cursor or b"0", b"COUNT", b"100000"])
+                cursor, keys = self.ask([b"SCAN", cursor or b"0", b"COUNT", b"100000"])
                 found |= dict.fromkeys((db, key) for key in keys if family_of(key))
         return sorted(found)
 
@@ -96,6 +110,12 @@ class Connection:
 def ask(node, *requests):
     with closing(Connection(node)) as connection:
         return connection.ask(*requests)
+
+
+def try_to_ask(node, *requests):
+    """Returns None instead of an error."""
+    with suppress(Unavailable):
+        return ask(node, *requests)
 
 
 def read_all(node, start_ms, *, is_replica=False, is_redis=False):

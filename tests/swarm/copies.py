@@ -64,7 +64,7 @@ def _copy(run, rng, kind, take):
     return is_taken
 
 
-@COPIES.row(0.3)
+@COPIES.row(0.4)
 def backup(run, rng):
     return _copy(run, rng, "backup", lambda path: run.ctl(rng, "backup", path).status == 0)
 
@@ -187,7 +187,7 @@ def restart_tool(run, rng):
     return bool(run.services)
 
 
-@COPIES.row(0.2, When.THROUGHOUT)
+@COPIES.row(0.3, When.THROUGHOUT)
 def archive(run, rng):
     place, driver = run.driver.new_path("archive"), run.driver
     service = _Service(run, rng, "makoctl", lambda node: [*node.address(), "archive", place])
@@ -201,18 +201,21 @@ def archive(run, rng):
         yield
         if run.has_new_history:
             return service.close()
+        margin = MOMENT_SECONDS + 3 * ("clock-step" in run.plan)
+        if is_present := rng.random() < 0.4:  # then only one state is right
+            driver.sleep(margin)
         now = driver.now()
         service.await_(lambda now=now: any(end >= now for _, end in periods()), "the archive reaches the present")
         if known := [(max(0, first), min(last, now)) for first, last in periods() if first < now and last > 0]:
             first, last = rng.choice(known)
-            at = rng.choice((rng.uniform(first, last), last))
+            writes = [each.since for versions in run.history.versions.values() for each in versions]
+            at = now if is_present else rng.choice([each for each in writes if first <= each <= last] or [last])
             words = ["restore", "--replace", "--at", moment_text(driver.timestamp_of(at)), place]
-            margin = MOMENT_SECONDS + 3 * ("clock-step" in run.plan)
             if "clock-step" not in run.plan or run.ctl(rng, *words, "--dry-run").status == 0:
                 _load(run, "an archive", lambda words=words: run.ctl(rng, *words, seconds=60), at - margin, at + margin)
 
 
-@COPIES.row(0.3, When.THROUGHOUT)
+@COPIES.row(0.4, When.THROUGHOUT)
 def changes(run, rng):
     """The feed is replayed on a model of its own. Each of its lines has to lead to a state that has existed."""
     position = run.driver.new_path("position")

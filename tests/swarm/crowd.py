@@ -12,18 +12,18 @@ from tests.swarm.connection import Connection, Unavailable, ask
 from tests.swarm.replies import Error
 
 
-def throng(run, rng, storm, seconds):
+def throng(run, rng, storm):
     """Plays during one storm, in which nothing is flushed or swapped, and checks at the rest behind it."""
     keys = [f"{{{tag}}}crowd{storm}.{number}" for number in range(rng.choice((1, 3, 10))) for tag in "abc"]
     numbers, size, first = count(1), rng.choice((4, 10, 20)), len(run.appends.events)
-    pause_seconds = seconds * size / rng.choice((200, 600)) / run.driver.stretch
 
     def now_us():
         return int(run.driver.now() * 1e6)
 
     def append(process):
         connection, form = None, rng.choice(("alone", "alone", "multi", "script"))
-        while not run.wait(lambda: not run.is_stormy, rng.expovariate(1 / pause_seconds)):
+        while run.load.pause(rng, 0.3):
+            run.driver.sleep(rng.uniform(0, 0.002 if connection and connection.socket else 0.02))
             connection = connection if connection and connection.socket else Connection(run.any_node(rng))
             names = [rng.choice(keys)] if form == "alone" else [rng.choice(keys[:3]), rng.choice(keys)]
             operations = [("r", key, None) if rng.random() < 0.25 else ("append", key, next(numbers)) for key in names]

@@ -8,7 +8,7 @@ from tests.swarm.events import Events, When
 
 FAULTS = Events()
 OF_ONE_NODE = ("kill", "stop", "pause", "hung-disk", "slow-disk", "starve", "partition")
-"""With `long-faults`, one of these outlasts every timeout, and the other nodes' clients have to be served."""
+"""With `long-faults`, one of these lasts long, and the other nodes' clients have to be served."""
 LOW_BYTES = 8 << 20
 HOUR_MS = 3_600_000
 
@@ -17,7 +17,7 @@ def _for_a_while(run, rng, begin, end, *, all_share=0.15):
     nodes = run.victims(rng, all_share)
     for node in nodes:
         begin(node)
-    run.driver.sleep(run.fault_seconds(rng))
+    run.endure(rng)
     for node in nodes:
         end(node)
 
@@ -65,13 +65,13 @@ def starve(run, rng):
         driver.sleep(0.02)
 
 
-@FAULTS.row(0.15)
+@FAULTS.row(0.2)
 def slow_disk(run, rng):
     ms = rng.choice((300, 600) if run.long_victim else (30, 300, 600))
     _for_a_while(run, rng, lambda node: node.delay_syncs(ms), lambda node: node.delay_syncs(0))
 
 
-@FAULTS.row(0.12)
+@FAULTS.row(0.2)
 def hung_disk(run, rng):
     _for_a_while(run, rng, lambda node: node.delay_syncs(HOUR_MS), lambda node: node.delay_syncs(0), all_share=0)
 
@@ -89,11 +89,11 @@ def skew(run, rng):
         node.set_clock(rng.choice((0, rng.randint(0, 120))))
 
 
-@FAULTS.row(0.15)
+@FAULTS.row(0.25)
 def clock_step(run, rng):
     ms = rng.choice((-HOUR_MS, -3000, 3000, HOUR_MS))
     run.has_wrong_clocks = True
-    _for_a_while(run, rng, lambda node: node.set_clock(ms), lambda node: node.set_clock(0), all_share=0.4)
+    _for_a_while(run, rng, lambda node: node.set_clock(ms), lambda node: node.set_clock(0), all_share=0.5)
 
 
 def _change_links(run, rng, seconds):
@@ -104,12 +104,12 @@ def _change_links(run, rng, seconds):
         ways = rng.sample(ways, rng.randint(1, len(ways)))
     for way in ways:
         run.driver.set_link(*way, seconds)
-    run.driver.sleep(run.fault_seconds(rng))
+    run.endure(rng)
     for way in ways:
         run.driver.set_link(*way, 0)
 
 
-@FAULTS.row(0.35)
+@FAULTS.row(0.5)
 def partition(run, rng):
     _change_links(run, rng, None)
 

@@ -6,6 +6,7 @@ can be tried (Wing and Gong, 1993). A transaction whose reply is lost may be lef
 
 from collections import defaultdict
 from dataclasses import dataclass
+from itertools import count
 from math import inf
 
 from tests.swarm.contents import DEFINITIONS, difference, short
@@ -45,6 +46,7 @@ class Version:
 class History:
     def __init__(self, model, now, referee=None):
         self.model, self.now, self.referee = model, now, referee
+        self._commits = count()
         self.versions = defaultdict(lambda: [Version({}, -inf)])
 
     def settle(self, batch, families, observe=None):
@@ -56,7 +58,7 @@ class History:
         if not batch:
             return True
         if all(each.replies is not None and each.connection is batch[0].connection for each in batch):
-            self._commit(batch, batch, [])
+            self._commit(batch, families, batch, [])
             return True
         ends = self._ends(batch, families)
         names = {name for end in ends for pair in zip(end, next(iter(ends))) for name, _ in pair[0] ^ pair[1]}
@@ -68,7 +70,7 @@ class History:
                 {name: entry for each in families for name, entry in contents.families[each].items()} if names else {}
             )
             if not self.model.differing(expected, {name: found[name] for name in names & found.keys()}):
-                self._commit(batch, order, states)
+                self._commit(batch, families, order, states)
                 return True
         raise AssertionError(f"no order of these transactions leads to the stored {short(sorted(names))}: {batch}")
 
@@ -102,8 +104,10 @@ class History:
         replies = transaction.replies or [ANY] * len(transaction.commands)
         return self.model.apply(transaction.db, transaction.commands, replies, referee)
 
-    def _commit(self, batch, order, states):
+    def _commit(self, batch, families, order, states):
         for each in order:
+            if DEFINITIONS not in families and next(self._commits) % 4 == 0:  # this tests the effects' inverses
+                self._apply(each)[1]()
             complaint, _ = self._apply(each, self.referee)
             assert not complaint, f"a reply is wrong: {complaint}: {batch}"
             states.append(self.model.families)
@@ -157,15 +161,15 @@ class History:
         """
         for family in sorted({*self.versions, *contents.families}) if families is None else families:
             found, misses = contents.families[family], []
-            for version in reversed(self.versions[family]):
-                if version.since <= until and version.until >= since:
-                    if (expected := version.entries) is None:
-                        break
-                    if keeps:
-                        expected = {name: entry for name, entry in expected.items() if keeps(name, entry)}
-                    if not (names := self.model.differing(expected, found)):
-                        break
-                    misses.append((names, expected))
+            states = [each.entries for each in self.versions[family] if each.since <= until and each.until >= since]
+            if None in states or (not keeps and found in states):
+                continue
+            for expected in reversed(states):
+                if keeps:
+                    expected = {name: entry for name, entry in expected.items() if keeps(name, entry)}
+                if not (names := self.model.differing(expected, found)):
+                    break
+                misses.append((names, expected))
             else:
                 names, expected = min(misses, key=lambda miss: len(miss[0]))
                 detail = difference(expected.get(names[0]), found.get(names[0]))

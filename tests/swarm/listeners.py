@@ -32,16 +32,16 @@ class Listener:
         return reply
 
 
-def listen(run, rng, pause_seconds):
+def listen(run, rng):
     """Publishes and writes during one storm, and checks the listeners at the rest behind it."""
     listeners, acknowledged = [], []
     for node in run.nodes():
         with suppress(Unavailable):
             listeners.append(Listener(node, rng))
     for number in count():
-        if not run.is_stormy or not listeners:
+        if not listeners or not run.load.pause(rng, 0.3):
             break
-        run.driver.sleep(pause_seconds)
+        run.driver.sleep(rng.uniform(0.001, 0.02))
         with suppress(Unavailable):
             ask(run.any_node(rng), "MULTI", f"SET cached {number}", f"PUBLISH news {number}", "EXEC")
             acknowledged.append(number)

@@ -32,10 +32,10 @@ def is_random_write(words):
 
 
 class Model:
-    def __init__(self, start_ms, config=None, policy="noeviction"):
+    def __init__(self, start_ms, config=None, policy="noeviction", *, has_scripts=True):
         self.start_ms, self.policy = start_ms, policy
         self.space = Keyspace(config=config)
-        self.space.scripting = ScriptEngine()
+        self.space.scripting = ScriptEngine() if has_scripts else None
         self.families = {}
         """Each has its entries, as in `Contents`. A change replaces these dictionaries, so they can be kept."""
         self.access, self.has_evicted, self.peak_bytes = None, False, 0
@@ -61,7 +61,14 @@ class Model:
         self.peak_bytes = max(self.peak_bytes, sum(self.space.counts()))
 
         def roll_back():
+            names = self._written_names(access)
             access.rollback_to(0, 0)
+            self._note(names)
+            for family, found in self.families.items():
+                expected = before[0].get(family, {})
+                assert found is expected or found == expected or family == DEFINITIONS, (
+                    f"a roll back leaves a trace: {short(commands)}: {short(self.differing(expected, found))}"
+                )
             self.families, self.has_evicted = before
 
         return complaint, roll_back
@@ -91,6 +98,23 @@ class Model:
                     self.space.databases[db].put(key, value)
                     self.space.databases[db].set_deadline(key, max(0, deadline_ms))
             self.families = self.families | {family: theirs}
+
+    def expire(self, units):
+        """Deletes what has a relative deadline within some `RELATIVE_MS`. Returns how many keys have a deadline then,
+        and how many hashes have a field with one."""
+
+        def entries():
+            return [each for family in self.families.values() for each in family.items() if each[0][0] >= 0]
+
+        for (db, key), (kind, content, deadline) in entries():
+            fields = [name for name, _, at in content if at and at <= units] if kind == b"hash" else []
+            if deadline and deadline <= units:
+                self.run(db, [[b"DEL", key]])
+            elif fields:
+                self.run(db, [[b"HDEL", key, *fields]])
+        left = [entry for _, entry in entries()]
+        hashes = [content for kind, content, _ in left if kind == b"hash"]
+        return sum(bool(entry[2]) for entry in left), sum(any(field[2] for field in each) for each in hashes)
 
     def _begin(self, db):
         self.access = Access(self.space, Random(1), db, self.start_ms)
@@ -129,7 +153,14 @@ class Model:
         return call(words)
 
     def _end(self):
-        contents, names = Contents(self.start_ms), dict.fromkeys((each.db, each.key) for each in self.access.effects)
+        self._note(self._written_names(self.access))
+
+    def _written_names(self, access):
+        return dict.fromkeys((each.db, each.key) for each in access.effects)
+
+    def _note(self, names):
+        """Updates the entries of some keys."""
+        contents = Contents(self.start_ms)
         if any(key is None for _, key in names):
             self.families = {family: {} for family in self.families} | contents.add_space(self.space).families
             return

@@ -16,13 +16,11 @@ from tests.swarm.settings import LIMITS, SETTINGS
 CORE = ("strings", "lists", "hashes", "sets", "sorted-sets", "streams")
 EVENTS = ACTIONS | COPIES | FAULTS
 CHANCES = {
-    **{name: 0.22 if name in CORE else 0.12 if name in TYPED else 0.5 for name in SECTIONS},
+    **{name: 0.35 if name in CORE else 0.2 if name in TYPED else 0.55 for name in SECTIONS},
     **SHAPES,
     **HABITS,
     **{name: chance for name, (chance, _) in SETTINGS.items()},
     **{name: event.chance for name, event in EVENTS.items()},
-    "long-faults": 0.15,
-    "slow-checkpoints": 0.6,
 }
 """These are all rows."""
 
@@ -102,6 +100,7 @@ def impossible(plan):
         (plan.driver == "chaos", "A joined node would bypass the proxies; `grow` has none.", "join"),
         (not shutil.which("redis-server"), "It needs redis-server.", "redis-replica migrate"),
         (not shutil.which("openssl"), "It needs openssl.", "tls"),
+        ("tls" in plan, "The certificates would expire.", "aging"),
         (nodes > 1, "It is for a standalone server.", "workers redis.conf salvage grow" + " durability" * is_volatile),
         (
             nodes == 1,

@@ -14,6 +14,7 @@ from pathlib import Path
 from unittest.mock import patch
 
 import gevent
+import gevent.event
 import gevent.pool
 import gevent.socket
 import gevent.ssl
@@ -26,7 +27,7 @@ from tests.cluster.release import SEVENTH_RELEASE, extract_release
 from tests.damage import WAYS
 from tests.forked_process import MAKOCTL, MAKOREDIS, start_forked
 from tests.swarm import settings
-from tests.swarm.connection import Connection, Unavailable, ask
+from tests.swarm.connection import Connection, try_to_ask
 from tests.swarm.driver import Driver, Tool
 from tests.swarm.machine import Machine, preload
 from tests.swarm.referee import Referee
@@ -116,9 +117,18 @@ class Node(Server):
             assert is_excused, f"a node ends by itself: node {self.id} with {status}: {self.output()[-1500:]}"
             self.kill()
 
+    def _ask_briefly(self, request):
+        with gevent.Timeout(0.3, False):
+            return try_to_ask(self, request)
+
+    def leads(self):
+        return b"role:master" in (self._ask_briefly("INFO replication") or b"")
+
+    def begin_checkpoint(self):
+        self._ask_briefly("BGREWRITEAOF")
+
     def has_job(self):
-        with suppress(Unavailable), gevent.Timeout(0.3, False):
-            return b"rdb_bgsave_in_progress:1" in ask(self, "INFO persistence")
+        return b"rdb_bgsave_in_progress:1" in (self._ask_briefly("INFO persistence") or b"")
 
     def leftovers(self):
         size = EMPTY_DISK_BYTES_MAX + 1
@@ -349,6 +359,9 @@ class Real(Driver):
 
     def now(self):
         return time.monotonic() - self._began
+
+    def new_event(self):
+        return gevent.event.Event()
 
     def sleep(self, seconds):
         gevent.sleep(seconds)

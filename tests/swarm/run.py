@@ -16,17 +16,17 @@ from tests.sim.txn import workload
 from tests.swarm import settings
 from tests.swarm.clients import Clients
 from tests.swarm.connection import Connection, Unavailable, ask, read_all
+from tests.swarm.contents import RELATIVE_MS
 from tests.swarm.crowd import throng
 from tests.swarm.events import When
 from tests.swarm.faults import FAULTS, OF_ONE_NODE
 from tests.swarm.history import History
 from tests.swarm.listeners import listen
+from tests.swarm.load import Load
 from tests.swarm.model import Model
 from tests.swarm.plan import EVENTS
 
 PATIENCE_SECONDS = 50
-LONG_FAULT_SECONDS = 45
-"""This is longer than a request's timeout, a replica's staleness, and the memory of committed transactions."""
 SERVICE_SECONDS = 20
 """Beside one faulty node, a request through another one ends within this time."""
 SKEW_SECONDS = 0.125
@@ -48,7 +48,8 @@ class Run:
         self.succeeded = Counter()
         """It counts the commands, forms, events and verbs that have really worked."""
         self.story, self.appends = [], workload.History()
-        self.is_stormy = self.is_last_rest = self.has_wrong_clocks = self.has_new_history = False
+        self.load = None
+        self.is_last_rest = self.has_wrong_clocks = self.has_new_history = False
         self.long_victim, self.last_refusal = None, ""
         self.at_rest, self.services, self.files = [], [], defaultdict(list)
         self._faults, self._aimed_at, self._followers = [], None, {}
@@ -57,7 +58,7 @@ class Run:
         """Raises: AssertionError."""
         self.history.referee = self.driver.begin()
         self.await_health()
-        count = self.rng.choice((1, 1, 2, 3))
+        count = self.rng.choice((1, 2, 2, 3))
         for number in range(count):
             self.clients.all[0].define()
             for name in self._rows(When.THROUGHOUT):
@@ -74,6 +75,8 @@ class Run:
                     self._play(name, rng)
                     self._rest()
         self._check_restart()
+        if "aging" in self.plan:
+            self._check_aging()
         self._check_shrinking()
 
     def _rows(self, *whens):
@@ -87,44 +90,57 @@ class Run:
 
     def _storm(self, number):
         rng, driver = self.plan.rng(f"storm {number}"), self.driver
-        seconds, self.is_stormy = rng.choice((0.5, 1.5, 4)) * driver.stretch, True
+        seconds = rng.choice((0.3, 1, 2)) * driver.stretch + (self.plan["peer_delay_ms"] or 0) / 15
         long = [name for name in OF_ONE_NODE if name in self.plan] if "long-faults" in self.plan and not number else []
         if long:
-            seconds, self.long_victim = LONG_FAULT_SECONDS, rng.choice(self.nodes())
-            self._faults = [driver.spawn(self._play, rng.choice(long), rng)]
+            seconds, self.long_victim = self.plan["long-faults"], self._pick_victim(rng)
         self.tell(f"a storm of {seconds} s")
-        pause = seconds * len(self.clients.all) / rng.choice((100, 200, 400)) / driver.stretch
-        pause /= 1 if "nodes" in self.plan else 2
-        tasks = [driver.spawn(client.work, pause) for client in self.clients.all]
+        self.load = Load(driver, seconds, driver.stretch**2 * (1 if "nodes" in self.plan else 1.5))
+        tasks = [driver.spawn(self.clients.work)]
         if "listeners" in self.plan:
-            tasks.append(driver.spawn(listen, self, self.plan.rng(f"listeners {number}"), seconds / 40))
+            tasks.append(driver.spawn(listen, self, self.plan.rng(f"listeners {number}")))
         if "crowd" in self.plan and number != 1:
             self.clients.unsettled.append(([], []))
-            tasks.append(driver.spawn(throng, self, self.plan.rng(f"crowd {number}"), number, seconds))
+            tasks.append(driver.spawn(throng, self, self.plan.rng(f"crowd {number}"), number))
+        if long:
+            self._faults = [driver.spawn(self._aim, rng.choice(long), self.plan.rng("long"), 0)]
         changes = self._rows(When.MEMBERS)
         for name in [] if long else [*self._rows(When.STORM), *rng.sample(changes, min(1, len(changes)))]:
             for at in range(1 if name in changes else self.plan.rng(f"{name} {number}").choice((0, 1, 1, 2, 3))):
                 task = driver.spawn(self._aim, name, self.plan.rng(f"{name} {number} {at}"), seconds)
                 (self._faults if name in FAULTS and name not in changes else tasks).append(task)
-        driver.sleep(seconds * 0.8)
+        for _ in range(4):
+            self.load.stir(rng)
+            driver.sleep(seconds / 5)
         self._check_diagnosis(rng)
-        driver.sleep(seconds * 0.2)
-        self.is_stormy = False
+        driver.sleep(seconds / 5)
         self.await_calm()
+        self.load.stir(rng)
+        self.load.end()
         for task in tasks:
             task.get()
         self.long_victim = None
 
     def _aim(self, name, rng, seconds):
-        """Plays an event at a random time, or from then on at the beginning, the middle or the end of a node's job."""
+        """Plays an event in a burst of requests, often at the beginning, the middle or the end of a node's job."""
         self.driver.sleep(rng.uniform(0, seconds))
+        self.load.stir(rng)
         if rng.random() < 0.5:
-            node, pause = rng.choice(self.nodes()), self.driver.poll_seconds
+            node, pause = self._pick_victim(rng), self.driver.poll_seconds
+            if rng.random() < 0.5:
+                node.begin_checkpoint()
             if self.wait(node.has_job, seconds / 4, pause):
                 self.wait(lambda: not node.has_job(), rng.choice((0, rng.expovariate(50), 0.5)), pause)
+                self.load.stir(rng)
                 self._aimed_at = node
                 self.succeeded["aimed events"] += 1
         self._play(name, rng)
+        self.load.stir(rng)
+
+    def _pick_victim(self, rng):
+        """Returns a node, more often one that leads."""
+        nodes = [rng.choice(self.nodes()) for _ in range(2)]
+        return nodes[0] if nodes[0].leads() else nodes[1]
 
     def await_calm(self):
         for task in self._faults:
@@ -133,15 +149,24 @@ class Run:
             node.start()
 
     def victims(self, rng, all_share):
-        node, self._aimed_at = self.long_victim or self._aimed_at or rng.choice(self.driver.nodes), None
+        node, self._aimed_at = self.long_victim or self._aimed_at, None
+        node = node or (self._pick_victim(rng) if rng.random() < 0.7 else rng.choice(self.driver.nodes))
         nodes = list(self.driver.nodes) if rng.random() < all_share and not self.long_victim else [node]
         self.story[-1] += f" of {[each.id for each in nodes]}"
         return nodes
 
     def fault_seconds(self, rng):
-        seconds = LONG_FAULT_SECONDS if self.long_victim else rng.uniform(0, rng.choice((0.05, 0.5, 1.5, 3.5)))
+        seconds = self.plan["long-faults"] if self.long_victim else rng.uniform(0, rng.choice((0.05, 0.5, 1.5, 3.5)))
         self.story[-1] += f" for {seconds:.2f} s"
         return seconds
+
+    def endure(self, rng):
+        """Lets a fault last, with a burst of requests somewhere in it."""
+        seconds, share = self.fault_seconds(rng), rng.random()
+        self.driver.sleep(seconds * share)
+        if seconds > 0.1:
+            self.load.stir(rng)
+        self.driver.sleep(seconds * (1 - share))
 
     def note_requests(self, node, transactions):
         """Checks that a sound majority serves its clients."""
@@ -187,7 +212,7 @@ class Run:
         self.tell("a rest")
         self.await_health()
         if any(batch for batch, _ in self.clients.unsettled):
-            self.driver.sleep(1.5)  # what a slow link still holds arrives
+            self.driver.sleep(1.5 if "slow-link" in self.plan else 0.3)  # what a slow link still holds arrives
         contents = self.read_all()
         self.clients.resolve(self.history, contents)
         self.check_present("the cluster", contents)
@@ -250,6 +275,25 @@ class Run:
         if self.model.has_evicted and not self.plan.has("config-set", "search", "once", "crowd", "full-disk"):
             room, peak = self.plan["maxmemory"] - STARTUP_BYTES, self.model.peak_bytes
             assert peak > room / 4, f"keys were evicted without need: the data took {peak} of {room} bytes"
+
+    def _check_aging(self):
+        """Lets months pass. Whatever has a deadline within them has to go without being touched, and nothing else."""
+        units = self.rng.choice((3, 50, 99))
+        self.tell(f"all clocks advance by {units * RELATIVE_MS} ms")
+        for node in self.driver.nodes:
+            node.set_clock(units * RELATIVE_MS)
+        expected = self.model.expire(units)
+        self.history.record([self.model.families], -inf)
+
+        def has_expired(node):
+            self.last_refusal = text = ask(node, "INFO keyspace")
+            found = [sum(map(int, re.findall(name + rb"=(\d+)", text))) for name in (b"expires", b"subexpiry")]
+            return all(count <= most for count, most in zip(found, expected))
+
+        self.driver.sleep(0.1)
+        for node in self.voters():
+            self.insist(lambda node=node: has_expired(node), f"keys and fields expire, down to {expected}")
+        self.check_present("the aged cluster", self.read_all())
 
     def _check_shrinking(self):
         """Without data, and without followers that hold the log, little memory and disk may stay in use."""

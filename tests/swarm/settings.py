@@ -5,7 +5,7 @@ from makoredis.server.memory.policy import STARTUP_BYTES
 from tests.sim.cluster.faults import LIMITS as PROTOCOL_LIMITS
 
 DEPLOYMENTS = {
-    "nodes": (0.6, (3, 3, 3, 3, 3, 2, 4, 5)),
+    "nodes": (0.6, (*[3] * 9, 2, 4, 5)),
     "witness": (0.12, (True,)),
     "observer": (0.12, (True,)),
     "zone": (0.3, ("ab", "abc")),
@@ -14,10 +14,15 @@ DEPLOYMENTS = {
     "tls": (0.15, (True,)),
     "old-release": (0.15, (True,)),
     "listeners": (0.15, (True,)),
-    "crowd": (0.2, (True,)),
+    "crowd": (0.25, (True,)),
+    "aging": (0.5, (True,)),
+    "long-faults": (0.2, (8, 8, 8, 45)),
+    "slow-checkpoints": (0.7, (3, 30, 30, 300, 1500)),
 }
+"""A long fault has its seconds: 45 outlast a request's timeout, a replica's staleness, and the memory of committed
+transactions. A slow checkpoint has the milliseconds of its longest pause."""
 FILE_KEYS = {
-    "shards": (0.6, (2, 2, 3, 4)),
+    "shards": (0.6, (2, 2, 2, 3, 3, 4)),
     "first_shards": (0.05, (1,)),
     "replication_factor": (0.25, (3,)),
     "dead_after_ms": (0.6, (1500, 4000)),
@@ -30,7 +35,7 @@ FILE_KEYS = {
     "prefer_spread_leaders": (0.3, (False,)),
     "checkpoint_log_bytes": (0.8, (4096, 10_000, 60_000, 400_000)),
     "log_keep_bytes": (0.6, (4096, 20_000)),
-    "peer_delay_ms": (0.2, (2, 10, 25)),
+    "peer_delay_ms": (0.25, (2, 10, 10, 25)),
 }
 MUTABLE = {
     "cold-values": (0.3, ("always", "always", "yes", "no")),
@@ -39,7 +44,7 @@ MUTABLE = {
     "maxmemory-eviction-tenacity": (0.05, (0, 100)),
     "min-replicas-to-write": (0.03, (0, 1)),
     "notify-keyspace-events": (0.1, ("KEA", "")),
-    "request-timeout-ms": (0.3, (1000, 5000)),
+    "request-timeout-ms": (0.45, (300, 1000, 5000)),
     "verify-period-seconds": (0.2, (2, 10)),
     "tracking-table-max-keys": (0.05, (1, 1000)),
     "save": (0.1, ("1 1", "")),
@@ -67,7 +72,7 @@ FIXED = {
 }
 LIMITS = PROTOCOL_LIMITS | {
     "blocks.BLOCK_KEYS": (1, 3, 8),
-    "chunked_stream.AHEAD_BYTES": (1500,),
+    "chunked_stream.AHEAD_BYTES": (100, 1500),
     "checkpointer.CHANGED_KEYS_MAX": (5, 50),
     "checkpointer.RESTATED_FACTOR": (0,),
     "journal.BYTES_PER_EFFECT": (1,),
@@ -87,7 +92,7 @@ LIMITS = PROTOCOL_LIMITS | {
     "slot_migration.BATCH_BYTES": (2000,),
 }
 """These constants of the source may be much lower in a simulation, so that little data reaches them."""
-OFTEN_LOW = ("blocks", "state", "sizes", "journal", "write_times")
+OFTEN_LOW = ("blocks", "state", "sizes", "journal", "write_times", "chunked_stream.AHEAD")
 SETTINGS = DEPLOYMENTS | FILE_KEYS | MUTABLE | FIXED
 SETTINGS |= {name: (0.35 if name.startswith(OFTEN_LOW) else 0.08, values) for name, values in LIMITS.items()}
 

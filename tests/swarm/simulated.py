@@ -23,6 +23,7 @@ from makoredis.admin.web.recorder import Recorder
 from makoredis.base.levels import LEVEL_MAX
 from makoredis.cluster.state.budget import UNLIMITED
 from makoredis.cluster.state.capture import Capture
+from makoredis.cluster.state.checkpointer import ShardCheckpointer
 from makoredis.consensus.core import ElectionRule
 from makoredis.data.markers import Marked
 from makoredis.data.slot_table import SLOT_TABLE_DB
@@ -43,6 +44,7 @@ from tests.sim.cluster.sockets import ClientSocket
 from tests.sim.cluster.starting import Start, join
 from tests.sim.cluster.system import System
 from tests.swarm import settings
+from tests.swarm.connection import try_to_ask
 from tests.swarm.driver import Driver, Tool
 from tests.swarm.tasks import Event, Program, Task, substitute_threads
 
@@ -59,17 +61,25 @@ def _lock(store):
     return True
 
 
-def _pausing(rng, is_held=Capture.is_held):
-    """Has checkpoints of little data last as long as those of much, so that commands and faults meet them."""
+def _pause_checkpoints(stack, rng, longest_ms, is_held=Capture.is_held, is_final=ShardCheckpointer._is_final):
+    """Has checkpoints of little data last as long as those of much, so that commands and faults meet each stage."""
+
+    def pauses(capture, stage):
+        now_us = System.current.uptime_us()
+        until_us, count = getattr(capture, stage, (0, 0))
+        if now_us >= until_us and rng.random() < 0.3 / (1 + count) ** 3:
+            until_us = now_us + rng.randint(0, 1000 * longest_ms)
+            setattr(capture, stage, (until_us, count + 1))
+        return now_us < until_us
 
     def is_held_or_pausing(capture, bytes_max):
-        now_us = System.current.uptime_us()
-        until_us, count = getattr(capture, "pause", (0, 0))
-        if now_us >= until_us and rng.random() < 0.5 / (1 + count) ** 2 and bytes_max < UNLIMITED:
-            until_us, _ = capture.pause = now_us + rng.randint(0, 30_000), count + 1
-        return now_us < until_us or is_held(capture, bytes_max)
+        return (bytes_max < UNLIMITED and pauses(capture, "capturing")) or is_held(capture, bytes_max)
 
-    return is_held_or_pausing
+    def is_final_and_not_pausing(checkpointer, capture):
+        return is_final(checkpointer, capture) and not pauses(capture, "writing")
+
+    stack.enter_context(patch.object(Capture, "is_held", is_held_or_pausing))
+    stack.enter_context(patch.object(ShardCheckpointer, "_is_final", is_final_and_not_pausing))
 
 
 def node_settings(plan):
@@ -203,6 +213,12 @@ class Node:
             if 0 < group.log.last_index < before:
                 end = load_log(self.process.rows, shard).log.last_index
                 assert end <= group.log.last_index, f"a restart would load a longer log: node {self.id}, group {shard}"
+
+    def leads(self):
+        return self.is_up and any(each.is_leader for each in self.process.node.shards.replicas.values())
+
+    def begin_checkpoint(self):
+        self.driver.spawn(try_to_ask, self, "BGREWRITEAOF")
 
     def has_job(self):
         keepers = self.process.node.keepers.of.values() if self.is_up else ()
@@ -348,7 +364,7 @@ class Simulated(Driver):
         for name, value in settings.chosen(self.plan, settings.LIMITS).items():
             set_limit(stack, name, value)
         if "slow-checkpoints" in self.plan:
-            stack.enter_context(patch.object(Capture, "is_held", _pausing(self.plan.rng("pauses"))))
+            _pause_checkpoints(stack, self.plan.rng("pauses"), self.plan["slow-checkpoints"])
         substitute_threads(stack, self.plan.rng("names"))
         for owner, name, value in [
             (processes, "Server", partial(Server, make_reporter=Recorder)),
@@ -406,6 +422,9 @@ class Simulated(Driver):
 
     def now(self):
         return self.network.clock.now / 1e6
+
+    def new_event(self):
+        return Event()
 
     def sleep(self, seconds):
         Event().wait(seconds)
