@@ -3,6 +3,7 @@
 import socket
 import threading
 import time
+from contextlib import suppress
 
 CHUNK_BYTES = 64 * 1024
 
@@ -63,4 +64,6 @@ class Proxy:
                 sink.sendall(data)
         except OSError:
             source.close()
+        with suppress(OSError):
+            sink.shutdown(socket.SHUT_RDWR)  # `close` alone sends nothing while the other thread reads
         sink.close()

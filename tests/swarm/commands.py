@@ -132,7 +132,7 @@ TYPED = [name for name, lines in SECTIONS.items() if types_in(lines)]
 
 
 class Commands:
-    """Makes the commands of one client. For a while they have a *focus*: a few types and lines, with their own weights."""
+    """Makes the commands of one client. For a while they have a *focus*: a few types and lines, with own weights."""
 
     def __init__(self, plan, client=0):
         self.plan, self.rng = plan, plan.rng(f"commands {client}")

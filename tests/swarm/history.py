@@ -46,6 +46,9 @@ class Version:
 class History:
     def __init__(self, model, now, referee=None):
         self.model, self.now, self.referee = model, now, referee
+        self.has_inversions = False
+        """Shards with different clocks may order transactions without a conflict against real time. A copy may then
+        have each key of another moment."""
         self._commits = count()
         self.versions = defaultdict(lambda: [Version({}, -inf)])
 
@@ -160,18 +163,21 @@ class History:
             keeps: takes a name and an entry, and says whether this kind of copy has them.
         """
         for family in sorted({*self.versions, *contents.families}) if families is None else families:
-            found, misses = contents.families[family], []
+            found = contents.families[family]
             states = [each.entries for each in self.versions[family] if each.since <= until and each.until >= since]
             if None in states or (not keeps and found in states):
                 continue
+            if keeps:
+                states = [{name: entry for name, entry in each.items() if keeps(name, entry)} for each in states]
+            misses = []
             for expected in reversed(states):
-                if keeps:
-                    expected = {name: entry for name, entry in expected.items() if keeps(name, entry)}
-                if not (names := self.model.differing(expected, found)):
+                misses.append((self.model.differing(expected, found), expected))
+                if not misses[-1][0]:
                     break
-                misses.append((names, expected))
-            else:
-                names, expected = min(misses, key=lambda miss: len(miss[0]))
+            names, expected = min(misses, key=lambda miss: len(miss[0]))
+            if self.has_inversions:
+                names = [name for name in names if all(name in others for others, _ in misses)]
+            if names:
                 detail = difference(expected.get(names[0]), found.get(names[0]))
                 when = f"between {since:.3f} and {until:.3f}"
                 raise AssertionError(f"{what} differs from the model: {when}, in {short(names)}: {detail}")

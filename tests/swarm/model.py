@@ -139,6 +139,9 @@ class Model:
                 self.has_evicted |= call([b"DEL", words[1]])
         elif not found or isinstance(found, Error):
             pass
+        elif name == "FUNCTION|DELETE":  # for cluster clients, it succeeds once on each node
+            call(words)
+            return found
         elif name in PICKS and call([PICKS[name], words[1], found]):
             return found
         elif name in ("RANDOMKEY", "SCAN"):

@@ -44,6 +44,7 @@ class Run:
         config.set_many([pair for pair in fixed.items() if pair[0] != "databases"], Hooks({}, {}))
         self.model = Model(driver.timestamp_of(0) // 1000, config.data, plan["maxmemory-policy"] or "noeviction")
         self.history = History(self.model, driver.now)
+        self.history.has_inversions = plan.has("skew", "clock-step") and plan.has("shards", "add-shard", "workers")
         self.clients = Clients(self)
         self.succeeded = Counter()
         """It counts the commands, forms, events and verbs that have really worked."""
@@ -90,7 +91,8 @@ class Run:
 
     def _storm(self, number):
         rng, driver = self.plan.rng(f"storm {number}"), self.driver
-        seconds = rng.choice((0.3, 1, 2)) * driver.stretch + (self.plan["peer_delay_ms"] or 0) / 15
+        seconds = rng.choice((0.3, 1, 2) if "nodes" in self.plan else (1, 3, 6)) * driver.stretch
+        seconds += (self.plan["peer_delay_ms"] or 0) // 10
         long = [name for name in OF_ONE_NODE if name in self.plan] if "long-faults" in self.plan and not number else []
         if long:
             seconds, self.long_victim = self.plan["long-faults"], self._pick_victim(rng)
@@ -373,9 +375,7 @@ class Run:
             status = self.ctl(rng, "status", node=node).json()
             roles = {each["id"]: each["role"] for each in status.get("nodes", ())}
             is_added = new is None or roles.get(new.id) in ("voter", "leader")
-            is_added |= (
-                "replication_factor" in self.plan and words[0] != "promote" and new is not None and new.id in roles
-            )
+            is_added |= "replication_factor" in self.plan and new is not None and roles.get(new.id) == "member"
             if roles and is_added and (gone is None or gone.id not in roles):
                 return not status["is_changing"] and not any(each["is_changing"] for each in status["shards"])
             self.ctl(rng, *words, node=node)
