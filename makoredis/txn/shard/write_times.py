@@ -37,11 +37,11 @@ RUNS_KEEP_US = 10_000_000
 """For how long they are known; then all that is as old counts as written then."""
 WATCHED_BYTES_MAX = 64 * 1024 * 1024
 """Of the watched keys whose last write is kept exactly. Beyond it the older half counts as any other key."""
-WATCHED_ENTRY_BYTES = 200
+WATCHED_ENTRY_BYTES = 260
 _SWEPT_SHARE: Final = 8
 """The watched keys are swept when closed sessions may own an eighth of them."""
 _NONE: Final[dict[bytes, int]] = {}
-_Watched = dict[tuple[int, bytes], tuple[int, bool, Origin, Origin]]
+_Watched = dict[tuple[int, bytes], tuple[int, bool, int, int]]
 
 
 def _count(by_database: dict[int, dict[bytes, Any]]) -> int:
@@ -51,7 +51,7 @@ def _count(by_database: dict[int, dict[bytes, Any]]) -> int:
     return count
 
 
-def _has_any(ordered: list[Origin], lowest: Origin, highest: Origin) -> bool:
+def _has_any(ordered: list[int], lowest: int, highest: int) -> bool:
     at = bisect_left(ordered, lowest)
     return at < len(ordered) and ordered[at] <= highest
 
@@ -94,8 +94,9 @@ class WriteTimes:
         self._watched: _Watched = {}
         """The last write of each, unless a generation has a later one; whether the key was missing after it; and the
         lowest and the highest of the sessions that have watched it."""
-        self._watchers: dict[Origin, int] = {}
-        """By open session, how many keys it has ever watched."""
+        self._watchers: dict[int, int] = {}
+        """By open session, how many keys it has ever watched. A session is its node's incarnation and its id in one
+        number, because compiled code would make two new tuples for each key."""
         self._closed_count = 0
         """The sum of that over the sessions that have closed since the last sweep."""
         self._watched_bytes = 0
@@ -144,19 +145,19 @@ class WriteTimes:
         ts = self._of_watched(db, key)
         if not self._watched:
             self._watched_bytes = 0
-        known = self._watched.pop((db, key), None)
+        known, watcher = self._watched.pop((db, key), None), origin[0] << 64 | origin[1]
         if known is None:
             self._watched_bytes += WATCHED_ENTRY_BYTES + len(key)
-        lowest, highest = (origin, origin) if known is None else (min(origin, known[2]), max(origin, known[3]))
+        lowest, highest = (watcher, watcher) if known is None else (min(watcher, known[2]), max(watcher, known[3]))
         self._watched[db, key] = (ts, is_missing, lowest, highest)
-        self._watchers[origin] = self._watchers.get(origin, 0) + 1
+        self._watchers[watcher] = self._watchers.get(watcher, 0) + 1
         if self._watched_bytes > WATCHED_BYTES_MAX:
             self._keep_watched(list(self._watched)[len(self._watched) // 2 :])
 
     def close_watchers(self, incarnation: int, closed: Intervals) -> None:
         """Forgets the watched keys that no open session can have watched."""
-        for origin in [each for each in self._watchers if each[0] == incarnation and each[1] in closed]:
-            self._closed_count += self._watchers.pop(origin)
+        for watcher in [each for each in self._watchers if each >> 64 == incarnation and each % (1 << 64) in closed]:
+            self._closed_count += self._watchers.pop(watcher)
         if _SWEPT_SHARE * self._closed_count > len(self._watched) or len(self._watchers) == 0:
             self._closed_count, left = 0, sorted(self._watchers)
             self._keep_watched([name for name, known in self._watched.items() if _has_any(left, known[2], known[3])])
