@@ -8,7 +8,6 @@ Left out: writing them. It would take longer than anything else that is done wit
 """
 
 from array import array
-from struct import Struct
 from typing import Final
 
 from makoredis.data.rdb.errors import BadFormat
@@ -21,8 +20,6 @@ _LEADING_BITS: Final = 5
 _SIZE_BITS: Final = 6
 _SAMPLE_BITS_MIN: Final = 2
 
-_DOUBLE = Struct("<d")
-_BITS = Struct("<Q")
 
 
 class _BitReader:
@@ -91,9 +88,3 @@ def _change(reader: _BitReader) -> int:
             bits = reader.take(width)
             return bits - (1 << width) if bits >> (width - 1) else bits
     return reader.take(_WIDTH_MAX)
-
-
-def value_of(bits: int) -> float:
-    """The double that has these bits."""
-    value: float = _DOUBLE.unpack(_BITS.pack(bits))[0]
-    return value
