@@ -21,7 +21,6 @@ _SIZE_BITS: Final = 6
 _SAMPLE_BITS_MIN: Final = 2
 
 
-
 class _BitReader:
     """Takes numbers off little-endian words, from the lowest bit up."""
 
