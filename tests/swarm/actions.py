@@ -171,7 +171,7 @@ def step_back(run, rng):
 
 @ACTIONS.row(0.8)
 def finalize(run, rng):
-    if any(node.is_old for node in run.nodes()):
+    if any(node.is_old for node in run.driver.nodes):
         return False
     run.driver.may_be_finalized = True
     return _ok(run, rng, "finalize")

@@ -150,6 +150,8 @@ class Client:
             self._expire(db)
         elif "replica-reads" in self.plan and chance > 0.9:
             self._read_replica(db)
+        elif 0.3 < chance < 0.35 and self is shared.all[0] and "libraries" in self.plan:
+            self._change_library()
         elif 0.4 < chance < 0.44:
             self.run.check_time(self._connection(0))
         else:
@@ -200,7 +202,8 @@ class Client:
 
     def _leave(self, batch, families):
         self.shared.unsettled.append((batch, families))
-        self.family = self.shared.take_family()
+        if self.family in families:
+            self.family = self.shared.take_family()
 
     def _read(self, names):
         with suppress(Unavailable):
@@ -339,6 +342,12 @@ class Client:
         return self.evicts and uses_all_keys(name) and not TABLE[name].is_write
 
     # -- other habits
+
+    def _change_library(self):
+        """Changes a library that no client calls. After a lost reply the libraries rest, like any family."""
+        if not any(DEFINITIONS in families for _, families in self.shared.unsettled):
+            line = self.rng.choice(("FUNCTION LOAD REPLACE <library>", "FUNCTION DELETE l1|l2"))
+            self._settle(self._exchange([Transaction(0, [self.commands.expand(line, 1)])], 0), [DEFINITIONS])
 
     def _expire(self, db):
         """Gives a key or a field a near deadline. It has to vanish then and not before, unless it is renewed."""

@@ -2,6 +2,7 @@
 
 import pytest
 
+from makoredis.cluster.state.capture import Capture
 from tests.swarm import copies, simulated
 from tests.swarm.connection import ask
 from tests.swarm.faults import HOUR_MS
@@ -63,3 +64,28 @@ def test_a_copy_through_a_late_node_that_redirects_has_all_acknowledged_writes(m
     settings = simulated.node_settings
     monkeypatch.setattr(simulated, "node_settings", lambda plan: settings(plan) | {"redirects": True})
     tell("lists,nodes=3,shards=2", story)
+
+
+@pytest.mark.parametrize("rows", ["lists", "lists,nodes=3"])
+def test_definitions_that_change_during_a_checkpoint_survive_a_restart(monkeypatch, rows):
+    def load(name):
+        return [b"FUNCTION", b"LOAD", b"#!lua name=%b\nredis.register_function('%b', function() end)" % (name, name)]
+
+    def story(run, *nodes):
+        ask(nodes[0], load(b"old"), "FT.CREATE old SCHEMA text TEXT", "ACL SETUSER old")
+        checkpointers = [node.process.node.keepers.of[0].checkpointer for node in nodes]
+        with monkeypatch.context() as patch:
+            patch.setattr(Capture, "is_held", lambda *_: True)
+            for node, each in zip(nodes, checkpointers):
+                node.process.deliver(each.request)
+            run.insist(lambda: all(each.is_running for each in checkpointers), "the checkpoints begin")
+            ask(nodes[0], load(b"new"), "FT.CREATE new SCHEMA text TEXT", "FUNCTION DELETE old", "FT.DROPINDEX old")
+            ask(nodes[0], "ACL SETUSER new")  # the users' row is newer than those changes
+        run.insist(lambda: not any(each.is_running for each in checkpointers), "the checkpoints end")
+        for node in nodes:
+            node.kill()
+        run.await_health()
+        for node in nodes:
+            assert [each[1] for each in ask(node, "FUNCTION LIST")] == ask(node, "FT._LIST") == [b"new"]
+
+    tell(rows, story)

@@ -20,7 +20,7 @@ from makoredis.admin.loader.replay import Piece, Reading, ShardReplay, valid_rec
 from makoredis.cluster.directory.shard_set import METADATA
 from makoredis.cluster.state.backup import NUMBER, BackupHead, ShardPart
 from makoredis.cluster.state.frames import FrameKind
-from makoredis.data.effects import DeleteDefinition, DeleteLibrary, Effect
+from makoredis.data.effects import Effect
 from makoredis.data.keyspace import Keyspace
 from makoredis.server.settings.model import REQUIREPASS, Entries, decode_settings
 from makoredis.server.settings.replication import KEY as SETTINGS_KEY
@@ -37,12 +37,7 @@ FUTURE_US = 60_000_000
 def apply_again(definitions: Keyspace, effects: Iterable[Effect]) -> None:
     """Effects of the metadata group. They replace or delete whole entries, so a backup may have them already."""
     for effect in effects:
-        if isinstance(effect, DeleteLibrary):
-            definitions.libraries.pop(effect.name, None)
-        elif isinstance(effect, DeleteDefinition):
-            definitions.catalog.pop(effect.name, None)
-        else:
-            effect.apply(definitions)
+        effect.apply(definitions)
 
 
 class Replay:

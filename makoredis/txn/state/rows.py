@@ -10,7 +10,7 @@ from bisect import bisect_left
 from collections.abc import Mapping
 
 from makoredis.data import effects
-from makoredis.data.effects import Effect, ExchangeDatabases, FlushDatabase
+from makoredis.data.effects import Effect, FlushDatabase, SwapDatabases
 from makoredis.data.effects.base import PutBack
 from makoredis.data.keyspace import Content, Database, Keyspace, kind_of
 from makoredis.data.slot_table import position_of
@@ -59,7 +59,7 @@ def apply_unless_included(
     """Applies what happened at `at`, unless it is in the state already.
 
     Args:
-        state_at: how far everything goes that is no row: database numbers, function libraries.
+        state_at: how far the newest row may go. Libraries and the catalog are older, and their effects can be repeated.
     """
     if effect.key is not None:
         stored = space.stored_ids.of(effect.db)
@@ -69,7 +69,7 @@ def apply_unless_included(
             effect.apply(space)
     elif isinstance(effect, FlushDatabase):
         _flush_older(space, effect, at, rows, blocks)
-    elif isinstance(effect, ExchangeDatabases) or at > state_at:
+    elif not isinstance(effect, SwapDatabases) or at > state_at:
         effect.apply(space)
 
 

@@ -23,7 +23,8 @@ END_OF_TIME = 1 << 61
 
 def digests_of(space):
     names = [(database.id, key) for database in space.by_id for key in list(database.keys())]
-    return {name: total(key_terms(space, *name)) for name in [*names, (SLOT_TABLE_DB, SLOT_TABLE_KEY)]}
+    digests = {name: total(key_terms(space, *name)) for name in [*names, (SLOT_TABLE_DB, SLOT_TABLE_KEY)]}
+    return digests | {(-1, b"libraries"): space.libraries, (-1, b"catalog"): space.catalog}
 
 
 def differing(first, second):
@@ -41,7 +42,7 @@ class RestartChecker:
     def look(self):
         """Checks the records that have changed. One waits while its log is not yet on the disk."""
         process = self.process
-        for shard, group in process.node.shards.replicas.items():
+        for shard, group in process.node.shards.groups.items():
             record = process.rows.get(checkpoint_key(shard))
             if record is not self._checked.get(shard) and self._is_comparable(shard, group):
                 local = group.snapshot.local[shard]
