@@ -277,7 +277,7 @@ class Commands:
         return self.rng.choice(("1", "2.5", "null", "true", '"\\u00e9"', f'"{self._value()}"'))
 
     def _document(self):
-        if self.rng.random() < 0.2:
+        if self._choose("array|object|object") == "array":
             return f"[{self._scalar()}]"
         return f'{{"s":"{self._value()}","n":2,"b":true,"a":[1,{self._scalar()}],"o":{{"n":0.5,"a":[],"a.b\'":1}}}}'
 

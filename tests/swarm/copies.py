@@ -211,7 +211,9 @@ def archive(run, rng):
             writes = [each.since for versions in run.history.versions.values() for each in versions]
             at = now if is_present else rng.choice([each for each in writes if first <= each <= last] or [last])
             words = ["restore", "--replace", "--at", moment_text(driver.timestamp_of(at)), place]
-            if "clock-step" not in run.plan or run.ctl(rng, *words, "--dry-run").status == 0:
+            if is_present:
+                run.insist(lambda words=words: run.ctl(rng, *words, "--dry-run").status == 0, "the present is archived")
+            if is_present or "clock-step" not in run.plan or run.ctl(rng, *words, "--dry-run").status == 0:
                 _load(run, "an archive", lambda words=words: run.ctl(rng, *words, seconds=60), at - margin, at + margin)
 
 

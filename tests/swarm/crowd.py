@@ -14,18 +14,21 @@ from tests.swarm.replies import Error
 
 def throng(run, rng, storm):
     """Plays during one storm, in which nothing is flushed or swapped, and checks at the rest behind it."""
-    keys = [f"{{{tag}}}crowd{storm}.{number}" for number in range(rng.choice((1, 3, 10))) for tag in "abc"]
+    keys = [f"{{{tag}}}crowd{storm}.{number}" for number in range(rng.choice((1, 2, 10, 30))) for tag in "abc"]
     numbers, size, first = count(1), rng.choice((4, 10, 20)), len(run.appends.events)
+    processes = count(10**6 * storm + 1)
 
     def now_us():
         return int(run.driver.now() * 1e6)
 
-    def append(process):
+    def append():
         connection, form = None, rng.choice(("alone", "alone", "multi", "script"))
+        own = rng.choice((keys[:3], keys[-3:], keys))
         while run.load.pause(rng, 0.3):
             run.driver.sleep(rng.uniform(0, 0.002 if connection and connection.socket else 0.02))
-            connection = connection if connection and connection.socket else Connection(run.any_node(rng))
-            names = [rng.choice(keys)] if form == "alone" else [rng.choice(keys[:3]), rng.choice(keys)]
+            if not (connection and connection.socket):  # a request of the old one may still take effect
+                connection, process = Connection(run.any_node(rng)), next(processes)
+            names = [rng.choice(keys[:3]), rng.choice(own)][form == "alone" :]
             operations = [("r", key, None) if rng.random() < 0.25 else ("append", key, next(numbers)) for key in names]
             event = run.appends.invoke(process, operations, now_us())
             with suppress(Unavailable):
@@ -42,7 +45,7 @@ def throng(run, rng, storm):
         assert not problems, f"a history is not strictly serializable: {problems[:2]}"
 
     run.at_rest.append(judge)
-    for task in [run.driver.spawn(append, 100 * storm + number + 1) for number in range(size)]:
+    for task in [run.driver.spawn(append) for _ in range(size)]:
         task.get()
 
 

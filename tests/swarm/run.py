@@ -63,7 +63,7 @@ class Run:
         for number in range(count):
             self.clients.all[0].define()
             for name in self._rows(When.THROUGHOUT):
-                if name not in self._followers and self.plan.rng(f"{name} {number}").random() < (number + 1) / count:
+                if name not in self._followers and self.plan.rng(f"{name} {number}").random() < 0.7 + number:
                     self._rest()
                     self._followers[name] = EVENTS[name].play(self, self.plan.rng(name))
                     next(self._followers[name], None)
@@ -97,7 +97,7 @@ class Run:
         if long:
             seconds, self.long_victim = self.plan["long-faults"], self._pick_victim(rng)
         self.tell(f"a storm of {seconds} s")
-        self.load = Load(driver, seconds, driver.stretch**2 * (1 if "nodes" in self.plan else 1.5))
+        self.load = Load(driver, seconds, driver.stretch**2 * (1 if "nodes" in self.plan else 3))
         tasks = [driver.spawn(self.clients.work)]
         if "listeners" in self.plan:
             tasks.append(driver.spawn(listen, self, self.plan.rng(f"listeners {number}")))

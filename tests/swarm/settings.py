@@ -71,6 +71,7 @@ FIXED = {
     "ts-retention-policy": (0.05, (60,)),
 }
 LIMITS = PROTOCOL_LIMITS | {
+    "write_times.WRITES_MAX": (0, 2, 20),
     "blocks.BLOCK_KEYS": (1, 3, 8),
     "chunked_stream.AHEAD_BYTES": (100, 1500),
     "checkpointer.CHANGED_KEYS_MAX": (5, 50),
