@@ -14,21 +14,22 @@ from tests.swarm.replies import Error
 
 def throng(run, rng, storm):
     """Plays during one storm, in which nothing is flushed or swapped, and checks at the rest behind it."""
-    keys = [f"{{{tag}}}crowd{storm}.{number}" for number in range(rng.choice((1, 2, 10, 30))) for tag in "abc"]
-    numbers, size, first = count(1), rng.choice((4, 10, 20)), len(run.appends.events)
+    keys = [f"{{{tag}}}crowd{storm}.{number}" for number in range(rng.choice((1, 3, 10, 30))) for tag in "abc"]
+    numbers, size, first = count(1), rng.choice((6, 15, 30)), len(run.appends.events)
     processes = count(10**6 * storm + 1)
 
     def now_us():
         return int(run.driver.now() * 1e6)
 
     def append():
-        connection, form = None, rng.choice(("alone", "alone", "multi", "script"))
-        own = rng.choice((keys[:3], keys[-3:], keys))
-        while run.load.pause(rng, 0.3):
+        connection, form = None, rng.choice(("alone", "multi", "script"))
+        own, keeps_tag = rng.choice((keys[:3], keys[-3:], keys[-9:], keys)), rng.random() < 0.5
+        while run.load.pause(rng, 0.2):
             run.driver.sleep(rng.uniform(0, 0.002 if connection and connection.socket else 0.02))
             if not (connection and connection.socket):  # a request of the old one may still take effect
                 connection, process = Connection(run.any_node(rng)), next(processes)
-            names = [rng.choice(keys[:3]), rng.choice(own)][form == "alone" :]
+            tag = rng.randrange(3)
+            names = [keys[tag], rng.choice(own[tag::3] if keeps_tag else own)][form == "alone" :]
             operations = [("r", key, None) if rng.random() < 0.25 else ("append", key, next(numbers)) for key in names]
             event = run.appends.invoke(process, operations, now_us())
             with suppress(Unavailable):

@@ -114,7 +114,7 @@ class History:
             complaint, _ = self._apply(each, self.referee)
             assert not complaint, f"a reply is wrong: {complaint}: {batch}"
             states.append(self.model.families)
-        self.record([*states, self.model.families], min(each.sent for each in batch))
+        self.record([*states, {each: {} for each in families} | self.model.families], min(each.sent for each in batch))
 
     def record(self, states, since):
         """Notes that the families have gone through some states between a time and now."""

@@ -1,6 +1,7 @@
 """`python -m tests.swarm.known_faults [NAME …]` puts old faults back, and measures how soon fresh seeds find each.
 
-Each fault gets a copy of the tree, and runs uncompiled. A seed counts only if it passes without the fault.
+The faults go into a copy of the tree, which runs uncompiled. Those of the simulation are in place together, so one
+search serves all. A failing seed counts for a fault if it fails with that one alone, and passes without it.
 """
 
 import argparse
@@ -11,6 +12,7 @@ import shutil
 import subprocess
 import sys
 import tempfile
+from importlib.util import cache_from_source
 from itertools import count
 from pathlib import Path
 from typing import NamedTuple
@@ -47,44 +49,70 @@ def search(driver, first, seconds):
             return print(seed, round(spent() - began), kind, sep="\t")
 
 
-def _search_in(tree, *words):
-    command, environment = [sys.executable, "-c", SEARCH, *map(str, words)], os.environ | {"PYTHONPATH": str(tree)}
-    output = subprocess.run(command, cwd=tree, env=environment, stdout=subprocess.PIPE, text=True, check=True).stdout
-    seed, seconds, kind = output.splitlines()[-1].split("\t")
-    return int(seed), int(seconds), kind
+class Tree:
+    """A copy of the repository, in which some faults are in place."""
 
-
-def measure(fault, seconds):
-    """Returns whether a fault is found in time, and prints how."""
-    with tempfile.TemporaryDirectory() as folder:
+    def __init__(self, folder, driver):
+        self.folder, self.driver, self._paths = folder, driver, set()
         for name in ("makoredis", "resp", "tests", "tools"):
-            shutil.copytree(ROOT / name, Path(folder, name))
-        Path(folder, ".git").symlink_to(ROOT / ".git")
-        Path(folder, fault.path).write_text((ROOT / fault.path).read_text().replace(fault.right, fault.wrong))
-        seed = first = random.SystemRandom().randrange(10**9)
-        spent = 0
-        while spent < seconds:
-            seed, taken, kind = _search_in(folder, fault.driver, seed + 1, seconds - spent)
+            shutil.copytree(ROOT / name, folder / name)
+        (folder / ".git").symlink_to(ROOT / ".git")
+
+    def search(self, faults, first, seconds=0):
+        self._paths |= {each.path for each in faults}
+        for path in self._paths:
+            text = (ROOT / path).read_text()
+            for each in (each for each in faults if each.path == path):
+                text = text.replace(each.right, each.wrong)
+            (self.folder / path).write_text(text)
+            Path(cache_from_source(self.folder / path)).unlink(missing_ok=True)
+        command = [sys.executable, "-c", SEARCH, self.driver, str(first), str(seconds)]
+        environment = os.environ | {"PYTHONPATH": str(self.folder)}
+        output = subprocess.check_output(command, cwd=self.folder, env=environment, text=True)
+        seed, seconds, kind = output.splitlines()[-1].split("\t")
+        return int(seed), int(seconds), kind
+
+    def blame(self, faults, seed):
+        """Returns the fault that alone makes a seed fail, or None."""
+        is_confirmed = True
+        while len(faults) > 1:
+            half = len(faults) // 2
+            is_confirmed = bool(self.search(faults[:half], seed)[2])
+            faults = faults[:half] if is_confirmed else faults[half:]
+        return faults[0] if is_confirmed or self.search(faults, seed)[2] else None
+
+
+def measure(faults, seconds):
+    """Prints when each of some faults is found. Returns whether all are."""
+    seed = first = random.SystemRandom().randrange(10**9)
+    spent = 0
+    with tempfile.TemporaryDirectory() as folder:
+        tree = Tree(Path(folder), faults[0].driver)
+        while faults and spent < seconds:
+            seed, taken, kind = tree.search(faults, seed + 1, seconds - spent)
             spent += taken
-            if kind and not _search_in(ROOT, fault.driver, seed, 0)[2]:
+            if kind and tree.search([], seed)[2]:
+                print(f"seed {seed} of {tree.driver} also fails without a fault: {kind}", flush=True)
+            elif kind and (fault := tree.blame(faults, seed)):
                 print(f"{fault.name}: found after {seed - first} seeds and {spent} s: {kind}", flush=True)
-                return True
-            if kind:
-                print(f"seed {seed} of {fault.driver} also fails without the fault: {kind}", flush=True)
-    print(f"{fault.name}: not found in {seed - first} seeds and {spent} s", flush=True)
-    return False
+                faults = [each for each in faults if each != fault]
+    for fault in faults:
+        print(f"{fault.name}: not found in {seed - first} seeds and {spent} s", flush=True)
+    return not faults
 
 
 def main():
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("names", nargs="*", metavar="NAME", help="by default all faults")
-    parser.add_argument("--seconds", type=int, default=600, help="the time for each fault")
+    parser.add_argument("--seconds", type=int, default=600, help="the time of a search")
     parser.add_argument("--table", type=Path, default=TABLE, help="another file of faults")
     options = parser.parse_args()
     faults = {each.name: each for each in read_faults(options.table)}
     if unknown := {*options.names} - faults.keys():
         parser.error(f"there is no fault {min(unknown)}")
-    found = [measure(faults[name], options.seconds) for name in options.names or faults]
+    chosen = [faults[name] for name in options.names or faults]
+    groups = [[each for each in chosen if each.driver == "sim"], *([each] for each in chosen if each.driver != "sim")]
+    found = [measure(group, options.seconds) for group in groups if group]
     return int(not all(found))
 
 

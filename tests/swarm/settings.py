@@ -14,7 +14,7 @@ DEPLOYMENTS = {
     "tls": (0.15, (True,)),
     "old-release": (0.15, (True,)),
     "listeners": (0.15, (True,)),
-    "crowd": (0.25, (True,)),
+    "crowd": (0.35, (True,)),
     "aging": (0.5, (True,)),
     "long-faults": (0.2, (8, 8, 8, 45)),
     "slow-checkpoints": (0.7, (3, 30, 30, 300, 1500)),
@@ -71,7 +71,7 @@ FIXED = {
     "ts-retention-policy": (0.05, (60,)),
 }
 LIMITS = PROTOCOL_LIMITS | {
-    "write_times.WRITES_MAX": (0, 2, 20),
+    "write_times.WRITES_MAX": (0, 0, 0, 20),
     "blocks.BLOCK_KEYS": (1, 3, 8),
     "chunked_stream.AHEAD_BYTES": (100, 1500),
     "checkpointer.CHANGED_KEYS_MAX": (5, 50),
@@ -93,9 +93,10 @@ LIMITS = PROTOCOL_LIMITS | {
     "slot_migration.BATCH_BYTES": (2000,),
 }
 """These constants of the source may be much lower in a simulation, so that little data reaches them."""
-OFTEN_LOW = ("blocks", "state", "sizes", "journal", "write_times", "chunked_stream.AHEAD")
+OFTEN_LOW = ("blocks", "state", "sizes", "journal", "parts", "write_times", "chunked_stream.AHEAD")
+"""Real data is beyond these limits most of the time."""
 SETTINGS = DEPLOYMENTS | FILE_KEYS | MUTABLE | FIXED
-SETTINGS |= {name: (0.35 if name.startswith(OFTEN_LOW) else 0.08, values) for name, values in LIMITS.items()}
+SETTINGS |= {name: (0.45 if name.startswith(OFTEN_LOW) else 0.08, values) for name, values in LIMITS.items()}
 
 NOT_DRAWN = {
     "The driver sets it, as a name, an address or a place.": """

@@ -39,7 +39,7 @@ from tests.sim.cluster import node as processes
 from tests.sim.cluster import world
 from tests.sim.cluster.cold import ReadEvents
 from tests.sim.cluster.faults import set_limit
-from tests.sim.cluster.restarts import RestartChecker
+from tests.sim.cluster.restarts import RestartChecker, RowTimeChecker
 from tests.sim.cluster.sockets import ClientSocket
 from tests.sim.cluster.starting import Start, join
 from tests.sim.cluster.system import System
@@ -170,7 +170,7 @@ class Node:
         self._clock_ms = process.stalled_us = 0
         self.pause, self.resume = process.pause, process.resume
         self._restarts, self._turns_to_skip, self._is_replaced = RestartChecker(process), 0, False
-        rng = driver.plan.rng(f"node {self.id}")
+        self._row_times, rng = RowTimeChecker(process), driver.plan.rng(f"node {self.id}")
         process.disk_us = rng.choice(((100, 2_000), (1_000, 10_000)))
         process.turn_us = rng.choice(((10, 300), (100, 2_000)))
         process.owner, process.durability = self, driver.plan["durability"] or "sync"
@@ -201,6 +201,7 @@ class Node:
             count = self._restarts.count
             self._restarts.look()
             self._turns_to_skip = (self._restarts.count - count) * len(self.process.rows.by_key) // 2  # bounds the cost
+        self._row_times.look()
         self._check_logs(node)
         if node.repairs.is_removed and not self._is_replaced:
             self._is_replaced = True

@@ -94,3 +94,36 @@ def _check_marks(space):
 
 def _persisted(group):
     return group.core.status().persisted_index
+
+
+class RowTimeChecker:
+    """Checks that a row could be captured after any turn of a leader: no later write is at or below its timestamp.
+
+    Replay would skip such a write. Only a transaction that waits can run with an old timestamp.
+    """
+
+    NAMES_MAX = 24
+
+    def __init__(self, process):
+        self.process = process
+        self._by_shard = {}
+
+    def look(self):
+        for shard, group in self.process.node.shards.replicas.items():
+            if (leader := group.participant) is None:
+                continue
+            owner, seen, claims = self._by_shard.get(shard, (None, {}, {}))
+            if owner != (leader, leader.voided_count):
+                seen, claims = {}, {}
+            records = {id(item.record): item.record for item in leader.pending.items}
+            for record in (records[each] for each in records if each not in seen):
+                for name in dict.fromkeys((each.db, each.key) for each in record.effects if each.key is not None):
+                    assert claims.pop(name, 0) < record.ts, f"a restart could skip a write: {name} in shard {shard}"
+                    claims[name] = 0
+                if any(each.key is None for each in record.effects):
+                    claims = {}
+            if len(claims) > self.NAMES_MAX:
+                claims = dict(list(claims.items())[-self.NAMES_MAX :])
+            if leader.order.places or leader.prepared:
+                claims = {name: leader.row_ts(*name) for name in claims}
+            self._by_shard[shard] = (leader, leader.voided_count), records, claims
