@@ -185,7 +185,7 @@ class DiskThread(Generic[T]):
 
         Raises: StorageError: the disk failed before.
         """
-        if self.state in (DiskState.FAILED, DiskState.CLOSED):
+        if self.state is DiskState.FAILED or self.state is DiskState.CLOSED:
             raise self.failure or StorageError("the disk thread is closed")
         if self.is_idle:
             self._waits_since = _seconds()
@@ -235,7 +235,10 @@ class DiskThread(Generic[T]):
             except DiskFull as error:
                 self.failure = error
                 self.state = DiskState.FULL
-                self._keep(_Submission(number, ops, None, ops_size(ops), token))
+                self._submitted_count += 1  # the thread keeps it until there is space
+                self._submitted_bytes += size
+                self._queue.put(_Submission(number, ops, None, size, token))
+                self._wake()
                 return False
             except StorageError as error:
                 self.failure = error
@@ -253,13 +256,6 @@ class DiskThread(Generic[T]):
             self._signals.get(True, DIRECT_SECONDS_MAX)
         except Empty:
             return  # a signal that comes just now ends the next wait early, which does no harm
-
-    def _keep(self, submission: "_Submission[T]") -> None:
-        """Leaves to the thread what did not fit on the disk; it keeps that until there is space."""
-        self._submitted_count += 1
-        self._submitted_bytes += submission.size
-        self._queue.put(submission)
-        self._wake()
 
     def take_completed(self) -> list[T]:
         """The tokens completed since the last call, in order. Resets `wakeup_fd`."""
@@ -324,7 +320,7 @@ class DiskThread(Generic[T]):
                 self._recover()
             if self.state is DiskState.RUNNING:
                 self._write_all()
-                self._sync_if_due(now=command in (_Command.CLOSE, _Command.SYNC_NOW))
+                self._sync_if_due(now=command is _Command.CLOSE or command is _Command.SYNC_NOW)
         except DiskFull as error:
             self.failure = error
             self.state = DiskState.FULL
@@ -333,10 +329,7 @@ class DiskThread(Generic[T]):
             self.state = DiskState.CLOSED
 
     def _poll(self) -> _Submission[T] | _Command | None:
-        try:
-            return self._queue.get_nowait()
-        except Empty:
-            return None
+        return None if self._queue.empty() else self._queue.get()
 
     def _write_all(self) -> None:
         """Writes what was taken from the queue, in bounded batches."""
@@ -349,7 +342,8 @@ class DiskThread(Generic[T]):
                     break
                 group.append(submission)
                 size += submission.size
-            self._pace(0 if self._is_awaited else size)
+            if not self._is_awaited:
+                self._pace(size)
             if size >= PACED_BYTES_MIN:
                 self._excuse(size / SOUND_BYTES_PER_SECOND)
             self._write_group(group)
