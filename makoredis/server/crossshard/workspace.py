@@ -368,6 +368,8 @@ class Scratch:
         self._are_borrowed = values.are_borrowed or values.read_other is not None or values.home is not None
         self._awaited = AwaitedKeys()
         self._awaited.names = values.awaited
+        for effect in values.changes:  # one may create the only key of its database
+            _open(self.space, effect.db)
         self._undo = values.apply_changes(self.space)
         self.effects: list[Effect] = []
         self.notices: list[tuple[int, bytes, bytes, int]] = []

@@ -66,6 +66,15 @@ def test_a_value_that_was_just_replaced_is_sent(world: SpreadWorld) -> None:
     assert world.info(1, "large_values_copied") == 1
 
 
+@pytest.mark.parametrize("db", [0, 1])
+@pytest.mark.parametrize(("add", "count"), [("RPUSH", "LLEN"), ("SADD", "SCARD")])
+def test_a_value_that_its_replica_does_not_have_yet_is_seen(world: SpreadWorld, db: int, add: str, count: str) -> None:
+    settled(world, "MSET", "{a}other", "1", "b", "1", "c", "1")
+    world.ask(2, f"SELECT {db}", [add, "a", *NUMBERS])
+    assert world.ask(1, f"SELECT {db}", "MULTI", FETCHING, f"{add} a x", "INCR c", f"{count} a", "EXEC")[-1] == 301
+    assert world.info(1, "large_values_borrowed") == 1
+
+
 def test_a_deadline_is_among_the_changes(world: SpreadWorld) -> None:
     settled(world, "RPUSH", "a", *NUMBERS)
     world.ask(3, "PEXPIREAT a 4000000000000")
