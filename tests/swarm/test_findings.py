@@ -1,9 +1,11 @@
 """Each fault that the random test has found keeps a story here, because a change of the source changes every seed."""
 
+from unittest.mock import patch
+
 import pytest
 
 from makoredis.cluster.state.capture import Capture
-from tests.swarm import copies, simulated
+from tests.swarm import copies
 from tests.swarm.connection import ask
 from tests.swarm.faults import HOUR_MS
 from tests.swarm.plan import draw
@@ -49,7 +51,7 @@ def test_the_clock_of_a_removed_node_does_not_degrade_health(offset_ms):
 
 
 @pytest.mark.parametrize("verb", ["backup", "export"])
-def test_a_copy_through_a_late_node_that_redirects_has_all_acknowledged_writes(monkeypatch, verb):
+def test_a_copy_through_a_late_node_that_redirects_has_all_acknowledged_writes(verb):
     def story(run, first, second, late):
         run.insist(lambda: run.ctl(run.rng, "transfer", first.id, "--shard", "all").status == 0, "one node leads")
         run.driver.sleep(1)
@@ -61,21 +63,18 @@ def test_a_copy_through_a_late_node_that_redirects_has_all_acknowledged_writes(m
         assert (0, b"1:a") in (copies.of_backup if verb == "backup" else copies.of_dump)(run, path).values
         assert b"keyspace_misses:0" in ask(late, "INFO stats")
 
-    settings = simulated.node_settings
-    monkeypatch.setattr(simulated, "node_settings", lambda plan: settings(plan) | {"redirects": True})
-    tell("lists,nodes=3,shards=2", story)
+    tell("lists,nodes=3,shards=2,redirect=moved", story)
 
 
 @pytest.mark.parametrize("rows", ["lists", "lists,nodes=3"])
-def test_definitions_that_change_during_a_checkpoint_survive_a_restart(monkeypatch, rows):
+def test_definitions_that_change_during_a_checkpoint_survive_a_restart(rows):
     def load(name):
         return [b"FUNCTION", b"LOAD", b"#!lua name=%b\nredis.register_function('%b', function() end)" % (name, name)]
 
     def story(run, *nodes):
         ask(nodes[0], load(b"old"), "FT.CREATE old SCHEMA text TEXT", "ACL SETUSER old")
         checkpointers = [node.process.node.keepers.of[0].checkpointer for node in nodes]
-        with monkeypatch.context() as patch:
-            patch.setattr(Capture, "is_held", lambda *_: True)
+        with patch.object(Capture, "is_held", return_value=True):
             for node, each in zip(nodes, checkpointers):
                 node.process.deliver(each.request)
             run.insist(lambda: all(each.is_running for each in checkpointers), "the checkpoints begin")
@@ -89,3 +88,19 @@ def test_definitions_that_change_during_a_checkpoint_survive_a_restart(monkeypat
             assert [each[1] for each in ask(node, "FUNCTION LIST")] == ask(node, "FT._LIST") == [b"new"]
 
     tell(rows, story)
+
+
+def test_stored_data_is_verified_when_the_last_checkpoint_has_an_undecided_flush():
+    def story(run, first, second, late):
+        run.insist(lambda: run.ctl(run.rng, "transfer", first.id, "--shard", "all").status == 0, "one node leads")
+        checkpointer = late.process.node.keepers.of[1].checkpointer
+        replica = checkpointer.state()
+        with patch.object(replica, "advance_to"), patch.object(replica, "pass_to"):
+            ask(first, "MSET a 1 b 1 c 1", "FLUSHALL")
+            run.driver.sleep(3)
+            late.process.deliver(checkpointer.request)
+            run.insist(lambda: checkpointer.count, "a checkpoint ends")
+        replica.advance_to(replica.closed_ts, late.process.node.shards.knowledge)
+        assert run.ctl(run.rng, "verify", "--stored").json().get("agrees")
+
+    tell("lists,nodes=3,shards=2", story)

@@ -15,7 +15,7 @@ from collections.abc import Callable, Iterator
 from contextlib import suppress
 from itertools import islice
 
-from makoredis.base.errors import Unreadable
+from makoredis.base.errors import Retryable, Unreadable
 from makoredis.base.ids import NodeId
 from makoredis.base.record import changed, record
 from makoredis.cluster.group.replica import ShardReplica
@@ -308,6 +308,9 @@ class Comparison:
             batch.since = now
             for node in unable:
                 self._leave_out(node, "it is behind, cannot read a value, or waits for a shard that is down")
+        if self.is_stored:  # a replica may need a checkpoint behind a flush, and that needs a new entry
+            with suppress(Retryable):
+                self._group.propose_empty()
         self._retries.append(batch)
 
     def _leave_out(self, node: NodeId, reason: str) -> None:
