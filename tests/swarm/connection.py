@@ -32,6 +32,8 @@ class Connection:
             self.socket = node.connect(PATIENCE_SECONDS)
         except OSError:
             self.socket = None
+        self._is_greeting = node.redirects
+        self.send(["MAKO RESTORE"] * node.redirects)  # it exempts the test's own clients, but not the tools
 
     def __repr__(self):
         return f"node {self.node.id}"
@@ -57,6 +59,9 @@ class Connection:
 
     def receive(self):
         """Returns the next reply, which may be an error. Raises: Unavailable if the connection is lost."""
+        if self._is_greeting:
+            self._is_greeting = False
+            self.receive()
         while (reply := self._reader.gets()) is ...:
             try:
                 data = self.socket and self.socket.recv(1 << 18)

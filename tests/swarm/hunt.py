@@ -69,7 +69,7 @@ def play(plan):
     except Exception as error:  # noqa: BLE001 - a node may have crashed, and the other seeds still run
         place = traceback.extract_tb(error.__traceback__)[-1]
         is_verdict = isinstance(error, AssertionError) and "/tests/" in place.filename and str(error)
-        problem = str(error) if is_verdict else f"{type(error).__name__} in {place.name}: {traceback.format_exc(-8)}"
+        problem = str(error) if is_verdict else f"{type(error).__name__} in {place.name}: {traceback.format_exc(-12)}"
     logs = [f"node {node}: {line}" for node, lines in driver.logs().items() for line in lines[-25:]]
     story = "\n".join([str(plan), *run.story, *logs * bool(problem)])
     problem, story = (each.encode(errors="replace").decode() for each in (problem, story))

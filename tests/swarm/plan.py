@@ -105,8 +105,8 @@ def impossible(plan):
         (
             nodes == 1,
             "It needs peers.",
-            """witness observer zone consensus fast_path peer_delay_ms min-replicas-to-write partition slow-link
-            broken-link stranger transfer drain add join remove replace set recover alone replica-reads""",
+            """redirect witness observer zone consensus fast_path peer_delay_ms min-replicas-to-write partition
+            slow-link broken-link stranger transfer drain add join remove replace set recover alone replica-reads""",
         ),
         (nodes < 3, "Fewer than three nodes have none to spare.", "witness replication_factor"),
         (nodes - ("witness" in plan) < 3, "It needs two other copies.", "empty-disk damaged-disk repair wrong-value"),

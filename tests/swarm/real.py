@@ -72,7 +72,7 @@ def _kill(process):
 class Server:
     """Anything on this machine that speaks Redis's protocol."""
 
-    tls_port = 0
+    tls_port, redirects = 0, False
 
     def __init__(self, driver, name):
         self.driver, self.id, self.port = driver, name, free_series()
@@ -93,7 +93,7 @@ class Node(Server):
         super().__init__(driver, number)
         self.role, self.is_old, self.process, self.own_words = role, not driver.may_be_finalized, None, None
         self.peer_port, self.tls_port = self.port + 10_000, free_series() if "tls" in driver.plan else 0
-        self.peer_address = f"{HOST}:{self.peer_port}"
+        self.peer_address, self.redirects = f"{HOST}:{self.peer_port}", "redirect" in driver.plan
         self.home, self.log_path = driver.folder / f"n{number}", driver.folder / f"n{number}.log"
         self.data = self.home / "makoredis-data"
         self.home.mkdir()

@@ -5,6 +5,7 @@ So commands that Redis lacks can come in between.
 """
 
 import socket
+from functools import partial
 from types import SimpleNamespace
 
 from makoredis.commands.table import TABLE
@@ -35,10 +36,8 @@ BYTES_MAX = 20_000
 class Referee:
     def __init__(self, port):
         # The socket blocks all tasks, so that none meets the model in the middle of a transaction.
-        server = SimpleNamespace(
-            id="Redis", connect=lambda seconds: socket.create_connection(("127.0.0.1", port), seconds)
-        )
-        self.redis = Connection(server)
+        connect = partial(socket.create_connection, ("127.0.0.1", port))
+        self.redis = Connection(SimpleNamespace(id="Redis", connect=connect, redirects=False))
 
     def watch(self, model, words):
         """Runs a command that the model is about to run. Returns a function that judges the model's reply, or None."""

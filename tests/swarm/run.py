@@ -67,7 +67,7 @@ class Run:
                     self._rest()
                     self._followers[name] = EVENTS[name].play(self, self.plan.rng(name))
                     next(self._followers[name], None)
-            self._storm(number)
+            self.storm(number)
             self.is_last_rest = number == count - 1
             self._rest()
             self._check_copies()
@@ -89,7 +89,7 @@ class Run:
 
     # -- a storm
 
-    def _storm(self, number):
+    def storm(self, number):
         rng, driver = self.plan.rng(f"storm {number}"), self.driver
         seconds = rng.choice((0.3, 1, 2) if "nodes" in self.plan else (1, 3, 6)) * driver.stretch
         seconds += (self.plan["peer_delay_ms"] or 0) // 10

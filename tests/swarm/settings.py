@@ -30,6 +30,7 @@ FILE_KEYS = {
     "fast_path": (0.2, ("always", "adaptive")),
     "durability": (0.15, ("interval", "interval", "memory")),
     "execution": (0.1, ("synchronous",)),
+    "redirect": (0.12, ("moved",)),
     "reads": (0.1, ("quorum",)),
     "quiesce_ms": (0.3, (0, 1000)),
     "prefer_spread_leaders": (0.3, (False,)),
@@ -107,7 +108,7 @@ NOT_DRAWN = {
     "The row `redis.conf` sets these to choose its durability.": "appendonly appendfsync",
     "The action `set` changes the placement in mid-run.": "preferred_leader leader_region region region_delay_ms",
     "The oracle's bounds on time assume the default.": "heartbeat_ms election_ms max_staleness_ms max_clock_offset_ms",
-    "The clients follow no redirections.": "redirect shows_cluster",
+    "It changes only what clients are told about the nodes.": "shows_cluster",
     "It closes or refuses connections, as the fault `disconnect` does.": """
         client-*-limit maxclients maxmemory-clients timeout tcp-* proto-max-bulk-len protected-mode
         busy-reply-threshold

@@ -96,6 +96,7 @@ def node_settings(plan):
         "election_rule": ElectionRule.PAXOS if plan["consensus"] == "paxos" else ElectionRule.RAFT,
         "fast_path": plan["fast_path"] or "never",
         "is_synchronous": plan["execution"] == "synchronous",
+        "redirects": "redirect" in plan,
         "lease_reads": plan["reads"] != "quorum",
         "quiesce_seconds": plan.rows.get("quiesce_ms", 5000) / 1000,
         "spreads_leaders": plan.rows.get("prefer_spread_leaders", True),
@@ -163,6 +164,7 @@ class Socket:
 
 class Node:
     def __init__(self, driver, process, role):
+        self.redirects = "redirect" in driver.plan
         self.driver, self.process, self.role, self.id = driver, process, role, process.id
         self.is_old, self.planted, self.sockets = not driver.may_be_finalized, None, {}
         self.peer_address = ":".join(map(str, process.settings.listen or ()))

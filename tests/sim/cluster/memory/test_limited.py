@@ -1,51 +1,44 @@
-"""Random writes of every core type under `maxmemory`, while nodes crash and leaderships move."""
-
-from random import Random
+"""Under `maxmemory`, replicas end just within the limit, also after crashes and leadership transfers."""
 
 import pytest
 
 from makoredis.data.eviction import POLICIES
 from makoredis.server.memory.policy import STARTUP_BYTES
-from tests.recount import check_counts
 from tests.sim.cluster.spread import SpreadWorld
-from tests.sim.cluster.world import MS, replies
+from tests.sim.cluster.world import MS
+from tests.swarm.connection import ask, try_to_ask
+from tests.swarm.plan import draw
+from tests.swarm.run import Run
+from tests.swarm.simulated import Simulated
 
 ROOM = 200_000
-VALUE_BYTES_MAX = 4000
-WRITES = [
-    "SET s{0} {1}", "APPEND s{0} {1}", "HSET h{0} {2} {1}", "HDEL h{0} {2}", "RPUSH l{0} {1}", "LPOP l{0}",
-    "LMOVE l{0} l{2} LEFT RIGHT", "SADD e{0} {1}", "SMOVE e{0} e{2} {1}", "ZADD z{0} {2} {1}", "ZPOPMIN z{0}",
-    "XADD x{0} MAXLEN 3 * f {1}", 'JSON.SET j{0} $ ["{1}"]', "RENAME h{0} h{2}",
-]  # fmt: skip
+ROWS = "strings,lists,hashes,sets,sorted-sets,streams,json,renames,deadlines,long-values,many-names,multi"
+ROWS += f",nodes=3,shards=3,kill,transfer,maxmemory={STARTUP_BYTES + ROOM}"
 
 
 @pytest.mark.parametrize(("seed", "policy"), list(enumerate(POLICIES)))
 def test_replicas_end_just_within_the_limit(seed, policy):
-    world, rng, clients = SpreadWorld(seed), Random(seed), []
-    assert world.ask(1, f"CONFIG SET maxmemory {STARTUP_BYTES + ROOM} maxmemory-policy {policy}") == "OK"
-    for step in range(36):
-        requests = []
-        for _ in range(10):
-            words = rng.choice(WRITES).format(rng.randrange(60), "x" * rng.randrange(VALUE_BYTES_MAX), rng.randrange(9))
-            requests += [words, f"EXPIRE {words.split()[1]} {rng.randrange(1000, 9000)}"]
-        clients.append(world.send(rng.choice(world.up()).id, *requests))
-        world.run(rng.randrange(60))
-        if step % 18 == 12:
-            victim = rng.choice(world.up())
-            victim.crash()
-            world.run(rng.randrange(900))
-            victim.start()
-        elif step % 10 == 0 and world.is_led():
-            world.transfer(rng.choice(world.up()), rng.randint(1, 3))
-    world.until(world.is_led)
-    world.run(2000)
-    sizes = [process.server.eviction.counted_bytes() - STARTUP_BYTES for process in world.up()]
-    is_refused = any("OOM" in str(reply) for client in clients for reply in replies(client))
-    assert is_refused == (policy == "noeviction")
-    assert all(0.9 * ROOM < size <= ROOM * (1.5 if is_refused else 1) for size in sizes), sizes
-    for process in world.up():
-        for space in process.node.spaces():
-            check_counts(space)
+    """A storm of the random test gives the nodes a history, and then they are filled twice over."""
+    driver = Simulated(draw(seed, "sim", f"{ROWS},maxmemory-policy={policy}", is_exact=True))
+    run = Run(driver.plan, driver)
+
+    def play():
+        driver.begin()
+        run.await_health()
+        run.storm(0)
+        run.await_health()
+        for _, key in run.read_all().values:
+            ask(driver.nodes[0], [b"EXPIRE", key, b"900"])
+        writes = [f"SET full{at} {'x' * 4000} EX {1000 + at}" for at in range(100)]
+        is_refused = None in [try_to_ask(run.any_node(run.rng), each) for each in writes]
+        driver.sleep(2)
+        sizes = [node.process.server.eviction.counted_bytes() - STARTUP_BYTES for node in driver.nodes]
+        assert is_refused == (policy == "noeviction")
+        assert all(0.9 * ROOM < size <= ROOM * (1.5 if is_refused else 1) for size in sizes), sizes
+        for node in driver.nodes:
+            node.kill()  # this recounts its data
+
+    driver.run(play)
 
 
 @pytest.mark.parametrize(("delay_ms", "least"), [(0, 0.95), (10, 0.95), (30, 0.9)])
