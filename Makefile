@@ -136,7 +136,7 @@ sim: $(if $(findstring --sources,$(ARGS)),$(VENV)/.tools,setup) ## Runs simulate
 chaos: setup ## Runs the random test on real processes for ten minutes (ARGS='shards --seconds N')
 	$(RUN) -m tools.chaos $(ARGS)
 
-release-check: setup ## Runs all that a release needs, for some hours; it resumes after an interruption (ARGS= names parts)
+release-check: setup ## Runs all that a release needs, for over an hour; it resumes after an interruption (ARGS= names parts)
 	$(RUN) -m tools.release_check $(ARGS)
 
 spec: java $(TLC) ## Checks the TLA+ specification of transactions over several shards; needs Java (ARGS='skew' for a part)

@@ -8,9 +8,12 @@ import argparse
 import hashlib
 import json
 import shlex
+import signal
 import subprocess
 import sys
 import time
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack
 from pathlib import Path
 
 from tests.swarm.real import LAST_RELEASE
@@ -19,17 +22,19 @@ from tools.server_command import ROOT
 FOLDER = ROOT / "build/release-check"
 CODE = ("makoredis", "makobench", "resp", "tests", "tools", "setup.py", "pyproject.toml")
 _PYTHON = shlex.quote(sys.executable)
-_PYTEST = f"{_PYTHON} -m pytest -n 2 -m 'long or not long'"
+_PYTEST = f"{_PYTHON} -m pytest -m 'long or not long'"
 _OLD = f"build/release-check/{LAST_RELEASE}"
 PARTS = {
     "mutations": f"{_PYTEST} tests/sim tests/unit -k 'mutation or is_noticed or begins_again'",
-    **{f"sim-{number}": f"{_PYTHON} -m tests.sim --kind swarm --minutes 15" for number in range(1, 5)},
+    **{f"sim-{number}": f"{_PYTHON} -m tests.sim --kind swarm --jobs 1 --minutes 15" for number in range(1, 5)},
     **{f"chaos-{number}": f"{_PYTHON} -m tools.chaos --seconds 900" for number in range(1, 5)},
     "upgrade": f"{_PYTEST} tests/cluster/upgrades && {_PYTHON} -m tools.chaos upgrade --runs 5",
     "costs": f"mkdir -p {_OLD} && git archive {LAST_RELEASE} | tar -x -C {_OLD} && make -C {_OLD} setup && "
     f"{_PYTHON} -m makobench compare --big --row collections --beside {_OLD}/.venv/bin/makoredis",
 }
 """Each part is a shell command. An hour of seeds has four parts, so that an interruption loses little."""
+INTERRUPTED = (-signal.SIGINT, 128 + signal.SIGINT, 2)
+"""These are the statuses of Python, of a shell and of pytest after Ctrl-C."""
 
 
 def code_hash() -> str:
@@ -39,26 +44,41 @@ def code_hash() -> str:
     return hashlib.sha256(b"".join(files)).hexdigest()[:12]
 
 
+def run_part(name: str, command: str, folder: Path) -> None:
+    """Runs one part, and stores its status and its minutes once it has ended."""
+    print(f"{name}: see {folder / name}.log", flush=True)
+    began = time.monotonic()
+    with (folder / f"{name}.log").open("a") as log:
+        status = subprocess.run(command, shell=True, cwd=ROOT, stdout=log, stderr=log).returncode
+    if status not in INTERRUPTED:
+        (folder / f"{name}.new").write_text(json.dumps([status, round((time.monotonic() - began) / 60)]))
+        (folder / f"{name}.new").replace(folder / f"{name}.json")
+
+
 def check(parts: dict[str, str], named: list[str], folder: Path) -> int:
-    """Runs the named parts, or else those without a result. Returns 0 only if all parts have passed."""
+    """Runs the named parts, or else those without a result. Returns 0 only if all parts have passed.
+
+    The seeds of each driver have a lane of their own, and the other parts share a third one.
+    """
     folder.mkdir(parents=True, exist_ok=True)
-    path = folder / "results.json"
-    results: dict[str, list[int]] = json.loads(path.read_text()) if path.exists() else {}
-    for name in named or [each for each in parts if each not in results]:
-        print(f"{name}: see {folder / name}.log", flush=True)
-        began = time.monotonic()
-        with (folder / f"{name}.log").open("a") as log:
-            status = subprocess.run(parts[name], shell=True, cwd=ROOT, stdout=log, stderr=log).returncode
-        results[name] = [status, round((time.monotonic() - began) / 60)]
-        path.with_suffix(".new").write_text(json.dumps(results))
-        path.with_suffix(".new").replace(path)
+    with ExitStack() as stack:
+        lanes = {kind: ThreadPoolExecutor(1) for kind in ("sim", "chaos", "")}
+        for lane in lanes.values():
+            stack.callback(lane.shutdown, wait=False, cancel_futures=True)
+        due = named or [name for name in parts if not (folder / f"{name}.json").exists()]
+        for task in [lanes[name.rpartition("-")[0]].submit(run_part, name, parts[name], folder) for name in due]:
+            task.result()
+    has_passed = True
     for name in parts:
-        if name not in results:
+        if not (path := folder / f"{name}.json").exists():
             print(f"{name:10} not run")
+            has_passed = False
             continue
-        (status, minutes), lines = results[name], (folder / f"{name}.log").read_text(errors="replace").splitlines()
+        status, minutes = json.loads(path.read_text())
+        lines = (folder / f"{name}.log").read_text(errors="replace").splitlines()
         print(f"{name:10} {'FAILED' if status else 'passed'} {minutes:3} min  {''.join(lines[-1:])}")
-    return int(any(name not in results or results[name][0] for name in parts))
+        has_passed &= not status
+    return int(not has_passed)
 
 
 def main() -> int:
