@@ -28,6 +28,7 @@ from makoredis.cluster.group.loader import GroupLoader, initialise, stored_shard
 from makoredis.cluster.group.local_replicas import LocalReplicas
 from makoredis.cluster.group.log_owner import Host, Written, nothing
 from makoredis.cluster.group.quiescence import Quiescence
+from makoredis.cluster.group.replay import replay
 from makoredis.cluster.group.replica import ShardReplica
 from makoredis.cluster.identity.addresses import AddressBook
 from makoredis.cluster.identity.driver import NodeIdentity
@@ -50,7 +51,7 @@ from makoredis.cluster.start_checks import check_members, check_volatile
 from makoredis.cluster.state.checkpointer import ShardCheckpointer
 from makoredis.cluster.state.definitions import CommittedDefinitions
 from makoredis.cluster.state.keepers import Keepers
-from makoredis.cluster.state.loading import PROGRESS_SECONDS, Progress
+from makoredis.cluster.state.loading import Progress
 from makoredis.cluster.state.log_files import LogFiles
 from makoredis.cluster.verify.driver import Verifier
 from makoredis.consensus.progress import LONG_AGO
@@ -131,9 +132,6 @@ class Node(Host):
         self._look_due = 0.0
         self._measured = (self.now(), time.process_time())
         self._write_count = 0
-        self._replay_progress: Progress | None = None
-        """While a standalone node replays its logs."""
-        self._progress_due = 0.0
         self.disk: DiskThread[Written] = _new_disk(store, durability)
         self.disk_fd: int = self.disk.wakeup_fd
         self.outbox = Outbox(settings, self.now, self.disk, {})
@@ -194,11 +192,12 @@ class Node(Host):
         self.identity = NodeIdentity(self.store, self.membership, self.resizer.hosting, self.outbox, self.rng)
         self.levels = self.identity.levels
         self._follow_level()
+        replay([each for each in self.keepers.checkpointers() if each is not checkpointer], progress)
         if not self.is_replicated:
             if not self.identity.is_admitted:  # it would wait for its own vote
                 place = str(self.store.directory.path / IDENTITY_FILE)
                 raise Damaged(place, f"the standing of a single node must be {MEMBER_STANDING}")
-            self._replay(progress)
+            self._lead_all()
         blob = checkpointer.table.checkpoint.blob
         if not blob or decode_checkpoint(blob).databases != self._databases:
             self._records_databases = checkpointer
@@ -245,30 +244,14 @@ class Node(Host):
     def _peers(self) -> list[NodeId]:
         return [] if self.transport is None else list(self.transport.links)
 
-    def _replay(self, progress: Progress) -> None:
-        """Elects this node in all groups, which applies their logs."""
+    def _lead_all(self) -> None:
+        """Elects this node in all groups."""
         groups = [group for group in self.shards.groups.values() if not group.is_silent]
-        self._replay_progress, self._progress_due = progress, time.monotonic() + PROGRESS_SECONDS
         for group in groups:
             group.core.state.heard_at = LONG_AGO  # no other node is left that could hold a lease
             group.core.campaign()
         while not all(group.is_serving() and not group.has_work() and not group.is_unchosen() for group in groups):
             self._drive()
-        self._replay_progress = None
-
-    def followed(self) -> None:
-        """A replay applies each portion at once: what is left over takes memory, and is applied with inverses."""
-        progress = self._replay_progress
-        if progress is None:
-            return
-        while self.shards.snapshot.advance():
-            continue
-        if time.monotonic() > self._progress_due:
-            self._progress_due = time.monotonic() + PROGRESS_SECONDS
-            groups = [group for group in self.shards.groups.values() if not group.is_silent]
-            applied = sum(group.applied_index for group in groups)
-            last = sum(group.core.status().last_index for group in groups)
-            progress(f"replaying the log: entry {applied:,} of {last:,}")
 
     def _drive(self) -> None:
         """One turn without clients, at the start and at the end. Raises: DiskFull."""

@@ -99,13 +99,12 @@ class ReadState:
 class ChunkRequest:
     """The core wants bytes of a snapshot to send; answer with `supply_chunk`, now or later.
 
-    The first request of a transfer (`metadata` is None) lets the driver choose the snapshot: any whose index is at
-    least `index_min`. All later chunks must come from that same snapshot, byte for byte.
+    The first request of a transfer (`metadata` is None) lets the driver choose the snapshot. One that ends before the
+    log in memory needs `keeps_log`. All later chunks must come from that same snapshot, byte for byte.
     """
 
     transfer: int
     to: NodeId
-    index_min: Index
     metadata: SnapshotMetadata | None
     offset: int
     bytes_max: int

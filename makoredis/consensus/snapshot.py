@@ -61,6 +61,9 @@ def supply_chunk(
         rare_branch("snapshot: the log is cut behind a snapshot in transit")
         give_up(state, progress)
         return
+    if _is_installed(progress, transfer):
+        _ask_driver(state, node, transfer)
+        return
     transfer.is_awaiting_driver = False
     transfer.end = max(transfer.end, offset + len(data))
     transfer.is_last = transfer.is_last or is_last
@@ -152,10 +155,10 @@ def on_snapshot_response(state: RaftState, sender: NodeId, message: SnapshotResp
 
 def _ask_driver(state: RaftState, node: NodeId, transfer: OutgoingTransfer) -> None:
     transfer.is_awaiting_driver = True
-    limits, progress, base = state.limits, state.peers[node], state.log.base_index
+    limits, progress = state.limits, state.peers[node]
     after = progress.match_index if _is_installed(progress, transfer) else None
     bytes_max = limits.snapshot_chunk_bytes if after is None else limits.append_bytes_max
-    request = ChunkRequest(transfer.number, node, base, transfer.metadata, transfer.offset, bytes_max, after)
+    request = ChunkRequest(transfer.number, node, transfer.metadata, transfer.offset, bytes_max, after)
     state.chunk_requests.append(request)
 
 

@@ -15,7 +15,7 @@ end that was never synced is cut by the store itself, and `SyncedMark` proves th
 
 import struct
 from bisect import bisect_right
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from typing import Final
 from zlib import crc32
 
@@ -178,8 +178,8 @@ class LoadedLog:
     """Deletes rows that an interrupted truncation left; usually empty."""
 
 
-def load_log(reader: Reader, shard: ShardId, after: int = 0) -> LoadedLog:
-    """Reads and verifies a shard's whole log, and returns the entries behind the index `after`.
+def load_log(reader: Reader, shard: ShardId, after: int = 0, take: Callable[[Entry], None] | None = None) -> LoadedLog:
+    """Reads and verifies a shard's whole log. The entries behind the index `after` go to `take`, or are returned.
 
     Raises:
         Damaged: an entry is missing or not what was written; the message says which.
@@ -202,7 +202,7 @@ def load_log(reader: Reader, shard: ShardId, after: int = 0) -> LoadedLog:
             what = f"follows an entry of term {previous_term}, but the entry before it is of term {previous}"
             raise Damaged(f"{place}, {describe_key(key)}", what)
         if index > after:
-            entries.append(Entry(term, index, kind, payload))
+            (take or entries.append)(Entry(term, index, kind, payload))
         log.terms.extend(index, term)
         previous = term
         expected += 1

@@ -275,13 +275,13 @@ def serve(
 
 
 def _recovered(node: Node, seconds: float) -> str:
-    """What the start found. A replica applies its log only once a leader commits it, so it cannot count its keys."""
+    """What the start found. A replica applies the end of its log only once a leader commits it."""
     keys = sum(space.key_count() for space in node.spaces())
     log_bytes = node.keepers.log_bytes()
     if not node.is_replicated or not log_bytes:
         return f"{keys:,} keys recovered in {seconds:.2f} s"
     size = f"{log_bytes:,} bytes" if log_bytes < 100_000 else f"{log_bytes / 1e6:.1f} MB"
-    checkpoint = f"a checkpoint of {keys:,} keys and " if keys else ""
+    checkpoint = f"{keys:,} keys and " if keys else ""
     return f"{checkpoint}{size} of log recovered in {seconds:.2f} s; the log is applied once there is a leader"
 
 

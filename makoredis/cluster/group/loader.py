@@ -1,6 +1,6 @@
 """From a node's disk to the groups that it takes part in: their cores as of their logs, and what drives them."""
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable
 from functools import partial
 from random import Random, SystemRandom
 from zlib import crc32
@@ -11,6 +11,8 @@ from makoredis.cluster.directory.shard_set import METADATA, ShardSet, decode_set
 from makoredis.cluster.group.batched_disk import JointDisk
 from makoredis.cluster.group.fast_path import FastReplica
 from makoredis.cluster.group.log_owner import Host, Written, nothing
+from makoredis.cluster.group.log_size import LogSize
+from makoredis.cluster.group.replay import LogTail
 from makoredis.cluster.group.replica import ShardReplica
 from makoredis.cluster.membership.members import (
     first_group,
@@ -23,6 +25,7 @@ from makoredis.cluster.membership.members import (
 )
 from makoredis.cluster.settings import NodeSettings
 from makoredis.cluster.shards import Shards
+from makoredis.cluster.state.budget import UNLIMITED
 from makoredis.cluster.state.checkpointer import ShardCheckpointer
 from makoredis.cluster.state.cold_rows import attach
 from makoredis.cluster.state.keepers import Keepers
@@ -30,7 +33,7 @@ from makoredis.cluster.state.loading import Progress, leftovers, load_replica
 from makoredis.cluster.state.page_store import PageStore
 from makoredis.consensus.core import CoreConfig, Limits, Outgoing
 from makoredis.consensus.raft import Raft
-from makoredis.consensus.types import Configuration, Entry, SnapshotMetadata
+from makoredis.consensus.types import Configuration, SnapshotMetadata
 from makoredis.data.keyspace import Keyspace
 from makoredis.placement.initial import first_placement
 from makoredis.placement.model import Labels
@@ -52,6 +55,8 @@ GATHER_SECONDS = 0.002
 """An entry waits no longer for the next of the clients who have just been answered."""
 GATHER_SECONDS_ALONE = 0.0002
 """The same for a node that only writes its own disk. Where writes are not synced they cost less than such a wait."""
+COMMIT_AGE_SECONDS = {Durability.SYNC: 0.25, Durability.INTERVAL: 2.0}
+"""A stored commit index is so old. With `interval`, the other replicas have synced its entries by then."""
 
 
 def initialise(store: Store, settings: NodeSettings) -> None:
@@ -89,6 +94,7 @@ def configure(replica: ShardReplica, settings: NodeSettings, durability: Durabil
     replica.reads_by_quorum = not settings.lease_reads
     replica.clock_offset_us = settings.max_clock_offset_ms * 1000 if settings.is_replicated else 0
     replica.succession.tick_seconds = settings.tick_seconds
+    replica.commit_age_seconds = COMMIT_AGE_SECONDS[durability] if settings.is_replicated else 0.0
     if durability is Durability.SYNC:
         replica.gathering.seconds = GATHER_SECONDS if settings.is_replicated else GATHER_SECONDS_ALONE
 
@@ -149,7 +155,7 @@ class GroupLoader:
         metadata = table.checkpoint.metadata
         assert metadata is not None, "the first start has written one"
         preferred = preferred_leader(metadata.configuration, shard, is_spread=settings.spreads_leaders)
-        core, log, entries = self._core(reader, shard, table, preferred)
+        core, log, log_size = self._core(reader, shard, metadata, preferred)
         fast = None if shard == METADATA else partial(FastReplica, shared=shards.fast_path, reader=reader)
         replica = ShardReplica(
             shard,
@@ -168,22 +174,26 @@ class GroupLoader:
         )
         configure(replica, settings, self.durability)
         replica.note_configuration(metadata.configuration)
-        replica.note_log(entries, table.checkpoint.index)
-        replica.applied_index = table.checkpoint.index
+        replica.log_size, replica.applied_index = log_size, metadata.index
         checkpointer = ShardCheckpointer(replica, self.store, table, self.keepers.retention, pages)
         shards.add(replica)
         self.keepers.add(checkpointer)
         return checkpointer
 
     def _core(
-        self, reader: Reader, shard: ShardId, table: StateTable, preferred: NodeId | None
-    ) -> tuple[Raft, ShardLog, Sequence[Entry]]:
-        """A shard's core as of its log, the log, and what it holds."""
-        loaded = load_log(reader, shard, table.checkpoint.index)
+        self, reader: Reader, shard: ShardId, saved: SnapshotMetadata, preferred: NodeId | None
+    ) -> tuple[Raft, ShardLog, LogSize]:
+        """Returns a group's core with the end of its log, the log, and its size. `replay` has to follow for a shard."""
+        settings, hard_state = self.settings, load_hard_state(reader, shard)
+        if shard == METADATA or (settings.is_replicated and not saved.index):  # no snapshot could replace the entries
+            tail = LogTail(saved, 0, UNLIMITED)
+        elif settings.is_replicated:
+            tail = LogTail(saved, hard_state.commit, settings.log_bytes_keep)
+        else:  # nobody can overwrite an entry
+            tail = LogTail(saved, UNLIMITED, 0)
+        loaded = load_log(reader, shard, saved.index, tail.add)
         if loaded.sweep_ops:
             self.store.write_ops(loaded.sweep_ops, sync=False)
-        hard_state = load_hard_state(reader, shard)
-        settings = self.settings
         core = Raft(
             CoreConfig(
                 settings.id,
@@ -201,10 +211,11 @@ class GroupLoader:
             ),
             Random(self.rng.getrandbits(64)),
             hard_state,
-            loaded.entries,
-            table.checkpoint.metadata,
+            tail.entries,
+            tail.base,
         )
-        return core, loaded.log, loaded.entries
+        core.checkpointed(saved.index)
+        return core, loaded.log, tail.size
 
 
 def stored_shards(reader: Reader) -> list[ShardId]:

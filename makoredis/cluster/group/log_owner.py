@@ -5,7 +5,7 @@ that may leave at once, then the write, and what depends on the write when the d
 """
 
 import time
-from collections.abc import Callable, Sequence
+from collections.abc import Callable
 from functools import partial
 from typing import Final, Protocol
 
@@ -18,15 +18,13 @@ from makoredis.consensus.core import Outgoing
 from makoredis.consensus.messages import Heartbeat, Message
 from makoredis.consensus.raft import Raft
 from makoredis.consensus.ready import Ready
-from makoredis.consensus.types import Entry
+from makoredis.consensus.types import Entry, HardState
 from makoredis.storage.engine import Ops
 from makoredis.storage.log import ShardLog, hard_state_op
 
 ENTRY_TRANSACTIONS_WAIT: Final = 128
 """So many transactions don't wait for anything: what an entry costs beside them is small then, and execution should go
 on while the entry before is written. An entry costs about as much as 50 SETs, over all nodes."""
-BARE_ENTRY_BYTES: Final = 64
-"""What an entry without a payload counts for when the next checkpoint is due: a log witness has no others."""
 
 
 def nothing() -> None:
@@ -65,9 +63,6 @@ class Host:
 
     def before_sync(self, shard: ShardId) -> None:
         """A leader is about to write to its log."""
-
-    def followed(self) -> None:
-        """A replica has taken in a portion of its log."""
 
     def transfer_snapshots(self, shard: ShardId, ready: Ready) -> None:
         """A core wants a snapshot sent, written or installed."""
@@ -114,6 +109,9 @@ class LogOwner:
         """Whether followers are not told yet what is chosen (`Raft.defer_commit`)."""
         self.is_overfull = False
         """Whether something was taken back since somebody looked, because it was more than one entry may have."""
+        self.commit_age_seconds = 0.0
+        """Writes of entries store a commit index of this age, so that a start can apply its log; 0: they do not."""
+        self._aging_commit, self._aging_since = core.state.log.commit_index, 0.0
         self._serves_from = Index(0)
         """Leader: nothing may run before everything up to here is applied."""
 
@@ -145,15 +143,6 @@ class LogOwner:
         if len(self.core.state.peers) > 0 and self.distance.chosen(self.applied_index, self.now()):
             self.core.expect_far(self.distance.is_far)
 
-    def note_log(self, entries: Sequence[Entry], checkpoint_index: Index) -> None:
-        """What a start has found in the log, and where the checkpoint before it ends."""
-        self._count(entries)
-        self.log_size.cut(checkpoint_index)
-
-    def _count(self, entries: Sequence[Entry]) -> None:
-        for entry in entries:
-            self.log_size.add(entry.index, len(entry.payload) or BARE_ENTRY_BYTES)
-
     def _carry_out(self, ready: Ready) -> None:
         """Messages that may leave at once, then the write with what depends on it, then snapshots."""
         if len(ready.messages) > 0:
@@ -170,9 +159,16 @@ class LogOwner:
         last, messages = None, ready.messages_after_persist
         if ready.hard_state is not None:
             ops.append(hard_state_op(self.shard, ready.hard_state))
+            self._aging_commit, self._aging_since = ready.hard_state.commit, self.now()
+        elif ready.entries and 0 < self.commit_age_seconds < self.now() - self._aging_since:
+            state = self.core.state
+            aged = HardState(state.term, state.vote, self._aging_commit, state.forgotten_index)
+            ops.append(hard_state_op(self.shard, aged))
+            self._aging_commit, self._aging_since = state.log.commit_index, self.now()
         if ready.entries:
             ops += self.log.append_ops(ready.entries)
-            self._count(ready.entries)
+            for entry in ready.entries:
+                self.log_size.count(entry)
             last = ready.entries[-1]
             self.unwritten += 1
         self.disk.write(ops, Written(partial(self._written, last, messages), bool(messages), True))

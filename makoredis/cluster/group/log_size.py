@@ -10,6 +10,10 @@ one leaves a little more than is there.
 from collections import deque
 from typing import Final
 
+from makoredis.consensus.types import Entry
+
+BARE_ENTRY_BYTES: Final = 64
+"""What an entry without a payload counts for when the next checkpoint is due: a log witness has no others."""
 RUN_BYTES_MIN: Final = 512
 RUN_SHARE: Final = 64
 """A run ends when it is such a part of the whole."""
@@ -26,6 +30,9 @@ class LogSize:
         """The last index of each full run, and its bytes."""
         self._last_index = self._last_bytes = 0
         """The same of the run that is growing."""
+
+    def count(self, entry: Entry) -> None:
+        self.add(entry.index, len(entry.payload) or BARE_ENTRY_BYTES)
 
     def add(self, index: int, size: int) -> None:
         """An entry is written, at the end or in the place of what was there and behind."""

@@ -470,7 +470,8 @@ class ShardReplica(LogOwner):
         if ready.role_change is not None:
             self._change_role(ready.role_change)
         self._carry_out(ready)
-        self._apply(ready)
+        if ready.committed:
+            self.take_committed(ready.committed)
         if ready.read_states or ready.failed_reads:
             self._confirmed(ready)
 
@@ -529,23 +530,22 @@ class ShardReplica(LogOwner):
         assert isinstance(replica, Replica)
         return replica
 
-    def _apply(self, ready: Ready) -> None:
-        if not ready.committed:
-            return
-        for entry in ready.committed:
+    def take_committed(self, entries: list[Entry]) -> None:
+        """Takes the next committed entries. A follower applies them in `follow`."""
+        for entry in entries:
             if entry.kind == _CONFIGURATION:
                 self.note_configuration(decode_configuration(entry.payload))
         participant = self.participant
         if participant is None:
-            self._chosen += ready.committed
+            self._chosen += entries
             if self.is_leader:
                 self.follow()  # to take over
             return
-        self.applied_index = ready.committed[-1].index
+        self.applied_index = entries[-1].index
         before = participant.pending.request_count
         participant.chosen(self.applied_index)
         if self.fast is not None:
-            self.fast.applied(ready.committed, is_serving=participant.is_serving)
+            self.fast.applied(entries, is_serving=participant.is_serving)
         answered = before - participant.pending.request_count
         if len(participant.order.places) == 0:  # else the next entry waits for those
             self.gathering.answered(answered, participant.turn_count())
@@ -572,5 +572,4 @@ class ShardReplica(LogOwner):
                 self.snapshot.knowledge.advance(self.shard, payload.epoch, payload.closed_ts)
         replica.index = self.applied_index = chosen[-1].index
         self.core.applied(self.applied_index)
-        self.host.followed()
         return self.core.has_ready()

@@ -1,8 +1,8 @@
 """Snapshots between nodes: the driver's half of what `consensus/snapshot.py` asks for.
 
 The *sender* reads the last checkpoint from a frozen view of the store, so that it neither stops the shard nor sees
-later checkpoints. One that begins too early for the log that is left is not of use: then a checkpoint is made first.
-The log behind the snapshot stays on the disk until the follower has it, as far as the disk has room.
+later checkpoints. The log behind the snapshot stays on the disk until the follower has it, as far as the disk has room.
+A follower that has all of the checkpoint gets only that log.
 
 The *receiver* keeps chunks aside in a file. When all have arrived and their checksum holds, it frees the old keys, and
 other replicas serve the shard's reads. It then builds the new state in short steps: on the disk as another generation
@@ -221,7 +221,7 @@ class SnapshotSender:
 
     def _open(self, request: ChunkRequest) -> _Outgoing | None:
         is_open = len(self._outgoing) < TRANSFERS_MAX and self.host.now() >= self._opens_at and not self._is_disputed()
-        transfer = self._freeze(request.index_min) if is_open else None
+        transfer = self._freeze() if is_open else None
         if transfer is not None:
             self._outgoing[request.transfer] = transfer
             transfer.to = request.to
@@ -230,16 +230,15 @@ class SnapshotSender:
                 self._attempts[request.to] += 1
         return transfer
 
-    def _freeze(self, index_min: Index) -> _Outgoing | None:
-        """A frozen view of the last checkpoint; None if that is too old, and a newer one has been asked for, or
-        if nothing can be read now."""
+    def _freeze(self) -> _Outgoing | None:
+        """Returns a frozen view of the last checkpoint; None until there is one, or if nothing can be read now."""
         if not self.store.is_open:
             return None
         engine = self.store.engine
         snapshot = engine.snapshot()
         table = StateTable(snapshot, self.host.shard)
         metadata = table.checkpoint.metadata
-        if metadata is not None and metadata.index >= max(index_min, 1):
+        if metadata is not None and metadata.index:
             kept = KeptLog(self.host.log.base_index, metadata.index)
             log = self.checkpoints.retention.unfetched(snapshot, self.host.shard, kept)
             stream = StreamWriter(table.checkpoint.blob, table.rows_in_steps(snapshot), log)

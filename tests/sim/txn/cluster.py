@@ -238,7 +238,9 @@ class Process(Host):
         replica.now = lambda: self.world.now_us / 1e6
         replica.succession.tick_seconds = CORE_TICK_US / 1e6
         replica.is_synchronous = self.world.options.is_synchronous
-        replica.note_log(loaded.entries, table.checkpoint.index)
+        for entry in loaded.entries:
+            replica.log_size.count(entry)
+        replica.log_size.cut(table.checkpoint.index)
         replica.applied_index = table.checkpoint.index
         kind = EarlyCheckpointer if self.world.machines.is_checkpoint_early else ShardCheckpointer
         self.keepers.append(Keeper(replica, self.rows, table, self.keeping, kind))

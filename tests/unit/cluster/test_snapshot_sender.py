@@ -6,7 +6,7 @@ from typing import Any, cast
 
 import pytest
 
-from makoredis.base.ids import Index, NodeId, ShardId
+from makoredis.base.ids import NodeId, ShardId
 from makoredis.cluster.state.snapshots import SnapshotSender
 from makoredis.consensus.core import ChunkRequest
 from makoredis.storage.engine import Engine, LevelDbEngine
@@ -32,7 +32,7 @@ def test_a_snapshot_waits_until_the_store_is_open_again(tmp_path: Path) -> None:
     is_full = True
     with pytest.raises(DiskFull):
         store.reopen()
-    sender.request(ChunkRequest(1, NodeId(2), Index(1), None, 0, 1000))
+    sender.request(ChunkRequest(1, NodeId(2), None, 0, 1000))
     assert sender.active_count == 1 and not asked
     is_full = False
     store.reopen()

@@ -1,0 +1,58 @@
+"""A log that is longer than what memory keeps of it: at a start, and for a follower that was away."""
+
+import pytest
+
+from tests.sim.cluster.restarts import digests_of
+from tests.sim.cluster.world import World
+from tests.sim.marks import reaches
+
+KEEP_BYTES = 4096
+
+
+def write(world, count):
+    for number in range(count):
+        world.ask(world.leader().id, ["SET", f"key{number % 7}", "v" * 1000], "RPUSH list element")
+        world.run(50)
+
+
+def space(process):
+    return process.node.shards.snapshot.local[1].space
+
+
+def with_checkpoint(**settings):
+    world = World(shards=1, log_bytes_keep=KEEP_BYTES, **settings)
+    write(world, 1)
+    world.run(500)
+    for process in world.up():
+        world.ask(process.id, "SAVE")
+    return world
+
+
+def test_a_replica_applies_its_log_at_the_start_and_keeps_only_the_end():
+    world = with_checkpoint()
+    write(world, 60)
+    late = world.follower()
+    late.crash()
+    late.start()
+    assert len(space(late).by_id[0].get(b"list")) > 45
+    assert late.group(1).core.status().log_bytes < 4 * KEEP_BYTES
+    world.run(3000)
+    assert digests_of(space(late)) == digests_of(space(world.leader()))
+
+
+@reaches("snapshot: the log behind it is sent from the disk")
+@pytest.mark.parametrize("is_alone", [False, True])
+def test_a_follower_behind_a_restarted_leader_gets_the_log_from_the_disk(is_alone):
+    world = with_checkpoint()
+    source, late = world.leader(), world.follower()
+    late.crash()
+    write(world, 60)
+    others = list(world.up())
+    for process in others:
+        process.crash()
+    for process in [late, source] if is_alone else [late, *others]:
+        process.start()
+    world.until(lambda: late.group(1).applied_index > 60, 20_000)
+    world.run(3000)
+    assert digests_of(space(late)) == digests_of(space(source))
+    assert late.node.keepers.of[1].receiver.installed_count == 0
