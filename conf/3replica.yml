@@ -120,8 +120,8 @@ quiesce_ms: 5000
 # A READONLY connection gets an error if the replica's data may be older than this.
 max_staleness_ms: 10000
 
-# After this many bytes of log, the node writes a checkpoint and deletes the log before it. This limits the log that a
-# restart must replay.
+# After this many bytes of log, the node writes a checkpoint and deletes the log before it. If many keys have
+# changed, a large shard waits until the log is half of its data.
 checkpoint_log_bytes: 67108864
 
 # Log kept in memory for replicas that fall behind. A replica that misses more gets a snapshot.

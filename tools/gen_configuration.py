@@ -45,8 +45,8 @@ FILE_KEYS = {
     "node.",
     "shows_cluster": "Whether clients see a cluster, or each node as [a single server](connecting.md#clients).",
     "http_api": "Whether `http_port` also serves [the HTTP API](http.md).",
-    "checkpoint_log_bytes": "Bytes of log between checkpoints. This limits the log that a restart must replay. "
-    "300,000 changed keys begin a checkpoint earlier.",
+    "checkpoint_log_bytes": "Bytes of log between checkpoints, which a restart must replay. "
+    "Many changed keys [alter this](tuning.md#checkpoints).",
     "log_keep_bytes": "Log kept in memory for replicas that fall behind. A replica that misses more gets a snapshot.",
     "disk_free_bytes_min": "Writes, except deletions, are refused while less than this is free on the disk.",
     "disk_ballast_bytes": "Space reserved in the data directory and released when the disk is full: over 67108864, or "

@@ -386,7 +386,7 @@ class Raft:
         return self.state.membership.at(index)
 
     def checkpointed(self, index: Index) -> None:
-        """A checkpoint on the disk covers the log up to here: memory need not keep it for voters that are away."""
+        """A snapshot from the disk can cover the log up to here: memory need not keep it for voters that are away."""
         retention.checkpointed(self.state, index)
 
     def keep_at_most(self, keep_bytes: int) -> None:

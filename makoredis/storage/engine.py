@@ -160,8 +160,8 @@ class Engine(Reader, Protocol):
     def flush(self) -> None:
         """Turns the write buffer into a table, which frees its memory. Blocks; does nothing once closed."""
 
-    def compact(self) -> None:
-        """Rewrites the tables without deleted and overwritten rows. Blocks, until `close` at the latest."""
+    def compact(self, start: bytes = b"", stop: bytes = _LAST_KEY) -> None:
+        """Rewrites a range's tables without deleted and overwritten rows. Blocks, until `close` at the latest."""
 
     def close(self) -> None:
         """Releases the files. Further calls fail; only sizes can still be asked for, and are 0: INFO does so while
@@ -552,13 +552,15 @@ class LevelDbEngine:
     def flush(self) -> None:
         self._compact_range(_LAST_KEY, _LAST_KEY)  # no table is in this range
 
-    def compact(self) -> None:
-        self.flush()
-        start = b""
-        while start != _LAST_KEY and not self._is_closing:
-            stop = self._step_end(start)
-            self._compact_range(start, stop)
-            start = stop
+    def compact(self, start: bytes = b"", stop: bytes = _LAST_KEY) -> None:
+        if stop == _LAST_KEY or self.buffered_bytes() > TABLE_BYTES // 2:
+            self.flush()
+        while start < stop and not self._is_closing:
+            size = self.approximate_size(start, stop)
+            end = min(stop, self._step_end(start)) if size > COMPACTION_STEP_BYTES else stop
+            if size or stop == _LAST_KEY:
+                self._compact_range(start, end)
+            start = end
 
     def _step_end(self, start: bytes) -> bytes:
         """A key above `start` with about COMPACTION_STEP_BYTES of tables in between, found by bisection."""

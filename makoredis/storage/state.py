@@ -60,6 +60,8 @@ READ_ROWS = 512
 DELETE_ROWS = 512
 """How many rows one batch of a sweep deletes, and how many tombstones one step of a purge passes."""
 
+STATE_TABLES = (b"g", BLOCK_TABLE, b"p", b"s", b"w")
+"""The tables that have generations. They are swept in this order, or a search would pass the next one's deletions."""
 TOMBSTONE_BYTES = 300
 """About what it takes in memory to remember a tombstone until it is purged, beside its key."""
 
@@ -378,7 +380,7 @@ class StateTable:
         """
         last = self._last_generation
         kept = sorted({self.checkpoint.generation, last})
-        for table in (b"g", BLOCK_TABLE, b"p", b"s", b"w"):  # in order, or a search passes the next one's deletions
+        for table in STATE_TABLES:
             start, stop = shard_range(table, self.shard)
             for generation in kept:
                 prefix = _rows_prefix(table, self.shard, generation)

@@ -75,6 +75,8 @@ LIMITS = PROTOCOL_LIMITS | {
     "write_times.WRITES_MAX": (0, 0, 0, 20),
     "blocks.BLOCK_KEYS": (1, 3, 8),
     "chunked_stream.AHEAD_BYTES": (100, 1500),
+    "budget.CHANGED_BYTES_MAX": (0, 1000),
+    "replay.PORTION_BYTES": (1, 2000),
     "checkpointer.CHANGED_KEYS_MAX": (5, 50),
     "checkpointer.RESTATED_FACTOR": (0,),
     "journal.BYTES_PER_EFFECT": (1,),
@@ -94,7 +96,7 @@ LIMITS = PROTOCOL_LIMITS | {
     "slot_migration.BATCH_BYTES": (2000,),
 }
 """These constants of the source may be much lower in a simulation, so that little data reaches them."""
-OFTEN_LOW = ("blocks", "state", "sizes", "journal", "parts", "write_times", "chunked_stream.AHEAD")
+OFTEN_LOW = ("blocks", "state", "sizes", "journal", "parts", "write_times", "chunked_stream.AHEAD", "replay.PORTION")
 """Real data is beyond these limits most of the time."""
 SETTINGS = DEPLOYMENTS | FILE_KEYS | MUTABLE | FIXED
 SETTINGS |= {name: (0.45 if name.startswith(OFTEN_LOW) else 0.08, values) for name, values in LIMITS.items()}

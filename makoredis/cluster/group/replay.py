@@ -10,6 +10,7 @@ from collections import Counter, deque
 from makoredis.base.ids import Index
 from makoredis.cluster.group.log_size import LogSize
 from makoredis.cluster.group.replica import ShardReplica
+from makoredis.cluster.state.budget import budget_for
 from makoredis.cluster.state.checkpointer import ShardCheckpointer
 from makoredis.cluster.state.loading import PROGRESS_SECONDS, Progress
 from makoredis.consensus.types import Entry, EntryKind, SnapshotMetadata, decode_configuration
@@ -57,6 +58,9 @@ def replay(checkpointers: list[ShardCheckpointer], progress: Progress) -> None:
         if _is_behind(group) and state.waiting_count() > 2 * left[group.shard]:
             state.pass_to(state.closed_ts, group.snapshot.knowledge)
             left[group.shard] = state.waiting_count()
+        data_bytes = sum(sum(each.state().space.counts()) for each in checkpointers)
+        spare_bytes, has_cold = checkpointer.store.space.spare_bytes(), state.space.config.cold_values
+        checkpointer.set_budget(budget_for(0, data_bytes, 1, spare_bytes, has_cold=has_cold))  # for the changed keys
         if time.monotonic() > report_due:
             report_due = time.monotonic() + PROGRESS_SECONDS
             applied, last = sum(each.applied_index for each in groups), sum(each.log.last_index for each in groups)

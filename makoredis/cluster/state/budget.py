@@ -18,6 +18,12 @@ ALONE_LOG_BYTES = 32 << 10
 BUFFER_BYTES_MIN = 2 << 20
 CHANGED_KEY_BYTES = 100
 """What one key takes in the set of keys that the next checkpoint has to write, beside its name."""
+CHANGED_BYTES_MAX = 12 << 20
+"""The rows of more changed keys, about 100,000, cost more than their log's share of a full checkpoint."""
+LOG_SHARE = 2
+"""A full checkpoint is due when the log reaches the shard's memory divided by this, like an AOF rewrite."""
+SPARE_FACTOR = 2
+"""That holds while this multiple of the node's data is free on the disk."""
 _SAMPLES = 16
 
 
@@ -31,24 +37,32 @@ class Budget:
     """For the write buffer, and for captured rows."""
     changed_bytes: int = UNLIMITED
     """When its changed keys take more a group forgets which they are, and its next checkpoint is a full one."""
+    has_long_logs: bool = False
+    """Whether a full checkpoint is due in proportion to the data."""
 
 
-def budget_for(memory_limit: int, data_bytes: int, group_count: int, *, has_cold: bool = False) -> Budget:
+def budget_for(
+    memory_limit: int, data_bytes: int, group_count: int, spare_bytes: int = 0, *, has_cold: bool = False
+) -> Budget:
     """The budget of a node.
 
     Args:
         memory_limit: `maxmemory`; 0 for none.
         group_count: the groups that hold keys.
+        spare_bytes: how much the disk can still take.
         has_cold: values may be on disk only. Then history counts against the limit, and a full checkpoint is too dear
             to save memory by: the log's limit bounds the changed keys.
     """
     changed_bytes = max(GROUP_BYTES_MIN, data_bytes // HISTORY_SHARE)
+    has_long_logs = not has_cold and spare_bytes > SPARE_FACTOR * data_bytes
+    if has_long_logs:
+        changed_bytes = min(changed_bytes, CHANGED_BYTES_MAX)
     if has_cold:
         changed_bytes, memory_limit = UNLIMITED, memory_limit // COLD_SHARE
     if not memory_limit:
-        return Budget(changed_bytes=changed_bytes)
+        return Budget(changed_bytes=changed_bytes, has_long_logs=has_long_logs)
     group_bytes = max(GROUP_BYTES_MIN, memory_limit // HISTORY_SHARE // max(group_count, 1))
-    return Budget(group_bytes, max(BUFFER_BYTES_MIN, memory_limit // BUFFER_SHARE), changed_bytes)
+    return Budget(group_bytes, max(BUFFER_BYTES_MIN, memory_limit // BUFFER_SHARE), changed_bytes, has_long_logs)
 
 
 def key_set_bytes(key_sets: Iterable[Collection[bytes]]) -> int:

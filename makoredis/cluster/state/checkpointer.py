@@ -8,6 +8,7 @@ leader takes something back, or a leadership begins or ends meanwhile, it begins
 * A *full* checkpoint writes all keys as a new state beside the one before. The last batch, which makes it valid, waits
   for the watermark. It is a shard's first one, the one after a full one that was given up, and when more keys have
   changed than are remembered. Without blocks it also follows FLUSHDB and SWAPDB, and a swap abandons any checkpoint.
+  It is due in proportion to the data, and begins only when the state that the last one replaced is deleted.
 * An *incremental* one writes the keys that have changed since the last one began, as rows or in new blocks. Every batch
   waits for the watermark, and the first one takes the record of the checkpoint before along, which says from then on
   how new a row may be, and why it is not void (`finish`). After a crash in the middle that checkpoint still counts:
@@ -30,7 +31,7 @@ from makoredis.cluster.directory.shard_set import METADATA
 from makoredis.cluster.group.log_owner import Written, nothing
 from makoredis.cluster.group.replica import ShardReplica
 from makoredis.cluster.jobs import Slice
-from makoredis.cluster.state.budget import UNLIMITED, Budget, key_set_bytes
+from makoredis.cluster.state.budget import LOG_SHARE, UNLIMITED, Budget, key_set_bytes
 from makoredis.cluster.state.capture import Capture, Increment, executed_ahead, is_held_back, without_undecided
 from makoredis.cluster.state.cleaner import Cleaner
 from makoredis.cluster.state.cold_rows import ColdReads, ColdRows
@@ -45,8 +46,8 @@ from makoredis.data.stored_ids import StoredIds
 from makoredis.storage.blocks import SHORT_WORN_SHARE, WORN_SHARE
 from makoredis.storage.engine import ops_size
 from makoredis.storage.errors import Damaged
-from makoredis.storage.layout import log_key
-from makoredis.storage.state import StateTable
+from makoredis.storage.layout import log_key, shard_range
+from makoredis.storage.state import STATE_TABLES, StateTable
 from makoredis.storage.store import Store
 from makoredis.txn.shard.participant import Participant
 from makoredis.txn.state.checkpoint import decode_checkpoint, finish, is_settled, keeps_stragglers
@@ -215,11 +216,18 @@ class ShardCheckpointer:
             self.pages.collect()
             if local.space.config.cold_values and not self.is_requested and self.has_values_in_blocks():
                 self._request_with_entry()
+        if self.saved_index and self.replica.log_size.bytes > log_bytes_max:  # a follower can get it from the disk
+            self.replica.core.checkpointed(Index(self.state().index))
+        goes_on = False
         if self.replica.is_volatile:
             self._save_unlogged(local.waiting_count())
         elif not self.is_running and (self.is_requested or self.backlog(log_bytes_max) > 1):
-            self._begin(local)
-        goes_on = self._capture is not None and self._proceed(self._capture)
+            if self.cleaner.has_garbage and local.written.changed() is None:
+                goes_on = self.clean() or not self.cleaner.has_garbage
+            else:
+                self._begin(local)
+        if self._capture is not None:
+            goes_on = self._proceed(self._capture)
         self.has_more = goes_on or self._writes.count > 0 or self.cleaner.is_writing() or self.disposal.has_work()
         return goes_on
 
@@ -229,13 +237,24 @@ class ShardCheckpointer:
 
     def backlog(self, log_bytes_max: int) -> float:
         """Returns what waits for a checkpoint, in the log or as changed keys. Above 1, one is due."""
-        changed_count = sum(map(len, self.state().written.changed_keys()))
+        state, budget = self.state(), self.budget
+        if budget.has_long_logs and self.saved_index and (self._saving is None or state.written.changed() is None):
+            log_bytes_max = max(log_bytes_max, min(budget.group_bytes, sum(state.space.counts()) // LOG_SHARE))
+        changed_count = sum(map(len, state.written.changed_keys()))
         return max(self.replica.log_size.bytes / max(1, log_bytes_max), changed_count / CHANGED_KEYS_MAX)
 
     def clean(self) -> bool:
         """Goes on deleting what checkpoints have replaced. Returns whether it can go on at once."""
         # One checkpoint may follow the other without a pause, so the log is truncated meanwhile too.
         return self.cleaner.clean_up(self.slice, self.budget.buffer_bytes, is_log_only=self.is_running)
+
+    def take_dead_ranges(self) -> list[tuple[bytes, bytes]]:
+        """Returns the ranges that a full checkpoint has emptied. Nothing else would make LevelDB compact them."""
+        if not self.cleaner.has_deleted_state:
+            return []
+        self.cleaner.has_deleted_state, shard = False, self.replica.shard
+        ranges = [(shard_range(table, shard)[0], self.table.span(table)[0]) for table in STATE_TABLES]
+        return [*ranges, (log_key(shard, 0), log_key(shard, self.replica.log.base_index))]
 
     def free(self) -> bool:
         """Takes one step in freeing large values. Returns whether there was one."""

@@ -3,7 +3,7 @@
 from collections import deque
 from collections.abc import Iterator
 
-from makoredis.cluster.group.log_owner import Disk
+from makoredis.cluster.group.log_owner import Disk, Written
 from makoredis.cluster.jobs import Slice
 from makoredis.cluster.state.budget import UNLIMITED
 from makoredis.cluster.state.job_writes import JobWrites
@@ -20,12 +20,14 @@ class Cleaner:
     """Deletes truncated entries and replaced rows, a little at a time."""
 
     def __init__(self, disk: Disk, store: Store, table: StateTable) -> None:
-        self._writes = JobWrites(disk)
+        self._disk, self._writes = disk, JobWrites(disk)
         self.store = store
         self.table = table
         self._cuts: deque[Iterator[Ops]] = deque()
         """Deletions of truncated entries that are not handed to the disk yet."""
         self.has_garbage = False
+        self.has_deleted_state = False
+        """Whether the disk has written the deletions of a replaced state. The flag's reader resets it."""
         self._garbage: Iterator[Ops] | None = None
         self._garbage_of: Reader | None = None
         """The engine that they are read from: it is another one after a full disk."""
@@ -82,4 +84,8 @@ class Cleaner:
         if ops is None:
             self._garbage = self._garbage_of = None
             self.has_garbage = False
+            self._disk.submit([], Written(self._note_deleted))
         return ops
+
+    def _note_deleted(self) -> None:
+        self.has_deleted_state = True

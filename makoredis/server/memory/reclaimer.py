@@ -5,7 +5,8 @@ by enough since it was lowest, a *reclaim* runs in the background: a checkpoint,
 compaction of the store, and the release of in-memory history and free heap pages.
 
 "Enough" is half of the data, so the cost of a reclaim is proportional to what it frees. It is also what the present
-load writes in `HORIZON_SECONDS`: a busy node would fill the space again at once.
+load writes in `HORIZON_SECONDS`: a busy node would fill the space again at once. Such a node's disk may also hold a
+long log and a second state, whose ranges are compacted when a full checkpoint has replaced them.
 
 Clients come first. While they keep the node busy, a reclaim neither begins nor goes on to its next stage, until it has
 been due for `HORIZON_SECONDS`.
@@ -17,12 +18,13 @@ any, so it then begins only if that space is there, or the ballast provides it.
 import errno
 from collections import deque
 from collections.abc import Callable, Generator, Iterator
+from functools import partial
 from threading import Thread
 
 from makoredis.cluster.group.log_owner import Written, nothing
 from makoredis.cluster.jobs import Steps
 from makoredis.cluster.node import Node
-from makoredis.cluster.state.budget import budget_for
+from makoredis.cluster.state.budget import SPARE_FACTOR, budget_for
 from makoredis.server.memory.eviction import Eviction
 from makoredis.server.memory.meter import (
     anonymous_bytes,
@@ -84,6 +86,7 @@ class Reclaimer:
         self._flushes: list[Thread] = []
         self._release: Thread | None = None
         self._trim: Thread | None = None
+        self._compaction: Thread | None = None
         self._trimmed_bytes = 0
         """The least resident size since free pages were released for the limit."""
         self._mapped_least = 0
@@ -129,7 +132,8 @@ class Reclaimer:
         self._is_requested |= is_urgent
         if now >= self._looked_at + LOOK_SECONDS or (is_urgent and not self._is_short() and now > self._looked_at):
             self._look(now)
-        budget = budget_for(self.eviction.limit, self._data_bytes, len(node.spaces()), has_cold=self._has_cold)
+        limit, spare_bytes = self.eviction.limit, node.store.space.spare_bytes()
+        budget = budget_for(limit, self._data_bytes, len(node.spaces()), spare_bytes, has_cold=self._has_cold)
         node.keepers.set_budget(budget)
         node.keepers.has_room = False
         if not self._may_use_store():
@@ -145,11 +149,19 @@ class Reclaimer:
             except StopIteration:
                 self._steps = self._yields_until = None
                 self.eviction.disk.note_reclaim()
+        if not (self._is_short() or (self._compaction is not None and self._compaction.is_alive())):
+            self._compact_dead_ranges()
         if self.eviction.limit and not self._is_short():
             self._limit_buffer(budget.buffer_bytes)
             self._limit_free_pages()
         if not self._has_cold:  # else requests read those pages
             self._limit_mapped(min(budget.buffer_bytes, MAPPED_BYTES_MAX))
+
+    def _compact_dead_ranges(self) -> None:
+        engine = self.node.store.engine
+        ranges = [span for each in self.node.keepers.checkpointers() for span in each.take_dead_ranges()]
+        if ranges and not engine.damage():  # a compaction that meets damage stops all writes
+            self._compaction = _start(*(partial(engine.compact, *span) for span in ranges))
 
     def _stop_checkpoints(self) -> None:
         """The ballast's space is for deletions. One that is under way might take all of it."""
@@ -233,7 +245,8 @@ class Reclaimer:
         share = 0 if self._is_short() else (self._data_bytes + self._cold_bytes) // 2
         enough = max(EXCESS_BYTES_MIN, share, HORIZON_SECONDS * max(self._rates))
         is_memory_due = self._memory.growth(self._resident_bytes(), self._data_bytes) > enough
-        is_disk_due = self._disk_growth() > enough
+        is_busy = self.rates.per_second()[0] > BUSY_COMMANDS and not (self._is_short() or self._has_cold)
+        is_disk_due = self._disk_growth() > enough + (SPARE_FACTOR * self._data_bytes if is_busy else 0)
         if not (is_memory_due or is_disk_due or self._is_requested):
             self._yields_until = None
         elif not self._yields(now) and (not self._is_short() or self._has_room_for_checkpoints()):

@@ -22,7 +22,7 @@ class Wasteful:
         node.now = lambda: self.now
         node.store.directory.database_path = folder
         node.full_disk.refusal = None
-        node.disk.submitted_bytes = 0
+        node.disk.submitted_bytes = node.store.space.spare_bytes.return_value = 0
         node.store.disk_bytes.return_value = (100 << 20, 0)
         self.keepers = node.keepers
         self.keepers.is_busy.return_value = True  # a checkpoint that does not end

@@ -2,6 +2,7 @@
 
 import pytest
 
+from makoredis.cluster.state import budget
 from tests.sim.cluster.restarts import digests_of
 from tests.sim.cluster.world import World
 from tests.sim.marks import reaches
@@ -56,3 +57,21 @@ def test_a_follower_behind_a_restarted_leader_gets_the_log_from_the_disk(is_alon
     world.run(3000)
     assert digests_of(space(late)) == digests_of(space(source))
     assert late.node.keepers.of[1].receiver.installed_count == 0
+
+
+def test_no_replica_keeps_a_long_log_in_memory_for_a_voter_that_is_away(monkeypatch):
+    monkeypatch.setattr(budget, "CHANGED_BYTES_MAX", 0)
+    world = with_checkpoint(log_bytes_per_checkpoint=KEEP_BYTES)
+    world.ask(world.leader().id, ["MSET", *(word for number in range(100) for word in (f"old{number}", "v" * 2000))])
+    world.run(1000)
+    source, late = world.leader(), world.follower()
+    late.crash()
+    world.run(3000)
+    write(world, 60)
+    world.run(300)
+    for process in world.up():
+        assert process.group(1).log_size.bytes > 10 * KEEP_BYTES
+        assert process.group(1).core.status().log_bytes < 4 * KEEP_BYTES
+    late.start()
+    world.run(5000)
+    assert digests_of(space(late)) == digests_of(space(source))
