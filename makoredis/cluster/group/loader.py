@@ -94,7 +94,8 @@ def configure(replica: ShardReplica, settings: NodeSettings, durability: Durabil
     replica.reads_by_quorum = not settings.lease_reads
     replica.clock_offset_us = settings.max_clock_offset_ms * 1000 if settings.is_replicated else 0
     replica.succession.tick_seconds = settings.tick_seconds
-    replica.commit_age_seconds = COMMIT_AGE_SECONDS[durability] if settings.is_replicated else 0.0
+    if settings.is_replicated and replica.shard != METADATA:
+        replica.commit_age_seconds = COMMIT_AGE_SECONDS.get(durability, 0.0)
     if durability is Durability.SYNC:
         replica.gathering.seconds = GATHER_SECONDS if settings.is_replicated else GATHER_SECONDS_ALONE
 
