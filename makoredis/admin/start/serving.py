@@ -282,7 +282,7 @@ def _recovered(node: Node, seconds: float) -> str:
         return f"{keys:,} keys recovered in {seconds:.2f} s"
     size = f"{log_bytes:,} bytes" if log_bytes < 100_000 else f"{log_bytes / 1e6:.1f} MB"
     checkpoint = f"{keys:,} keys and " if keys else ""
-    return f"{checkpoint}{size} of log recovered in {seconds:.2f} s; the log is applied once there is a leader"
+    return f"{checkpoint}{size} of log recovered in {seconds:.2f} s; its end is applied once there is a leader"
 
 
 def _unstorable_databases(config: Config) -> Iterator[str]:

@@ -23,4 +23,5 @@ def test_a_replica_does_not_count_keys_that_are_still_in_its_log(tmp_path: Path,
             wait_for(lambda: client.mset({f"key:{number}": number for number in range(300)}), "the keys are written")
         cluster.wait_equal()
         banner = _banner_after_restart(node)
-        assert re.search(r"sync; [\d,]+ bytes of log recovered in \S+ s; the log is applied once there is a", banner)
+        applied = r"([1-9]\d* keys and )?"  # a stored commit index may cover some
+        assert re.search(rf"sync; {applied}[\d,]+ bytes of log recovered in \S+ s; its end is applied once", banner)
