@@ -127,11 +127,13 @@ def promote(run, rng):
 
 @ACTIONS.row(0.15, When.REST)
 def grow(run, rng):
-    """A standalone server gets a peer by `--join`."""
+    """A standalone server gets two peers by `--join`, which its replication factor then asks for."""
     if len(run.nodes()) > 2 or any(node.is_old for node in run.nodes()):
         return False
     run.driver.may_be_finalized = True
-    return run.change_members(rng, ["status"], new=run.driver.join_node())
+    while len(run.nodes()) < 3:
+        run.change_members(rng, ["status"], new=run.driver.join_node())
+    return True
 
 
 @ACTIONS.row(0.06, When.REST)
