@@ -18,7 +18,7 @@ class _Effect(Protocol):
 class Changes:
     """Keys whose values were changed, or taken back, since the last look, the oldest change first."""
 
-    __slots__ = ("db", "keys")
+    __slots__ = ("db", "has_gap", "keys")
 
     def __init__(self, db: int) -> None:
         """
@@ -27,6 +27,8 @@ class Changes:
         """
         self.db = db
         self.keys: dict[bytes, None] = {}
+        self.has_gap = False
+        """Whether the keys have been in another database, where their changes are not noted."""
 
     def note(self, effects: Sequence[_Effect]) -> None:
         """These have been applied, or taken back."""

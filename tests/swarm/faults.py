@@ -171,11 +171,13 @@ def wrong_value(run, rng):
     db, key = rng.choice(names)
     run.clients.all[0].send_at_rest(db, [[b"PEXPIREAT", key, b"%d" % (ABSOLUTE_MS + 1)]] * (rng.random() < 0.5))
     run.driver.sleep(1)
-    if (group := rng.choice(run.voters()).plant(db, key, rng)) is None:
+    wrong, right = rng.sample(run.voters(), 2)
+    if (group := wrong.plant(db, key, rng)) is None:
         return False
     if not group.is_leader and rng.random() < 0.5:
         run.clients.all[0].send_at_rest(db, [[b"PEXPIREAT", key, b"%d" % ABSOLUTE_MS]])
     if run.ctl(rng, "verify").json().get("agrees") is False and "kill" in run.plan:
         kill(run, rng)
-    run.insist(lambda: run.ctl(rng, "verify").status == 0, "a wrong value is repaired")
+    trust = ["--trust", right.id] * ("witness" in run.plan)  # it votes, but has no copy
+    run.insist(lambda: run.ctl(rng, "verify", *trust).status == 0, "a wrong value is repaired")
     return True

@@ -104,3 +104,15 @@ def test_stored_data_is_verified_when_the_last_checkpoint_has_an_undecided_flush
         assert run.ctl(run.rng, "verify", "--stored").json().get("agrees")
 
     tell("lists,nodes=3,shards=2", story)
+
+
+@pytest.mark.parametrize("rows", ["lists", "lists,nodes=3,shards=2"])
+@pytest.mark.parametrize(("write", "count"), [("HSET new text red", 2), ("DEL old", 0), ("HSET old text blue", 0)])
+def test_an_index_sees_what_changed_while_its_database_was_swapped_away(rows, write, count):
+    def story(run, node, *others):
+        search = "FT.SEARCH i red NOCONTENT"
+        assert ask(node, "FT.CREATE i SCHEMA text TEXT", "HSET old text red", search)[0] == 1
+        ask(node, "SELECT 1", "MULTI", "SWAPDB 0 1", write, "SWAPDB 0 1", "EXEC")
+        assert ask(node, search)[0] == count
+
+    tell(rows, story)

@@ -244,7 +244,7 @@ class SearchEngine:
     def watch(self) -> None:
         """Has changes noted from now on. An index that is made later has those documents in the order they came in."""
         database = self.space.databases[0]
-        if self.space.changes is None or self._slots is not database.slots:
+        if self.space.changes is None or self.space.changes.has_gap or self._slots is not database.slots:
             self._indexes, self._by_prefix, self._busy, self._sizes = {}, {}, {}, {}  # the keys are others
             self._wanted = None
             self._slots, self.space.changes = database.slots, Changes(database.id)

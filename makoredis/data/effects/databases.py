@@ -62,6 +62,8 @@ class ExchangeDatabases(Wire, tag=74):
         space.by_id[self.first].exchange(space.by_id[self.second])
         space.stored_ids.exchange(self.first, self.second)
         space.exchanged_count += 1
+        if space.changes is not None and space.changes.db in (self.first, self.second):
+            space.changes.has_gap = True
         return self
 
 
