@@ -253,9 +253,10 @@ class DiskThread(Generic[T]):
 
     def _wait(self) -> None:
         try:
-            self._signals.get(True, DIRECT_SECONDS_MAX)
+            while len(self._completed) == 0:  # a signal may be left from an earlier write
+                self._signals.get(True, DIRECT_SECONDS_MAX)
         except Empty:
-            return  # a signal that comes just now ends the next wait early, which does no harm
+            return
 
     def take_completed(self) -> list[T]:
         """The tokens completed since the last call, in order. Resets `wakeup_fd`."""
