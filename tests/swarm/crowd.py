@@ -22,12 +22,13 @@ def throng(run, rng, storm):
         return int(run.driver.now() * 1e6)
 
     def append():
-        connection, form = None, rng.choice(("alone", "multi", "script"))
+        connection, event, form = None, None, rng.choice(("alone", "multi", "script"))
         own, keeps_tag = rng.choice((keys[:3], keys[-3:], keys[-9:], keys)), rng.random() < 0.5
         while run.load.pause(rng, 0.2):
             run.driver.sleep(rng.uniform(0, 0.002 if connection and connection.socket else 0.02))
-            if not (connection and connection.socket):  # a request of the old one may still take effect
-                connection, process = Connection(run.any_node(rng)), next(processes)
+            connection = connection if connection and connection.socket else Connection(run.any_node(rng))
+            if not (event and event.completed_us):  # a request with an unknown outcome may still take effect
+                process = next(processes)
             tag = rng.randrange(3)
             names = [keys[tag], rng.choice(own[tag::3] if keeps_tag else own)][form == "alone" :]
             operations = [("r", key, None) if rng.random() < 0.25 else ("append", key, next(numbers)) for key in names]
