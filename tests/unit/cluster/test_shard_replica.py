@@ -1,6 +1,7 @@
 """One shard's replica beside those of others on its node."""
 
 from random import Random
+from types import SimpleNamespace
 from typing import Any
 
 from makoredis.base.ids import Index, NodeId, ShardId, Term
@@ -32,7 +33,7 @@ def test_a_snapshot_of_the_leader_shows_what_the_other_shards_show() -> None:
     snapshot.advance()
     unused: Any = None
     replica = ShardReplica(
-        SHARD, unused, unused, unused, unused, Host(), Roster(unused), snapshot, unused, Random(1), 0
+        SHARD, Core(), unused, unused, unused, Host(), Roster(unused), snapshot, unused, Random(1), 0
     )
     records = [(7, TransactionRecord(ts, [SetString(0, b"key", b"%d" % ts)])) for ts in (80, 95)]
     saved = ShardCheckpoint(7, 50, 50, 100, 100, records, [], [], [], [])
@@ -44,6 +45,8 @@ def test_a_snapshot_of_the_leader_shows_what_the_other_shards_show() -> None:
 
 class Core:
     """Has one chosen entry."""
+
+    state = SimpleNamespace(log=SimpleNamespace(commit_index=0))
 
     def __init__(self) -> None:
         payload = encode_payload(EntryPayload(1, 20, [TransactionRecord(20, [SetString(0, b"key", b"value")])]))
@@ -76,6 +79,6 @@ def test_the_keyspace_of_a_received_snapshot_announces_long_commands() -> None:
     told: list[int] = []
     unused: Any = None
     snapshot = Snapshot([Replica(SHARD, Keyspace(begins_long=told.append))], Knowledge([SHARD]))
-    replica = ShardReplica(SHARD, *[unused] * 4, Host(), Roster(unused), snapshot, unused, Random(1), 0)
+    replica = ShardReplica(SHARD, Core(), *[unused] * 3, Host(), Roster(unused), snapshot, unused, Random(1), 0)
     replica.new_loader(SnapshotMetadata(Index(0), Term(0), Configuration()), b"").space.begins_long(7)
     assert told == [7]
