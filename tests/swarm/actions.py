@@ -92,7 +92,7 @@ def remove_shard(run, rng):
     return _ok(run, rng, "remove-shard", rng.choice(_shards(run, rng)))
 
 
-@ACTIONS.row(0.3)
+@ACTIONS.row(0.4)
 def reshard(run, rng):
     return _ok(run, rng, "reshard", *sorted(rng.sample(range(16384), 2)), rng.choice(_shards(run, rng)))
 

@@ -1,17 +1,24 @@
 """The model is one keyspace, on which the bare command handlers run one after the other.
 
 It has no request path, scripts, log, disk or clock. Where a result may vary, it checks the server's and adopts it.
+Its own limits keep it off the servers' shortcuts for small and for large values, so those meet the plain way.
 """
 
+from contextlib import contextmanager
 from functools import cache
 from random import Random
 
 from makoredis.base.errors import ClientError
+from makoredis.commands import keys as key_commands
 from makoredis.commands.lua.engine import ScriptEngine
 from makoredis.commands.registry import load
 from makoredis.commands.table import TABLE
+from makoredis.data import sizes
 from makoredis.data.access import Access
 from makoredis.data.keyspace import Keyspace
+from makoredis.data.values import hash as hash_values
+from makoredis.data.values import set as set_values
+from makoredis.data.values import sorted_set as sorted_set_values
 from resp.encode import encode
 from tests.swarm.contents import CATALOG, DEFINITIONS, LIBRARIES, Contents, family_of, short
 from tests.swarm.replies import Error, agrees, new_reader
@@ -19,7 +26,28 @@ from tests.swarm.replies import Error, agrees, new_reader
 ANY = object()
 """This stands for a reply that was lost, or that may be anything."""
 PICKS = {"SRANDMEMBER": b"SISMEMBER", "HRANDFIELD": b"HEXISTS", "ZRANDMEMBER": b"ZSCORE", "VRANDMEMBER": b"VISMEMBER"}
+PLAIN_LIMITS = [
+    (hash_values, "_SAVED_BYTES_MAX", 0),
+    (hash_values, "PACKED_FIELDS_MAX", 0),
+    (set_values, "PACKED_MEMBERS_MAX", 0),
+    (sorted_set_values, "PACKED_MEMBERS_MAX", 0),
+    (key_commands, "_MOVED_FROM", 1 << 40),
+    (sizes, "LARGE_LENGTH", 1 << 40),
+]
+"""The compiler inlines most of these, so they take effect only in the sources."""
 _handlers = cache(load)
+
+
+@contextmanager
+def _plain_limits():
+    before = [getattr(module, name, None) for module, name, _ in PLAIN_LIMITS]
+    for module, name, value in PLAIN_LIMITS:
+        setattr(module, name, value)
+    try:
+        yield
+    finally:
+        for (module, name, _), value in zip(PLAIN_LIMITS, before):
+            setattr(module, name, value)
 
 
 def name_of(words):
@@ -127,7 +155,8 @@ class Model:
         name, reader = name_of(words), new_reader()
         self.space.search = self.space.changes = None  # each search builds its index from nothing
         try:
-            reader.feed(encode(_handlers()[name].handler(self.access, *words[1 + name.count("|") :]), 2))
+            with _plain_limits():
+                reader.feed(encode(_handlers()[name].handler(self.access, *words[1 + name.count("|") :]), 2))
         except ClientError as error:
             return Error(error.text.encode(errors="replace").decode())
         return reader.gets()

@@ -39,7 +39,7 @@ FILE_KEYS = {
     "peer_delay_ms": (0.25, (2, 10, 10, 25)),
 }
 MUTABLE = {
-    "cold-values": (0.3, ("always", "always", "yes", "no")),
+    "cold-values": (0.4, ("always", "always", "yes", "no")),
     "maxmemory": (0.2, tuple(STARTUP_BYTES + room for room in (30_000, 200_000, 2_000_000))),
     "maxmemory-samples": (0.05, (1, 20)),
     "maxmemory-eviction-tenacity": (0.05, (0, 100)),
@@ -92,11 +92,13 @@ LIMITS = PROTOCOL_LIMITS | {
     "requests.PIECE_BYTES": (500,),
     "load.WHOLE_LENGTH_MAX": (5,),
     "backups.READ_BYTES": (3000,),
-    "staging.STEP_BYTES": (2000,),
+    "staging.STEP_BYTES": (200, 2000),
+    "repair.BYTES_MAX": (50,),
     "slot_migration.BATCH_BYTES": (2000,),
 }
 """These constants of the source may be much lower in a simulation, so that little data reaches them."""
 OFTEN_LOW = ("blocks", "state", "sizes", "journal", "parts", "write_times", "chunked_stream.AHEAD", "replay.PORTION")
+OFTEN_LOW += ("staging", "repair")
 """Real data is beyond these limits most of the time."""
 SETTINGS = DEPLOYMENTS | FILE_KEYS | MUTABLE | FIXED
 SETTINGS |= {name: (0.45 if name.startswith(OFTEN_LOW) else 0.08, values) for name, values in LIMITS.items()}

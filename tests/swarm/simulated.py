@@ -45,6 +45,7 @@ from tests.sim.cluster.starting import Start, join
 from tests.sim.cluster.system import System
 from tests.swarm import settings
 from tests.swarm.connection import try_to_ask
+from tests.swarm.contents import ABSOLUTE_MS
 from tests.swarm.driver import Driver, Tool
 from tests.swarm.tasks import Event, Program, Task, substitute_threads
 
@@ -315,14 +316,15 @@ class Node:
         self.start(damage=damage)
 
     def plant(self, db, key, rng):
-        """Gives a key a wrong value in this node's memory. Returns the replica that has the key, if there is one."""
+        """Gives a key a wrong value or deadline in this node's memory. Returns the key's replica, if there is one."""
         System.current = self.process
         for keeper in self.process.node.keepers.of.values():
             database = keeper.checkpointer.state().space.by_id[db]
             if database.stored(key) is not None:
                 self.planted = db, key
                 mark = partial(database.put_cold, key, Marked("planted", ord("l"), b"\xc1" * 80))
-                rng.choice((partial(database.remove, key), partial(database.put, key, POISON), mark))()
+                delay = partial(database.set_deadline, key, ABSOLUTE_MS + 2)
+                rng.choice((partial(database.remove, key), partial(database.put, key, POISON), mark, delay))()
                 written = keeper.checkpointer.state().written  # as after a faulty effect, it reaches the disk too
                 written.put_back_changed({db: {key: None}})
                 written.journals.drop(db, key)
