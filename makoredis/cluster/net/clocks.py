@@ -28,8 +28,8 @@ class PeerClocks:
         """By how much a clock was ahead when it was last heard of, the time that the message took subtracted."""
         self.ahead: set[NodeId] = set()
         """Refused, and not heard of with a better clock since."""
-        self.is_in_doubt = False
-        """Whether `trusted_us` has overruled this node's clock since that was last sent to the peers."""
+        self._boot_us = 0
+        """The wall clock minus the monotonic one, at the last call of `has_stepped`."""
         self._samples: dict[NodeId, tuple[int, float, float]] = {}
 
     def sample(self, node: NodeId, clock_us: int, since: float, now: float) -> None:
@@ -53,10 +53,12 @@ class PeerClocks:
         """This node's wall clock, or the median of all clocks if it is far from that."""
         others = self._readings(wall_us, now).values()
         median_us = sorted([wall_us, *others])[len(others) // 2]
-        if abs(wall_us - median_us) <= EXCESS_US_MAX:
-            return wall_us
-        self.is_in_doubt = True
-        return median_us
+        return wall_us if abs(wall_us - median_us) <= EXCESS_US_MAX else median_us
+
+    def has_stepped(self, now: float) -> bool:
+        """Returns whether this node's clock has jumped since the last call. Its peers still go by the old reading."""
+        before_us, self._boot_us = self._boot_us, self.wall_us() - int(now * 1e6)
+        return abs(self._boot_us - before_us) > self.offset_ms_max * 1000
 
     def refusal(self, node: NodeId, clock_us: int) -> str | None:
         """Takes note of a peer's clock. Returns why it is refused, None if it is not."""

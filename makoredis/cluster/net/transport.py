@@ -483,7 +483,7 @@ class Transport:
 
     def tick(self) -> None:
         """Dials who is down and due, and now and then says what time it is."""
-        if self.now() >= self._clock_due or self.clocks.is_in_doubt:  # all clocks may have been set together
+        if self.clocks.has_stepped(self.now()) or self.now() >= self._clock_due:
             self.state([])
         self.greetings.give_up()
         self.callers.tick()
@@ -502,7 +502,7 @@ class Transport:
 
     def state(self, quiesced: list[QuiescedGroup]) -> None:
         """Tells everybody the time, and which groups are quiesced here."""
-        self._clock_due, self.clocks.is_in_doubt = self.now() + CLOCK_SECONDS, False
+        self._clock_due = self.now() + CLOCK_SECONDS
         message = Clock(self.clocks.wall_us(), quiesced)
         for node in self.connected():
             self.send(node, message)
