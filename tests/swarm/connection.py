@@ -61,7 +61,9 @@ class Connection:
         """Returns the next reply, which may be an error. Raises: Unavailable if the connection is lost."""
         if self._is_greeting:
             self._is_greeting = False
-            self.receive()
+            if isinstance(refusal := self.receive(), Error):
+                self.close()
+                raise Unavailable(f"{self}: {refusal.text}")
         while (reply := self._reader.gets()) is ...:
             try:
                 data = self.socket and self.socket.recv(1 << 18)

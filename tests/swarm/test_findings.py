@@ -6,7 +6,7 @@ import pytest
 
 from makoredis.cluster.state.capture import Capture
 from tests.swarm import copies
-from tests.swarm.connection import ask
+from tests.swarm.connection import ask, try_to_ask
 from tests.swarm.faults import HOUR_MS
 from tests.swarm.plan import draw
 from tests.swarm.run import Run
@@ -116,3 +116,39 @@ def test_an_index_sees_what_changed_while_its_database_was_swapped_away(rows, wr
         assert ask(node, search)[0] == count
 
     tell(rows, story)
+
+
+def test_a_value_stays_in_memory_until_its_row_replaces_its_block_on_the_disk():
+    def story(run, node):
+        keys, checkpointer = [b"%d" % number for number in range(50)], node.process.node.keepers.of[1].checkpointer
+        ask(node, *([b"SET", key, b"x" * 300] for key in keys), "SAVE")
+        assert checkpointer.has_values_in_blocks()
+        node.delay_syncs(100)
+        run.driver.spawn(try_to_ask, node, "CONFIG SET cold-values yes")
+        assert run.wait(lambda: checkpointer.is_running and not checkpointer.is_capturing(), 5, 0.01)
+        database = checkpointer.state().space.by_id[0]
+        assert checkpointer.droppable(database, keys) == []
+        assert run.wait(lambda: checkpointer.droppable(database, keys) == keys, 5)
+
+    tell("lists", story)
+
+
+def test_a_node_goes_by_its_own_clock_as_soon_as_two_wrong_ones_are_set_right():
+    def story(run, right, *others):
+        def error_us():
+            process = right.process
+            trusted_us = process.node.transport.clocks.trusted_us(process.wall_us(), process.uptime_us() / 1e6)
+            return trusted_us - process.wall_us()
+
+        for node in run.nodes():
+            node.set_clock(HOUR_MS)
+        run.driver.sleep(1)
+        right.set_clock(0)
+        run.driver.sleep(0.2)
+        assert error_us() > 0, "it goes by the majority"
+        for node in others:
+            node.set_clock(0)
+        run.driver.sleep(0.2)
+        assert error_us() == 0
+
+    tell("lists,nodes=3,quiesce_ms=0", story)

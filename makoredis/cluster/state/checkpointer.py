@@ -103,6 +103,8 @@ class ShardCheckpointer:
         self.saved_index: int = table.checkpoint.index
         """Of the last checkpoint that is on the disk."""
         self._saved_rows_ts = 0
+        self._meets_blocks = False
+        """Whether the checkpoint under way writes or replaces blocks with values. The table is ahead of the disk."""
         self._saving: dict[int, dict[bytes, None]] | None = {}
         """By stored id, the keys that the checkpoint under way writes; None: all."""
         self._sources: list[tuple[ColdRows, int]] = []
@@ -151,9 +153,7 @@ class ShardCheckpointer:
 
     def has_values_in_blocks(self) -> bool:
         """Returns whether some value may be without a row, so that none can be dropped."""
-        blocks = None if self._capture is None else self._capture.blocks
-        is_writing_some = blocks is not None and blocks.holds_values
-        return is_writing_some or any(runs.key_count for runs in self.table.runs.values())
+        return (self.is_running and self._meets_blocks) or any(runs.key_count for runs in self.table.runs.values())
 
     def droppable(self, database: Database, keys: list[bytes]) -> list[bytes]:
         """Those of some keys whose rows have their values, and of which no undo exists."""
@@ -301,13 +301,15 @@ class ShardCheckpointer:
             return
         if self._writes.count:  # of an abandoned checkpoint; this one looks for rows on the disk
             return
+        had_blocks = self.has_values_in_blocks()
         self.is_requested, self.is_running = False, True
         self._started, self._versions = time.monotonic(), (self._versions[0], local.version)
         # The core may not know the entry any more. Then it gives later members, who are chosen as well.
         term = replica.log.terms.term_at(index)
         metadata = SnapshotMetadata(Index(index), term, replica.core.configuration_at(Index(index)))
         with without_undecided(local):
-            self._capture = self._new_capture(local, metadata, has_blocks=has_blocks)
+            capture = self._capture = self._new_capture(local, metadata, has_blocks=has_blocks)
+        self._meets_blocks = had_blocks or (capture.blocks is not None and capture.blocks.holds_values)
 
     def _new_capture(self, local: Replica | Participant, metadata: SnapshotMetadata, *, has_blocks: bool) -> Capture:
         written, space, blob = local.written, local.space, self.table.checkpoint.blob
