@@ -41,7 +41,7 @@ def server(disk, tmp_path):
 
 
 def spoil_value(disk, data, value):
-    places = [(each, each.read_bytes().find(value)) for each in (data / "db").glob("*.ldb")]
+    places = [(each, each.read_bytes().rfind(value)) for each in (data / "db").glob("*.ldb")]  # rows follow the log
     for table, at in (found := [each for each in places if each[1] >= 0]):
         disk.spoil(table, at + len(value) // 2)
     assert found

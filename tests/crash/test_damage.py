@@ -104,7 +104,9 @@ def test_a_flipped_byte_in_an_entry_of_a_table(killed: ServerProcess, damaged: i
 
 
 def test_a_flipped_byte_in_a_checkpoint_is_refused_with_one_line(killed: ServerProcess) -> None:
-    killed.start().client().save()
+    client = killed.start().client()
+    client.mset({f"key{number}": "x" * 3000 for number in range(KEYS)})  # these get rows; a block would be lost whole
+    client.save()
     killed.stop()
     killed.start()  # which makes LevelDB write a table of what it has
     killed.stop()
