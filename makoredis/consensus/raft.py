@@ -41,7 +41,7 @@ from makoredis.consensus.core import CoreConfig, Outgoing, PeerStatus, Quiesced,
 from makoredis.consensus.messages import AppendResponse, Message
 from makoredis.consensus.progress import Progress
 from makoredis.consensus.ready import Ready
-from makoredis.consensus.state import RaftState
+from makoredis.consensus.state import QUICK_ELECTIONS, RaftState
 from makoredis.consensus.types import (
     Configuration,
     Entry,
@@ -280,6 +280,12 @@ class Raft:
         if not state.is_quiesced or state.leader is None:
             return None
         return Quiesced(state.leader, state.term, state.log.last_index)
+
+    def end_back_off(self) -> None:
+        """A peer has connected again. It may have lost a vote request, and elections may succeed in time now."""
+        if self.state.leaderless_terms > QUICK_ELECTIONS:
+            self.state.leaderless_terms = 0
+            self.state.draw_election_timeout()
 
     def unreachable(self, node: NodeId) -> None:
         """The connection to this node broke: what was in flight is probably lost. Wakes the group that needs it."""

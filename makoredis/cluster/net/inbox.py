@@ -130,6 +130,8 @@ class Inbox:
 
     def peer_called(self, peer: NodeId) -> None:
         self.node.wake()
+        for core in self.node.cores().values():
+            core.end_back_off()
         self.node.clients.peer_connected(peer)
 
     def peer_gone(self, peer: NodeId) -> None:

@@ -176,6 +176,25 @@ def test_slow_disks_elect_a_leader():
     world.until(lambda: replies(client) == ["OK"], 15_000)
 
 
+@pytest.mark.parametrize("seconds", [20, 45])
+def test_the_back_off_of_elections_ends_when_a_voter_returns(seconds):
+    """A node with a hung disk grants pre-votes and no votes. It returns with a short log, so it cannot win itself."""
+    world = World()
+    leader, hung = world.leader(), world.follower()
+    sound = next(each for each in world.up() if each not in (leader, hung))
+    hung.pause()
+    assert world.ask(leader.id, WRITE) == "OK"
+    set_sync_ms(hung, 3_600_000)
+    leader.crash()
+    hung.resume()
+    world.run(1000 * seconds)
+    hung.node.disk._writing.clear()
+    hung.crash()
+    set_sync_ms(hung, 0)
+    hung.start()
+    world.until(lambda: sound.group().is_leader or hung.group().is_leader, 4000)
+
+
 def test_no_delay_is_reported_before_its_level():
     world = World(level_max=DELAYS - 1)
     assert [report.delay for report in world.node(1).node.connectivity._reports.values()] == [None, None]
