@@ -4,6 +4,7 @@ A real restart shows a wrong checkpoint only if it comes before the next one, wh
 """
 
 from makoredis.base.record import wire_encode
+from makoredis.cluster.directory.shard_set import METADATA
 from makoredis.cluster.state.loading import load_replica
 from makoredis.consensus.types import EntryKind
 from makoredis.data.digest import key_terms, total
@@ -37,6 +38,7 @@ class RestartChecker:
     def __init__(self, process):
         self.process = process
         self.count = 0
+        """It counts the checked checkpoints of data shards."""
         self._checked = {}
 
     def look(self):
@@ -48,7 +50,7 @@ class RestartChecker:
                 local = group.snapshot.local[shard]
                 space = self._restart(shard, local, group.snapshot.knowledge)
                 if space is not None:
-                    self._checked[shard], self.count = record, self.count + 1
+                    self._checked[shard], self.count = record, self.count + (shard != METADATA)
                     keys = differing(digests_of(space), digests_of(local.space))
                     assert not keys, f"a restart of node {process.id} would load other data in shard {shard}: {keys}"
 
