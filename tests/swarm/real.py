@@ -309,7 +309,7 @@ class Real(Driver):
 
     def words_without_file(self, node):
         options = self.parameters | {"port": node.port, "tls-port": node.tls_port, "dir": node.data}
-        options["peer-port"] = node.peer_port
+        options |= {"peer-port": node.peer_port, "durability": self.plan["durability"] or "sync"}
         return [word for name, value in options.items() for word in (f"--{name}", value)]
 
     def write_config(self, node):
