@@ -276,9 +276,13 @@ def test_a_follower_corrects_a_run_for_later_writes(is_corrected, monkeypatch):
     if not is_corrected:
         monkeypatch.setattr(Sampler, "_overtake_runs", lambda *given: None)
     keep_writing(world)
-    world.run(100)
-    comparison, names = names_compared(world, monkeypatch)
-    assert not comparison.differences and (names <= {b"large", b"stream", b"list"}) == is_corrected
+    names = set()
+    for number in range(6):  # while a write is pending at the leader, its key is in no run
+        world.run_until(world.clock.now + 100_300)
+        comparison, found = names_compared(world, monkeypatch, b"runs%d" % number)
+        assert not comparison.differences
+        names |= found
+    assert (names <= {b"large", b"stream", b"list"}) == is_corrected
 
 
 def test_a_block_that_cannot_be_decoded_differs_from_the_same_bytes_in_memory(monkeypatch):

@@ -12,6 +12,7 @@ from makoredis.cluster.directory.hosting import Hosting
 from makoredis.cluster.group import local_replicas
 from makoredis.cluster.membership.members import notes_of
 from makoredis.cluster.net.chunked_stream import AHEAD_BYTES
+from makoredis.cluster.net.messages import Consensus
 from makoredis.consensus.core import ElectionRule
 from makoredis.consensus.state import RaftState
 from makoredis.placement.model import Labels
@@ -173,8 +174,8 @@ def meet_a_stale_voter_with_an_empty_log(world: MovingWorld) -> None:
     world.move(0, [leader.id, *others])
     stale.crash()
     world.move(1, [leader.id, *others])
-    step = back.node.inbox._step
-    back.node.inbox._step = lambda sender, shard, message: shard == 1 or step(sender, shard, message)
+    inbox = back.node.inbox
+    inbox.receivers[Consensus] = lambda sender, message: message.shard == 1 or inbox._step(sender, message)
     world.change(replicas={1: sorted([leader.id, others[0], back.id])})
     world.wait(lambda: back.has_group(1))
     world.go_on(100)
