@@ -36,7 +36,8 @@ REPLICATED = NodeSettings(listen=("127.0.0.1", 0), tick_seconds=0.01)
 
 def is_saving(node) -> bool:
     """The first checkpoint is a job. While the disk thread writes it, a turn cannot answer its own requests."""
-    return any(each.is_requested or each.is_running or not each.is_clean() for each in node.keepers.checkpointers())
+    jobs = (each.is_requested or each.is_running or not each.is_clean() for each in node.keepers.checkpointers())
+    return any(jobs) or not node.disk.is_idle or bool(node.disk._completed)
 
 
 @pytest.fixture
