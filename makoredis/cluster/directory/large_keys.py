@@ -24,8 +24,8 @@ from makoredis.data.staging import Copy, Outgoing
 from makoredis.txn.messages import Part
 from makoredis.txn.shard.slot_migration import BUSY, LOST, content, drop_staged, keys_in
 
-ABANDONED_TICKS = 600
-"""Staged values that are unchanged for this long, 30 seconds, are deleted."""
+ABANDONED_SECONDS = 30.0
+"""Staged values that are unchanged for this long are deleted."""
 STEPS_AHEAD_MAX = 8
 AHEAD_SHARE = 24
 """Those steps take at most 1/N of a value's memory limit. A replica has each several times."""
@@ -212,8 +212,8 @@ class Receiver:
     """The staged values of one replica."""
 
     def __init__(self) -> None:
-        self._stamps: list[object] = []
-        self._idle_ticks = 0
+        self._stamps: list[object] | None = None
+        self._changed_at = 0.0
 
     def tick(self, replica: ShardReplica, space: Keyspace) -> Part | None:
         """Returns a transaction for its leader, if they are abandoned."""
@@ -223,9 +223,9 @@ class Receiver:
             if isinstance(value, Paged):
                 page_out(replica, value, 0)
         stamps: list[object] = [value for value in contents.values() if isinstance(value, bytes)]
-        self._idle_ticks = self._idle_ticks + 1 if stamps == self._stamps else 0
-        self._stamps = stamps
-        if self._idle_ticks < ABANDONED_TICKS or replica.participant is None:
+        if stamps != self._stamps:
+            self._stamps, self._changed_at = stamps, replica.now()
+        if replica.now() < self._changed_at + ABANDONED_SECONDS or replica.participant is None:
             return None
-        self._idle_ticks = 0
+        self._stamps = None
         return drop_staged([key for key, value in contents.items() if not isinstance(value, bytes)])

@@ -35,7 +35,7 @@ def small_steps(abandoned_ticks: int = 20, *, is_cold: bool = True) -> Iterator[
         nullcontext() if is_cold else patch.object(journal_copy, "STEP_SHARE", 1),
         patch.object(staging, "STEP_BYTES", 300),
         patch.object(paging, "SHARED_BYTES_MIN", 300),
-        patch.object(large_keys, "ABANDONED_TICKS", abandoned_ticks),
+        patch.object(large_keys, "ABANDONED_SECONDS", abandoned_ticks * 0.05),
     ):
         yield
 

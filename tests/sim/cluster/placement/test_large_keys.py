@@ -152,7 +152,7 @@ def finish(world, read="LRANGE b 0 -1"):
 
 def test_a_restarted_target_has_the_copy_in_its_checkpoint(world, monkeypatch):
     with monkeypatch.context() as full:
-        full.setattr(large_keys, "ABANDONED_TICKS", 1000)
+        full.setattr(large_keys, "ABANDONED_SECONDS", 50)
         full.setattr(operations, "UNWRITTEN_STEPS", 0)
         world.run(2000)
         before = list(staged(world, 2))
