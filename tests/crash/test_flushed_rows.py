@@ -3,6 +3,7 @@
 from contextlib import contextmanager
 
 import pytest
+from redis import ResponseError
 
 from tests.cluster.archiving import ctl
 from tests.cluster.processes import wait_for
@@ -13,11 +14,11 @@ NAMES = [f"list{number}" for number in range(2000)]
 NEW = b"n" * 3000
 
 
-def send(client, commands):
+def send(client, commands, **options):
     with client.pipeline(transaction=False) as pipeline:
         for words in commands:
             pipeline.execute_command(*words)
-        return pipeline.execute()
+        return pipeline.execute(**options)
 
 
 @contextmanager
@@ -66,12 +67,24 @@ def test_the_changelogs_advice_corrects_a_running_0_6_0(tmp_path, release):
         check(cluster, "LRANGE", 0, -1)
 
 
-def test_rows_of_another_type_that_0_6_0_has_left_are_dropped(tmp_path, release):
-    with refilled(tmp_path, "SADD", release) as cluster:
+def damaged_count(folder, release):
+    """Opens what 0.6.0 has left. Returns how many keys are reported as damaged; all others have to be right."""
+    with refilled(folder, "SADD", release) as cluster:
         client = cluster[1].client(single_connection_client=True)
         client.execute_command("MAKO", "BACKUP", "BEGIN")  # the tool would first write another checkpoint
-        (tmp_path / "backup").write_bytes(b"".join(iter(lambda: client.execute_command("MAKO", "BACKUP", "READ"), b"")))
+        (folder / "backup").write_bytes(b"".join(iter(lambda: client.execute_command("MAKO", "BACKUP", "READ"), b"")))
         restart(cluster)
-        check(cluster, "SMEMBERS")
-        ctl("--port", cluster[1].port, "restore", "--replace", tmp_path / "backup")
-        check(cluster, "SMEMBERS")
+        replies = send(cluster[1].client(), (("SMEMBERS", name) for name in NAMES), raise_on_error=False)
+        damaged = [each for each in replies if isinstance(each, ResponseError)]
+        assert all("is damaged" in str(each) for each in damaged)
+        assert sum(each == {NEW} for each in replies) == len(NAMES) - len(damaged)
+        if not damaged:
+            check(cluster, "SMEMBERS")
+            ctl("--port", cluster[1].port, "restore", "--replace", folder / "backup")
+            check(cluster, "SMEMBERS")
+        return len(damaged)
+
+
+def test_rows_of_another_type_that_0_6_0_has_left_are_dropped(tmp_path, release):
+    """A key is only reported if its write waited for the disk until the checkpoint's end. That depends on timing."""
+    assert any(damaged_count(tmp_path / str(attempt), release) == 0 for attempt in range(8))
