@@ -127,7 +127,7 @@ class Sender:
         return Copy if _goes_by_pages(self._replica, value) else JournalCopy
 
     def is_for(self, outgoing: Outgoing, target: int, values: dict[Name, Collection]) -> bool:
-        kinds = {(copy.db, copy.key): (copy.kind, type(copy)) for copy in outgoing.copies if copy.is_valid()}
+        kinds = {(copy.db, copy.key): copy.is_valid() and (copy.kind, type(copy)) for copy in outgoing.copies}
         is_same = outgoing is self.outgoing and outgoing.target == target
         return is_same and kinds == {name: (type(value), self._kind_of_copy(value)) for name, value in values.items()}
 

@@ -111,6 +111,18 @@ def test_a_collection_that_is_replaced_all_the_time_still_moves():
         finish(world, "SMEMBERS b")
 
 
+@pytest.mark.parametrize("request_", ["DEL b", "SET b small", "RENAME b c", "MOVE b 2", "FLUSHDB", "SWAPDB 1 2"])
+@pytest.mark.parametrize("is_cold", [False, True])
+def test_one_of_two_values_with_the_same_name_goes_away_while_they_move(request_, is_cold):
+    with small_steps(is_cold=is_cold):
+        world = SpreadWorld()
+        world.ask(1, "SELECT 1", FILLS["set"][0], "SELECT 0", FILLS["list"][0])
+        world.send(3, MOVE)
+        world.until(lambda: len(staged(world, 2)) > 30)
+        world.ask(1, "SELECT 1", request_, "SELECT 0")
+        finish(world)
+
+
 def test_below_its_level_a_collection_in_memory_moves_whole(monkeypatch):
     monkeypatch.setattr(large_keys, "STAGED_EFFECTS", LEVEL_MAX + 1)
     with small_steps(is_cold=False):
