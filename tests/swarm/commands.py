@@ -192,6 +192,11 @@ class Commands:
                 words += [_BLANK.sub(self._fill, word) if "<" in word else word for word in choice if word]
         return [word.encode("latin-1") for word in words if word != "<none>"]
 
+    def writes_to(self, key):
+        """Returns one command for each way of this plan to create a value, all on one key."""
+        lines = [line for line in self.creators if line.split()[1].startswith("<")]
+        return [[words[0], key, *words[2:]] for words in (self.expand(line, 1) for line in lines)]
+
     def _fill(self, match):
         name = self._type if match[1] == "key" else match[1]
         found = self._key(name) if name in TYPES.split() else getattr(self, f"_{name.replace('-', '_')}")()

@@ -168,14 +168,15 @@ def wrong_value(run, rng):
     names = [name for family, entries in run.model.families.items() for name in entries if family]
     if len(run.voters()) < 3 or not names:
         return False
-    db, key = rng.choice(names)
-    run.clients.all[0].send_at_rest(db, [[b"PEXPIREAT", key, b"%d" % (ABSOLUTE_MS + 1)]] * (rng.random() < 0.5))
+    (db, key), client = rng.choice(names), run.clients.all[0]
+    client.send_at_rest(db, [[b"PEXPIREAT", key, b"%d" % (ABSOLUTE_MS + 1)]] * (rng.random() < 0.5))
     run.driver.sleep(1)
     wrong, right = rng.sample(run.voters(), 2)
     if (group := wrong.plant(db, key, rng)) is None:
         return False
-    if not group.is_leader and rng.random() < 0.5:
-        run.clients.all[0].send_at_rest(db, [[b"PEXPIREAT", key, b"%d" % ABSOLUTE_MS]])
+    if not group.is_leader and rng.random() < 0.7:
+        writes = [*client.commands.writes_to(key) * (not client.evicts), [b"PEXPIREAT", key, b"%d" % ABSOLUTE_MS]]
+        client.send_at_rest(db, [each for each in writes if rng.random() < 0.7])
     if run.ctl(rng, "verify").json().get("agrees") is False and "kill" in run.plan:
         kill(run, rng)
     trust = ["--trust", right.id] * ("witness" in run.plan)  # it votes, but has no copy
