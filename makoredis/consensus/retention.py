@@ -103,9 +103,9 @@ def _needed_by_followers(state: RaftState) -> Index:
         has = progress.match_index
         if progress.is_live(state.now, state.config.election_ticks):
             if progress.transfer is not None and progress.transfer.metadata is not None:
-                has = max(has, progress.transfer.metadata.index)
-                if has < state.log.base_index and progress.transfer.keeps_log:
+                if progress.transfer.keeps_log and has < max(state.log.base_index, progress.transfer.metadata.index):
                     continue  # it gets the entries from the disk
+                has = max(has, progress.transfer.metadata.index)
         elif state.configuration.votes(node):
             has = max(has, state.checkpoint_index)
         else:

@@ -59,6 +59,24 @@ def test_a_follower_behind_a_restarted_leader_gets_the_log_from_the_disk(is_alon
     assert late.node.keepers.of[1].receiver.installed_count == 0
 
 
+def test_a_slow_installation_keeps_no_long_log_in_the_leaders_memory(monkeypatch):
+    world = with_checkpoint(log_bytes_per_checkpoint=KEEP_BYTES)
+    source, late = world.leader(), world.follower()
+    late.crash()
+    world.run(3000)
+    write(world, 20)
+    world.ask(source.id, "SAVE")
+    late.start()
+    receiver = late.node.keepers.of[1].receiver
+    with monkeypatch.context() as slow:
+        slow.setattr(receiver, "tick", lambda: False)
+        world.until(lambda: receiver.is_installing)
+        write(world, 60)
+        assert source.group(1).core.status().log_bytes < 4 * KEEP_BYTES
+    world.run(5000)
+    assert digests_of(space(late)) == digests_of(space(source)) and receiver.installed_count == 1
+
+
 def test_no_replica_keeps_a_long_log_in_memory_for_a_voter_that_is_away(monkeypatch):
     monkeypatch.setattr(budget, "CHANGED_BYTES_MAX", 0)
     world = with_checkpoint(log_bytes_per_checkpoint=KEEP_BYTES)
