@@ -132,8 +132,7 @@ class _StoredReplica:
 
     def _entries(self, after: int = 0) -> list[Entry]:
         """Those behind the checkpoint. They are read anew, so that only one shard's log is in memory."""
-        after = max(after, self._applied_index)
-        return [entry for entry in load_log(self._engine, self.shard).entries if entry.index > after]
+        return load_log(self._engine, self.shard, max(after, self._applied_index)).entries
 
     def history(self) -> History:
         saved = self.saved
@@ -205,10 +204,10 @@ def _sole_member(store: Store, groups: dict[ShardId, Configuration], address: Ad
 
 def stored_group(engine: Reader, shard: ShardId) -> tuple[ShardLog, Configuration]:
     """A group's log, and the last configuration on the disk."""
-    loaded = load_log(engine, shard)
     metadata = StateTable(engine, shard).checkpoint.metadata
+    loaded = load_log(engine, shard, 0 if metadata is None else metadata.index)
     present = Configuration() if metadata is None else metadata.configuration
     for entry in loaded.entries:
-        if entry.kind == EntryKind.CONFIGURATION and (metadata is None or entry.index > metadata.index):
+        if entry.kind == EntryKind.CONFIGURATION:
             present = decode_configuration(entry.payload)
     return loaded.log, present
