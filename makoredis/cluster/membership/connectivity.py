@@ -14,7 +14,7 @@ node's *reach* is the number of its links. A leader hands over when another node
 * A slow node (`slowness`) hands over in the same way, to any node with at least its reach. A transfer writes nothing.
 
 Reports only decide who should lead; no safety property depends on them. Left out: relaying. If the only node that
-reaches both ends cannot lead (a witness, a drained node, a full disk), the leaders stay where they are.
+reaches both ends cannot lead (a witness, a full disk), the leaders stay where they are.
 """
 
 from collections.abc import Callable, Collection, Iterable
@@ -210,7 +210,7 @@ class Connectivity:
         """Transfers one group to a node with the greatest reach among those of `better` that can lead it."""
         status = group.core.status()
         wanted = wanted_voters(status.configuration)  # any other would hand it back
-        able = [node for node in successors(group) if node in better and node in wanted]
+        able = [node for node in successors(group, is_urgent=True) if node in better and node in wanted]
         if not able or status.transferring_to is not None:
             return
         greatest = max(better[node] for node in able)

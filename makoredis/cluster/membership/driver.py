@@ -114,6 +114,8 @@ class Membership:
         configuration = status.configuration
         drained, wanted = notes_of(configuration).drained, wanted_voters(configuration)
         able = successors(group) if self.node in drained or self.node not in wanted else []
+        if self.node in drained:  # a slow or wrong node would hand it back
+            able = [node for node in able if node not in self.avoided | self.outvoted]
         if able and (self.node in drained or able[0] in wanted):
             try_transfer(group, able[0])
 
@@ -200,17 +202,17 @@ class Membership:
         return None if target is None else numbered(current, target)
 
 
-def successors(group: ShardReplica) -> list[NodeId]:
-    """Who could take the leadership at once, the best one first."""
-    status = group.core.status()
+def successors(group: ShardReplica, *, is_urgent: bool = False) -> list[NodeId]:
+    """Who could take the leadership at once, the best one first. If it is urgent, drained nodes come last."""
+    status, state = group.core.status(), group.core.state
     configuration = status.configuration
     drained, wanted = notes_of(configuration).drained, wanted_voters(configuration)
     able = [
-        (node in wanted, node not in group.core.state.slow, node == group.core.state.preferred, peer.match_index, node)
+        (node in wanted, node not in drained, node not in state.slow, node == state.preferred, peer.match_index, node)
         for node, peer in status.peers.items()
-        if peer.is_live and peer.is_caught_up and configuration.may_lead(node) and node not in (*drained, status.node)
+        if peer.is_live and peer.is_caught_up and configuration.may_lead(node) and node != status.node
     ]
-    return [node for *_, node in sorted(able, reverse=True)]
+    return [node for *_, node in sorted(able, reverse=True) if is_urgent or node not in drained]
 
 
 def try_transfer(group: ShardReplica, node: NodeId) -> None:

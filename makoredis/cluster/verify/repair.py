@@ -56,7 +56,7 @@ def repair(group: ShardReplica, findings: list[Finding]) -> None:
     if mine := [each for each in findings if own in each.right]:
         program = partial(_log_own_copies, mine, participant.space.exchanged_count)
         participant.submit(None, Part(b"", [KeyLock(0, None, True)]), program=program)
-    elif able := [node for node in successors(group) if any(node in each.right for each in findings)]:
+    elif able := [node for node in successors(group, is_urgent=True) if any(node in each.right for each in findings)]:
         try_transfer(group, able[0])
 
 

@@ -224,6 +224,18 @@ def test_a_key_that_is_written_all_the_time_is_repaired_on_its_leader():
     assert world.ask(1, "LRANGE list 0 -1") == ["a", "b", "c", *"x" * 300]
 
 
+def test_a_wrong_leader_is_repaired_although_the_others_are_drained():
+    world = filled()
+    wrong = world.leader()
+    for node in {1, 2, 3} - {wrong.id}:
+        assert not error(world.ask(1, f"MAKO DRAIN {node}"))
+    database(wrong).put(b"list", List([b"wrong"]))
+    verifying.compare(world, b"first")
+    heal(world)
+    world.until(lambda: wrong.group(1).is_leader, 4000)
+    assert world.ask(1, "LRANGE list 0 -1") == ["a", "b", "c"]
+
+
 def spoil(process, numbers):
     for number in numbers:
         database(process).put(b"key:%d" % number, b"wrong")

@@ -167,6 +167,19 @@ def test_the_loop_saves_no_holds_to_a_disk_that_hangs(monkeypatch):
     world.until(lambda: saved)
 
 
+@pytest.mark.parametrize("fault", CAUSES)
+def test_a_drained_node_leads_rather_than_a_slow_one(fault):
+    world = World(witnesses=(3,))
+    victim = world.leader()
+    drained = 3 - victim.id
+    assert world.ask(1, f"MAKO DRAIN {drained}") == "OK"
+    world.run(2000)
+    limp(victim, fault)
+    write_for(world, drained, 6)
+    before = terms(world)
+    assert max(write_for(world, drained, 5)) < 0.2 and terms(world) == before
+
+
 def test_slow_disks_elect_a_leader():
     world = World()
     for process in world.up():
