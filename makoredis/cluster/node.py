@@ -9,7 +9,6 @@ from random import Random, SystemRandom
 from typing import Final, Protocol
 
 from makoredis.base import console
-from makoredis.base.clock import Skew
 from makoredis.base.ids import NodeId, ShardId
 from makoredis.base.levels import AGREED_ORDER, ARCHIVE, DELAYS, FIELD_COUNTS, INTEREST, UNLOGGED_RESULTS
 from makoredis.base.record import changed
@@ -222,7 +221,6 @@ class Node(Host):
         uses_fast_path = settings.fast_path != "never" and settings.lease_reads and not settings.is_synchronous
         shards = Shards(settings.id, self.incarnation, slots, outside, self.rng, uses_fast_path=uses_fast_path)
         shards.sessions.close_processes(self.store.directory.begin_process(self.incarnation))
-        shards.roster.skew = Skew(settings.max_clock_offset_ms * 1000 if settings.is_replicated else 0)
         heartbeat_us = int(settings.tick_seconds * 1e6)
         shards.set_patience(heartbeat_us, settings.election_ticks * heartbeat_us)
         return shards

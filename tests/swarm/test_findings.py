@@ -1,5 +1,6 @@
 """Each fault that the random test has found keeps a story here, because a change of the source changes every seed."""
 
+from types import SimpleNamespace
 from unittest.mock import patch
 
 import pytest
@@ -152,3 +153,28 @@ def test_a_node_goes_by_its_own_clock_as_soon_as_two_wrong_ones_are_set_right():
         assert error_us() == 0
 
     tell("lists,nodes=3,quiesce_ms=0", story)
+
+
+@pytest.mark.parametrize("later_writes", [0, 40])
+def test_with_interval_a_leader_returns_whose_followers_have_lost_what_they_could_not_sync(later_writes):
+    def story(run, old, *others):
+        run.insist(lambda: run.ctl(run.rng, "transfer", old.id, "--shard", "all").status == 0, "one node leads")
+        for node in others:
+            node.process.node.store.engine.sync()
+            node.process.node.store.engine.sync = lambda: None
+        for number in range(65):
+            for node in others * (number == 5):
+                node.delay_syncs(HOUR_MS)
+            run.driver.spawn(try_to_ask, old, f"SET {number} lost")
+            run.driver.sleep(0.1)
+        old.kill()
+        for node in others:
+            node.cut_power(SimpleNamespace(choice=max, randint=max))
+            node.delay_syncs(0)
+            node.start()
+        for _ in range(1 + later_writes):
+            run.insist(lambda: ask(others[0], "SET later 1"), "a write works")
+        run.await_health()
+        run.insist(lambda: ask(old, "READONLY", "DBSIZE") == 1, "the former leader follows")
+
+    tell("lists,nodes=3,durability=interval,prefer_spread_leaders=False", story)

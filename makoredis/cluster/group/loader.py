@@ -5,6 +5,7 @@ from functools import partial
 from random import Random, SystemRandom
 from zlib import crc32
 
+from makoredis.base.clock import Skew
 from makoredis.base.ids import Index, NodeId, ShardId, Term
 from makoredis.base.record import changed, wire_encode
 from makoredis.cluster.directory.shard_set import METADATA, ShardSet, decode_set, first_set
@@ -55,8 +56,8 @@ GATHER_SECONDS = 0.002
 """An entry waits no longer for the next of the clients who have just been answered."""
 GATHER_SECONDS_ALONE = 0.0002
 """The same for a node that only writes its own disk. Where writes are not synced they cost less than such a wait."""
-COMMIT_AGE_SECONDS = {Durability.SYNC: 0.25, Durability.INTERVAL: 2.0}
-"""A stored commit index is so old. With `interval`, the other replicas have synced its entries by then."""
+COMMIT_AGE_SECONDS = 0.25
+"""A stored commit index is so old. With `interval` none is stored, because a majority may not have synced that far."""
 
 
 def initialise(store: Store, settings: NodeSettings) -> None:
@@ -93,10 +94,10 @@ def configure(replica: ShardReplica, settings: NodeSettings, durability: Durabil
     replica.is_synchronous = settings.is_synchronous and replica.shard != METADATA
     replica.reads_by_quorum = not settings.lease_reads
     replica.clock_offset_us = settings.max_clock_offset_ms * 1000 if settings.is_replicated else 0
+    replica.roster.skew.ahead_us_max = Skew(replica.clock_offset_us).ahead_us_max  # all clocks share that object
     replica.succession.tick_seconds = settings.tick_seconds
-    if settings.is_replicated and replica.shard != METADATA:
-        replica.commit_age_seconds = COMMIT_AGE_SECONDS.get(durability, 0.0)
     if durability is Durability.SYNC:
+        replica.commit_age_seconds = COMMIT_AGE_SECONDS if settings.is_replicated and replica.shard != METADATA else 0
         replica.gathering.seconds = GATHER_SECONDS if settings.is_replicated else GATHER_SECONDS_ALONE
 
 
@@ -169,7 +170,6 @@ class GroupLoader:
             snapshot,
             self.program,
             shards.rng,
-            0,
             fast,
             pages,
         )

@@ -91,14 +91,9 @@ class ShardReplica(LogOwner):
         snapshot: Snapshot,
         program: Program,
         rng: Random,
-        clock_offset_us: int,
         make_fast: Callable[[LogOwner], FastReplica] | None = None,
         pages: PageStore | None = None,
     ) -> None:
-        """
-        Args:
-            clock_offset_us: how far two nodes' clocks may differ. A new leader waits up to so long (`succession`).
-        """
         super().__init__(shard, core, log, disk, send, host)
         self.roster = roster
         self.is_listed = False
@@ -106,7 +101,8 @@ class ShardReplica(LogOwner):
         self.snapshot = snapshot
         self.program = with_handovers(program)
         self.rng = rng
-        self.clock_offset_us = clock_offset_us
+        self.clock_offset_us = 0
+        """Two nodes' clocks may differ by this much. A new leader waits up to so long (`succession`)."""
         self.succession = Succession(self, roster.send)
         self.is_synchronous = False
         self.logs_singly = False

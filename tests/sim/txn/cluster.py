@@ -231,9 +231,8 @@ class Process(Host):
             self.shards.snapshot,
             program,
             Random(0),
-            offset_us,
         )
-        replica.writes_directly = True
+        replica.writes_directly, replica.clock_offset_us = True, offset_us
         replica.roster.skew = Skew(offset_us)
         replica.now = lambda: self.world.now_us / 1e6
         replica.succession.tick_seconds = CORE_TICK_US / 1e6

@@ -2,6 +2,7 @@
 
 from unittest.mock import Mock
 
+from makoredis.base.clock import Skew
 from makoredis.base.ids import ShardId
 from makoredis.cluster.group.loader import GATHER_SECONDS
 from makoredis.cluster.membership.growth import grow
@@ -19,5 +20,6 @@ def test_old_and_new_replicas_follow_the_settings_of_a_member(tmp_path):
         groups = node.shards.groups.values()
         found = [(each.gathering.seconds, each.reads_by_quorum, each.clock_offset_us) for each in groups]
         assert found == [(GATHER_SECONDS, True, 7000)] * 3
+        assert node.shards.roster.skew.ahead_us_max == Skew(7000).ahead_us_max
     finally:
         node.close(saves=False)

@@ -33,7 +33,7 @@ def test_a_snapshot_of_the_leader_shows_what_the_other_shards_show() -> None:
     snapshot.advance()
     unused: Any = None
     replica = ShardReplica(
-        SHARD, Core(), unused, unused, unused, Host(), Roster(unused), snapshot, unused, Random(1), 0
+        SHARD, Core(), unused, unused, unused, Host(), Roster(unused), snapshot, unused, Random(1)
     )
     records = [(7, TransactionRecord(ts, [SetString(0, b"key", b"%d" % ts)])) for ts in (80, 95)]
     saved = ShardCheckpoint(7, 50, 50, 100, 100, records, [], [], [], [])
@@ -68,7 +68,7 @@ def test_a_follower_takes_in_what_is_chosen_behind_what_its_leader_waits_for() -
     knowledge = Knowledge([SHARD])
     snapshot = Snapshot([Replica(SHARD, Keyspace())], knowledge)
     core, unused = Core(), None
-    replica = ShardReplica(SHARD, core, *[unused] * 3, Host(), Roster(unused), snapshot, unused, Random(1), 0)
+    replica = ShardReplica(SHARD, core, *[unused] * 3, Host(), Roster(unused), snapshot, unused, Random(1))
     replica.perform()
     assert not core.has_ready() and (core.applied_index, replica.applied_index) == (0, 0)
     replica.follow()
@@ -79,6 +79,6 @@ def test_the_keyspace_of_a_received_snapshot_announces_long_commands() -> None:
     told: list[int] = []
     unused: Any = None
     snapshot = Snapshot([Replica(SHARD, Keyspace(begins_long=told.append))], Knowledge([SHARD]))
-    replica = ShardReplica(SHARD, Core(), *[unused] * 3, Host(), Roster(unused), snapshot, unused, Random(1), 0)
+    replica = ShardReplica(SHARD, Core(), *[unused] * 3, Host(), Roster(unused), snapshot, unused, Random(1))
     replica.new_loader(SnapshotMetadata(Index(0), Term(0), Configuration()), b"").space.begins_long(7)
     assert told == [7]

@@ -135,7 +135,7 @@ class World:
         self.history = {index: state for index, state in self.history.items() if index <= self.found_index}
         core = self._core(table, loaded.entries)
         self.replica = ShardReplica(
-            SHARD, core, loaded.log, self.disk, _unused, Host(), Roster(_unused), self.snapshot, _unused, Random(1), 0
+            SHARD, core, loaded.log, self.disk, _unused, Host(), Roster(_unused), self.snapshot, _unused, Random(1)
         )
         self.replica.is_volatile = not self.is_durable
         self.replica.applied_index = table.checkpoint.index
