@@ -4,7 +4,7 @@ from bisect import bisect_left, insort
 from operator import itemgetter
 from typing import Final
 
-from makoredis.data.tables import is_due, shrink
+from makoredis.data.tables import delete
 
 BLOCK_MAX: Final = 1024
 """A longer block of the order is cut in two."""
@@ -40,9 +40,7 @@ class Deadlines:
             by_name[name] = deadline_ms
             self._add(deadline_ms, name)
         else:
-            del by_name[name]
-            if is_due(len(by_name)):
-                shrink(by_name)
+            delete(by_name, name)
         return old
 
     def _add(self, deadline_ms: int, name: bytes) -> None:

@@ -181,10 +181,6 @@ def _decode_moved(body: bytes) -> Value:
 
 
 _DECODERS: dict[bytes, Any] = {
-    b"1": Hash.from_packed,
-    b"2": Set.from_packed,
-    b"3": SortedSet.from_packed,
-    b"4": List.from_packed,
     b"r": bytearray,
     b"l": lambda body: List(_unpack_list(body)),
     b"h": lambda body: Hash(_unpack_pairs(body)),

@@ -578,12 +578,12 @@ class Server(Stages):
 
     # -- commands on the whole server
 
-    def save(self, session: Session) -> None:
+    def save(self, session: Session, *, has_dump: bool = True) -> None:
         """SAVE: the session goes on when everything that there is now is in checkpoints on the disk.
 
         One that is under way already may not hold all of it, so another follows.
         """
-        self.saves.request()
+        self.saves.request(has_dump=has_dump)
         self.checkpoint_waiters.append(session)
         session.block(Wait.SAVE)
 

@@ -46,7 +46,7 @@ from makoredis.server.info.placement import PlacementView, leavers
 from makoredis.server.info.shards import member_status, shards_status
 from makoredis.server.info.versions import Versions
 from makoredis.server.lookup.routes import NO_REPLY, session_command
-from makoredis.server.sessions.session import Session, Wait
+from makoredis.server.sessions.session import Session
 from makoredis.storage.disk import Durability
 from resp.encode import encode
 from resp.replies import OK, Map, Reply
@@ -542,9 +542,7 @@ def mako_finalize(server: "Server", session: Session) -> Reply:
 
 @session_command("MAKO|SNAPSHOT", "Writes a checkpoint of this node now, and replies when it is on disk.")
 def mako_snapshot(server: "Server", session: Session) -> Reply:
-    server.saves.request(has_dump=False)
-    server.checkpoint_waiters.append(session)
-    session.block(Wait.SAVE)
+    server.save(session, has_dump=False)
     return NO_REPLY
 
 
