@@ -76,7 +76,7 @@ class Client:
         now = time.monotonic()
         if reason not in self._told and now - self.began >= NOTICE_SECONDS:
             self._told.add(reason)
-            limit = f"waiting for up to {self.deadline - now:.0f} s (--timeout)"
+            limit = f"waiting for up to {max(0.0, self.deadline - now):.0f} s (--timeout)"
             print(f"{self._program}: {self.address.place}: {reason}; {limit}", file=sys.stderr, flush=True)
 
     def wait(self, condition: Callable[[Status], bool], what: str) -> Status:
