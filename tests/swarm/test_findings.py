@@ -5,7 +5,9 @@ from unittest.mock import patch
 
 import pytest
 
+from makoredis.base.errors import Fatal
 from makoredis.cluster.state.capture import Capture
+from tests.sim.cluster.recovering import continue_alone
 from tests.swarm import copies
 from tests.swarm.connection import ask, try_to_ask
 from tests.swarm.faults import HOUR_MS
@@ -178,3 +180,28 @@ def test_with_interval_a_leader_returns_whose_followers_have_lost_what_they_coul
         run.insist(lambda: ask(old, "READONLY", "DBSIZE") == 1, "the former leader follows")
 
     tell("lists,nodes=3,durability=interval,prefer_spread_leaders=False", story)
+
+
+@pytest.mark.parametrize("rows", ["lists,nodes=3", "lists,nodes=3,shards=3"])
+@pytest.mark.parametrize("line", ["has admitted", "shard 0: installed", "shard 1: installed", "now a voter"])
+def test_a_node_that_is_being_refilled_continues_alone_only_with_all_shards(rows, line):
+    def story(run, emptied, *others):
+        ask(emptied, *(f"SET {number} {'v' * 200}" for number in range(200)), "ACL SETUSER " + "u" * 9000)
+        run.ctl(run.rng, "each", "SAVE")
+        emptied.kill()
+        emptied.wipe()
+        emptied.process.lines.clear()
+        emptied.start()
+        assert run.wait(lambda: line in "".join(emptied.process.lines), 20, 0.0005)
+        for node in others:
+            node.retire()
+        emptied.kill()
+        try:
+            continue_alone(emptied.process)
+        except Fatal as error:
+            assert line != "now a voter" and ("has no data" in str(error) or "has no replica" in str(error))
+        else:
+            emptied.start()
+            assert run.insist(lambda: [ask(emptied, "DBSIZE")], "it serves") == [200]
+
+    tell(f"{rows},checkpoint_log_bytes=4096,log_keep_bytes=4096", story)

@@ -106,9 +106,9 @@ def _sole_member_ops(store: Store, address: Address, name: str) -> Ops:
     """What makes this node the only member of each group; nothing if it is that."""
     own, states = store.identity.node_id, load_hard_states(store.engine)
     groups = {shard: stored_group(store.engine, shard) for shard in (METADATA, *stored_shards(store.engine))}
-    # A blank replica has no data to lose: the shard is founded again.
+    # A blank replica counts as missing.
     groups = {shard: group for shard, group in groups.items() if shard in states or group[1].members()}
-    if any(own not in present.members() or own in present.witnesses for _, present in groups.values()):
+    if METADATA not in groups or any(own not in its.members() or own in its.witnesses for _, its in groups.values()):
         raise Fatal(f"--alone: node {name} has no data: it was a witness or not a member")
     alone = _sole_member(store, {shard: present for shard, (_, present) in groups.items()}, address, name)
     ops: Ops = []
@@ -190,7 +190,7 @@ def _sole_member(store: Store, groups: dict[ShardId, Configuration], address: Ad
         return alone
     newest = max(sets, key=lambda each: each.version)
     missing = [int(shard) for shard in newest.replicated() if shard not in groups]
-    if placement_of(cluster).replicas and (gone := sorted({*missing} - {*newest.founding})):
+    if gone := sorted({*missing} - {*newest.founding}):
         raise Fatal(
             f"--alone: node {name} has no replica of shard {', '.join(map(str, gone))}; start all survivors and run "
             "makoctl recover --lost, or restore a backup"
