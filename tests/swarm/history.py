@@ -67,15 +67,15 @@ class History:
         names = {name for end in ends for pair in zip(end, next(iter(ends))) for name, _ in pair[0] ^ pair[1]}
         if names and (contents := observe(sorted(names))) is None:
             return False
-        for end, (order, states) in ends.items():
+        found = {name: entry for each in families for name, entry in contents.families[each].items()} if names else {}
+        found, fitting = {name: found[name] for name in names & found.keys()}, []
+        for end, way in ends.items():
             expected = {name: entry for family in end for name, entry in family if name in names}
-            found = (
-                {name: entry for each in families for name, entry in contents.families[each].items()} if names else {}
-            )
-            if not self.model.differing(expected, {name: found[name] for name in names & found.keys()}):
-                self._commit(batch, families, order, states)
-                return True
-        raise AssertionError(f"no order of these transactions leads to the stored {short(sorted(names))}: {batch}")
+            fitting += [way] * (not self.model.differing(expected, found))
+        assert fitting, f"no order of these transactions leads to the stored {short(sorted(names))}: {batch}"
+        # Several fit if the keys that tell them apart were evicted.
+        self._commit(batch, families, fitting[0][0], [state for _, states in fitting for state in states])
+        return True
 
     def _ends(self, batch, families):
         """Returns each state that some order leads to, with one such order, and the states along all of them."""
