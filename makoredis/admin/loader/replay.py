@@ -24,9 +24,9 @@ from makoredis.cluster.state.backup import NUMBER, BackupHead
 from makoredis.cluster.state.loading import ShardLoader
 from makoredis.data import blocks
 from makoredis.data.damage import mark_failed
-from makoredis.data.effects import Effect, MoveValue
+from makoredis.data.effects import Effect, ExchangeDatabases, MoveValue
 from makoredis.data.keyspace import Keyspace
-from makoredis.data.slot_table import HASH_BITS
+from makoredis.data.slot_table import HASH_BITS, SLOT_TABLE_DB
 from makoredis.data.slots import slot_of
 from makoredis.data.stored_ids import StoredIds
 from makoredis.storage.blocks import BLOCK, head_of
@@ -171,6 +171,9 @@ class ShardReplay:
         is_changed, on_databases = bytearray(_FILTER_BYTES), list[Step]()
         for step in steps:
             effect = step[2]
+            db = max(effect.first, effect.second) if isinstance(effect, ExchangeDatabases) else effect.db
+            if self._databases <= db < SLOT_TABLE_DB:  # `databases` was raised after an archive's full backup
+                self._databases = db + 1
             if effect.key is None:
                 on_databases.append(step)
                 continue

@@ -216,3 +216,36 @@ def test_a_node_that_went_back_in_time_begins_a_new_period(tmp_path: Path, targe
         archiver.wait()
         assert "has lost entries" in archiver.status()["gaps"][0]["reason"]
         assert (archiver.restore(target, undone_ts)["keys"], archiver.restore(target, "latest")["keys"]) == (5, 3)
+
+
+def test_writes_without_a_log_make_a_gap(tmp_path, target):
+    with Cluster(tmp_path, 1, **SMALL).start() as cluster, Archiver(tmp_path).start(cluster[1]) as archiver:
+        node = cluster[1]
+        node.client().mset({"old": 1, "deleted": 1})
+        archiver.wait()
+        archiver.stop()
+        node.stop()
+        node.start("--durability", "memory")
+        wait_for(lambda: node.client().set("new", 1), "the node serves")
+        node.client().delete("deleted")
+        node.client().save()
+        node.stop()
+        cluster.start()
+        archiver.restore(target, archiver.start(node).wait())
+        assert sorted(target.client().keys()) == [b"new", b"old"]
+
+
+@pytest.mark.parametrize("request_", ["MOVE key 20", "SWAPDB 0 20", "COPY key key DB 20"])
+def test_an_archive_has_databases_that_its_full_backup_lacks(tmp_path, request_):
+    with Cluster(tmp_path, 1, **SMALL).start() as cluster, Archiver(tmp_path).start(cluster[1]) as archiver:
+        node = cluster[1]
+        node.client().set("key", 1)
+        archiver.wait()
+        node.stop()
+        node.start("--databases", "32")
+        wait_for(lambda: node.client().execute_command(*request_.split()), "the node serves")
+        ts = archiver.wait()
+        archiver.stop()
+        node.client().flushall()
+        archiver.restore(node, ts)
+        assert node.client(db=20).get("key") == b"1"
