@@ -14,7 +14,7 @@ from makoredis.admin.common.progress import Progress
 from makoredis.admin.common.wire import BATCH_KEYS, Failed, Refused, Words, error_text, shown
 from makoredis.admin.loader.bulk import Item, entries_of, gathered
 from makoredis.admin.loader.capacity import Capacity
-from makoredis.admin.loader.requests import content_bytes, requests_of
+from makoredis.admin.loader.requests import LENGTHS, content_bytes, requests_of
 from makoredis.admin.loader.sizes import Sizes
 from makoredis.admin.loader.target import APPENDS, ORDINARY_REMEDY, Request, Target
 from makoredis.base.ids import SLOT_COUNT
@@ -181,7 +181,7 @@ class Load:
         """One of each command that a key needs. A large key's requests are made on trial."""
         commands: dict[bytes, Words] = {b"RESTORE": (b"RESTORE", entry.key, b"0", b"")}
         if len(entry.key) + content_bytes(entry.value) > BATCH_BYTES // 4 or self._is_split(entry.value):
-            for _, words in self._requests_of(entry):
+            for words in (words for _, words in self._requests_of(entry) if words[0] not in LENGTHS.values()):
                 commands.setdefault(words[0], (*words[:2], *(b"" for _ in words[2:6])))
                 size = sum(map(len, words))
                 if size > REQUEST_BYTES_MAX:
@@ -241,7 +241,11 @@ class Load:
                     self._create(batch)
                 elif batch[0][1][0] == LOAD:
                     self._load(batch)
-                elif (batch[0][0], batch[0][1][1]) != self._skipped:
+                elif (batch[0][0], batch[0][1][1]) == self._skipped:
+                    continue
+                elif batch[0][1][0] in LENGTHS.values():
+                    self._check_length(batch[0][0], *batch[0][1])
+                else:
                     send = self.target.append if batch[0][1][0] in APPENDS else self.target.send
                     for request, reply in zip(batch, send(batch)):
                         self._check_reply(request, reply)
@@ -249,6 +253,14 @@ class Load:
             self._note_unfinished(None)
         finally:
             progress.end()
+
+    def _check_length(self, db: int, name: bytes, key: bytes, length: bytes) -> None:
+        """Later pieces recreate a key that has vanished. A user who may not ask goes without this check."""
+        (found,) = self.target.send([(db, (name, key))])
+        if isinstance(found, int) and found < int(length):
+            if not self.eviction_warning:
+                raise Failed(f"{shown(key)} in database {db} was evicted or changed before it was complete")
+            self.target.send([(db, (b"DEL", key))])
 
     def _load(self, batch: list[Request]) -> None:
         retries = self.target.retries

@@ -16,6 +16,9 @@ from makoredis.data.values import Hash, List, ModuleValue, Set, SortedSet, Strea
 from makoredis.data.values.stream import id_text
 
 PIECE_BYTES = 256 << 10
+LENGTHS: dict[type, bytes] = {List: b"LLEN", Set: b"SCARD", Hash: b"HLEN", SortedSet: b"ZCARD", Stream: b"XLEN"}
+LENGTHS |= dict.fromkeys((bytes, bytearray), b"STRLEN")
+"""These commands follow a key's pieces. Their last word is the expected reply, and is not sent."""
 _ELEMENT_BYTES = 8
 """About what framing adds to an element."""
 _CONFIG = DataConfig()
@@ -53,6 +56,9 @@ def requests_of(entry: Entry, *, is_split: bool) -> Iterator[Request]:
     yield db, (b"RESTORE", key, b"0", payload_of(first), b"ABSTTL")
     for name, *words in _additions(value):
         yield db, (name, key, *words)
+    yield db, (LENGTHS[type(value)], key, b"%d" % len(value))
+    for field, deadline_ms in field_deadlines(value).items() if isinstance(value, Hash) else ():
+        yield db, (b"HPEXPIREAT", key, b"%d" % deadline_ms, b"FIELDS", b"1", field)
     if entry.deadline_ms:
         yield db, (b"PEXPIREAT", key, b"%d" % entry.deadline_ms)
 
@@ -87,8 +93,6 @@ def _additions(value: Collection | bytes | bytearray) -> Iterator[Words]:
         yield from _pieces(b"ZADD", ((repr(score).encode(), member) for member, score in value.items()))
     elif isinstance(value, Hash):
         yield from _pieces(b"HSET", value.fields.items())
-        for field, deadline_ms in field_deadlines(value).items():
-            yield b"HPEXPIREAT", b"%d" % deadline_ms, b"FIELDS", b"1", field
     else:
         for node in value.all_nodes():
             yield from ((b"XADD", id_text(id), *fields) for id, fields in node.read(0, node.count))

@@ -140,6 +140,36 @@ def test_values_in_pieces_equal_the_originals(node, file, monkeypatch):
     assert not every_type.differences(expected, every_type.read_all(node))
 
 
+@pytest.mark.parametrize("is_cache", [False, True])
+@pytest.mark.parametrize("write", ["SADD k", "ZADD k 1", "HSET k {0}", "RPUSH k", "XADD k * f", "APPEND k"])
+def test_a_key_that_vanishes_between_its_pieces_is_not_taken_for_restored(node, file, monkeypatch, write, is_cache):
+    client, check_reply, check, replies = node.client(), Load._check_reply, Load.check, []
+    for number in range(30):
+        client.execute_command(*write.format(number).split(), f"{number:020}")
+    back_up(node, file)
+
+    def evict_once(loading, request, reply):
+        replies.append(reply)
+        client.delete("k" if len(replies) == 3 else "nothing")
+        check_reply(loading, request, reply)
+
+    def with_warning(loading, commands):
+        loading.eviction_warning = "it could evict keys" * is_cache
+        return check(loading, commands)
+
+    monkeypatch.setattr(Load, "_check_reply", evict_once)
+    monkeypatch.setattr(Load, "check", with_warning)
+    monkeypatch.setattr("makoredis.data.blocks.is_loadable", lambda value: False)
+    for name, value in [("WHOLE_BYTES_MAX", 0), ("BATCH_KEYS", 1)]:
+        monkeypatch.setattr(load, name, value)
+    monkeypatch.setattr(requests, "PIECE_BYTES", 50)
+    outcome = ctl("-p", node.port, "restore", file, "--replace", status=int(not is_cache))
+    if is_cache:
+        assert "1 restored keys are gone" in outcome["warnings"][-1] and not client.exists("k")
+    else:
+        assert "'k' in database 0 was evicted or changed before it was complete" in outcome["error"]
+
+
 # -- routes, rights and settings
 
 
