@@ -87,7 +87,10 @@ class _Output:
         for change in changes:
             commands = [[name, *map(_word, words)] for name, *words in change.commands]
             line = {"position": change.position, "time": moment_text(change.ts), "commands": commands}
-            self._size += sys.stdout.buffer.write(msgspec.json.encode(line) + b"\n")
+            rest = msgspec.json.encode(line) + b"\n"
+            self._size += len(rest)
+            while rest:  # with PYTHONUNBUFFERED, a write may be short
+                rest = rest[sys.stdout.buffer.write(rest) :]
             if self._query and change.position is not None:
                 self._unread.append((self._size, change.ts))
         sys.stdout.buffer.flush()

@@ -15,6 +15,7 @@ from datetime import UTC, datetime
 from itertools import takewhile
 from math import inf
 from random import Random
+from types import SimpleNamespace
 
 import pytest
 
@@ -24,6 +25,7 @@ from makoredis.admin.archive.nodes import describe
 from makoredis.admin.common.wire import Address, Wire
 from makoredis.admin.ctl.makoctl import table
 from makoredis.admin.feed import feed as feed_module
+from makoredis.admin.feed import printing
 from makoredis.admin.feed.feed import Feed, Subscription
 from makoredis.admin.feed.position import parse_position
 from makoredis.base.record import wire_encode
@@ -484,3 +486,11 @@ def test_a_consumer_that_stops_at_random_sees_each_transfer_once(tmp_path, seed)
     assert receipts == {int(key[8:]): 1 for key in stored if key.startswith(b"receipt:")}
     assert receipts.keys() >= {number for number, each in bank.transfers.items() if each.acknowledged_ts < inf}
     assert balances == {key: int(value) for key, value in stored.items() if key.startswith(b"account:")}
+
+
+def test_an_unbuffered_output_gets_whole_lines(tmp_path, monkeypatch):
+    with (tmp_path / "output").open("wb", buffering=0) as file:
+        short = SimpleNamespace(write=lambda data: file.write(data[:10]), flush=file.flush)
+        monkeypatch.setattr(sys, "stdout", SimpleNamespace(fileno=file.fileno, buffer=short))
+        printing._Output().print([printing.Change("position", 1, [("SET", b"key", b"value")])])
+    assert json.loads((tmp_path / "output").read_bytes())["commands"] == [["SET", "key", "value"]]
