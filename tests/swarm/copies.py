@@ -285,14 +285,18 @@ def migrate(run, rng):
 def standby(run, rng):
     """At the last rest the standby takes over, by a switch there and back or by a promotion."""
     other = run.driver.start_standalone()
-    service = _Service(run, rng, "makoredis", lambda node: ["follow", f"127.0.0.1:{node.port}", *other.address()])
+    words = other.address()
+    service = _Service(run, rng, "makoredis", lambda node: ["follow", f"127.0.0.1:{node.port}", *words])
     while True:
         mark = run.write_mark(rng).encode()
         service.await_(
             lambda mark=mark: service.has_lost_log() or ask(other, "GET mark") == mark, "a standby catches up"
         )
         if service.has_lost_log():
-            return service.close()
+            words.append("--replace")
+            service.restart()
+            service.await_(lambda mark=mark: ask(other, "GET mark") == mark, "a standby is copied again")
+            continue
         run.check_present("a standby", read_all(other, run.model.start_ms))
         if run.is_last_rest:
             break

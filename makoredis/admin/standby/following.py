@@ -186,6 +186,8 @@ class Following:
             try:
                 self._feed.patience_seconds = inf
                 resume(self._feed, self._source, writer)
+                if replaces:  # only reading the log shows whether it is still of use
+                    apply_up_to(self._feed, writer, self._feed.present_ts())
             except Lost as lost:
                 writer.close()
                 if not replaces:

@@ -101,3 +101,17 @@ def test_a_switchover_names_the_full_disk_of_a_standby(tmp_path, source):
         source.client().set("later", 1)
         error = switch(source, cluster[1], "--timeout", 2, status=1)["error"]
         assert "MISCONF" in error and "disk" in error
+
+
+def test_replace_copies_again_when_the_log_turns_out_to_be_of_no_use(tmp_path, source):
+    with Cluster(tmp_path / "standby", 1, **SMALL).start() as cluster:
+        client, standby = source.client(), cluster[1]
+        with following(tmp_path, source, standby):
+            client.rpush("list", 1, 2)
+            catch_up(source, standby)
+        (consumer,) = ctl("-p", source.port, "status")["consumers"]
+        client.execute_command("MAKO", "ARCHIVE", "FORGET", consumer["name"])
+        client.linsert("list", "before", 2, "between")  # without a consumer, the log has no command for it
+        with following(tmp_path, source, standby, "--replace") as process:
+            check_equal(source, standby)
+            assert "copying the source again" in process.output()
