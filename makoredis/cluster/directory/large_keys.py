@@ -21,6 +21,7 @@ from makoredis.data.keyspace import Keyspace
 from makoredis.data.moves import Name
 from makoredis.data.paging import Paged
 from makoredis.data.staging import Copy, Outgoing
+from makoredis.data.values.page import Page
 from makoredis.txn.messages import Part
 from makoredis.txn.shard.slot_migration import BUSY, LOST, content, drop_staged, keys_in
 
@@ -153,9 +154,11 @@ class Sender:
         return None
 
     def _begin_pass(self, copy: Copy, value: Paged) -> None:
-        if _writable_pages(self._replica) is not None:
+        if can_page_out := _writable_pages(self._replica) is not None:
             self._replica.snapshot.local[self._replica.shard].space.by_id[copy.db].will_page(copy.key)
-        can_page_out = page_out(self._replica, value, staging.STEP_BYTES // 2)
+        unpaged_bytes = sum([paging.run_bytes(run) for run in paging.pages_of(value) if type(run) is not Page])
+        if unpaged_bytes > staging.STEP_BYTES // 2:  # by the measure of a pass, which counts packed elements higher
+            page_out(self._replica, value)
         copy.begin_pass(value)
         if not copy.is_nearly_done():
             missing_bytes = sum([each.missing_bytes for each in self.outgoing.copies])
@@ -199,13 +202,12 @@ class Sender:
             warn(self._replica.shard, (copy.db, copy.key), reason)
 
 
-def page_out(replica: ShardReplica, value: Paged, kept_bytes: int) -> bool:
-    """As far as the disk keeps up, unless no more than `kept_bytes` are in memory. False if it takes no pages."""
+def page_out(replica: ShardReplica, value: Paged) -> None:
+    """Writes a value's elements to pages, as far as the disk keeps up."""
     pages = _writable_pages(replica)
-    if pages is not None and value.resident_bytes > kept_bytes:
+    if pages is not None and value.resident_bytes:
         while not pages.is_held() and pages.page_out(value):
             continue
-    return pages is not None
 
 
 class Receiver:
@@ -221,7 +223,7 @@ class Receiver:
         contents = {key: space.staged.get(key) for key in list(space.staged.keys())}
         for value in contents.values():
             if isinstance(value, Paged):
-                page_out(replica, value, 0)
+                page_out(replica, value)
         stamps: list[object] = [value for value in contents.values() if isinstance(value, bytes)]
         if stamps != self._stamps:
             self._stamps, self._changed_at = stamps, replica.now()

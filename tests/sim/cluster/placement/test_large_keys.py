@@ -123,6 +123,18 @@ def test_one_of_two_values_with_the_same_name_goes_away_while_they_move(request_
         finish(world)
 
 
+@pytest.mark.parametrize("long_count", [0, 3000])
+def test_a_packed_list_of_short_elements_moves_with_cold_values(long_count):
+    """Its elements take far less memory than they count for in a step."""
+    world, elements = SpreadWorld(), ["x" * 1000] * long_count + [*map(str, range(15_000))]
+    world.ask(1, "CONFIG SET cold-values yes")
+    for at in range(0, len(elements), 1000):
+        world.ask(1, ["RPUSH", "b", *elements[at : at + 1000]], *["SAVE"] * (at == long_count - 1000))
+    world.send(3, MOVE)
+    world.until(lambda: has_moved(world), 5000)
+    assert world.ask(2, "LRANGE b 0 -1") == elements
+
+
 def test_below_its_level_a_collection_in_memory_moves_whole(monkeypatch):
     monkeypatch.setattr(large_keys, "STAGED_EFFECTS", LEVEL_MAX + 1)
     with small_steps(is_cold=False):
