@@ -16,6 +16,7 @@ from collections import OrderedDict
 from collections.abc import Callable, Sequence
 from typing import Final
 
+from makoredis.base.errors import Unreadable
 from makoredis.base.ids import NodeId
 from makoredis.cluster.net.batch_messages import Stop, WakeWaiter
 from makoredis.commands.table import CommandRow
@@ -234,13 +235,16 @@ class Waiters:
 
     def _kept_for(self, waiter: Waiter, name: Name) -> int:
         """A woken client keeps all elements that it was woken for, or the next one's node could be quicker."""
-        value = self.participant.space.databases[name[0]].get(name[1])
-        assert waiter.tried is not None and isinstance(value, List | SortedSet)
-        return waiter.tried.lengths.setdefault(name, len(value))
+        value = self.participant.space.databases[name[0]].stored(name[1])
+        assert waiter.tried is not None
+        return waiter.tried.lengths.setdefault(name, len(value)) if isinstance(value, List | SortedSet) else 0
 
     def _has_something(self, name: Name, kind: str, kept_back: int) -> bool:
         """Whether a key may serve a queue. A consumer group also has to hear that its stream is gone."""
-        value = self.participant.space.databases[name[0]].get(name[1])
+        try:
+            value = self.participant.space.databases[name[0]].get(name[1])
+        except Unreadable:
+            return True  # the client's command gets the error
         if kind == LIST:
             return isinstance(value, List) and len(value) > kept_back
         if kind == SORTED_SET:

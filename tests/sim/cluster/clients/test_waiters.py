@@ -4,6 +4,8 @@ from typing import Any
 
 import pytest
 
+from makoredis.base import console
+from makoredis.data.markers import Marked
 from makoredis.server.request.waiting import Waiting
 from makoredis.txn.messages import KeyLock
 from tests.sim.cluster.spread import SpreadWorld
@@ -214,3 +216,18 @@ def test_idle_clients_do_not_turn_batching_off(world, node, idle):
     clients = [world.send(node, f"INCR {{a}}{number}") for number in range(8)]
     world.run(50)
     assert last_replies(clients) == [1] * 8 and executed() == 1
+
+
+@pytest.mark.parametrize(
+    ("creation", "wait"),
+    [("RPUSH a x", "BLPOP a 0"), ("RPUSH a x", "BLPOP a c 0"), ("XADD a 1 f v", "XREAD BLOCK 0 STREAMS a 5")],
+)
+def test_a_damaged_value_fails_its_waiter_and_ends_no_node(world, monkeypatch, creation, wait):
+    monkeypatch.setattr(console, "log", lambda *_: None)  # the simulation fails on a logged error
+    world.ask(1, "SELECT 1", creation)
+    world.participant(3).space.databases[1].put_cold(b"a", Marked("planted"))
+    (client,) = line_up(world, 1, wait)
+    world.run(300)
+    world.send(2, "SWAPDB 0 1")
+    world.run(1000)
+    assert b"is damaged" in client.replies and len(world.up()) == 3
