@@ -33,7 +33,7 @@ from makoredis.server.lookup.keys import Name
 from makoredis.server.lookup.reach import BETWEEN, BLOCKING, GUARD, MULTI, PLAIN, SCRIPT, SELECT, TIED, UNWATCH, WATCH
 from makoredis.server.lookup.routes import Route
 from makoredis.server.scripts.scripting import ServerStops
-from makoredis.server.sessions.request import NO_STOP, Request
+from makoredis.server.sessions.request import NO_STOP, SIGNED, Request
 from makoredis.server.stats import lookups
 from makoredis.server.stats.counters import reply_of
 from makoredis.txn.gate import Gate
@@ -465,7 +465,7 @@ class Execution:
         self._noted_count = len(effects)
         if not awaited.ready or not self.is_write:
             return True
-        if self.waiters is None:
+        if self.waiters is None or request.mode == SIGNED:  # the waiters' changes are not those of its client
             request.own_notes().awaited.extend(awaited.ready)
             return False
         is_rare, has_woken = self._is_rare, self.serve_waiters()

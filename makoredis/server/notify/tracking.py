@@ -20,6 +20,7 @@ from makoredis.cluster.node import Node
 from makoredis.commands.table import CommandRow
 from makoredis.data.tables import LARGE_SIZE, delete, shrink
 from makoredis.server.config.config import Config
+from makoredis.server.lookup.reach import TIED
 from makoredis.server.lookup.routes import Route
 from makoredis.server.sessions.caching import Tracking
 from makoredis.server.sessions.clients import ClientTable
@@ -173,7 +174,8 @@ class TrackingTable:
                 for key in route.row.keys(argv) if is_cached else ():
                     self._note_asked(session, key)
             elif route.is_write and tracking.reading:
-                written = tracking.reading.keys() & (route.row.keys(argv) if route.row.key_specs else tracking.reading)
+                names_all = route.row.key_specs and not route.kind & TIED
+                written = tracking.reading.keys() & (route.row.keys(argv) if names_all else tracking.reading)
                 tracking.stale |= written
                 tracking.reread -= written
         tracking.provisional = [key for key in tracking.reading if key not in tracking.stale]

@@ -335,6 +335,8 @@ class Router:
         if ts > session.seen_ts:
             session.seen_ts = ts
         if session.tracking is not None:
+            if session.attempt > 1 and session.is_write:  # a result from the deduplication table is older than `ts`
+                self.tracking.tell(session, session.tracking.reading)
             self.tracking.answered(session, ts)
 
     def _follow(self, session: Session, ts: int) -> None:
