@@ -2,6 +2,7 @@
 
 from contextlib import suppress
 
+from makoredis.data.slots import slot_of
 from tests.swarm.connection import Unavailable, ask
 from tests.swarm.events import Events, When
 from tests.swarm.settings import MUTABLE
@@ -94,7 +95,13 @@ def remove_shard(run, rng):
 
 @ACTIONS.row(0.4)
 def reshard(run, rng):
-    return _ok(run, rng, "reshard", *sorted(rng.sample(range(16384), 2)), rng.choice(_shards(run, rng)))
+    """Moves a range of slots, or has one large key of a client change shards while it is in use."""
+    shards, slots = _shards(run, rng), sorted(rng.sample(range(16384), 2))
+    entries = run.model.families.get(rng.choice(run.clients.all[:3]).family)
+    if entries and rng.random() < 0.5:
+        slots = [slot_of(max(entries, key=lambda name: len(repr(entries[name])))[1])] * 2
+        return all(_ok(run, rng, "reshard", *slots, shard) for shard in rng.sample(shards, min(2, len(shards))))
+    return _ok(run, rng, "reshard", *slots, rng.choice(shards))
 
 
 @ACTIONS.row(0.12, When.MEMBERS)

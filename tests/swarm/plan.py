@@ -95,7 +95,7 @@ def impossible(plan):
         (
             plan.driver == "chaos",
             "It changes the program's memory.",
-            " ".join([*LIMITS, "wrong-value", "slow-checkpoints"]),
+            " ".join([*LIMITS, "wrong-value", "slow-checkpoints", "slow-migrations"]),
         ),
         (plan.driver == "chaos", "A joined node would bypass the proxies; `grow` has none.", "join"),
         (not shutil.which("redis-server"), "It needs redis-server.", "redis-replica migrate"),

@@ -76,6 +76,7 @@ class Run:
                     self._play(name, rng)
                     self._rest()
         self._check_restart()
+        self.insist(lambda: not ask(self.any_node(self.rng), "HELLO 3", "MAKO HEALTH")[b"slots_migrating"], "moves end")
         if "aging" in self.plan:
             self._check_aging()
         self._check_shrinking()
@@ -136,8 +137,16 @@ class Run:
                 self.load.stir(rng)
                 self._aimed_at = node
                 self.succeeded["aimed events"] += 1
+        bursts = self.driver.spawn(self._stir_during_jobs, self.plan.rng(f"{name} {rng.random()}"))
         self._play(name, rng)
         self.load.stir(rng)
+        bursts.get()
+
+    def _stir_during_jobs(self, rng):
+        """Has requests meet the jobs that an event starts."""
+        for _ in range(rng.choice((0, 0, 4))):
+            if self.wait(lambda: any(node.has_job() for node in self.nodes()), 0.1, self.driver.poll_seconds):
+                self.load.stir(rng)
 
     def _pick_victim(self, rng):
         """Returns a node, more often one that leads."""

@@ -18,6 +18,7 @@ DEPLOYMENTS = {
     "aging": (0.5, (True,)),
     "long-faults": (0.2, (8, 8, 8, 45)),
     "slow-checkpoints": (0.7, (3, 30, 30, 300, 1500)),
+    "slow-migrations": (0.7, (True,)),
 }
 """A long fault has its seconds: 45 outlast a request's timeout, a replica's staleness, and the memory of committed
 transactions. A slow checkpoint has the milliseconds of its longest pause."""
@@ -92,7 +93,7 @@ LIMITS = PROTOCOL_LIMITS | {
     "requests.PIECE_BYTES": (500,),
     "load.WHOLE_LENGTH_MAX": (5,),
     "backups.READ_BYTES": (3000,),
-    "staging.STEP_BYTES": (200, 2000),
+    "staging.STEP_BYTES": (200, 500, 2000),
     "repair.BYTES_MAX": (50,),
     "slot_migration.BATCH_BYTES": (2000,),
 }

@@ -21,6 +21,7 @@ from makoredis.admin.from_redis import rdb_tool
 from makoredis.admin.start.stopping import Stopping
 from makoredis.admin.web.recorder import Recorder
 from makoredis.base.levels import LEVEL_MAX
+from makoredis.cluster.directory.slot_migration import Mover
 from makoredis.cluster.state.budget import UNLIMITED
 from makoredis.cluster.state.capture import Capture
 from makoredis.cluster.state.checkpointer import ShardCheckpointer
@@ -81,6 +82,15 @@ def _pause_checkpoints(stack, rng, longest_ms, is_held=Capture.is_held, is_final
 
     stack.enter_context(patch.object(Capture, "is_held", is_held_or_pausing))
     stack.enter_context(patch.object(ShardCheckpointer, "_is_final", is_final_and_not_pausing))
+
+
+def _pause_migrations(stack, rng, go_on=Mover._go_on):
+    """Has a migration's batch wait for some ticks, as behind a long message, so that writes come in between."""
+
+    def go_on_or_pause(mover, coordinator, ticket):
+        return (ticket.copy is not None or rng.random() < 0.5) and go_on(mover, coordinator, ticket)
+
+    stack.enter_context(patch.object(Mover, "_go_on", go_on_or_pause))
 
 
 def node_settings(plan):
@@ -370,6 +380,8 @@ class Simulated(Driver):
             set_limit(stack, name, value)
         if "slow-checkpoints" in self.plan:
             _pause_checkpoints(stack, self.plan.rng("pauses"), self.plan["slow-checkpoints"])
+        if "slow-migrations" in self.plan:
+            _pause_migrations(stack, self.plan.rng("batches"))
         substitute_threads(stack, self.plan.rng("names"))
         for owner, name, value in [
             (processes, "Server", partial(Server, make_reporter=Recorder)),
