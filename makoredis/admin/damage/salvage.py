@@ -218,7 +218,7 @@ def _rebuild(copy: SoundCopy, identity: Identity) -> tuple[_Losses, str]:
         copy.check_checkpoint(shard)
     for shard in stored_shards(new):
         has_gap = copy.mend_log(shard)
-        if len(stored_group(new, shard)[1].voters) > 1:
+        if len(stored_group(new, shard)[1].members()) > 1:
             shared = f"shard {shard}"
         _remove_lost(copy, shard, known, losses, has_blocks=identity.level >= BLOCKS)
         if copy.is_cut or has_gap:

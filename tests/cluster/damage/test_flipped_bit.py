@@ -308,3 +308,20 @@ def test_an_export_saves_the_keys_that_are_intact_only_in_memory(new_server, tmp
     shutil.rmtree(server.data)
     assert rdb_tool.main(["import", *words, str(server.start().port)]) == 0
     assert server.client().mget(VALUES) == [*VALUES.values()]
+
+
+def test_salvage_refuses_a_voter_and_its_observer(tmp_path, capsys):
+    cluster = Cluster(tmp_path, 2)
+    cluster[2].settings["observer"] = True
+    cluster.write_config()
+    with cluster.start():
+        wait_for(lambda: cluster[1].client().mset(VALUES), "there is a leader")
+        cluster.wait_equal()
+        for node in cluster.nodes:
+            node.client().save()
+        for node in cluster.nodes:
+            node.stop()
+            compact(node.data)
+            flip(node.data, VALUES[b"key2"])
+            assert salvage.main([str(node.data)]) == 1
+            assert "has other replicas" in capsys.readouterr().err
