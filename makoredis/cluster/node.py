@@ -447,6 +447,10 @@ class Node(Host):
                 self.shards.note_alive(peer)
         self.account_time()
         if self.durability is Durability.INTERVAL:
+            # Other nodes build on what a group commits. No majority could return it to a group's only voter.
+            is_sole = any(core.state.is_only_voter for core in self.cores().values())
+            has_peers = len(self.metadata.core.state.configuration.members()) > 1
+            self.disk.set_durability(Durability.SYNC if is_sole and has_peers else Durability.INTERVAL)
             for group in self.shards.groups.values():
                 group.note_synced(self.store.last_number, self.store.synced_number)
         if self.identity.is_busy() or self.now() >= self._look_due:

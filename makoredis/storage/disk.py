@@ -267,8 +267,9 @@ class DiskThread(Generic[T]):
 
     def set_durability(self, durability: Durability) -> None:
         """For the writes from now on. What `interval` has left unsynced is synced at once."""
-        self._is_synced = durability is not Durability.INTERVAL
-        self._queue.put(_Command.SYNC_NOW)
+        if self._is_synced == (durability is Durability.INTERVAL):
+            self._is_synced = not self._is_synced
+            self._queue.put(_Command.SYNC_NOW)
 
     def recover(self) -> None:
         """Asks for an attempt to leave FULL: gives up the ballast, opens the store anew, writes what was kept.

@@ -7,8 +7,9 @@ import pytest
 
 from makoredis.base.errors import Fatal
 from makoredis.cluster.state.capture import Capture
+from makoredis.placement.model import Labels
 from tests.sim.cluster.recovering import continue_alone
-from tests.swarm import copies
+from tests.swarm import copies, simulated
 from tests.swarm.connection import ask, try_to_ask
 from tests.swarm.faults import HOUR_MS
 from tests.swarm.plan import draw
@@ -205,3 +206,20 @@ def test_a_node_that_is_being_refilled_continues_alone_only_with_all_shards(rows
             assert run.insist(lambda: [ask(emptied, "DBSIZE")], "it serves") == [200]
 
     tell(f"{rows},checkpoint_log_bytes=4096,log_keep_bytes=4096", story)
+
+
+@pytest.mark.parametrize("is_observer", [False, True], ids=["workers", "observer"])
+def test_with_interval_the_only_voter_of_a_group_loses_nothing_that_another_node_has(monkeypatch, is_observer):
+    def story(run, first, second):
+        run.driver.sleep(1.5)
+        first.process.node.store.engine.sync = lambda: None  # the next periodic sync is not due yet
+        ask(first, *(f"MSET a {number} b {number} c {number} d {number}" for number in range(20)))
+        run.driver.sleep(0.1)
+        first.cut_power(SimpleNamespace(choice=max, randint=max))
+        run.await_health()
+        assert ask(second, "MGET a b c d") == [b"19"] * 4
+
+    labels = {1: Labels(machine="a"), 2: Labels(machine="b" if is_observer else "a", is_observer=is_observer)}
+    placed = {"labels": labels, "replication_factor": 0 if is_observer else 3}
+    monkeypatch.setattr(simulated, "node_settings", lambda plan, plain=simulated.node_settings: plain(plan) | placed)
+    tell("lists,nodes=2,shards=2,durability=interval", story)
