@@ -388,6 +388,8 @@ class ShardCheckpointer:
         for rows, db in self._sources:
             rows.places = [*rows.places, (capture.writer.generation, db)]
         index, is_full = capture.metadata.index, capture.before is None
+        if self.replica.is_volatile:  # the log lacks these writes, so its readers have to meet a gap
+            ops += [op for piece in self.replica.log.truncate_prefix_ops(index) for op in piece]
         self.replica.disk.submit(ops, Written(lambda: self._done(index, is_full=is_full)))
 
     def _captured_bytes_max(self) -> int:

@@ -589,8 +589,6 @@ class Archives:
 
     def _load(self) -> None:
         try:
-            if self._node.durability is Durability.MEMORY:  # its writes are in no log, so readers have to meet a gap
-                self._path.unlink()
             saved = _decode_saved(self._path.read_bytes())
         except FileNotFoundError:
             return

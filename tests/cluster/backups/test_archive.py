@@ -218,7 +218,8 @@ def test_a_node_that_went_back_in_time_begins_a_new_period(tmp_path: Path, targe
         assert (archiver.restore(target, undone_ts)["keys"], archiver.restore(target, "latest")["keys"]) == (5, 3)
 
 
-def test_writes_without_a_log_make_a_gap(tmp_path, target):
+@pytest.mark.parametrize("is_killed", [False, True])
+def test_writes_without_a_log_make_a_gap(tmp_path, target, is_killed):
     with Cluster(tmp_path, 1, **SMALL).start() as cluster, Archiver(tmp_path).start(cluster[1]) as archiver:
         node = cluster[1]
         node.client().mset({"old": 1, "deleted": 1})
@@ -228,8 +229,7 @@ def test_writes_without_a_log_make_a_gap(tmp_path, target):
         node.start("--durability", "memory")
         wait_for(lambda: node.client().set("new", 1), "the node serves")
         node.client().delete("deleted")
-        node.client().save()
-        node.stop()
+        (node.client().save(), node.kill()) if is_killed else node.stop()
         cluster.start()
         archiver.restore(target, archiver.start(node).wait())
         assert sorted(target.client().keys()) == [b"new", b"old"]
