@@ -353,6 +353,8 @@ class Leader:
         if batch.node != self.shards.node or participant.is_synchronous or len(participant.awaited.names) > 0:
             batch = batch.of(self._admit(participant, batch))
         self._run_admitted(participant, batch, is_write=is_write, awaited=awaited)
+        if len(participant.awaited.ready) > 0 and not self.needs_checks(participant):  # behind a SIGNED request
+            self._serve_waiters(participant)
 
     def _run_admitted(
         self, participant: Participant, batch: Batch, *, is_write: bool, awaited: frozenset[int] = NO_SHARDS

@@ -95,3 +95,12 @@ def test_a_client_hears_of_a_key_that_its_write_changes_without_naming_it(is_lea
     client = world.send((world.leader() if is_leader else world.follower()).id, "HELLO 3", f"CLIENT TRACKING ON {mode}")
     world.run(200)
     assert _INVALIDATION.search([said(world, client, text) for text in texts][-1])
+
+
+@pytest.mark.parametrize("is_leader", [True, False])
+def test_no_request_gets_between_a_caching_clients_push_and_its_waiter(is_leader):
+    world = World()
+    waiter = world.send(1, "BLPOP k 0")
+    pusher, popper = (Reader(world, world.leader() if is_leader else world.follower()) for _ in range(2))
+    pusher.say(*requests("RPUSH k x"))
+    assert said(world, popper, "LPOP k") == b"_\r\n" and waiter.replies.endswith(b"x\r\n")
