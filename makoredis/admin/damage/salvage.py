@@ -199,7 +199,7 @@ def _exchange(directory: DataDirectory, new: Path, losses: _Losses) -> None:
 
 
 def _rebuild(copy: SoundCopy, identity: Identity) -> tuple[_Losses, str]:
-    """Makes the copy consistent. Returns what is lost, and the name of a group that has other voters, if one has.
+    """Makes the copy consistent. Returns what is lost, and the name of a group that has other replicas, if one has.
 
     Raises: Damaged.
     """

@@ -210,7 +210,8 @@ class Connectivity:
         """Transfers one group to a node with the greatest reach among those of `better` that can lead it."""
         status = group.core.status()
         wanted = wanted_voters(status.configuration)  # any other would hand it back
-        able = [node for node in successors(group, is_urgent=True) if node in better and node in wanted]
+        candidates = successors(group, is_urgent=self.reports_delay)  # an earlier release would hand it back
+        able = [node for node in candidates if node in better and node in wanted]
         if not able or status.transferring_to is not None:
             return
         greatest = max(better[node] for node in able)
