@@ -16,7 +16,7 @@ from makoredis.admin.damage.waiting import Stopped
 from makoredis.admin.from_redis import follow, rdb_tool
 from makoredis.admin.start import demo, examples, workers
 from makoredis.admin.start.check_config import describe
-from makoredis.admin.start.data_path import directory_in_use, expanded, volume_or
+from makoredis.admin.start.data_path import directory_in_use, expanded, volume_or, within_redis_dir
 from makoredis.admin.start.decision import Content, Outcome, Peers, Refusal, Request, content_of, decide, withdrawal
 from makoredis.admin.start.joining import NEEDS_FACTOR, Joiner, read_seeds
 from makoredis.admin.start.launcher import launch
@@ -30,7 +30,6 @@ from makoredis.admin.start.worker_setup import WORKERS_MAX
 from makoredis.base import console
 from makoredis.base.addresses import Address
 from makoredis.base.config import (
-    DEFAULT_DIRECTORY,
     OWN_KEYS,
     ConfigError,
     FileConfig,
@@ -241,8 +240,7 @@ def _read(words: list[str]) -> tuple[argparse.Namespace, FileConfig]:
         if name not in OWN_KEYS:
             file.parameters[name] = value
         elif getattr(options, name) is None:
-            # Redis has its files right there, among them those that makoredis would take over.
-            setattr(options, name, value if name != "dir" else os.path.join(value, DEFAULT_DIRECTORY))
+            setattr(options, name, value if name != "dir" else within_redis_dir(value))
     file.parameters = understood(file)
     options.durability = options.durability or redis_conf.durability()
     return options, file

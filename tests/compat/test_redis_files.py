@@ -314,3 +314,15 @@ def test_forms_that_only_a_log_has_are_loaded(configured: Configured, tmp_path: 
     assert client.hpexpiretime("h", "f", "FIELDS", "PXAT") == [LATE] * 3
     assert dict(client.zrange("union", 0, -1, withscores=True)) == {b"x": 1, b"y": 2, b"z": 1}
     assert dict(client.zrange("both", 0, -1, withscores=True)) == {b"y": 2.5}
+
+
+def test_a_dir_that_has_a_nodes_data_is_used_and_not_loaded_from_its_dump(configured, tmp_path):
+    (tmp_path / "plain.conf").write_text("appendonly yes")
+    data = tmp_path / "data"
+    first = configured(arguments=(str(tmp_path / "plain.conf"), "--dir", str(data))).start()
+    first.client().set("saved", 1)
+    first.client().save()
+    first.client().set("logged", 1)
+    first.kill()
+    first.log_path.unlink()
+    assert configured("appendonly yes", f"dir {data}").start().client().dbsize() == 2

@@ -34,6 +34,12 @@ def directory_in_use(file: FileConfig, node: NodeConfig) -> str:
     return node.dir
 
 
+def within_redis_dir(directory: str) -> str:
+    """Returns a folder beside Redis's files, unless a node already has its data in the `dir` of a redis.conf."""
+    inner = os.path.join(directory, DEFAULT_DIRECTORY)
+    return directory if _is_begun(directory) and not _is_begun(inner) else inner
+
+
 def volume_or(directory: str, file: FileConfig) -> str:
     """The volume in place of the default directory, unless that has data or the volume cannot be used."""
     volume = os.environ.get(VOLUME)
