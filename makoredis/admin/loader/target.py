@@ -49,7 +49,9 @@ class Target:
         self.retries += 1
         if self._loads:
             reply = wire.ask_all([(b"MAKO", b"RESTORE", b"OVERCOMMIT")])[0]
-            self.facts = {} if isinstance(reply, Error) else as_dict(plain(reply))
+            before, self.facts = self.facts, {} if isinstance(reply, Error) else as_dict(plain(reply))
+            if before.get("unlogged_process") not in (None, 0, self.facts.get("unlogged_process")):
+                raise Failed(f"{self.address.place} has restarted, and keeps no log (durability memory)")
 
     def close(self) -> None:
         self._client.close()

@@ -10,6 +10,7 @@ from makoredis.server.info.cluster import is_slave
 from makoredis.server.lookup.routes import session_command
 from makoredis.server.sessions.session import Session
 from makoredis.server.state.topology import shows_cluster
+from makoredis.storage.disk import Durability
 from resp.parser import RequestLimits
 from resp.replies import OK, Map, Reply, Simple
 
@@ -68,7 +69,8 @@ def mako_restore(server: "Server", session: Session, *options: bytes) -> Reply:
     facts = {b"is_restricted": session.is_restricted(), b"disk_free_bytes_min": reserve, b"may_get_parameters": may_get}
     route = server.routes.find_valid([b"MAKO.LOAD", b"NX", b"", b""])
     facts[b"takes_blocks"] = route is not None and server.acl.permits(session.user, route.row, [b"MAKO.LOAD"])
-    return Map([(name, int(value)) for name, value in facts.items()])
+    process = server.node.incarnation if server.node.durability is Durability.MEMORY else 0
+    return Map([(name, int(value)) for name, value in (*facts.items(), (b"unlogged_process", process))])
 
 
 @session_command("HELLO", "Handshakes with the server.")

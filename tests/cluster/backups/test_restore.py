@@ -10,11 +10,12 @@ from functools import partial
 import pytest
 import redis
 
-from makoredis.admin.common.wire import Address, Refused, Wire
+from makoredis.admin.common.wire import Address, Failed, Refused, Wire
 from makoredis.admin.from_redis import rdb_tool
 from makoredis.admin.from_redis.replay import Replay
 from makoredis.admin.loader import capacity, load, requests
 from makoredis.admin.loader.load import Load
+from makoredis.admin.loader.target import Target
 from makoredis.data import blocks
 from makoredis.storage.space import DISK_FREE_BYTES_MIN
 from resp.replies import Error
@@ -168,6 +169,19 @@ def test_a_key_that_vanishes_between_its_pieces_is_not_taken_for_restored(node, 
         assert "1 restored keys are gone" in outcome["warnings"][-1] and not client.exists("k")
     else:
         assert "'k' in database 0 was evicted or changed before it was complete" in outcome["error"]
+
+
+def test_a_load_fails_when_a_target_without_a_log_has_restarted(tmp_path):
+    with (
+        Cluster(tmp_path, 1, durability="memory", **SMALL_DISK).start() as cluster,
+        closing(Target(Address(cluster[1].host, cluster[1].port, "default", ""))) as target,
+    ):
+        cluster[1].client().client_kill_filter(_type="normal")
+        assert target.send([(0, (b"INCR", b"key"))]) == [1]
+        cluster[1].kill()
+        cluster.start()
+        with pytest.raises(Failed, match="has restarted"):
+            target.send([(0, (b"INCR", b"key"))])
 
 
 # -- routes, rights and settings
