@@ -152,7 +152,7 @@ class DataDirectory:
             for entry in _stored(self.path):
                 if entry.is_dir():
                     shutil.rmtree(entry)
-                else:
+                elif entry.name != NEW_IDENTITY_FILE:  # it shows that the rest is left over
                     entry.unlink()
             self._write_identity(identity)
             sync_directory(self.path)
