@@ -250,6 +250,18 @@ def _bytes(word):
     return word.encode() if isinstance(word, str) else b64decode(word["base64"])
 
 
+def _catch_up(run, rng, service, copy, what, gives_up=bool):
+    """Waits until a copy has a new mark. One that the source has evicted is written again."""
+    marks = [run.write_mark(rng)]
+
+    def has_mark():
+        if not ask(run.any_node(rng), "EXISTS mark") and run.model.policy != "noeviction":
+            marks.append(run.write_mark(rng))
+        return gives_up() or ask(copy, "GET mark") == marks[-1].encode()
+
+    service.await_(has_mark, what)
+
+
 def _fits_redis(name, entry):
     return name[0] != CATALOG and entry[0] in (*CORE_TYPES, b"definition")
 
@@ -262,8 +274,7 @@ def redis_replica(run, rng):
     service.await_(lambda: ask(redis, f"REPLICAOF 127.0.0.1 {port}"), "Redis starts")
     while True:
         yield
-        mark = run.write_mark(rng)
-        service.await_(lambda mark=mark: ask(redis, "GET mark") == mark.encode(), "a Redis replica catches up")
+        _catch_up(run, rng, service, redis, "a Redis replica catches up")
         if run.ctl(rng, "wait-replica", f"127.0.0.1:{redis.port}", seconds=30).status == 0:  # nothing was left out
             run.check_present("a Redis replica", read_all(redis, run.model.start_ms, is_redis=True), _fits_redis)
 
@@ -288,14 +299,11 @@ def standby(run, rng):
     words = other.address()
     service = _Service(run, rng, "makoredis", lambda node: ["follow", f"127.0.0.1:{node.port}", *words])
     while True:
-        mark = run.write_mark(rng).encode()
-        service.await_(
-            lambda mark=mark: service.has_lost_log() or ask(other, "GET mark") == mark, "a standby catches up"
-        )
+        _catch_up(run, rng, service, other, "a standby catches up", service.has_lost_log)
         if service.has_lost_log():
             words.append("--replace")
             service.restart()
-            service.await_(lambda mark=mark: ask(other, "GET mark") == mark, "a standby is copied again")
+            _catch_up(run, rng, service, other, "a standby is copied again")
             continue
         run.check_present("a standby", read_all(other, run.model.start_ms))
         if run.is_last_rest:
