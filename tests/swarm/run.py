@@ -213,7 +213,9 @@ class Run:
             for node in self.nodes():
                 self.last_refusal = health = ask(node, "HELLO 3", "DBSIZE", "MAKO HEALTH")
                 is_full = "maxmemory" in self.plan and all(b"memory" in each for each in health[b"reasons"])
-                if health[b"verdict"] != b"healthy" and not is_full:
+                # A lone survivor without its file has the default factor, and rightly asks for more nodes.
+                is_lone = self.has_new_history and b"the cluster has 1" in health[b"reasons"][-1]
+                if health[b"verdict"] != b"healthy" and not is_full and not (is_lone and len(health[b"reasons"]) == 2):
                     return False
             return True
 
