@@ -1,7 +1,7 @@
 """`make release-check` runs what a release needs beyond CI, and ends with one summary.
 
-Each part's log and result stay in build/release-check/, under a hash of the code. A later call on the same code runs
-only the parts that have not ended. Name a part to run it again.
+Each part's log and result stay in build/release-check/, under a hash of the source. A later call on the same source
+runs only the parts that have not ended. Name a part to run it again, as after a correction of its test.
 """
 
 import argparse
@@ -20,7 +20,7 @@ from tests.swarm.real import LAST_RELEASE
 from tools.server_command import ROOT
 
 FOLDER = ROOT / "build/release-check"
-CODE = ("makoredis", "makobench", "resp", "tests", "tools", "setup.py", "pyproject.toml")
+CODE = ("makoredis", "makobench", "resp", "setup.py", "pyproject.toml")
 _PYTHON = shlex.quote(sys.executable)
 _PYTEST = f"{_PYTHON} -m pytest -m 'long or not long'"
 _OLD = f"build/release-check/{LAST_RELEASE}"
