@@ -125,6 +125,12 @@ def impossible(plan):
         (str(plan["maxmemory-policy"]).startswith("allkeys"), "Its checker needs whole lists.", "crowd"),
         ("redis.conf" not in plan or "workers" in plan or is_volatile, "It needs a dump.rdb.", "dump-file"),
         ("old-release" not in plan, "It needs an older release.", "upgrade step-back finalize"),
+        (
+            all(name in plan for name in ("old-release", "workers", "redis.conf")),
+            "The last release could make no copy then.",
+            "backup export sync restore import archive changes redis-replica standby",
+        ),
+        (plan.driver == "chaos" and "old-release" in plan, "The last release revives flushed data.", "flushes"),
         (nodes == 1, "A standalone server raises its level when it starts.", "step-back finalize"),
         ("durability" in plan, "This durability may lose acknowledged writes then.", "power-cut"),
         (
