@@ -315,7 +315,7 @@ class Client:
         transaction.answered = self.driver.now()
         is_guarded = form in ("atomic", "once")
         if form == "alone":
-            is_late = transaction.answered - transaction.sent > 1 and "blocking" in row_of(commands[0]).flags
+            is_late = transaction.answered - transaction.sent > 1 and b"0.01" in commands[0]  # it may block
             results = [] if is_late and last is None else replies  # it has timed out without a leader
         elif isinstance(last, list):
             results = last[is_guarded:]
@@ -331,7 +331,7 @@ class Client:
         transaction.commands = [words for words, _ in kept]
         transaction.replies = [ANY if self._is_open(name_of(words)) else reply for words, reply in kept]
         self.run.succeeded.update(name_of(words) for words, reply in kept if not isinstance(reply, Error))
-        self.run.succeeded[form] += bool(kept)
+        self.run.succeeded[form] += bool(kept) and form in FORMS  # `alone` is also an action
 
     def _is_open(self, name):
         """Returns whether a reply depends on something that the model does not know."""
