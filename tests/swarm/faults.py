@@ -33,7 +33,18 @@ def kill(run, rng):
 
 @FAULTS.row(0.3)
 def power_cut(run, rng):
-    _for_a_while(run, rng, lambda node: node.cut_power(rng), _start, all_share=0.5)
+    """Half of the cuts come while a sync is slow, because otherwise few meet a write that is not synced."""
+    is_in_sync = rng.random() < 0.5
+
+    def cut(node):
+        if is_in_sync:
+            node.delay_syncs(HOUR_MS)
+            run.load.stir(rng)
+            run.driver.sleep(0.03)
+        node.cut_power(rng)
+        node.delay_syncs(0)
+
+    _for_a_while(run, rng, cut, _start, all_share=0.5)
 
 
 @FAULTS.row(0.08)

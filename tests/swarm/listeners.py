@@ -9,6 +9,7 @@ from tests.swarm.connection import Connection, Unavailable, ask
 class Listener:
     def __init__(self, node, rng):
         self.connection, self.heard, self.is_cached, self.value = Connection(node), [], False, None
+        self._behind = rng.choice(([], ["INCR fills"]))  # the reply to a write is kept for a retry
         self.connection.send(["HELLO 3", rng.choice(("SUBSCRIBE news", "PSUBSCRIBE new?"))])
         replies = [self.connection.receive() for _ in range(2)]
         if not isinstance(replies[-1], list) or self._ask("CLIENT TRACKING ON") != b"OK":
@@ -19,11 +20,16 @@ class Listener:
         self._ask("PING")
         if not self.is_cached:
             self.is_cached = True
-            self.value = self._ask("GET cached")
+            self.value = self._ask("GET cached", *self._behind)
             self.is_cached &= isinstance(self.value, bytes)
 
-    def _ask(self, request):
-        self.connection.send([request])
+    def _ask(self, *requests):
+        """Returns the first reply."""
+        self.connection.send(requests)
+        first, *_ = [self._receive() for _ in requests]
+        return first
+
+    def _receive(self):
         while isinstance(reply := self.connection.receive(), list):
             if reply[0] == b"invalidate":
                 self.is_cached = False
