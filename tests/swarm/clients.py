@@ -329,12 +329,14 @@ class Client:
         kept = [(words, reply) for words, reply in zip(commands, results) if not self._is_refusal(reply)]
         assert len(results) in (0, len(commands)), f"replies are missing: {transaction}"
         transaction.commands = [words for words, _ in kept]
-        transaction.replies = [ANY if self._is_open(name_of(words)) else reply for words, reply in kept]
+        transaction.replies = [ANY if self._is_open(name_of(words), form) else reply for words, reply in kept]
         self.run.succeeded.update(name_of(words) for words, reply in kept if not isinstance(reply, Error))
         self.run.succeeded[form] += bool(kept) and form in FORMS  # `alone` is also an action
 
-    def _is_open(self, name):
+    def _is_open(self, name, form):
         """Returns whether a reply depends on something that the model does not know."""
+        if (name, form) == ("SCAN", "alone") and "races" in self.plan:  # it reads one shard after the other
+            return self.plan.has("shards", "add-shard", "workers") or self.evicts
         if name == "DBSIZE" and self.plan.has(*WITH_OTHER_KEYS):
             return True
         if TABLE[name].group == "search" and (self.shared.are_indexes_stale or self.evicts):
