@@ -88,6 +88,8 @@ COLD_FUNCTION = re.compile(
     re.MULTILINE,
 )
 """Definitions in mypyc's C of what runs once, at import, and of the setters that only uncompiled code calls."""
+ACYCLIC_TRASHCAN = re.compile(r"(?<=\{\n)    CPy_TRASHCAN_BEGIN\(.*\n((?:.*\n)*?)    CPy_TRASHCAN_END\(self\)\n")
+"""mypyc also defers the deallocation of acyclic objects, which overwrites the memory where their GC header would be."""
 PROGRESS = "makoredis: "
 """Begins the lines that `make` shows of a build's output."""
 
@@ -230,7 +232,7 @@ class BuildExtensions(build_ext):
             group = str(path.parent.relative_to(GENERATED))
             level = "-O2" if group in FULLY_OPTIMISED.split() else "-O1"
             command = self._command(extension, level, "-iquote", str(path.parent))
-            code = COLD_FUNCTION.sub('__attribute__((optimize("O0"))) ', code)
+            code = COLD_FUNCTION.sub('__attribute__((optimize("O0"))) ', ACYCLIC_TRASHCAN.sub(r"\1", code))
             # The runtime's headers are listed only from the second build on. mypy's version stands for them.
             headers = [Path(each).read_text(encoding="utf-8") for each in extension.depends if "__native" in each]
         elif is_shim(extension):

@@ -22,11 +22,13 @@ from tools.server_command import ROOT
 FOLDER = ROOT / "build/release-check"
 CODE = ("makoredis", "makobench", "resp", "setup.py", "pyproject.toml")
 _PYTHON = shlex.quote(sys.executable)
+_CHECKED = f"PYTHONMALLOC=debug {_PYTHON}"
+"""This allocator ends the process when compiled code writes outside an object."""
 _PYTEST = f"{_PYTHON} -m pytest -m 'long or not long'"
 _OLD = f"build/release-check/{LAST_RELEASE}"
 PARTS = {
     "mutations": f"{_PYTEST} tests/sim tests/unit -k 'mutation or is_noticed or begins_again'",
-    **{f"sim-{number}": f"{_PYTHON} -m tests.sim --kind swarm --jobs 1 --minutes 15" for number in range(1, 5)},
+    **{f"sim-{number}": f"{_CHECKED} -m tests.sim --kind swarm --jobs 1 --minutes 15" for number in range(1, 5)},
     **{f"chaos-{number}": f"{_PYTHON} -m tools.chaos --seconds 900" for number in range(1, 5)},
     "upgrade": f"{_PYTEST} tests/cluster/upgrades && {_PYTHON} -m tools.chaos upgrade --runs 5",
     "costs": f"mkdir -p {_OLD} && git archive {LAST_RELEASE} | tar -x -C {_OLD} && make -C {_OLD} setup && "

@@ -110,3 +110,16 @@ def test_a_build_in_a_clean_environment_is_compiled_and_complete(sources: Path, 
         file.write_text(output_of(programs / "makoredis", "example", name, cwd=tmp_path))
         assert file.read_text() == (ROOT / "conf" / file.name).read_text()
         output_of(programs / "makoredis", "--check-config", file, cwd=tmp_path)
+
+
+def test_a_collection_is_freed_within_its_memory_at_any_depth():
+    """CPython defers what it would free more than 50 calls deep, and writes a link in front of the object."""
+    script = (
+        "from makoredis.data.values import Hash, Set, SortedSet\n"
+        "chain = None\n"
+        "for _ in range(200):\n"
+        "    chain = [Hash({b'a': b'b'}), Set([b'a']), SortedSet({b'a': 1.0}), chain]\n"
+        "del chain"
+    )
+    command = [*server_command()[:-2], "-c", script]
+    assert subprocess.run(command, cwd=ROOT, env=os.environ | {"PYTHONMALLOC": "debug"}).returncode == 0
