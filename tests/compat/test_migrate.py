@@ -151,3 +151,13 @@ def test_no_write_is_lost_meanwhile_and_nobody_waits(tmp_path: Path) -> None:
             thread.join()
         left = [int(node.client().get("counter") or 0) for node in nodes]
         assert left == [counted[0], 0] and counted[0] > 0
+
+
+@pytest.mark.parametrize("options", [(), ("COPY",)])
+def test_keys_leave_a_full_server(tmp_path, options):
+    with redis_servers(tmp_path, 1) as (port,), Cluster(tmp_path, 1).start() as cluster:
+        client = cluster[1].client()
+        fill(client)
+        client.config_set("maxmemory", 1)
+        assert client.execute_command("MIGRATE", "127.0.0.1", port, "list", 0, 5000, *options) == b"OK"
+        assert redis.Redis(port=port).llen("list") == 1000 and client.exists("list") == len(options)

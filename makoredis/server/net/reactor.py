@@ -619,12 +619,13 @@ class Reactor:
 
     # -- connections
 
-    def adopt(self, sock: socket.socket, database: int) -> None:
+    def adopt(self, sock: socket.socket, database: int, *, ignores_maxmemory: bool = False) -> None:
         """Begins a session of this server's own, which may do everything; somebody else has the other end."""
         sock.setblocking(False)
         session = self.stages.new_session(sock, INTERNAL, INTERNAL)
         session.user = None
         session.authenticated = session.parser.authenticated = True
+        session.ignores_maxmemory = ignores_maxmemory
         session.database = database
         session.refresh_special()
         self.begin(session)

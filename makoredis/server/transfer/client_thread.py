@@ -95,7 +95,7 @@ class ClientThread(ABC):
         self._is_done = False
         self._thread = Thread(target=self._run, name=type(self).__name__, daemon=True)
         running.add(self)
-        reactor.adopt(ours, session.database)
+        reactor.adopt(ours, session.database, ignores_maxmemory=True)  # a full node would refuse its MULTI
         reactor.watch(self._wakeup_fd, select.EPOLLIN, self._on_wakeup)
         self._thread.start()
 
