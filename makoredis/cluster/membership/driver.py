@@ -203,7 +203,7 @@ class Membership:
 
 
 def successors(group: ShardReplica, *, is_urgent: bool = False) -> list[NodeId]:
-    """Who could take the leadership at once, the best one first. If it is urgent, drained nodes come last."""
+    """Returns the nodes that could lead at once, best first. Drained ones are included, last, only if it is urgent."""
     status, state = group.core.status(), group.core.state
     configuration = status.configuration
     drained, wanted = notes_of(configuration).drained, wanted_voters(configuration)
