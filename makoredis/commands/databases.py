@@ -6,6 +6,7 @@ from makoredis.commands.arguments import DATABASE_NOT_STORABLE, DATABASE_OUT_OF_
 from makoredis.commands.registry import command
 from makoredis.data.access import Access
 from makoredis.data.effects import DeleteDefinition, FlushDatabase
+from makoredis.data.keyspace import Keyspace
 from resp.numbers import parse_integer
 from resp.replies import OK, Reply
 
@@ -35,9 +36,16 @@ def flushall(access: Access, *mode: bytes) -> Reply:
     return OK
 
 
+def flushed_definitions(space: Keyspace) -> list[bytes]:
+    """Returns the indexes and dictionaries that go with the keys of the first database, as in Redis.
+
+    They go in a second commit, which may not happen. So a standby keeps them until it gets that commit from its source.
+    """
+    return [] if space.config.is_standby else list(space.catalog)
+
+
 def forget_searches(access: Access) -> None:
-    """Indexes and dictionaries go with the keys of the first database, as in Redis."""
-    for name in list(access.space.catalog):
+    for name in flushed_definitions(access.space):
         access.apply(DeleteDefinition(name))
 
 

@@ -60,12 +60,14 @@ class ReplicaForms:
         self._warned: set[bytes] = set()
         self._databases = 1
         self._commands: set[str] = set()
+        self._selected = b"0"
+        self._indexes: list[bytes] = []
 
     def write_file(self, file: IO[bytes], snapshot: Snapshot) -> None:
         """In the lowest version that holds the data, since Valkey reads no later one. Raises: Unsupported, OSError."""
         is_newer = self._version >= FIELD_DEADLINES and any(field_deadlines(each[2]) for each in _keys(snapshot))
         writer, definitions = FileWriter(file, DataConfig(), is_newer), snapshot.definitions
-        names = map(name_of_entry, definitions.catalog)
+        self._indexes = names = [*map(name_of_entry, definitions.catalog)]
         if all([self._takes(MODULES, name, "a search index or dictionary") for name in names]):  # noqa: C419
             for section in sections(definitions.catalog):
                 writer.section(section.name, section.version, section.write)
@@ -116,6 +118,9 @@ class ReplicaForms:
         if "." in name or name in _VECTOR_COMMANDS or (name == "RESTORE" and command[3][0] == types.MODULE):
             return self._takes(MODULES, command[1], "a value of a module's type")
         what = "a change of a search index or dictionary"
+        self._selected = command[1] if name == "SELECT" else self._selected
+        for index in self._indexes if (name, self._selected) == ("FLUSHDB", b"0") else ():
+            self._takes(NEVER, index, what)  # the replica drops it, even if the source's flush has not
         return name != "MAKO" or self._takes(NEVER, name_of_entry(command[2]), what)
 
     def _takes(self, version: str, key: bytes, what: str) -> bool:

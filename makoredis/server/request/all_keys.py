@@ -19,6 +19,7 @@ from makoredis.base.errors import ClientError
 from makoredis.base.levels import FORWARDED_CLIENTS
 from makoredis.base.record import from_wire_text, wire_encode
 from makoredis.cluster.full_disk import refusal_for
+from makoredis.commands.databases import flushed_definitions
 from makoredis.commands.scan import SCAN_TAKES
 from makoredis.commands.scan_options import parse_scan_options
 from makoredis.commands.search.definitions import options_of_drop, what_to_drop
@@ -86,9 +87,8 @@ class AllKeys:
             # The leaders know of their disks; but what all of them do none can refuse alone, and it is little to write.
             session.answer(self.handlers.stats.error_reply(ClientError(text)))
         else:
-            # Indexes and dictionaries go with the keys of the first database, as `commands.databases` has it.
             is_first = route.name == "FLUSHALL" or (route.name == "FLUSHDB" and not session.database)
-            dropped = list(self.node.definitions().catalog) if is_first else []
+            dropped = flushed_definitions(self.node.definitions()) if is_first else []
             self._change(session, route, argv, _request(session.database, route, argv), dropped)
 
     def _drop(self, session: Session, route: Route, argv: list[bytes]) -> None:

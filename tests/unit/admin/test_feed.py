@@ -1,13 +1,19 @@
 """The order of the change feed, and its positions."""
 
+from io import BytesIO
 from typing import get_args
+
+import pytest
 
 from makoredis.admin.archive.format import Cursor, Position
 from makoredis.admin.feed import core_types, module_types
+from makoredis.admin.feed.feed import Change, Snapshot
+from makoredis.admin.feed.replica_forms import ReplicaForms, Unsupported
 from makoredis.admin.feed.timeline import Timeline
 from makoredis.admin.feed.translation import commands_of
 from makoredis.data.effects import AssignSlots, Delete, Effect, FlushDatabase, SetString
 from makoredis.txn.entries import ClosedEpochs, CrossShard, EntryPayload, TransactionRecord
+from tests.swarm.model import Model
 
 
 def cursor(*indexes):
@@ -53,3 +59,16 @@ def test_every_effect_has_a_translation_or_is_published():
     published += " TimeSeriesRemove TimeSeriesTie TopKPut"
     of_migrations = {"PutSlotTable", "AssignSlots", "StageValue", "StageElements", "StageGroups"}
     assert others == {*published.split(), *of_migrations, "SwapDatabases"}
+
+
+def test_a_redis_replica_does_not_lose_an_index_silently_by_a_flush():
+    def flush(db):
+        return forms.encoded([Change("", 1, commands_of({1: [FlushDatabase(db)]}, None))])
+
+    forms, source = ReplicaForms("8.0", skips=False), Model(0, has_scripts=False)
+    assert b"FLUSHDB" in flush(0)
+    source.run(0, [b"FT.CREATE i SCHEMA text TEXT".split()])
+    forms.write_file(BytesIO(), Snapshot(source.space, list, list))
+    assert b"FLUSHDB" in flush(1)
+    with pytest.raises(Unsupported, match=r"'i': .*; start again"):
+        flush(0)
