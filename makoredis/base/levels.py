@@ -84,6 +84,8 @@ FIELD_COUNTS: Final = 7
 """A shard's summary counts expired fields, and the hashes that have deadlines of fields."""
 PACKED_PUTS: Final = 7
 """RENAME, COPY and RESTORE log a packed collection as it is."""
+FENCED_DEFINITIONS: Final = 7
+"""A change of a standby's functions or indexes carries its writer's token."""
 
 LEVEL_MAX: Final = 7
 """CONTRIBUTING.md says how to add a level."""

@@ -11,6 +11,7 @@ is a batch of its own. If the standby refuses it, it is told to migrate that bat
 
 import time
 from collections.abc import Callable, Sequence
+from itertools import count
 from typing import cast
 
 from makoredis.admin.archive.archive import REPORT_SECONDS, report
@@ -78,7 +79,8 @@ class Writer:
             batch += change.commands
             position = change.position
             if is_definition:
-                self._define([each for each in batch if each[0] in _ON_DEFINITIONS])
+                for command in (each for each in batch if each[0] in _ON_DEFINITIONS):
+                    self._define(command)
                 self.commit([each for each in batch if each[0] not in _ON_DEFINITIONS], position)
                 batch = []
             elif is_alone:
@@ -105,15 +107,19 @@ class Writer:
         self._stored, self.position = value, position
         self.writes += len(commands)
 
-    def _define(self, commands: list[Command]) -> None:
+    def _define(self, command: Command) -> None:
+        """A node that hangs may forward its attempt behind later changes, so a retry ends with a new token."""
+        attempts = count()
+
         def attempt() -> bool:
-            for name, *words in commands:
-                (reply,) = self._connection().ask_all([(name.encode(), *words)])
-                if reply != Error(b"ERR Library not found"):
-                    _check([reply])
-            return True
+            next(attempts)
+            (reply,) = self._connection().ask_all([(command[0].encode(), *command[1:])])
+            return reply == Error(b"ERR Library not found") or bool(_check([reply]))
 
         self._repeat(attempt)
+        if next(attempts) > 1:
+            self._standby.set_mark(self._standby.mark)
+            self.close()
 
     def _value(self, position: str) -> bytes:
         return b" ".join([position.encode(), self._standby.mark.token, *map(str.encode, self.places)])

@@ -43,6 +43,8 @@ class RunOnDefinitions(Wire, tag=21):
     batch: Submit
     node: int
     """The client's."""
+    token: bytes = b""
+    """A standby's writer has shown this token to that node, which may not know of a newer one."""
 
 
 class Log(Wire, tag=22):

@@ -4,6 +4,7 @@ from collections.abc import Callable
 from functools import partial
 
 from makoredis.base.ids import ShardId
+from makoredis.base.levels import FENCED_DEFINITIONS
 from makoredis.base.record import wire_encode
 from makoredis.cluster.directory.shard_set import METADATA
 from makoredis.cluster.group.log_owner import nothing
@@ -35,7 +36,9 @@ class Metadata:
             session.take_encoded(reply.results)
             self._await_propagation(session, partial(self.requests.end, session), reply)
 
-        operation = RunOnDefinitions(message_of(self.scripting, [session]), self.node.shards.node)
+        role = self.scripting.conditions.standby
+        token = role.token if session.id in role.writers and self.node.levels.active >= FENCED_DEFINITIONS else b""
+        operation = RunOnDefinitions(message_of(self.scripting, [session]), self.node.shards.node, token)
         part = Part(wire_encode(operation), lock_on_all(is_exclusive=True))
         self.requests.ask(session, METADATA, part, answered, nothing)
 

@@ -16,6 +16,7 @@ NOT_PROMOTED: Final = ClientError("ERR this is a standby; use `makoctl switchove
 class StandbyRole:
     def __init__(self) -> None:
         self.is_copying = False
+        self.token = b""
         self.writers: set[int] = set()
         """The sessions of the one `follow` process."""
 

@@ -84,7 +84,7 @@ class Standby:
         """Takes the mark from the shared settings; empty if there is none. `Conditions.refresh` has to follow."""
         mark, role = decode_mark(encoded) if encoded else None, self._conditions.standby
         if mark is None or self.mark is None or mark.token != self.mark.token:
-            fenced, role.writers = role.writers, set()
+            fenced, role.writers, role.token = role.writers, set(), b"" if mark is None else mark.token
             for id in fenced & self._clients.by_id.keys():
                 self._clients.close(self._clients.by_id[id], "it may no longer write to this standby")
         if mark is not None and self.mark is None:
