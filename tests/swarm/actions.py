@@ -5,7 +5,7 @@ from contextlib import suppress
 from makoredis.data.slots import slot_of
 from tests.swarm.connection import Unavailable, ask
 from tests.swarm.events import Events, When
-from tests.swarm.settings import MUTABLE
+from tests.swarm.settings import EDITABLE, MUTABLE, SETTINGS
 
 ACTIONS = Events()
 NODES_MAX, SHARDS_MAX = 6, 5
@@ -55,6 +55,19 @@ def verify(run, rng):
 def config_set(run, rng):
     name = rng.choice([*filter(run.plan.has, MUTABLE), "cold-values"])
     return _ok(run, rng, "each", "CONFIG", "SET", name, rng.choice(MUTABLE[name][1]))
+
+
+@ACTIONS.row(0.2)
+def edit_file(run, rng):
+    """One node restarts with some settings added, changed or left out. Its peers keep theirs."""
+    node, names = rng.choice(run.nodes()), [*filter(run.plan.has, MUTABLE), "cold-values", "cold-values", *EDITABLE]
+    edits = {name: rng.choice((None, *SETTINGS[name][1])) for name in rng.sample(names, 3)}
+    if run.plan["durability"] == "interval":
+        edits["durability"] = rng.choice((None, "interval"))
+    run.story[-1] += f" of node {node.id}: {edits}"
+    node.stop() if run.plan["durability"] == "memory" or rng.random() < 0.5 else node.kill()
+    node.plan = node.plan.edited(edits)
+    node.start()
 
 
 @ACTIONS.row(0.45)

@@ -9,7 +9,7 @@ from hashlib import sha1
 
 from makoredis.commands.table import TABLE
 from tests.swarm.commands import Commands, uses_all_keys
-from tests.swarm.connection import Connection, Unavailable
+from tests.swarm.connection import Connection, Unavailable, ask
 from tests.swarm.contents import DEFINITIONS, Contents
 from tests.swarm.history import Transaction
 from tests.swarm.model import ANY, is_random_write, name_of
@@ -17,7 +17,7 @@ from tests.swarm.replies import Error
 
 FORMS = ("multi", "watch", "atomic", "once", "script", "undeclared-script", "function")
 HABITS = dict.fromkeys(FORMS, 0.25) | {"pipelines": 0.5, "races": 0.4, "expiry": 0.25, "replica-reads": 0.2}
-HABITS |= {"saves": 0.5, "segments": 0.5}
+HABITS |= {"saves": 0.5, "segments": 0.5, "user": 0.25}
 """These rows say how commands are sent. Each has its chance."""
 SCRIPT = b"""
 local replies, at = {}, 1
@@ -43,6 +43,11 @@ REFUSALS = {
 """These errors mean that nothing has happened. Each is right only with one of these rows."""
 WITH_OTHER_KEYS = ("once", "listeners", "crowd", "expiry", "standby", "changes", "redis-replica", "dump-file")
 """With these rows a server has keys that the model lacks."""
+CHANGES = {
+    "libraries": ("FUNCTION LOAD REPLACE <library>", "FUNCTION DELETE l1|l2"),
+    "search": ("FT.CREATE i|j SCHEMA text TEXT n NUMERIC tag TAG", "FT.DICTADD|FT.DICTDEL words red|reed"),
+}
+"""These changes of definitions are also made in a storm."""
 STALE_SECONDS = 12
 CLIENTS_MAX = 8
 
@@ -64,7 +69,7 @@ class Clients:
         self.unsettled = []
         """These batches wait for the next rest, each with its families."""
         self.active_count, self.is_exclusive = 0, False
-        self.are_indexes_stale = False
+        self.are_indexes_stale = self.has_new_indexes = False
         self.all = [Client(run, self, number) for number in range(CLIENTS_MAX)]
 
     def work(self):
@@ -93,7 +98,7 @@ class Clients:
         for batch, families in self.unsettled:
             history.resolve(batch, families, contents)
         self.unsettled, self.free_families = [], self.families()[1:]
-        self.is_exclusive = self.are_indexes_stale = False
+        self.is_exclusive = self.are_indexes_stale = self.has_new_indexes = False
 
 
 class Client:
@@ -126,6 +131,9 @@ class Client:
     def define(self):
         """Changes functions and indexes. A node that is cut off may use the old ones, so this is done at rest."""
         commands = self.commands
+        if "user" in self.plan:  # a user that lacks any right takes other paths, above all with scripts
+            rules = f"ACL SETUSER client reset on >word ~* &* +@all {self.rng.choice(('-debug', '-lolwut'))}"
+            self.run.insist(lambda: ask(self.run.any_node(self.rng), rules), "a user is created")
         lines = self.rng.choices(commands.definitions, k=6) if commands.definitions else []
         own = [[b"FUNCTION", b"LOAD", b"REPLACE", LIBRARY]] * ("function" in self.plan)
         self.send_at_rest(0, [*(commands.expand(line, 1) for line in lines), *own])
@@ -150,8 +158,8 @@ class Client:
             self._expire(db)
         elif "replica-reads" in self.plan and chance > 0.9:
             self._read_replica(db)
-        elif 0.3 < chance < 0.35 and self is shared.all[0] and "libraries" in self.plan:
-            self._change_library()
+        elif 0.3 < chance < 0.35 and self is shared.all[0] and self.plan.has("libraries", "search"):
+            self._change_definition()
         elif 0.4 < chance < 0.44:
             self.run.check_time(self._connection(0))
         else:
@@ -177,18 +185,21 @@ class Client:
     def _send_batch(self, pipelines):
         shared, families = self.shared, [self.family]
         names = [name_of(words) for pipeline in pipelines for each in pipeline for words in each.commands]
+        is_flush = any(name.startswith("FLUSH") for name in names)
         if is_wide := any(map(uses_all_keys, names)):
             shared.is_exclusive = True
             if shared.unsettled or not self.run.wait(lambda: shared.active_count == 1, 0.5, 0.002) or shared.unsettled:
                 shared.is_exclusive = False
                 return
             families = shared.families()
-            shared.are_indexes_stale |= any(name.startswith("FLUSH") for name in names)
+            shared.are_indexes_stale |= is_flush
         for each in (each for pipeline in pipelines for each in pipeline):
             self._prepare(each, is_wide=is_wide)
         tasks = [self.driver.spawn(self._exchange, pipeline, at) for at, pipeline in enumerate(pipelines)]
         if self._settle([each for task in tasks for each in task.get()], families) and is_wide:
             shared.is_exclusive = False
+        if is_flush and shared.has_new_indexes and self.plan.has("nodes", "workers", "grow"):
+            self._leave([], [DEFINITIONS])  # a late node drops only the indexes that it knows
         if "saves" in self.plan and self.rng.random() < (0.7 if is_wide else 0.05):
             with suppress(Unavailable):  # the next commands meet the beginning of a checkpoint
                 self._connection(0).ask("BGREWRITEAOF")
@@ -216,6 +227,10 @@ class Client:
             if old is not None:
                 old.close()
             self.connections[number] = Connection(self.run.any_node(self.rng))
+            if "user" in self.plan and self.rng.random() < 0.7:
+                with suppress(Unavailable):
+                    self.connections[number].ask("AUTH client word")
+                    self.run.succeeded["user"] += 1
         return self.connections[number]
 
     # -- forms
@@ -345,10 +360,12 @@ class Client:
 
     # -- other habits
 
-    def _change_library(self):
-        """Changes a library that no client calls. After a lost reply the libraries rest, like any family."""
+    def _change_definition(self):
+        """Changes an index, or a library that no client calls. After a lost reply they rest, like any family."""
         if not any(DEFINITIONS in families for _, families in self.shared.unsettled):
-            line = self.rng.choice(("FUNCTION LOAD REPLACE <library>", "FUNCTION DELETE l1|l2"))
+            line = self.rng.choice([line for row, lines in CHANGES.items() if row in self.plan for line in lines])
+            self.shared.are_indexes_stale |= line.startswith("FT.")
+            self.shared.has_new_indexes |= line.startswith("FT.")
             self._settle(self._exchange([Transaction(0, [self.commands.expand(line, 1)])], 0), [DEFINITIONS])
 
     def _expire(self, db):

@@ -67,6 +67,8 @@ SENT_BY_THE_RUN = [
     "MAKO|STATUS",
     "SYNC",
     "MIGRATE",
+    "AUTH",
+    "ACL|SETUSER",
 ]
 """Clients, actions and checks send these themselves."""
 NOT_DRAWN = {
@@ -87,7 +89,9 @@ NOT_DRAWN = {
     """,
     "The server refuses it.": "DEBUG FAILOVER PSYNC REPLICAOF SLAVEOF MODULE|*LOAD* SCRIPT|DEBUG",
     "It concerns one node's scripts, cursors or file.": "*|KILL SCRIPT|FLUSH FT.CURSOR FT.CONFIG CONFIG|REWRITE",
-    "The model has no users; tests/cluster/security has them.": "AUTH ACL|*",
+    "The model has no rights; tests/cluster/security has them.": """
+        ACL|CAT ACL|DELUSER ACL|DRYRUN ACL|GENPASS ACL|GETUSER ACL|LIST ACL|LOAD ACL|LOG ACL|SAVE ACL|USERS ACL|WHOAMI
+    """,
     "The fault `stop` takes the same path, by a signal.": "SHUTDOWN",
 }
 

@@ -103,8 +103,17 @@ def dump_file(run, rng):
 
 
 def _load(run, what, load, since, until, keeps=None):
-    """Replaces the cluster's data by a copy, and goes on with that. Returns False if a memory limit refuses it."""
-    began, tool = run.driver.now(), load()
+    """Replaces the cluster's data by a copy, and goes on with that. Returns False if a memory limit refuses it.
+
+    Among faults a load may fail, and is then repeated. One that reports success has to be whole.
+    """
+    began, tool = run.driver.now(), None
+    if "faulty-loads" in run.plan:
+        run.disturb(run.plan.rng(f"{what} {since}"), has_begun=lambda: "writing" in run.last_tool.errors())
+        tool = load()
+        run.await_late_writes()
+    if tool is None or tool.status:
+        tool = load()
     if tool.status and not run.plan.has("maxmemory"):
         raise AssertionError(f"{what} fails: {tool.errors()}")
     contents = run.read_all()
@@ -132,9 +141,11 @@ def import_(run, rng):
     path, since, until = rng.choice(run.files["dump"])
 
     def load():
-        run.insist(lambda: ask(run.any_node(rng), "FLUSHALL", "FUNCTION FLUSH"), "a flush works")
-        return run.tool(rng, "import", path)
+        return run.tool(rng, "import", path, *next(options))
 
+    began, options = run.driver.now(), iter([[], ["--replace"]])
+    run.insist(lambda: ask(run.any_node(rng), "FLUSHALL", "FUNCTION FLUSH"), "a flush works")
+    run.history.adopt(Contents(run.model.start_ms), run.clients.families(), began)
     return _load(run, "an import", load, since, until, _is_key)
 
 
@@ -237,12 +248,15 @@ def changes(run, rng):
         for line in map(json.loads, service.output.read_bytes().split(b"\n")[count:-1]):
             commands = [[_bytes(word) for word in each] for each in line["commands"]]
             before, count = copy.families, count + 1
+            if [b"FLUSHDB"] in commands:  # as the manual asks of a target that drops its indexes with the keys
+                last = max(at for at, each in enumerate(commands, 1) if each == [b"FLUSHDB"])
+                commands[last:last] = [[b"MAKO", b"DEFINE", *each] for each in copy.space.catalog.items()]
             for each, reply in zip(commands, copy.run(0, commands)):
                 assert not isinstance(reply, Error), f"the feed cannot be replayed: {short(each)}: {reply}"
             contents.families.update(copy.families)
             changed = [family for family, entries in copy.families.items() if entries is not before.get(family)]
             if line["position"]:
-                run.history.check("a line of the feed", contents, 0, run.driver.now(), filter(None, changed))
+                run.history.check("a line of the feed", contents, 0, run.driver.now(), changed)
         run.check_present("the feed", contents)
 
 
@@ -292,12 +306,20 @@ def migrate(run, rng):
     return bool(names)
 
 
+@COPIES.row(0.8)
+def standby_faults(run, rng):
+    return run.standby is not None and run.standby.disturb(rng)
+
+
 @COPIES.row(0.15, When.THROUGHOUT)
 def standby(run, rng):
     """At the last rest the standby takes over, by a switch there and back or by a promotion."""
-    other = run.driver.start_standalone()
+    site = run.open_standby(run.plan.of_standby())
+    other = site.any_node(rng)
     words = other.address()
     service = _Service(run, rng, "makoredis", lambda node: ["follow", f"127.0.0.1:{node.port}", *words])
+    if "standby-faults" in run.plan:
+        site.disturb(rng, has_begun=lambda: service.tool)
     while True:
         _catch_up(run, rng, service, other, "a standby catches up", service.has_lost_log)
         if service.has_lost_log():
@@ -305,7 +327,8 @@ def standby(run, rng):
             service.restart()
             _catch_up(run, rng, service, other, "a standby is copied again")
             continue
-        run.check_present("a standby", read_all(other, run.model.start_ms))
+        site.await_late_writes()
+        run.check_present("a standby", site.insist(lambda: read_all(other, run.model.start_ms), "it is read"))
         if run.is_last_rest:
             break
         yield
@@ -315,7 +338,13 @@ def standby(run, rng):
     if rng.random() < 0.5:
         steps = [(to, ["switchover", "--from", f"127.0.0.1:{of.port}"]) for to, of in ((other, node), (node, other))]
     for at, words in steps:
+        if "standby-faults" in run.plan and len(steps) > 1:
+            rng.choice((run, site)).disturb(rng)
         run.insist(lambda at=at, words=words: run.ctl(rng, *words, node=at, seconds=30).status == 0, words[0])
-        run.check_present(
-            f"a standby after {words[0]}", run.insist(lambda: read_all(other, run.model.start_ms), "it is read")
-        )
+        for each in (site, run):
+            each.await_calm()
+            contents = each.insist(lambda each=each: read_all(each.any_node(rng), run.model.start_ms), "it is read")
+            run.check_present(f"a cluster after {words[0]}", contents)
+    for each in site.nodes():
+        each.retire()
+    run.await_health()

@@ -6,8 +6,12 @@ Whatever is done to a node that is not in the state for it does nothing, so faul
 
 import json
 import tempfile
+from copy import copy
 from itertools import count
 from pathlib import Path
+
+SECOND_SITE_ID = 21
+"""The nodes of a second cluster have ids from here on."""
 
 
 class Driver:
@@ -18,6 +22,14 @@ class Driver:
         """A leader of 0.6.0 starts its clock ahead."""
         self.folder = Path(tempfile.mkdtemp(prefix=f"makoredis-{plan.driver}-{plan.seed}-"))
         self._numbers = count(1)
+        self.sites = [self]
+
+    def open_site(self, plan):
+        """Returns the driver of a second cluster, which shares this one's clock, tasks and folder."""
+        self.sites.append(site := copy(self))
+        site.plan, site.nodes, site.may_be_finalized, site.has_old_leaders = plan, [], True, False
+        site.found_beside()
+        return site
 
     def new_path(self, kind):
         return self.folder / f"{kind}-{next(self._numbers)}"

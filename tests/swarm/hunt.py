@@ -70,7 +70,7 @@ def play(plan):
         place = traceback.extract_tb(error.__traceback__)[-1]
         is_verdict = isinstance(error, AssertionError) and "/tests/" in place.filename and str(error)
         problem = str(error) if is_verdict else f"{type(error).__name__} in {place.name}: {traceback.format_exc(-12)}"
-    logs = [f"node {node}: {line}" for node, lines in driver.logs().items() for line in lines[-25:]]
+    logs = [f"node {at}: {line}" for site in driver.sites for at, lines in site.logs().items() for line in lines[-25:]]
     story = "\n".join([str(plan), *run.story, *logs * bool(problem)])
     problem, story = (each.encode(errors="replace").decode() for each in (problem, story))
     return Result(plan, problem, story, driver.now(), +run.succeeded, run.appends.jsonl() * (plan.driver != "sim"))

@@ -11,7 +11,7 @@ from tests.swarm.clients import HABITS
 from tests.swarm.commands import SECTIONS, SHAPES, TYPED
 from tests.swarm.copies import COPIES
 from tests.swarm.faults import FAULTS
-from tests.swarm.settings import LIMITS, SETTINGS
+from tests.swarm.settings import FILE_KEYS, LIMITS, MUTABLE, SETTINGS
 
 CORE = ("strings", "lists", "hashes", "sets", "sorted-sets", "streams")
 EVENTS = ACTIONS | COPIES | FAULTS
@@ -53,6 +53,18 @@ class Plan:
         removed = next((rows for _, rows in impossible(plan) if plan.has(*rows)), None)
         return plan if removed is None else plan.without(removed)
 
+    def edited(self, edits):
+        """Returns a plan with other values of some rows. None leaves a row out."""
+        rows = {name: value for name, value in (self.rows | edits).items() if value is not None}
+        return Plan(self.seed, self.driver, rows)
+
+    def of_standby(self):
+        """Returns the plan of a second cluster. It has this one's faults, and draws its own settings."""
+        drawn = draw(f"{self.seed} standby", self.driver, unwanted="durability,maxmemory,workers,redis.conf").rows
+        rows = {name: value for name, value in drawn.items() if name in ("nodes", *FILE_KEYS, *MUTABLE)}
+        rows |= {name: value for name, value in self.rows.items() if name in (*FAULTS, *TYPED, "databases")}
+        return Plan(self.seed, self.driver, rows).without(())
+
 
 def draw(seed, driver, wanted="", unwanted="", *, is_exact=False):
     """Returns a seed's plan. `wanted` has rows such as `shards=3,kill`, and with `is_exact` no others are drawn."""
@@ -89,8 +101,7 @@ def impossible(plan):
         (
             plan.driver == "sim",
             "It needs real processes, files or sockets.",
-            """workers redis.conf tls masterauth damaged-disk stranger salvage alone grow sync migrate standby
-            redis-replica""",
+            "workers redis.conf tls masterauth damaged-disk stranger salvage alone grow sync migrate redis-replica",
         ),
         (
             plan.driver == "chaos",
@@ -115,6 +126,7 @@ def impossible(plan):
         ("replication_factor" not in plan, "It needs a placement.", "dead_after_ms balancer death"),
         ("witness" in plan, "A witness cannot return empty, and needs both full replicas.", "recover remove replace"),
         ("archive" not in plan, "It needs an archive.", "full-backup"),
+        ("standby" not in plan, "It needs a standby.", "standby-faults"),
         ("observer" not in plan, "It needs an observer.", "promote"),
         ("shards" not in plan, "It needs several shards.", "first_shards"),
         (

@@ -28,7 +28,7 @@ from tests.damage import WAYS
 from tests.forked_process import MAKOCTL, MAKOREDIS, start_forked
 from tests.swarm import settings
 from tests.swarm.connection import Connection, try_to_ask
-from tests.swarm.driver import Driver, Tool
+from tests.swarm.driver import SECOND_SITE_ID, Driver, Tool
 from tests.swarm.machine import Machine, preload
 from tests.swarm.referee import Referee
 from tools.ports import free_ports
@@ -102,10 +102,14 @@ class Node(Server):
         self.keys |= {"zone": settings.zone_of(driver.plan, number), "join": role == "joining"}
         self.keys |= {"witness": role == "witness", "observer": role == "observer"}
         self._may_end, self._logged_bytes, self._strangers = False, 0, 0
+        self.plan = driver.plan
 
     @property
     def is_up(self):
         return self.process is not None
+
+    def parameters(self):
+        return settings.parameters(self.plan) | self.driver.tls_parameters
 
     def output(self):
         """Returns what it has printed since its last start."""
@@ -256,7 +260,7 @@ class Real(Driver):
     def __init__(self, plan):
         super().__init__(plan)
         self.epoch_us, self._began = time.time_ns() // 1000, time.monotonic()
-        self.proxies, self.parameters = {}, settings.parameters(plan)
+        self.proxies, self.tls_parameters = {}, {}
         self._all_nodes, self._tools, self._tasks, self._error = [], [], gevent.pool.Group(), None
 
     def run(self, play):
@@ -267,15 +271,15 @@ class Real(Driver):
         try:
             while not task.dead and self._error is None:
                 gevent.sleep(0.05)
-                for node in self.nodes:
+                for node in [node for site in self.sites for node in site.nodes]:
                     node.look()
             if self._error is not None:
                 raise self._error
-            for node in self.nodes:
+            for node in [node for site in self.sites for node in site.nodes]:
                 node.kill()
         finally:
             self._tasks.kill()
-            for each in [*self._all_nodes, *self._tools]:
+            for each in [*(node for site in self.sites for node in site._all_nodes), *self._tools]:
                 _kill(each.process)
             for proxy in self.proxies.values():
                 proxy.close()
@@ -283,14 +287,19 @@ class Real(Driver):
 
     def begin(self):
         if "tls" in self.plan:
-            self.parameters |= Authority(self.folder / "authority").parameters() | {"tls-cluster": "yes"}
+            self.tls_parameters = Authority(self.folder / "authority").parameters() | {"tls-cluster": "yes"}
             self.tls = gevent.ssl.SSLContext(gevent.ssl.PROTOCOL_TLS_CLIENT)
             self.tls.check_hostname = False
-            self.tls.load_verify_locations(self.parameters["tls-ca-cert-file"])
-            self.tls.load_cert_chain(self.parameters["tls-cert-file"], self.parameters["tls-key-file"])
+            self.tls.load_verify_locations(self.tls_parameters["tls-ca-cert-file"])
+            self.tls.load_cert_chain(self.tls_parameters["tls-cert-file"], self.tls_parameters["tls-key-file"])
         for role in settings.roles(self.plan):
             self._new_node(role)
         return Referee(self.start_redis().port) if shutil.which("redis-server") else None
+
+    def found_beside(self):
+        self.tls_parameters = {}
+        self.nodes = [Node(self, at, role) for at, role in enumerate(settings.roles(self.plan), SECOND_SITE_ID)]
+        self._all_nodes = list(self.nodes)
 
     def _new_node(self, role):
         self._all_nodes.append(node := Node(self, len(self._all_nodes) + 1, role))
@@ -308,25 +317,26 @@ class Real(Driver):
         return node
 
     def words_without_file(self, node):
-        options = self.parameters | {"port": node.port, "tls-port": node.tls_port, "dir": node.data}
-        options |= {"peer-port": node.peer_port, "durability": self.plan["durability"] or "sync"}
+        options = node.parameters() | {"port": node.port, "tls-port": node.tls_port, "dir": node.data}
+        options |= {"peer-port": node.peer_port, "durability": node.plan["durability"] or "sync"}
         return [word for name, value in options.items() for word in (f"--{name}", value)]
 
     def write_config(self, node):
         """Writes a node's file, in which proxies stand for its peers. Returns its command line."""
         workers = ["--workers", self.plan["workers"]] * ("workers" in self.plan)
         if "redis.conf" in self.plan:
-            lines = self.parameters | {"port": node.port, "tls-port": node.tls_port, "dir": node.home}
+            lines = node.parameters() | {"port": node.port, "tls-port": node.tls_port, "dir": node.home}
             lines = [
                 *(f'{name} "{value}"' for name, value in lines.items()),
-                *REDIS_DURABILITY[self.plan["durability"]],
+                *REDIS_DURABILITY[node.plan["durability"]],
             ]
             (path := self.folder / "redis.conf").write_text("\n".join(lines))
-            without_dump = ["--save", "", "--durability", self.plan["durability"] or "sync"]
+            without_dump = ["--save", "", "--durability", node.plan["durability"] or "sync"]
             return [path, *workers, *(without_dump if workers else [])]
         others = [each for each in self._all_nodes if each is not node and each.own_words is None]
         nodes = {f"n{each.id}": each.keys | {"peer_port": self._proxy(node, each).port} for each in others}
-        keys = settings.chosen(self.plan, settings.FILE_KEYS) | {"disk_ballast_bytes": 0, "parameters": self.parameters}
+        keys = settings.chosen(node.plan, settings.FILE_KEYS)
+        keys |= {"disk_ballast_bytes": 0, "parameters": node.parameters()}
         path = self.folder / f"n{node.id}.yml"
         path.write_text(yaml.safe_dump(keys | {"nodes": nodes | {f"n{node.id}": node.keys}}))
         return ["--config", path, "--node", f"n{node.id}", *workers]
@@ -336,23 +346,15 @@ class Real(Driver):
             self.proxies[sender, to] = Proxy(to.peer_port if to in self.nodes else 0)
         return self.proxies[sender, to]
 
-    def _start_server(self, program, *words):
-        server, folder = Server(self, program), self.new_path(program)
+    def start_redis(self):
+        server, folder = Server(self, "redis-server"), self.new_path("redis-server")
         folder.mkdir()
-        databases = self.plan["databases"] or 16
-        tool = self.launch(
-            program, ["--port", server.port, "--bind", HOST, "--dir", folder, "--databases", databases, *words]
-        )
+        words = ["--port", server.port, "--bind", HOST, "--dir", folder, "--databases", self.plan["databases"] or 16]
+        tool = self.launch("redis-server", [*words, "--save", ""])
         while Connection(server).socket is None:
-            assert tool.status is None, f"{program} does not start: {tool.errors()}"
+            assert tool.status is None, f"redis-server does not start: {tool.errors()}"
             gevent.sleep(0.05)
         return server
-
-    def start_redis(self):
-        return self._start_server("redis-server", "--save", "")
-
-    def start_standalone(self):
-        return self._start_server("makoredis")
 
     def free_port(self):
         return free_ports(1)[0]
@@ -371,12 +373,13 @@ class Real(Driver):
             try:
                 return function(*arguments)
             except Exception as error:  # noqa: BLE001 - `run` raises the first one
-                self._error = self._error or error
+                self.sites[0]._error = self.sites[0]._error or error
 
         return self._tasks.spawn(work)
 
     def launch(self, program, words, output=None):
-        self._tools = [*(each for each in self._tools if each.status is None), RealTool(self, program, words, output)]
+        self._tools[:] = [each for each in self._tools if each.status is None]
+        self._tools.append(RealTool(self, program, words, output))
         return self._tools[-1]
 
     def set_link(self, sender, to, seconds):

@@ -31,6 +31,8 @@ SERVICE_SECONDS = 20
 """Beside one faulty node, a request through another one ends within this time."""
 SKEW_SECONDS = 0.125
 EMPTY_BYTES_MAX = 10_000
+SMALLER_ROOM = ("config-set", "edit-file", "search", "once", "crowd", "full-disk")
+"""With these rows the model's keys may have less room than the plan's `maxmemory`."""
 
 
 class Run:
@@ -49,9 +51,12 @@ class Run:
         self.succeeded = Counter()
         """It counts the commands, forms, events and verbs that have really worked."""
         self.story, self.appends = [], workload.History()
-        self.load = None
+        self.load = Load(driver, 0, 0)
+        self.load.end()
+        self.standby = None
+        """It is the `Run` of a second cluster, which has no clients of its own."""
         self.is_last_rest = self.has_wrong_clocks = self.has_new_history = False
-        self.long_victim, self.last_refusal = None, ""
+        self.long_victim, self.last_refusal, self.last_tool = None, "", None
         self.at_rest, self.services, self.files = [], [], defaultdict(list)
         self._faults, self._aimed_at, self._followers = [], None, {}
 
@@ -148,6 +153,26 @@ class Run:
             if self.wait(lambda: any(node.has_job() for node in self.nodes()), 0.1, self.driver.poll_seconds):
                 self.load.stir(rng)
 
+    def disturb(self, rng, *, has_begun=lambda: True):
+        """Starts one or two faults at about the time at which some work begins. `await_calm` waits for them."""
+
+        def play(name, rng):
+            if rng.random() < 0.7:
+                self.wait(has_begun, 5, self.driver.poll_seconds / 4)
+            self.driver.sleep(rng.choice((0, 0.003, 0.03, 0.2)) * rng.expovariate(1) * self.driver.stretch)
+            self._play(name, rng)
+
+        names = [name for name in self._rows(When.STORM) if name in FAULTS]
+        for name in rng.choices(names, k=rng.choice((1, 2))) if names else ():
+            self._faults.append(self.driver.spawn(play, name, self.plan.rng(f"{name} {rng.random()}")))
+
+    def open_standby(self, plan):
+        self.tell(f"a second cluster has {plan}")
+        self.standby = Run(plan, self.driver.open_site(plan))
+        self.standby.story = self.story
+        self.standby.await_health()
+        return self.standby
+
     def _pick_victim(self, rng):
         """Returns a node, more often one that leads."""
         nodes = [rng.choice(self.nodes()) for _ in range(2)]
@@ -168,6 +193,8 @@ class Run:
 
     def fault_seconds(self, rng):
         seconds = self.plan["long-faults"] if self.long_victim else rng.uniform(0, rng.choice((0.05, 0.5, 1.5, 3.5)))
+        if not self.load.is_on and rng.random() < 0.2:  # no client waits, and this outlasts the tools' timeouts
+            seconds += 5
         self.story[-1] += f" for {seconds:.2f} s"
         return seconds
 
@@ -221,11 +248,13 @@ class Run:
 
         self.insist(is_healthy, "health returns")
 
+    def await_late_writes(self):
+        self.await_health()
+        self.driver.sleep(1.5 if "slow-link" in self.plan else 0.3)  # what a slow link still holds arrives
+
     def _rest(self):
         self.tell("a rest")
-        self.await_health()
-        if any(batch for batch, _ in self.clients.unsettled):
-            self.driver.sleep(1.5 if "slow-link" in self.plan else 0.3)  # what a slow link still holds arrives
+        self.await_late_writes() if any(batch for batch, _ in self.clients.unsettled) else self.await_health()
         contents = self.read_all()
         self.clients.resolve(self.history, contents)
         self.check_present("the cluster", contents)
@@ -285,7 +314,7 @@ class Run:
             self.model.policy.startswith("allkeys") and "once" not in self.plan
         ):  # a record of MAKO ONCE is never evicted
             self.insist(lambda: ask(self.any_node(self.rng), "SET last 1"), "eviction makes room")
-        if self.model.has_evicted and not self.plan.has("config-set", "search", "once", "crowd", "full-disk"):
+        if self.model.has_evicted and not self.plan.has(*SMALLER_ROOM):
             room, peak = self.plan["maxmemory"] - STARTUP_BYTES, self.model.peak_bytes
             assert peak > room / 4, f"keys were evicted without need: the data took {peak} of {room} bytes"
 
@@ -370,6 +399,7 @@ class Run:
         return self.finish(self.driver.launch("makoredis", [*words, *self.any_node(rng).address()]), words)
 
     def finish(self, tool, words=()):
+        self.last_tool = tool
         assert self.wait(lambda: tool.status is not None, 7 * PATIENCE_SECONDS, 0.02), f"a tool hangs: {words}"
         assert tool.status in (0, 1, 3) and "Traceback" not in tool.errors(), f"a tool has crashed: {tool.errors()}"
         if tool.status:

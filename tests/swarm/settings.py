@@ -15,6 +15,7 @@ DEPLOYMENTS = {
     "old-release": (0.15, (True,)),
     "listeners": (0.15, (True,)),
     "crowd": (0.35, (True,)),
+    "faulty-loads": (0.6, (True,)),
     "aging": (0.5, (True,)),
     "long-faults": (0.2, (8, 8, 8, 45)),
     "slow-checkpoints": (0.7, (3, 30, 30, 300, 1500)),
@@ -39,6 +40,8 @@ FILE_KEYS = {
     "log_keep_bytes": (0.6, (4096, 20_000)),
     "peer_delay_ms": (0.25, (2, 10, 10, 25)),
 }
+EDITABLE = ("consensus", "fast_path", "execution", "reads", "quiesce_ms", "checkpoint_log_bytes", "log_keep_bytes")
+"""The action `edit-file` changes these keys, the durability and the following parameters between two starts."""
 MUTABLE = {
     "cold-values": (0.4, ("always", "always", "yes", "no")),
     "maxmemory": (0.2, tuple(STARTUP_BYTES + room for room in (30_000, 200_000, 2_000_000))),
@@ -118,7 +121,7 @@ NOT_DRAWN = {
         client-*-limit maxclients maxmemory-clients timeout tcp-* proto-max-bulk-len protected-mode
         busy-reply-threshold
     """,
-    "The model has no users; tests/cluster/security has them.": "acl* requirepass audit-log enable-*",
+    "The model has no rights; tests/cluster/security has them.": "acl* requirepass audit-log enable-*",
     "It changes only reports, or how the process runs.": """
         latency-* slowlog-* loglevel redis-version daemonize server_cpulist http_api http-api aof-load-truncated
     """,

@@ -1,8 +1,10 @@
 """The driver of `make sim`: whole servers and the real tools, on the operating system of `tests.sim.cluster`."""
 
 import shutil
+import socket
 import sys
 from contextlib import ExitStack
+from copy import copy
 from dataclasses import replace
 from functools import cache, partial
 from importlib import import_module
@@ -17,7 +19,7 @@ from makoredis import admin
 from makoredis.admin.archive.stores import DirectoryStore
 from makoredis.admin.common import wire
 from makoredis.admin.ctl import makoctl, options
-from makoredis.admin.from_redis import rdb_tool
+from makoredis.admin.from_redis import follow, rdb_tool
 from makoredis.admin.start.stopping import Stopping
 from makoredis.admin.web.recorder import Recorder
 from makoredis.base.levels import LEVEL_MAX
@@ -47,7 +49,7 @@ from tests.sim.cluster.system import System
 from tests.swarm import settings
 from tests.swarm.connection import try_to_ask
 from tests.swarm.contents import ABSOLUTE_MS
-from tests.swarm.driver import Driver, Tool
+from tests.swarm.driver import SECOND_SITE_ID, Driver, Tool
 from tests.swarm.tasks import Event, Program, Task, substitute_threads
 
 for _module in walk_packages(admin.__path__, "makoredis.admin."):  # the tools import some only when they need them
@@ -61,6 +63,20 @@ def _lock(store):
     """Takes the place of an archive's lock, which only the end of a real process releases."""
     Path(store.location).mkdir(exist_ok=True)
     return True
+
+
+def _socket_pair():
+    """Returns both ends of a session that a node opens to itself."""
+
+    def recv(size):
+        if not received:
+            raise BlockingIOError
+        return received.pop(0)
+
+    received = []
+    far = ClientSocket(System.current, received.append)
+    far.setblocking, far.on_close = bool, partial(received.append, b"")
+    return SimpleNamespace(sendall=far.feed, recv=recv, setblocking=bool, close=partial(far.feed, b"")), far
 
 
 def _pause_checkpoints(stack, rng, longest_ms, is_held=Capture.is_held, is_final=ShardCheckpointer._is_final):
@@ -175,7 +191,7 @@ class Socket:
 
 class Node:
     def __init__(self, driver, process, role):
-        self.redirects = "redirect" in driver.plan
+        self.redirects, self.port = "redirect" in driver.plan, process.id
         self.driver, self.process, self.role, self.id = driver, process, role, process.id
         self.is_old, self.planted, self.sockets = not driver.may_be_finalized, None, {}
         self.peer_address = ":".join(map(str, process.settings.listen or ()))
@@ -187,6 +203,7 @@ class Node:
         process.disk_us = rng.choice(((100, 2_000), (1_000, 10_000)))
         process.turn_us = rng.choice(((10, 300), (100, 2_000)))
         process.owner, process.durability = self, driver.plan["durability"] or "sync"
+        self.plan = self._started_with = driver.plan
 
     @property
     def is_up(self):
@@ -255,7 +272,10 @@ class Node:
     def start(self, *words, damage=""):
         is_starting = self.starting is not None and self.starting.is_running
         if not self.is_up and not is_starting and self in self.driver.nodes and self.process.free_bytes:
-            self.process.settings = replace(self.process.settings, level_max=self.driver.level_of(self))
+            before, self._started_with = node_settings(self._started_with), self.plan
+            edits = {name: value for name, value in node_settings(self.plan).items() if value != before[name]}
+            self.process.settings = replace(self.process.settings, level_max=self.driver.level_of(self), **edits)
+            self.process.durability = self.plan["durability"] or "sync"
             self.process.skew_us, self._is_replaced = 1000 * self._clock_ms, False
             if words or damage or intent_files(self.process.folder):
                 self.starting = Start(self.process, *words, damage=damage)
@@ -389,21 +409,24 @@ class Simulated(Driver):
             (prefetch, "ReadThreads", ReadEvents),
             (reclaimer, "Thread", lambda target, **_: SimpleNamespace(start=target, is_alive=bool)),
             (wire.Address, "connect", lambda address, seconds: self._connect(address.port, seconds)),
+            (socket, "socketpair", _socket_pair),
             (DirectoryStore, "lock", _lock),
             (options, "_parser", _parser),
         ]:
             stack.enter_context(patch.object(owner, name, value))
 
     def _config(self):
-        table = ParameterTable()
-        for name, value in (settings.parameters(self.plan) | {"durability": System.current.durability}).items():
+        table, process = ParameterTable(), System.current
+        own = {"durability": process.durability}
+        for name, value in (settings.parameters(process.owner.plan) | own).items():
             table.set_at_start(name, value)
         return Config(table)
 
     def _connect(self, port, seconds):
-        if port not in self.network.processes:
-            raise ConnectionRefusedError
-        return self.network.node(port).owner.connect(seconds)
+        for site in self.sites:
+            if port in site.network.processes:
+                return site.network.node(port).owner.connect(seconds)
+        raise ConnectionRefusedError
 
     def _end(self):
         for program in self._programs:
@@ -418,6 +441,13 @@ class Simulated(Driver):
     def begin(self):
         roles = settings.roles(self.plan)
         self.nodes = [Node(self, process, role) for process, role in zip(self.network.processes.values(), roles)]
+
+    def found_beside(self):
+        self.network = network = copy(self.network)
+        network.members = tuple(at for at, _ in enumerate(settings.roles(self.plan), SECOND_SITE_ID))
+        own = partial(processes.settings_for, nodes=network.members, **node_settings(self.plan) | {"labels": {}})
+        network.processes, network.dead = {at: processes.Process(network, own(at)) for at in network.members}, {}
+        self.begin()
 
     def level_of(self, node):
         return LEVEL_MAX - node.is_old * self.plan.rng("level").choice((1, 2))
@@ -454,6 +484,8 @@ class Simulated(Driver):
         return self._programs[-1]
 
     def launch(self, program, words, output=None):
+        if words[0] == "follow":
+            return SimulatedTool(self, follow.main, words[1:], output)
         return SimulatedTool(self, {"makoctl": makoctl.main, "makoredis": rdb_tool.main}[program], words, output)
 
     def set_link(self, sender, to, seconds):

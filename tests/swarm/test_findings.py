@@ -5,6 +5,7 @@ from unittest.mock import patch
 
 import pytest
 
+from makoredis.admin.common.wire import Wire
 from makoredis.base.errors import Fatal
 from makoredis.cluster.state.capture import Capture
 from makoredis.placement.model import Labels
@@ -223,3 +224,68 @@ def test_with_interval_the_only_voter_of_a_group_loses_nothing_that_another_node
     placed = {"labels": labels, "replication_factor": 0 if is_observer else 3}
     monkeypatch.setattr(simulated, "node_settings", lambda plan, plain=simulated.node_settings: plain(plan) | placed)
     tell("lists,nodes=2,shards=2,durability=interval", story)
+
+
+def follow(run, rows=""):
+    """Returns the nodes of a standby, which is written through the first of them."""
+    nodes = run.open_standby(draw(1, "sim", rows, is_exact=True) if rows else run.plan).nodes()
+    run.driver.launch("makoredis", ["follow", f"127.0.0.1:{run.nodes()[0].port}", *nodes[0].address()])
+    catch_up(run, nodes[0])
+    return nodes
+
+
+def catch_up(run, standby):
+    mark = run.write_mark(run.rng).encode()
+    run.insist(lambda: ask(standby, "GET mark") == mark, "the standby catches up")
+
+
+FLUSHES = [["FLUSHALL"], ["FLUSHDB"], ["MULTI", "FLUSHDB", "EXEC"], ["EVAL return(redis.call('FLUSHALL')) 0"]]
+
+
+@pytest.mark.parametrize("rows", ["lists", "lists,nodes=3,shards=2"])
+@pytest.mark.parametrize("flush", FLUSHES, ids=" ".join)
+def test_a_standby_keeps_the_indexes_that_an_interrupted_flush_has_left(rows, flush):
+    def story(run, node, *others):
+        def copied():
+            catch_up(run, standby)
+            return [ask(standby, each) for each in ("EXISTS old", "FT._LIST", "FT.DICTDUMP words")]
+
+        standby, *_ = follow(run)
+        ask(node, "FT.CREATE i SCHEMA text TEXT", "FT.DICTADD words red", "HSET old text red")
+        assert copied() == [1, [b"i"], [b"red"]]
+        with patch.object(node.process.server.router.metadata, "define") as second_commit:
+            run.driver.spawn(try_to_ask, node, *flush)
+            assert run.wait(lambda: second_commit.called, 5)
+            node.kill()
+        run.await_health()
+        assert copied() == [0, ask(node, "FT._LIST"), [b"red"]] == [0, [b"i"], [b"red"]]
+        ask(node, *flush)
+        assert copied() == [0, [], []]
+
+    tell(rows, story)
+
+
+@pytest.mark.parametrize("fault", ["pause", "partition"])
+@pytest.mark.parametrize("shards", [1, 2])
+def test_a_hung_node_of_a_standby_does_not_bring_an_old_definition_back(monkeypatch, fault, shards):
+    def story(run, source):
+        def hang_and_send(wire, requests, ask_all=Wire.ask_all):
+            if b"DEFINE" in repr(requests).encode() and not hung:
+                hung.append(node := wire.socket.node)
+                node.pause() if fault == "pause" else run.standby.driver.network.isolate(node.process)
+            return ask_all(wire, requests)
+
+        nodes, hung = follow(run, f"lists,nodes=3,shards={shards}"), []
+        run.insist(lambda: run.standby.ctl(run.rng, "drain", nodes[0].id).status == 0, "others lead")
+        run.driver.sleep(3)
+        monkeypatch.setattr(Wire, "ask_all", hang_and_send)
+        ask(source, "FT.DICTADD words old")
+        run.insist(lambda: hung, "the change is sent")
+        ask(source, "FT.DICTADD words new")
+        catch_up(run, next(each for each in nodes if each not in hung))
+        hung[0].resume()
+        run.standby.driver.network.heal()
+        run.driver.sleep(3)
+        assert [sorted(ask(each, "FT.DICTDUMP words")) for each in nodes] == [[b"new", b"old"]] * 3
+
+    tell("lists", story)
