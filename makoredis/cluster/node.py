@@ -2,7 +2,7 @@
 
 import time
 from collections.abc import Callable, Mapping
-from contextlib import suppress
+from contextlib import closing, suppress
 from functools import partial
 from pathlib import Path
 from random import Random, SystemRandom
@@ -553,11 +553,17 @@ class Node(Host):
         return self.disk.queued_bytes > CONGESTED_BYTES and self.durability is not Durability.MEMORY
 
     def checkpoint_and_wait(self) -> None:
-        """Writes a checkpoint of what there is now, and returns when it is on the disk.
-
-        Raises: StorageError when the disk has failed.
-        """
+        """Writes a checkpoint of what there is now, if need be into the ballast's space. Raises: StorageError."""
         self.keepers.request()
+        try:
+            self._write_checkpoint()
+        except DiskFull as error:
+            self.disk.recover()
+            while self.disk.failure is error:  # every outcome replaces it
+                time.sleep(0.001)
+            self._write_checkpoint()
+
+    def _write_checkpoint(self) -> None:
         while self.keepers.is_busy():
             self._drive()
             self.keepers.tick(self.settings.log_bytes_per_checkpoint, self.disk.state, is_refusing=False)
@@ -576,12 +582,10 @@ class Node(Host):
 
     def close(self, *, saves: bool = True) -> None:
         """Writes what is queued, and releases the directory. Durability `memory` saves all, if `saves`."""
-        if self.durability is Durability.MEMORY and saves:
-            self.checkpoint_and_wait()
         self.disconnect()
-        self.keepers.close()
-        self.disk.close()
-        self.store.close()
+        with closing(self.store), closing(self.disk), closing(self.keepers):
+            if self.durability is Durability.MEMORY and saves:
+                self.checkpoint_and_wait()
 
 
 def _wall_us() -> int:

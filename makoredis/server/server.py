@@ -7,6 +7,7 @@ way are the callbacks here. Only command handlers and INFO take the `Server`.
 import secrets
 import socket
 from collections.abc import Callable
+from contextlib import ExitStack, closing
 from functools import partial
 from pathlib import Path
 from typing import Any, Protocol
@@ -598,11 +599,6 @@ class Server(Stages):
                     session.answer_late(self.saves.outcome())
                     self.clients.release(session)
 
-    def request_stop(self, *, saves: bool) -> None:
-        """SHUTDOWN."""
-        self.saves_at_stop = saves
-        self.stop_event.set()
-
     def reset_statistics(self) -> None:
         """CONFIG RESETSTAT."""
         self.stats.reset()
@@ -612,16 +608,15 @@ class Server(Stages):
         self.node.summaries.reset_expired_counts()
 
     def close(self) -> None:
-        """Ends all connections, writes what is left, and releases the directory."""
+        """Ends all connections, writes what is left, and releases the directory. Raises: StorageError."""
         self.node.disconnect()
         self.listeners.close_unix()
         self.reactor.close_all()
         self.acl.audit.close()
         self.prefetch.close()
         self.node.verifier.close()
-        if self._has_cold:  # a last dump reads the store
-            self.saves.close(may_save=self.saves_at_stop)
-        self.node.close(saves=self.saves_at_stop)
-        if not self._has_cold:
-            self.saves.close(may_save=self.saves_at_stop)
-        self.reactor.epoll.close()  # the node's connections to its peers are in it until then
+        dump = partial(self.saves.finish, dumps=self.saves_at_stop and self.saves.is_due_at_stop())
+        close = partial(self.node.close, saves=self.saves_at_stop)
+        with closing(self.reactor.epoll), ExitStack() as steps:  # the last one runs first, and a failure skips none
+            for step in (close, dump) if self._has_cold else (dump, close):  # a dump reads cold values from the store
+                steps.callback(step)

@@ -6,6 +6,7 @@ import shlex
 import shutil
 import time
 from collections.abc import Callable, Iterator
+from contextlib import suppress
 from pathlib import Path
 from threading import Event, Thread
 
@@ -326,3 +327,50 @@ def test_a_dir_that_has_a_nodes_data_is_used_and_not_loaded_from_its_dump(config
     first.kill()
     first.log_path.unlink()
     assert configured("appendonly yes", f"dir {data}").start().client().dbsize() == 2
+
+
+def unable_to_dump(server: ServerProcess) -> Path:
+    """Gives a server a key, and returns the directory that is in the way of its next dump."""
+    server.start().client().set("key", 1)
+    (obstacle := server.folder / f"temp-{server.pid}.rdb").mkdir()
+    return obstacle
+
+
+def reply_to(server: ServerProcess, *lines: str) -> bytes:
+    with server.connect() as connection:
+        connection.sendall(commands(*lines))
+        return connection.recv(1000)
+
+
+@pytest.mark.parametrize(
+    ("line", "command"),
+    [('save ""', "SHUTDOWN SAVE"), ("save 900 1", "SHUTDOWN"), ("cold-values always", "SHUTDOWN NOW")],
+)
+def test_shutdown_is_refused_while_its_dump_fails(configured, tmp_path, line, command):
+    """The reply is that of redis-server 7.0."""
+    obstacle = unable_to_dump(server := configured(line))
+    for _ in range(2):
+        assert reply_to(server, command) == b"-ERR Errors trying to SHUTDOWN. Check logs.\r\n"
+    assert server.client().set("later", 2) and "dump.rdb cannot be written" in server.read_output()
+    obstacle.rmdir()
+    assert reply_to(server, command, "SET behind 3") == b"" and server.wait() == 0
+    assert strings_in(tmp_path / "dump.rdb") == {b"key": b"1", b"later": b"2"}
+    assert server.start().client().dbsize() == 2
+
+
+@pytest.mark.parametrize(("command", "status"), [("SHUTDOWN FORCE", 0), ("SHUTDOWN NOSAVE", 0), (None, 1)])
+def test_other_stops_go_on_without_their_dump(configured, command, status):
+    unable_to_dump(server := configured("save 900 1"))
+    assert (reply_to(server, command) or server.wait() if command else server.stop()) == status
+    assert "Traceback" not in server.read_output() and server.start().client().get("key") == b"1"
+
+
+def test_shutdown_saves_every_acknowledged_write(configured, tmp_path):
+    server, acknowledged = configured('save ""').start(), 0
+    with server.connect() as writer, server.connect() as operator, suppress(ConnectionError):
+        while writer.send(commands("INCR count")) and writer.recv(100):
+            acknowledged += 1
+            if acknowledged == 10:
+                operator.sendall(commands("SHUTDOWN SAVE"))
+    assert server.wait() == 0 and int(strings_in(tmp_path / "dump.rdb")[b"count"]) >= acknowledged
+    assert int(server.start().client().get("count")) >= acknowledged

@@ -168,3 +168,43 @@ def test_the_data_can_be_copied_from_a_full_disk(small_disk, new_server, tmp_pat
     assert rdb_tool.main(["import", str(synced), "--port", str(target.port), "--replace"]) == 0
     assert rdb_tool.main(["export", str(tmp_path / "exported.rdb"), "--port", port]) == 0
     assert target.client().dbsize() == 999
+
+
+def unsaved(disk: Path, new_server: ServerFactory, ballast_bytes: int) -> ServerProcess:
+    """Returns a server that has 20 MB in memory only."""
+    settings = {"disk_ballast_bytes": ballast_bytes, "disk_free_bytes_min": FREE_BYTES_MIN}
+    server = new_server(data=disk / "data", durability="memory", settings=settings).start()
+    server.client().mset(dict.fromkeys(range(200), bytes(100_000)))
+    return server
+
+
+@pytest.mark.parametrize("how", ["signal", "SHUTDOWN", "SAVE"])
+def test_a_server_without_a_log_saves_into_the_ballast(small_disk, new_server, how):
+    server = unsaved(small_disk, new_server, BALLAST_BYTES)
+    fill(small_disk, 4 * MIB)
+    if how == "SAVE":
+        assert server.client().save()
+    if how != "signal":
+        server.client().shutdown(nosave=how == "SAVE")
+    assert (server.stop() if how == "signal" else server.wait()) == 0
+    assert server.start().client().dbsize() == 200
+
+
+@pytest.mark.parametrize("how", ["signal", "SHUTDOWN"])
+def test_shutdown_is_refused_until_the_keys_fit(small_disk, new_server, how):
+    server = unsaved(small_disk, new_server, 0)
+    filler, client = fill(small_disk, 4 * MIB), server.client(socket_timeout=20)
+    with pytest.raises(redis.ResponseError, match="Errors trying to SHUTDOWN"):
+        client.shutdown()
+    assert client.set("later", 1) and client.dbsize() == 201
+    filler.unlink()
+    assert (server.stop() if how == "signal" else client.shutdown() or server.wait()) == 0
+    assert server.start().client().dbsize() == 201
+
+
+def test_a_save_that_does_not_fit_fails_without_a_log_too(small_disk, new_server):
+    server = unsaved(small_disk, new_server, 0)
+    fill(small_disk, 4 * MIB)
+    with pytest.raises(redis.ResponseError, match="disk is full"):
+        server.client(socket_timeout=20).save()
+    assert server.stop() == 1 and "Traceback" not in server.read_output()

@@ -2,18 +2,21 @@
 
 import random
 import time
+from functools import partial
 from typing import TYPE_CHECKING
 
-from makoredis.base.errors import ClientError, SubcommandError, printable
+from makoredis.base import console
+from makoredis.base.errors import ClientError, StorageError, SubcommandError, printable
 from makoredis.base.latencies import histogram
 from makoredis.commands.arguments import INT64_MAX, SYNTAX_ERROR, double, each_option, int64, ranged
 from makoredis.server.info.cluster import role_reply
 from makoredis.server.info.sections import info_text
 from makoredis.server.lookup.routes import NO_REPLY, session_command
 from makoredis.server.memory.meter import STARTUP_BYTES, resident_bytes
-from makoredis.server.sessions.session import Session
+from makoredis.server.sessions.session import Session, Wait
+from makoredis.storage.disk import Durability
 from makoredis.version import VERSION
-from resp.replies import OK, Double, Map, Reply, Simple, Verbatim
+from resp.replies import OK, Double, Error, Map, Reply, Simple, Verbatim
 
 if TYPE_CHECKING:
     from makoredis.server.server import Server
@@ -71,10 +74,36 @@ def shutdown(server: "Server", session: Session, *options: bytes) -> Reply:
         raise ClientError("ERR No shutdown in progress.")
     if b"ABORT" in words or (b"SAVE" in words and b"NOSAVE" in words):
         raise SYNTAX_ERROR
-    if b"SAVE" in words:
-        server.saves.request()
-    server.request_stop(saves=b"NOSAVE" not in words)
+    must_save = b"SAVE" in words or server.saves.is_due_at_stop() or server.node.durability is Durability.MEMORY
+    if b"NOSAVE" in words or not (must_save and server.saves_at_stop) or server.conditions.is_busy:
+        if b"SAVE" in words:  # the stop saves when it has rolled the busy script back
+            server.saves.request()
+        server.saves_at_stop &= b"NOSAVE" not in words
+        server.stop_event.set()
+    else:
+        session.block(Wait.SAVE)
+        server.polls.add(partial(_save_and_stop, server, session, words))
     return NO_REPLY
+
+
+def _save_and_stop(server: "Server", session: Session, words: list[bytes]) -> bool:
+    """Saves while no client is served. As in Redis, a failure keeps the server running, unless FORCE is given."""
+    try:
+        if server.node.durability is Durability.MEMORY:
+            server.node.checkpoint_and_wait()
+        server.saves.finish(dumps=b"SAVE" in words or server.saves.is_due_at_stop())
+    except StorageError as error:
+        console.log("error", f"SHUTDOWN cannot save: {error}; NOSAVE or FORCE stops without that")
+        if b"FORCE" not in words:
+            if session.closed_reason is None:
+                session.answer_late(Error("ERR Errors trying to SHUTDOWN. Check logs."))
+                server.clients.release(session)
+            return True
+    server.reactor.close_all()  # no later write may be acknowledged, nor one of a new HTTP or library session
+    server.pause.start(server.clock.steady_ms + 3_600_000, writes_only=False)
+    server.saves_at_stop = False
+    server.stop_event.set()
+    return True
 
 
 @session_command("MONITOR", "Listens for all requests received by the server in real-time.")

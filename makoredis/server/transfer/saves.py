@@ -116,14 +116,15 @@ class Saves:
         """Returns whether the requested checkpoint has waited too long for space. It stays requested."""
         node = self.node
         is_running = any(each.is_running for each in node.keepers.checkpointers())
-        if node.full_disk.refusal is None or self._writer or (is_running and node.full_disk.takes_deletions()):
+        has_room = node.full_disk.refusal is None or (is_running and node.full_disk.takes_deletions())
+        if self._writer or (has_room and node.disk.failure is None):  # without a log, a full disk refuses no write
             self._had_room_at = node.now()
         return node.now() > self._had_room_at + SPACE_SECONDS
 
     def outcome(self) -> Reply:
         """SAVE's reply, when it is no longer busy or lacks room."""
         if self.is_busy():
-            return Error(self.node.full_disk.refusal or "")
+            return Error(self.node.full_disk.refusal or "ERR the disk is full")
         return Error(f"ERR {self._error}") if self._error and self._is_dump_awaited else OK
 
     def last_save(self) -> int:
@@ -164,18 +165,23 @@ class Saves:
         if self._is_requested and not (self._writer or self.node.keepers.is_busy() or self.conditions.is_busy):
             self._begin()
 
-    def close(self, *, may_save: bool) -> None:
-        """At the stop: writes a last dump if one was requested, or if there are `save` points and changes."""
-        is_wanted = self._is_requested or bool(self._writer)
+    def is_due_at_stop(self) -> bool:
+        """Returns whether a stop has to dump: a save was requested, or there are `save` points and changes."""
+        is_wanted = self._is_requested or self._writer or (self.config.table["save"] and self._count_changes())
+        return bool(is_wanted) and self._dump() is not None and self._has_all_keys()
+
+    def finish(self, *, dumps: bool) -> None:
+        """Abandons the dump under way, and waits for a last one if `dumps`. Raises: StorageError."""
         if self._writer:
             os.kill(self._writer, signal.SIGKILL)
             os.waitpid(self._writer, 0)
             self._discard()
-        is_wanted = is_wanted or bool(self.config.table["save"] and self._count_changes())
-        if is_wanted and may_save:
+        if dumps:
             self._begin()
             if self._writer:
                 self._collect(0)
+            if self._error:
+                raise StorageError(self._error)
 
     def _dump(self) -> Path | None:
         config = self.config
