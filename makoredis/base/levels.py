@@ -86,6 +86,8 @@ PACKED_PUTS: Final = 7
 """RENAME, COPY and RESTORE log a packed collection as it is."""
 FENCED_DEFINITIONS: Final = 7
 """A change of a standby's functions or indexes carries its writer's token."""
+LEFT_OUT: Final = 7
+"""A node remembers the shared parameters that its files no longer state."""
 
 LEVEL_MAX: Final = 7
 """CONTRIBUTING.md says how to add a level."""

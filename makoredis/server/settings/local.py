@@ -13,7 +13,7 @@ from zlib import crc32
 from makoredis.base import console
 from makoredis.base.errors import printable
 from makoredis.base.files import replace_file
-from makoredis.base.levels import CLIENT_MEMORY
+from makoredis.base.levels import CLIENT_MEMORY, LEFT_OUT
 from makoredis.base.record import Wire, changed, field, wire_decoder, wire_encode
 from makoredis.cluster.node import Node
 from makoredis.server.acl.control import AccessControl
@@ -53,6 +53,8 @@ class Stored(Wire):
     pending: list[Edit] = field(default_factory=list)
     stated: dict[bytes, bytes] = field(default_factory=dict)
     """By key, the digest of the value in this node's files when it last read or wrote them."""
+    left_out: dict[bytes, bytes] = field(default_factory=dict)
+    """These are the last digests of the values that stay in force although the files no longer state them."""
 
 
 _decode_stored = wire_decoder(Stored)
@@ -74,6 +76,7 @@ class LocalSettings:
         self.failure = ""
         """Why the file could not be written; empty if it is current."""
         self._digests: dict[bytes, bytes] = {}
+        self._left_out: dict[bytes, bytes] = {}
         self._in_force: Entries = {}
         self._repeats_until = -inf
 
@@ -88,18 +91,17 @@ class LocalSettings:
         self.stated = self.parameters(self._config.stated) | self.users(named)
         self._digests = {key: digest(value) for key, value in self.stated.items()}
         stored = _read(self._path)
-        before = {} if stored is None else stored.stated
-        self._audit(sorted({key for key, _ in before.items() ^ self._digests.items()}))
-        known = Settings() if stored is None else stored.settings
-        self.committed = logged if logged.version > known.version else known
+        known = stored or Stored(Settings())
+        self._audit(sorted({key for key, _ in known.stated.items() ^ self._digests.items()}))
+        self.committed = logged if logged.version > known.settings.version else known.settings
         if stored is not None:
             self.pending = stored.pending
-            self._enqueue(self._file_edits(stored.stated))
+            self._enqueue(self._file_edits(stored))
         if self._acl.has_passwords():
             self.stated |= self.users([DEFAULT])
         self._refresh()
         self.restore_password()
-        if self._stored() != (stored or Stored(Settings())):
+        if self._stored() != known:
             self.save()
         overridden = [key for key, value in self.stated.items() if self._in_force.get(key, value) != value]
         if overridden:
@@ -110,10 +112,14 @@ class LocalSettings:
         users = [key.removeprefix(USER) for key in keys if key.startswith(USER)]
         self._acl.audit.started_with(users, [key for key in keys if not key.startswith(USER)])
 
-    def _file_edits(self, before: dict[bytes, bytes]) -> list[Edit]:
-        """What has changed in the files since they had these digests. Only a user can be removed that way."""
+    def _file_edits(self, stored: Stored) -> list[Edit]:
+        """Returns what has changed since the files last stated it. Only a user can be removed that way."""
+        lacking = self.stated.keys() - self.committed.entries.keys() if self.committed.shares_files else ()
+        before = {key: known for key, known in stored.left_out.items() if key not in lacking} | stored.stated
         new = {key: value for key, value in self.stated.items() if before.get(key) != self._digests[key]}
         removed = [key for key in before if key.startswith(USER) and key not in self.stated and key != DEFAULT_USER]
+        if self._node.levels.active >= LEFT_OUT:
+            self._left_out = {key: before[key] for key in before if key not in self.stated and key not in removed}
         return self.edits(new | dict.fromkeys(removed), Source.EDITED_FILE)
 
     def restore_password(self) -> None:
@@ -239,7 +245,7 @@ class LocalSettings:
     # -- the file
 
     def _stored(self) -> Stored:
-        return Stored(self.committed, self.pending, self._digests)
+        return Stored(self.committed, self.pending, self._digests, self._left_out)
 
     def save(self) -> None:
         """Writes the file, or sets `failure`."""

@@ -139,3 +139,34 @@ def test_a_restarted_node_without_a_majority_answers_diagnostics_but_shows_no_se
     assert (maxmemory, others) == (["maxmemory", "0"], [[], 0, []])
     assert "secret" not in secrets and clients.startswith("id=")
     assert world.clock.now - began < 100_000
+
+
+def restart_with(world, **parameters):
+    world.node(3).parameters = parameters
+    restart(world.node(3))
+    world.run(3000)
+
+
+@pytest.mark.parametrize("starts_before", [0, 1, 2])
+@pytest.mark.parametrize("name", ["maxmemory", "requirepass", "hash-max-listpack-entries"])
+def test_a_parameter_that_returns_unchanged_is_no_edit(files, name, starts_before):
+    world = World()
+    restart_with(world, **{name: "1000000000"})
+    for starts in range(3):
+        if starts == starts_before:
+            assert answer(world, 1, f"CONFIG SET {name} 2000000000") == ["OK"]
+        restart_with(world)
+    restart_with(world, **{name: "1000000000"})
+    assert {each.server.config.table[name] for each in world.up()} == {"2000000000"}
+    restart_with(world)
+    restart_with(world, **{name: "1500000000"})
+    assert {each.server.config.table[name] for each in world.up()} == {"1500000000"}
+
+
+def test_returning_users_bring_no_old_default_password_back(files):
+    lines = files[3] = ["default on >old ~* +@all", "ann on >a"]
+    world = World()
+    assert answer(world, 3, "AUTH old", "ACL SETUSER default resetpass >new", "ACL SETUSER ann +get") == ["OK"] * 3
+    for files[3] in [], lines:
+        restart_with(world)
+    assert answer(world, 3, "AUTH new", "ACL USERS") == ["OK", ["ann", "default"]]
