@@ -16,14 +16,14 @@ import argparse
 import shutil
 import sys
 from collections.abc import Iterator
-from contextlib import closing, suppress
+from contextlib import ExitStack, closing, suppress
 from dataclasses import field, replace
 from functools import partial
 from itertools import chain, groupby
 from pathlib import Path
 
 from makoredis.admin.damage.removal import INCOMPLETE, position_ops, shard_ops, stored_mark
-from makoredis.admin.start.survivor import carry_on, stored_group
+from makoredis.admin.start.survivor import carry_on, restore_epochs, stored_group
 from makoredis.base.config import FileConfig, NodeConfig
 from makoredis.base.console import time_text
 from makoredis.base.errors import Fatal
@@ -48,6 +48,7 @@ from makoredis.storage.directory import (
     Identity,
     keeping_owner,
     new_aside,
+    read_identity,
     store_bytes,
     worker_directories,
 )
@@ -115,8 +116,8 @@ def main(arguments: list[str]) -> int:
             directories, has_losses = (path, *worker_directories(path).values()), False
             for each in directories:
                 has_losses |= _salvage(each, is_alone=options.alone)
-            for each in directories if has_losses and len(directories) > 1 else ():
-                _delete_position(each)
+            if any(path.rglob(REPORT_FILE)):  # it may be of an interrupted run
+                _reconcile(directories, has_losses=has_losses)
             if options.alone:
                 print(carry_on(FileConfig(), NodeConfig("n1", 1), path), file=sys.stderr)
     except Damaged as error:
@@ -128,13 +129,17 @@ def main(arguments: list[str]) -> int:
     return 0
 
 
-def _delete_position(path: Path) -> None:
-    """A standby's position may be in another worker's store than the loss. Raises: Fatal, OSError."""
-    with closing(DataDirectory(path)) as directory:
-        identity = directory.read_identity()
-    if identity is not None and (mark := stored_mark(path)):
-        with closing(open_store(path, cluster=identity.cluster, node_id=identity.node_id, now_ms=0)) as store:
-            store.write_ops(position_ops(store.engine, mark), sync=True)
+def _reconcile(directories: tuple[Path, ...], *, has_losses: bool) -> None:
+    """Makes all workers' stores agree on epochs and on a standby's position. Raises: Fatal, OSError."""
+    with ExitStack() as stack:
+        stores = []
+        for path in directories:
+            if own := read_identity(path):
+                store = open_store(path, cluster=own.cluster, node_id=own.node_id, now_ms=0, uses_ballast=True)
+                stores.append(stack.enter_context(closing(store)))
+                if has_losses and (mark := stored_mark(path)):
+                    store.write_ops(position_ops(store.engine, mark), sync=True)
+        restore_epochs(stores)
 
 
 def _salvage(path: Path, *, is_alone: bool) -> bool:
@@ -212,6 +217,8 @@ def _rebuild(copy: SoundCopy, identity: Identity) -> tuple[_Losses, str]:
     cluster = stored_group(new, METADATA)[1]
     if len(cluster.voters) > 1 and (copy.is_cut or copy.is_in_doubt(hard_state_key(METADATA))):
         shared = "the metadata group"  # this node may have forgotten a vote
+    if copy.is_cut and cluster.members() != {identity.node_id}:
+        losses.warnings.append("the log is damaged: any shard that has moved here since is lost; that needs a backup")
     known = notes_of(cluster).shard_set or first_set(max(stored_shards(new), default=1))
     wanted = [shard for shard in known.replicated() if identity.node_id in wanted_group(cluster, shard).members()]
     for shard in {*stored_shards(new), *wanted}:

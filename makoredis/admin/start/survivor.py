@@ -12,7 +12,9 @@ Several survivors, none of which need have every shard, use `recovery` instead.
 """
 
 import secrets
-from contextlib import closing
+import select
+import socket
+from contextlib import closing, suppress
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
@@ -39,6 +41,7 @@ from makoredis.cluster.membership.members import (
     with_shards,
 )
 from makoredis.cluster.net.messages import Standing
+from makoredis.consensus.quorum import has_quorum
 from makoredis.consensus.types import (
     Configuration,
     Entry,
@@ -55,16 +58,20 @@ from makoredis.storage.engine import Ops, Reader
 from makoredis.storage.log import ShardLog, hard_state_op, load_hard_states, load_log
 from makoredis.storage.state import StateTable
 from makoredis.storage.store import Store, open_store
+from makoredis.txn.entries import ClosedEpochs, decode_payload
 from makoredis.txn.state.checkpoint import decode_checkpoint, tell_known
 from makoredis.txn.state.replica import Replica
 from makoredis.txn.watermark.tracker import Knowledge
 from makoredis.upgrade.migration import migrate
 
+PROBE_SECONDS = 1.0
+_ADVICE = "start all survivors and run makoctl recover --lost, or restore a backup"
+
 
 def carry_on(file: FileConfig, node: NodeConfig, path: Path) -> str:
     """Makes a stopped node's data that of a cluster of its own. Returns what was done.
 
-    Raises: Fatal for data that is not this node's, or not whole.
+    Raises: Fatal for data that is not this node's, or not whole, and while a majority runs without this node.
     """
     old, member = _identity_of(path), read_member(path)
     is_described = describes_cluster(file, node) or (member is None and bool(file.nodes) and node.id == old.node_id)
@@ -73,10 +80,16 @@ def carry_on(file: FileConfig, node: NodeConfig, path: Path) -> str:
     name = file.cluster if is_described or file.cluster != FileConfig().cluster else old.cluster
     with closing(open_store(path, cluster=old.cluster, node_id=old.node_id, now_ms=0, uses_ballast=True)) as store:
         migrate(store, DataConfig(), partial(console.log, "info"), has_peers=False)
-        before = notes_of(stored_group(store.engine, METADATA)[1])
+        before = notes_of(cluster := stored_group(store.engine, METADATA)[1])
         address = node.peer_address if is_described else before.addresses.get(old.node_id)
         if address is None:
             raise Fatal(f"--alone: {path} has never had other nodes; start it without this option")
+        running = [NodeId(each) for each, at in before.addresses.items() if _is_running(at)]
+        if has_quorum(cluster, running) and old.node_id not in running:  # the others never reach a running node's copy
+            raise Fatal(
+                f"--alone: a majority still runs (nodes {', '.join(map(str, running))}) and may have later writes; "
+                "start without this option, or stop those nodes to give their data up"
+            )
         ops = _sole_member_ops(store, address, node.name if is_described else str(old.node_id))
         if ops and (mark := stored_mark(path)):  # a shard may lack writes that the position covers
             ops += position_ops(store.engine, mark)
@@ -92,6 +105,13 @@ def carry_on(file: FileConfig, node: NodeConfig, path: Path) -> str:
     return f"node {old.node_id} continues alone as cluster '{name}'; the other nodes of '{old.cluster}' are refused"
 
 
+def _is_running(address: Address) -> bool:
+    """Returns whether something waits for a hello at a peer address. The proxy of a dead node hangs up."""
+    with suppress(OSError), socket.create_connection(address, PROBE_SECONDS) as connection:
+        return not select.select([connection], [], [], PROBE_SECONDS)[0]
+    return False
+
+
 def _identity_of(path: Path) -> Identity:
     """Raises: Fatal."""
     identity = read_identity(path)
@@ -104,29 +124,41 @@ def _identity_of(path: Path) -> Identity:
 
 def _sole_member_ops(store: Store, address: Address, name: str) -> Ops:
     """What makes this node the only member of each group; nothing if it is that."""
-    own, states = store.identity.node_id, load_hard_states(store.engine)
-    groups = {shard: stored_group(store.engine, shard) for shard in (METADATA, *stored_shards(store.engine))}
-    # A blank replica counts as missing.
-    groups = {shard: group for shard, group in groups.items() if shard in states or group[1].members()}
-    if METADATA not in groups or any(own not in its.members() or own in its.witnesses for _, its in groups.values()):
-        raise Fatal(f"--alone: node {name} has no data: it was a witness or not a member")
-    alone = _sole_member(store, {shard: present for shard, (_, present) in groups.items()}, address, name)
-    ops: Ops = []
-    disks = {shard: _StoredReplica(store, shard, states.get(shard, HardState()), *groups[shard]) for shard in groups}
+    own, disks = store.identity.node_id, _replicas_of(store)
+    groups = {shard: disk.members for shard, disk in disks.items()}
+    if METADATA not in groups or any(own not in its.members() or own in its.witnesses for its in groups.values()):
+        raise Fatal(f"--alone: node {name} has no data: it was a witness, or not yet a full member; {_ADVICE}")
+    alone = _sole_member(store, groups, address, name)
     survivor = _survey(own, alone, disks)
-    for shard, disk in disks.items():
-        if disk.members.members() != alone.members():
-            ops += disk.forcing_ops(order_for(shard, own, [survivor], survivor.shard_set), alone)
-    return ops
+    orders = {shard: order_for(shard, own, [survivor], survivor.shard_set) for shard in disks}
+    return [op for at in disks if groups[at].members() != {own} for op in disks[at].forcing_ops(orders[at], alone)]
+
+
+def restore_epochs(stores: list[Store]) -> None:
+    """Gives salvaged logs the ends of epochs that only other shards still know. A new leader would contradict them."""
+    replicas = [_replicas_of(store) for store in stores]
+    survivors = [_survey(store.identity.node_id, Configuration(), disks) for store, disks in zip(stores, replicas)]
+    for store, disks, survivor in zip(stores, replicas, survivors):
+        for shard, disk in disks.items():
+            order = order_for(shard, survivor.node, survivors, survivor.shard_set)
+            if disk.members.members() == {survivor.node} and disk.lacks(order.facts):
+                store.write_ops(disk.forcing_ops(order, disk.members), sync=True)
+
+
+def _replicas_of(store: Store) -> "dict[ShardId, _StoredReplica]":
+    """Returns a store's replicas. A blank one counts as missing."""
+    states, shards = load_hard_states(store.engine), (METADATA, *stored_shards(store.engine))
+    disks = {shard: _StoredReplica(store.engine, shard, states.get(shard, HardState())) for shard in shards}
+    return {shard: disk for shard, disk in disks.items() if shard in states or disk.members.members()}
 
 
 class _StoredReplica:
     """What a running node has in memory, read from its disk."""
 
-    def __init__(self, store: Store, shard: ShardId, hard: HardState, log: ShardLog, members: Configuration) -> None:
-        self.shard, self.hard, self.log, self.members = shard, hard, log, members
-        self._engine = store.engine
-        stored = StateTable(store.engine, shard).checkpoint
+    def __init__(self, engine: Reader, shard: ShardId, hard: HardState) -> None:
+        self._engine, self.shard, self.hard = engine, shard, hard
+        self.log, self.members = stored_group(engine, shard)
+        stored = StateTable(engine, shard).checkpoint
         self._applied_index = stored.index
         self.saved = decode_checkpoint(stored.blob) if stored.blob else Replica(shard, Keyspace()).checkpoint()
 
@@ -142,6 +174,12 @@ class _StoredReplica:
         entries = self._entries()
         closed_ts, last_term = closed_ts_of(entries, self.saved.closed_ts), entries[-1].term if entries else 0
         return ReplicaState(self.members, self.hard.term, last_term, self.log.last_index, closed_ts, True, True, False)
+
+    def lacks(self, facts: list[ClosedEpochs]) -> bool:
+        """Returns whether these close a later epoch than the log does."""
+        logged = (decode_payload(each.payload).facts for each in self._entries() if each.kind == EntryKind.NORMAL)
+        own = [fact.last for some in (self.saved.facts, *logged) for fact in some if fact.shard == self.shard]
+        return any(fact.last > max(own, default=-1) for fact in facts)
 
     def forcing_ops(self, order: Order, members: Configuration) -> Ops:
         """What `consensus.force` does in a running node."""
@@ -191,10 +229,7 @@ def _sole_member(store: Store, groups: dict[ShardId, Configuration], address: Ad
     newest = max(sets, key=lambda each: each.version)
     missing = [int(shard) for shard in newest.replicated() if shard not in groups]
     if gone := sorted({*missing} - {*newest.founding}):
-        raise Fatal(
-            f"--alone: node {name} has no replica of shard {', '.join(map(str, gone))}; start all survivors and run "
-            "makoctl recover --lost, or restore a backup"
-        )
+        raise Fatal(f"--alone: node {name} has no replica of shard {', '.join(map(str, gone))}; {_ADVICE}")
     # A shard follows only what is newer than its own log, which may be ahead of the metadata group's.
     newest = changed(newest, version=max(newest.version, *map(set_version_of, groups.values())))
     latest = max(groups.values(), key=lambda each: notes_of(each).number)

@@ -325,3 +325,55 @@ def test_salvage_refuses_a_voter_and_its_observer(tmp_path, capsys):
             flip(node.data, VALUES[b"key2"])
             assert salvage.main([str(node.data)]) == 1
             assert "has other replicas" in capsys.readouterr().err
+
+
+@pytest.mark.parametrize("is_saved", [False, pytest.param(True, marks=pytest.mark.long)])
+@pytest.mark.parametrize("folder", ["worker-2", pytest.param("", marks=pytest.mark.long)])
+def test_a_salvaged_log_agrees_with_the_other_workers_on_its_epochs(tmp_path, folder, is_saved):
+    """The log loses two restarts, which the other worker has seen."""
+    with Commands(tmp_path) as commands:
+        node = commands.new().start("--workers", "2").ready()
+        wait_for(lambda: not node.status()["placement"]["moves"], "each worker has its shard")
+        for value in (b"<kept>", b"<between>", b"<damaged>", b"<later>"):
+            node.client().mset(dict.fromkeys(range(100), value * 50))
+        for _ in range(2):
+            node.stop()
+            node.start().ready().client().mset(VALUES)
+        if is_saved:
+            redis.Redis(port=node.port + (100 if folder else 200)).save()
+        node.stop()
+        flip(node.data / folder, b"<damaged>")
+        assert salvage.main([str(node.data)]) == 0
+        for number in range(2):
+            client = node.start().ready().client(socket_timeout=20)
+            assert client.exists(*range(100)) == 100 and client.mset(dict.fromkeys(VALUES, number))
+            node.stop()
+            assert "this node stops" not in node.output() and salvage.main([str(node.data)]) == 0
+
+
+def test_a_salvaged_log_agrees_with_the_other_shards_on_its_epochs(tmp_path):
+    with Cluster(tmp_path, 1, shards=3, disk_ballast_bytes=0).start() as cluster:
+        node = cluster[1]
+        for value in (b"<kept>", b"<between>", b"<damaged>", b"<later>"):
+            node.client().set("key", value * 5000)
+        for _ in range(2):
+            node.stop()
+            cluster.start(node)[1].client().mset(VALUES)
+        node.stop()
+        flip(node.data, b"<damaged>")
+        assert salvage.main([str(node.data)]) == 0
+        client = cluster.start(node)[1].client()
+        assert client.get("key") == b"<between>" * 5000 and client.mset(VALUES)
+
+
+def test_salvage_reports_a_log_that_ends_before_the_workers_shard(tmp_path, capsys):
+    with Commands(tmp_path) as commands:
+        node = commands.new().start("--workers", "2").ready()
+        wait_for(lambda: not node.status()["placement"]["moves"], "each worker has its shard")
+        node.client().mset(VALUES)
+        node.stop()
+        log = max(node.data.glob("worker-2/db/*.log"))
+        content = log.read_bytes()
+        log.write_bytes(content[: 7 + int.from_bytes(content[4:6], "little")])  # only the first record stays
+        assert salvage.main([str(node.data)]) == 0
+        assert "has moved here since is lost" in capsys.readouterr().err

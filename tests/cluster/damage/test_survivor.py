@@ -1,5 +1,6 @@
 """All nodes but one are lost for good: what that one has goes on as a cluster of its own."""
 
+import shutil
 import subprocess
 from pathlib import Path
 from typing import Any
@@ -8,7 +9,9 @@ import pytest
 import yaml
 
 from makoredis.admin.ctl.makoctl import main
-from tests.cluster.processes import ROOT, Cluster, wait_for
+from tests.cluster.commands import Commands
+from tests.cluster.damage.test_identity import grow
+from tests.cluster.processes import ROOT, Cluster, free_ports, wait_for
 from tools.server_command import server_command
 
 
@@ -69,3 +72,31 @@ def test_a_survivor_goes_on(tmp_path: Path, shards: int) -> None:
         place = f"127.0.0.1:{settings['nodes']['n2']['peer_port']}"
         assert main(["--port", str(cluster[3].port), "add", "4", place]) == 0
         cluster.wait_until_shown(lambda client: client.mget(list(values)), list(values.values()))
+
+
+def test_a_running_majority_is_not_ended(tmp_path: Path) -> None:
+    with Cluster(tmp_path, disk_ballast_bytes=0).start() as cluster:
+        assert cluster[1].client().set("key", "old")
+        cluster.wait_equal()
+        cluster[3].stop()
+        wait_for(lambda: cluster[1].client().set("key", "new"), "the majority goes on")
+        cluster[3].start("--alone")
+        wait_for(lambda: any(node.process.poll() for node in cluster.nodes), "a node exits")
+        assert "a majority still runs (nodes 1, 2)" in cluster[3].output()
+        cluster[3].kill()
+        assert cluster.start(cluster[3]).wait_equal()[b"key"] == b"new"
+        cluster[2].kill(), cluster[3].kill()
+        cluster[3].start("--alone")  # one running node is no majority
+        assert wait_for(lambda: cluster[3].client().get("key"), "it continues") == b"new"
+
+
+def test_a_copy_becomes_a_cluster_beside_its_original(tmp_path: Path) -> None:
+    with Commands(tmp_path) as commands:
+        first, second, third = grow(commands)
+        copy = commands.new()
+        third.stop()
+        shutil.copytree(third.data, copy.data, ignore=shutil.ignore_patterns("ballast"))
+        third.start().ready()
+        copy.start("--alone", "--peer-port", str(free_ports(1)[0])).ready()
+        assert wait_for(lambda: copy.client().set("copied", 1), "a write")
+        assert [node.client().get("copied") for node in (first, second, third)] == [None] * 3

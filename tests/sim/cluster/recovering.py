@@ -2,6 +2,7 @@
 
 from collections.abc import Collection
 from typing import Any
+from unittest.mock import patch
 
 import hiredis
 
@@ -50,4 +51,5 @@ def recover(world: Network, lost: Collection[int]) -> dict[str, Any]:
 def continue_alone(process: Process) -> None:
     """For a stopped node."""
     System.current = process
-    carry_on(FileConfig(), NodeConfig(name="survivor", id=process.id), process.folder)
+    with patch("makoredis.admin.start.survivor._is_running", return_value=False):  # it would use a real socket
+        carry_on(FileConfig(), NodeConfig(name="survivor", id=process.id), process.folder)
