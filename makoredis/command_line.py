@@ -29,15 +29,7 @@ from makoredis.admin.start.survivor import carry_on
 from makoredis.admin.start.worker_setup import WORKERS_MAX
 from makoredis.base import console
 from makoredis.base.addresses import Address
-from makoredis.base.config import (
-    OWN_KEYS,
-    ConfigError,
-    FileConfig,
-    NodeConfig,
-    checked_key,
-    load_config,
-    zone_name,
-)
+from makoredis.base.config import OWN_KEYS, ConfigError, FileConfig, NodeConfig, checked_key, load_config, zone_name
 from makoredis.base.errors import Fatal
 from makoredis.base.ids import NodeId
 from makoredis.base.levels import LEVEL_MAX
@@ -64,14 +56,9 @@ def main(arguments: list[str] | None = None) -> int:
     words = sys.argv[1:] if arguments is None else arguments
     if words[:1] in (["import"], ["export"]):
         return rdb_tool.main(words)
-    if words[:1] == ["example"]:
-        return examples.main(words[1:])
-    if words[:1] == ["salvage"]:
-        return salvage.main(words[1:])
-    if words[:1] == ["demo"]:
-        return demo.main(words[1:])
-    if words[:1] == ["follow"]:
-        return follow.main(words[1:])
+    tools = {"example": examples.main, "salvage": salvage.main, "demo": demo.main, "follow": follow.main}
+    if words and words[0] in tools:
+        return tools[words[0]](words[1:])
     # As redis-server: whoever closes the terminal stops nothing by it.
     signal.signal(signal.SIGHUP, signal.SIG_IGN)
     zero_unreadable_pages()

@@ -17,7 +17,6 @@ from makoredis.commands.table import CommandRow
 from makoredis.consensus.types import Role
 from makoredis.storage.disk import DiskState, DiskThread, Durability
 from makoredis.storage.engine import WRITE_BUFFER_BYTES_MAX
-from makoredis.storage.space import SpaceState
 from makoredis.storage.store import Store
 
 DISK_FULL_TEXT = (
@@ -134,7 +133,7 @@ class FullDisk:
     def look(self, now: float) -> None:
         """Refuses writes while the disk is full or nearly so, and tries to go on when there is space again."""
         is_full, space = self._disk.state is DiskState.FULL, self._space
-        is_low = self._needs_ballast_space(now) or space.state() is SpaceState.LOW
+        is_low = self._needs_ballast_space(now) or space.is_low()
         releases = space.reserve_bytes() > 0 and (is_full or (is_low and space.free_bytes() < DELETING_FREE_BYTES_MIN))
         if releases:
             space.release_ballast()

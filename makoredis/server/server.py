@@ -592,8 +592,7 @@ class Server(Stages):
         """Lets those go on who wait for a checkpoint that is on the disk now."""
         self.saves.tick()
         if self.checkpoint_waiters and (not self.saves.is_busy() or self.saves.lacks_room()):
-            waiters = self.checkpoint_waiters[:]
-            self.checkpoint_waiters.clear()
+            waiters, self.checkpoint_waiters = self.checkpoint_waiters, []
             for session in waiters:
                 if session.closed_reason is None:
                     session.answer_late(self.saves.outcome())

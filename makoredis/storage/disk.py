@@ -261,7 +261,10 @@ class DiskThread(Generic[T]):
     def take_completed(self) -> list[T]:
         """The tokens completed since the last call, in order. Resets `wakeup_fd`."""
         if self.state is not DiskState.CLOSED:
-            _drain(self.wakeup_fd)
+            try:
+                os.eventfd_read(self.wakeup_fd)
+            except BlockingIOError:
+                pass
         completed = self._completed  # to which the thread appends
         return [completed.popleft() for _ in range(len(completed))]
 
@@ -451,10 +454,3 @@ class DiskThread(Generic[T]):
 
     def _wake(self) -> None:
         os.eventfd_write(self.wakeup_fd, 1)
-
-
-def _drain(descriptor: int) -> None:
-    try:
-        os.eventfd_read(descriptor)
-    except BlockingIOError:
-        return

@@ -6,24 +6,14 @@ the log before it does anything else. The ballast is the space for that, so it m
 """
 
 import os
-from enum import Enum
 from pathlib import Path
 
 from makoredis.base.errors import StorageError
-from makoredis.storage.errors import DiskFull
 
 BALLAST_BYTES = 128 << 20
 DISK_FREE_BYTES_MIN = 256 << 20
 
 BALLAST_FILE = "ballast"
-
-
-class SpaceState(Enum):
-    """What the node should do about the disk."""
-
-    OK = "ok"
-    LOW = "low"
-    """Too little is free, or the ballast is gone and does not fit. Refuse new writes; what is under way may finish."""
 
 
 class DiskSpace:
@@ -34,7 +24,7 @@ class DiskSpace:
     ) -> None:
         """
         Args:
-            free_bytes_min: below this the state is LOW.
+            free_bytes_min: below this space is low.
             ballast_bytes: 0 for no ballast.
         """
         self._directory = directory
@@ -51,18 +41,16 @@ class DiskSpace:
             raise StorageError(f"{self._directory}: {error.strerror}; check the disk") from error
         return status.f_bavail * status.f_frsize
 
-    def state(self) -> SpaceState:
-        """Whether there is enough. Puts the ballast back when there is room for it. Meant for every tick (2 µs)."""
-        if self._ballast_in_place:
-            return SpaceState.OK if self.free_bytes() >= self._free_bytes_min else SpaceState.LOW
-        return SpaceState.OK if self.place_ballast() else SpaceState.LOW
+    def is_low(self) -> bool:
+        """Returns whether new writes must be refused. It puts the ballast back if that fits, and takes 2 µs."""
+        return self.free_bytes() < self._free_bytes_min if self._ballast_in_place else not self.place_ballast()
 
     def shortage(self) -> str:
         """How much there is, and how much there would have to be, for people."""
         return f"{self.free_bytes():,} bytes are free below {self._directory}, {self._wanted_bytes():,} are needed"
 
     def spare_bytes(self) -> int:
-        """How much may be written before the state is LOW; negative if it is."""
+        """How much may be written before space is low; negative if it is."""
         return self.free_bytes() - self._wanted_bytes()
 
     def _wanted_bytes(self) -> int:
@@ -94,34 +82,16 @@ class DiskSpace:
         if self._ballast_bytes == 0:
             self.release_ballast()  # from when there was to be one
         self._ballast_in_place = self.has_ballast()
-        if self._ballast_in_place:
-            return True
-        if self.free_bytes() < self._free_bytes_min + self._ballast_bytes:
-            return False
-        try:
-            _allocate(self._ballast, self._ballast_bytes)
-        except DiskFull:
-            self.release_ballast()
-            return False
-        self._ballast_in_place = True
-        return True
+        if not self._ballast_in_place and self.spare_bytes() >= 0:
+            with self._ballast.open("wb") as file:
+                try:
+                    os.posix_fallocate(file.fileno(), 0, self._ballast_bytes)
+                    self._ballast_in_place = True
+                except OSError:
+                    self.release_ballast()
+        return self._ballast_in_place
 
     def release_ballast(self) -> None:
         """Gives the ballast's space to whoever needs it now."""
         self._ballast_in_place = self._ballast_bytes == 0
         self._ballast.unlink(missing_ok=True)
-
-
-def _allocate(path: Path, size: int) -> None:
-    """Reserves real blocks for a file.
-
-    Raises:
-        DiskFull: they are not there.
-    """
-    descriptor = os.open(path, os.O_RDWR | os.O_CREAT, 0o644)
-    try:
-        os.posix_fallocate(descriptor, 0, size)
-    except OSError as error:
-        raise DiskFull(f"{path}: cannot reserve {size} bytes: {error.strerror}") from error
-    finally:
-        os.close(descriptor)

@@ -242,7 +242,7 @@ def open_store(
 
     Args:
         now_ms: wall clock, for the identity of a new directory.
-        uses_ballast: its space is needed now. It returns with a later `DiskSpace.state`.
+        uses_ballast: its space is needed now. It returns with a later `DiskSpace.is_low`.
     Raises:
         DirectoryRefused: it is in use, or not this node's.
         Damaged: what is in it is not what was written.

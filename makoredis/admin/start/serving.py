@@ -26,10 +26,7 @@ from makoredis.admin.start.stopping import Stopping
 from makoredis.admin.web.recorder import Recorder
 from makoredis.base import console
 from makoredis.base.addresses import address_text
-from makoredis.base.config import (
-    SECRET_PARAMETERS,
-    ConfigError,
-)
+from makoredis.base.config import SECRET_PARAMETERS, ConfigError
 from makoredis.base.errors import Fatal
 from makoredis.base.ids import DATABASES_MAX
 from makoredis.base.record import record
@@ -222,7 +219,7 @@ def serve(
     """
     started = time.monotonic()
     has_supervisor = stops_with_stdin or "NOTIFY_SOCKET" in os.environ
-    is_ready = go_on_alone() if config.table["daemonize"] == "yes" and not has_supervisor else _nothing
+    is_ready = go_on_alone() if config.table["daemonize"] == "yes" and not has_supervisor else lambda: None
     begin_log(config)
     _raise_open_files(config)
     if config.data.cold_values or has_cold_values(Path(config.directory)):
@@ -243,7 +240,7 @@ def serve(
     stay_on(config.table["server_cpulist"])
 
     def announce() -> None:
-        for text in (*warnings(server), *_unexpanded_secrets(config), *_unstorable_databases(config)):
+        for text in (*warnings(server), *_config_warnings(config)):
             console.log("warning", text)
         if supervision is None:
             console.announce(banner)
@@ -259,11 +256,12 @@ def serve(
         with pid_file(config.table["pidfile"]):
             trio.run(_run, server, recorder, announce, stops_with_stdin)
     except BaseExceptionGroup as group:
-        fatal, rest = group.split(Fatal)
-        if fatal is None or rest is not None:
+        if group.split(Fatal)[1] is not None:
             raise
         # The node stops with one line, not with a trace: what is wrong is outside of the program.
-        error = _first(fatal)
+        error: BaseException = group
+        while isinstance(error, BaseExceptionGroup):
+            error = error.exceptions[0]
         console.log("error", f"this node stops: {error}")
         raise error from error.__cause__
     finally:
@@ -285,13 +283,10 @@ def _recovered(node: Node, seconds: float) -> str:
     return f"{checkpoint}{size} of log recovered in {seconds:.2f} s; its end is applied once there is a leader"
 
 
-def _unstorable_databases(config: Config) -> Iterator[str]:
+def _config_warnings(config: Config) -> Iterator[str]:
+    """Yields what is accepted but rarely meant, such as a secret that is exactly `${NAME}`."""
     if config.databases > DATABASES_MAX:
         yield f"databases from {DATABASES_MAX} on are refused; keys that an earlier release has put there are not kept"
-
-
-def _unexpanded_secrets(config: Config) -> Iterator[str]:
-    """A secret that is exactly `${NAME}` is taken as it stands, which is rarely what was meant."""
     for name in SECRET_PARAMETERS:
         if re.fullmatch(r"\$\{\w+\}", config.table[name]):
             yield f"{name} is taken literally; to read it from the environment, write `{name}: {{env: NAME}}`"
@@ -313,19 +308,6 @@ def _raise_open_files(config: Config) -> None:
         config.table.set_at_start("maxclients", str(possible))
         allowed = resource.getrlimit(resource.RLIMIT_NOFILE)[0]
         console.log("info", f"maxclients is {possible}, because the system allows only {allowed} open files")
-
-
-def _first(group: BaseExceptionGroup[Fatal]) -> Fatal:
-    """One of the errors that several tasks ended with."""
-    error: BaseException = group
-    while isinstance(error, BaseExceptionGroup):
-        error = error.exceptions[0]
-    assert isinstance(error, Fatal)
-    return error
-
-
-def _nothing() -> None:
-    """Nobody waits for this process to be ready."""
 
 
 async def _run(server: Server, recorder: Recorder, announce: Callable[[], None], stops_with_stdin: bool) -> None:

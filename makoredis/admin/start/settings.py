@@ -4,11 +4,7 @@ import argparse
 from dataclasses import replace
 
 from makoredis.admin.start import first_start
-from makoredis.base.config import (
-    ConfigError,
-    FileConfig,
-    NodeConfig,
-)
+from makoredis.base.config import ConfigError, FileConfig, NodeConfig
 from makoredis.base.ids import NodeId
 from makoredis.base.tls import BadTls
 from makoredis.cluster.settings import Announced, NodeSettings
@@ -68,22 +64,22 @@ def node_settings(file: FileConfig, node: NodeConfig, durability: str | None = N
         durability: what the command line says instead of the file.
     Raises: ConfigError for what one node can do and several cannot.
     """
-    announced = Announced(node.announce_host, node.announce_port, node.announce_tls_port)
+    standalone = NodeSettings(
+        id=NodeId(node.id),
+        cluster=file.cluster,
+        members=(NodeId(node.id),),
+        announced=Announced(node.announce_host, node.announce_port, node.announce_tls_port),
+        labels={NodeId(node.id): labels_of(node)},
+        replication_factor=file.replication_factor,
+        max_staleness_seconds=file.max_staleness_ms / 1000,
+        max_clock_offset_ms=file.max_clock_offset_ms,
+        is_synchronous=file.execution == "synchronous",
+        log_bytes_per_checkpoint=file.checkpoint_log_bytes,
+        disk_free_bytes_min=file.disk_free_bytes_min,
+        disk_ballast_bytes=file.disk_ballast_bytes,
+    )
     if len(file.nodes) < 2 and not node.join and file.shards == 1:
-        return NodeSettings(
-            id=NodeId(node.id),
-            cluster=file.cluster,
-            members=(NodeId(node.id),),
-            announced=announced,
-            labels={NodeId(node.id): labels_of(node)},
-            replication_factor=file.replication_factor,
-            max_staleness_seconds=file.max_staleness_ms / 1000,
-            max_clock_offset_ms=file.max_clock_offset_ms,
-            is_synchronous=file.execution == "synchronous",
-            log_bytes_per_checkpoint=file.checkpoint_log_bytes,
-            disk_free_bytes_min=file.disk_free_bytes_min,
-            disk_ballast_bytes=file.disk_ballast_bytes,
-        )
+        return standalone
     if not file.nodes:
         raise ConfigError(f"{file.path}: shards: {file.shards} needs `nodes`, for example: 'nodes: {{n1: {{id: 1}}}}'")
     if (durability or file.durability) == "memory":
@@ -94,18 +90,15 @@ def node_settings(file: FileConfig, node: NodeConfig, durability: str | None = N
     if file.redirect == "moved" and not file.shows_cluster:
         raise ConfigError(f"{file.path}: redirect: 'moved' needs shows_cluster: true")
     first = [] if node.join else [each for each in file.nodes if not each.join]
-    return NodeSettings(
-        id=NodeId(node.id),
-        cluster=file.cluster,
+    return replace(
+        standalone,
         members=tuple(sorted(NodeId(each.id) for each in first)),
         witnesses=tuple(sorted(NodeId(each.id) for each in first if each.witness)),
         addresses={NodeId(each.id): each.peer_address for each in file.nodes},
         clients={NodeId(each.id): each.client_address for each in file.nodes},
         cluster_client_ports={NodeId(each.id): each.announced_cluster_client_ports for each in file.nodes},
         cluster_replica_ports=node.announced_cluster_replica_ports,
-        announced=announced,
         labels={NodeId(each.id): labels_of(each) for each in file.nodes},
-        replication_factor=file.replication_factor,
         dead_after_seconds=file.dead_after_ms / 1000,
         leader_region=file.leader_region,
         preferred_leader=NodeId(file.node(file.preferred_leader).id) if file.preferred_leader else None,
@@ -113,23 +106,17 @@ def node_settings(file: FileConfig, node: NodeConfig, durability: str | None = N
         region_delay_seconds={pair: ms / 1000 for pair, ms in file.region_delay_ms.items()},
         redirects=file.redirect == "moved",
         shows_cluster=file.shows_cluster,
-        max_staleness_seconds=file.max_staleness_ms / 1000,
-        max_clock_offset_ms=file.max_clock_offset_ms,
         listen=(node.host, node.peer_port),
         tick_seconds=file.heartbeat_ms / 1000,
         election_ticks=max(4, file.election_ms // file.heartbeat_ms),
         quiesce_seconds=file.quiesce_ms / 1000,
         election_rule=ElectionRule[file.consensus.upper()],
         lease_reads=file.reads == "lease",
-        is_synchronous=file.execution == "synchronous",
         shards=file.shards,
         first_shards=file.first_shards,
         spreads_leaders=file.prefer_spread_leaders,
         peer_delay_seconds=file.peer_delay_ms / 1000,
-        log_bytes_per_checkpoint=file.checkpoint_log_bytes,
         log_bytes_keep=file.log_keep_bytes,
-        disk_free_bytes_min=file.disk_free_bytes_min,
-        disk_ballast_bytes=file.disk_ballast_bytes,
     )
 
 

@@ -35,7 +35,7 @@ from makoredis.server.settings.model import (
     is_open,
 )
 from makoredis.server.state.standby import STANDBY
-from makoredis.server.users.user import DEFAULT, User
+from makoredis.server.users.user import DEFAULT
 from makoredis.storage.bad_sectors import read_with_zeros
 from makoredis.storage.errors import Damaged
 
@@ -149,7 +149,7 @@ class LocalSettings:
         return {name.encode(): [self._config.table[name].encode("utf-8", "surrogateescape")] for name in sorted(shared)}
 
     def users(self, names: Iterable[bytes]) -> Entries:
-        return {USER + name: _rules_of(self._acl.users.get(name)) for name in names}
+        return {USER + name: None if (user := self._acl.users.get(name)) is None else user.rules() for name in names}
 
     def _refresh(self) -> None:
         """Drops the edits that are committed, and puts what has changed into force."""
@@ -293,10 +293,6 @@ def _stored_entries(directory: Path) -> Entries:
     except (Damaged, OSError):
         return {}  # the start reports it
     return {} if stored is None else stored.settings.entries | {edit.key: edit.value for edit in stored.pending}
-
-
-def _rules_of(user: User | None) -> list[bytes] | None:
-    return None if user is None else user.rules()
 
 
 def _checksum(content: bytes) -> bytes:

@@ -188,9 +188,8 @@ class Saves:
         return None if config.redis_directory is None else RedisFiles(config.redis_directory, config.table).dump
 
     def _temporary(self) -> Path:
-        directory = self.config.redis_directory
-        assert directory is not None
-        return directory / f"temp-{os.getpid()}.rdb"
+        assert self.config.redis_directory is not None
+        return self.config.redis_directory / f"temp-{os.getpid()}.rdb"
 
     def _count_changes(self) -> int:
         calls = sum(route.calls for route in self.routes.by_name.values() if route.is_write)

@@ -17,7 +17,7 @@ from makoredis.data.config import DataConfig
 from makoredis.storage.disk import DiskState, DiskThread, Durability
 from makoredis.storage.engine import Engine, LevelDbEngine
 from makoredis.storage.errors import DiskFull
-from makoredis.storage.space import DiskSpace, SpaceState
+from makoredis.storage.space import DiskSpace
 from makoredis.storage.store import Store, open_store
 
 from .test_disk import completed, put, stored, wait_for
@@ -70,7 +70,7 @@ def is_running(disk: DiskThread[int]) -> bool:
 
 
 def is_low(space: DiskSpace) -> bool:
-    return space.state() is SpaceState.LOW
+    return space.is_low()
 
 
 def test_the_state_follows_the_limit(tmp_path: Path) -> None:
@@ -88,7 +88,7 @@ def test_a_ballast_that_does_not_fit_is_lack_of_space(tmp_path: Path) -> None:
 def test_the_ballast_takes_real_space_and_gives_it_back(tmp_path: Path) -> None:
     space = DiskSpace(tmp_path, free_bytes_min=0, ballast_bytes=1 << 20)
     assert not space.has_ballast()
-    assert space.state() is SpaceState.OK
+    assert not space.is_low()
     assert space.has_ballast()
     assert (tmp_path / "ballast").stat().st_blocks * 512 >= 1 << 20
     assert space.place_ballast()
@@ -102,7 +102,7 @@ def test_no_ballast_is_placed_where_it_would_leave_too_little(tmp_path: Path) ->
     free = DiskSpace(tmp_path).free_bytes()
     space = DiskSpace(tmp_path, free_bytes_min=free * 2, ballast_bytes=1 << 20)
     assert not space.place_ballast()
-    assert space.state() is SpaceState.LOW
+    assert space.is_low()
     assert os.listdir(tmp_path) == []
 
 
@@ -143,7 +143,7 @@ def test_a_full_disk_stops_writing_and_loses_nothing(small_disk: Path) -> None:
     assert is_low(store.space)
 
     filler.unlink()
-    assert store.space.state() is SpaceState.OK
+    assert not store.space.is_low()
     assert store.space.has_ballast()
     disk.close()
     store.close()
