@@ -38,7 +38,8 @@ RUNS_MAX = 500
 """In a round a case runs for about that long, and at most this often."""
 VARIANTS = 32
 """A case without `{u}` repeats this many random choices of elements."""
-EXTRA_ROUNDS = 8
+EXTRA_ROUNDS = 40
+"""A shared machine can run at half its speed for seconds, and every size needs a round at the full one."""
 FILL_STEP = 1000
 
 MINE, OTHER, REDIS = "makoredis", "other build", "redis-server"
