@@ -8,10 +8,7 @@ from makoredis.commands.arguments import pop_arguments, timeout_ms
 from makoredis.commands.lists import is_left, move, pop, pop_first
 from makoredis.commands.registry import WouldBlock, command
 from makoredis.data.access import Access
-from makoredis.data.values import List
 from resp.replies import NULL_ARRAY, Reply
-
-_LISTS = (List,)
 
 
 @command("BLPOP", "Removes and returns the first element in a list. Blocks until an element is available otherwise.")
@@ -31,7 +28,7 @@ def _pop_or_wait(access: Access, arguments: tuple[bytes, ...], left: bool) -> Re
         value = access.list(key)
         if value is not None:
             return [key, pop(access, key, value, left)]
-    return WouldBlock(keys, timeout, NULL_ARRAY, None, _LISTS) if access.may_block else NULL_ARRAY
+    return WouldBlock(keys, timeout, NULL_ARRAY) if access.may_block else NULL_ARRAY
 
 
 @command("BLMPOP", "Pops elements from the first list that has some. Blocks until an element is available otherwise.")
@@ -40,7 +37,7 @@ def blmpop(access: Access, timeout: bytes, *arguments: bytes) -> Reply | WouldBl
     timeout_in_ms = timeout_ms(timeout)
     reply = pop_first(access, keys, left, count)
     if reply is NULL_ARRAY and access.may_block:
-        return WouldBlock(keys, timeout_in_ms, NULL_ARRAY, None, _LISTS)
+        return WouldBlock(keys, timeout_in_ms, NULL_ARRAY)
     return reply
 
 
@@ -63,4 +60,4 @@ def _move_or_wait(
     value = access.list(source)
     if value is not None:
         return move(access, source, value, destination, from_left, to_left)
-    return WouldBlock((source,), timeout, NULL_ARRAY, None, _LISTS) if access.may_block else None
+    return WouldBlock((source,), timeout, NULL_ARRAY) if access.may_block else None

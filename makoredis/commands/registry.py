@@ -37,7 +37,6 @@ class WouldBlock:
         timeout_ms: int,
         on_timeout: Reply = None,
         argv: list[bytes] | None = None,
-        wakes_for: tuple[type, ...] = (),
         again_ms: int = 0,
     ) -> None:
         self.keys = keys
@@ -47,9 +46,6 @@ class WouldBlock:
         """The reply when the time is over."""
         self.argv = argv
         """What to run when woken, if not the request itself (XREAD with `$` resolved)."""
-        self.wakes_for = wakes_for
-        """Types of value that can serve it; a key that holds another type does not wake it. () = any change of the key,
-        also that it is gone (XREADGROUP, which then answers with an error)."""
         self.again_ms = again_ms
         """When there will be something though no key changes, Unix milliseconds; 0 = not to be expected. Where there
         are several shards that is noticed up to a second later."""

@@ -94,4 +94,4 @@ def _bzpop(access: Access, keys: tuple[bytes, ...], wait_ms: int, is_max: bool) 
 
 
 def _wait(keys: tuple[bytes, ...], wait_ms: int) -> WouldBlock:
-    return WouldBlock(keys, wait_ms, NULL_ARRAY, None, (SortedSet,))
+    return WouldBlock(keys, wait_ms, NULL_ARRAY)

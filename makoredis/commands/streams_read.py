@@ -73,7 +73,7 @@ def xread(access: Access, *words: bytes) -> Reply | WouldBlock:
         return NULL_ARRAY
     resolved = [id_text(start) for start in starts]
     argv = [b"XREAD", *words[: request.streams_at], *request.keys, *resolved]
-    return WouldBlock(request.keys, request.timeout_ms, NULL_ARRAY, argv, (Stream,))
+    return WouldBlock(request.keys, request.timeout_ms, NULL_ARRAY, argv)
 
 
 def _start(access: Access, key: bytes, id: bytes) -> StreamId:

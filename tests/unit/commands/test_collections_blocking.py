@@ -8,7 +8,6 @@ from makoredis.base.errors import ClientError
 from makoredis.commands.registry import WouldBlock, load
 from makoredis.data.access import Access
 from makoredis.data.keyspace import Keyspace
-from makoredis.data.values import List
 from resp.replies import NULL_ARRAY, Reply
 
 COMMANDS = load()
@@ -37,7 +36,6 @@ def test_waits_for_its_keys(line: str, keys: tuple[bytes, ...], timeout_ms: int,
     waiting = run(Keyspace(), line)
     assert isinstance(waiting, WouldBlock)
     assert (waiting.keys, waiting.timeout_ms, waiting.on_timeout) == (keys, timeout_ms, NULL_ARRAY)
-    assert waiting.wakes_for == (List,)
     assert run(Keyspace(), line, may_block=False) == reply_in_transaction
 
 

@@ -150,7 +150,7 @@ def test_blocking_commands_wait_only_if_they_may(line: str) -> None:
     space = Keyspace()
     assert run(space, line)[0] is NULL_ARRAY
     waiting, access = run(space, line, may_block=True)
-    assert vars(waiting) == vars(WouldBlock((b"a", b"b"), 500, NULL_ARRAY, None, (SortedSet,)))
+    assert vars(waiting) == vars(WouldBlock((b"a", b"b"), 500, NULL_ARRAY))
     assert not access.effects
     run(space, "ZADD b 1 m")
     reply, _ = run(space, line, may_block=True)
