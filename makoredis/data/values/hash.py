@@ -8,7 +8,7 @@ when first asked for, and the deadlines of fields (HEXPIRE).
 """
 
 from collections.abc import Iterable
-from typing import Final
+from typing import Any, Final
 
 from mypy_extensions import i16, i32, i64, mypyc_attr
 
@@ -383,7 +383,8 @@ class Hash:
                 old, added[field] = added.get(field), value
             else:
                 start = end_of(packed, at)
-                earlier, values[start] = values.get(start), entry_of(value)
+                boxed: Any = start
+                earlier, values[boxed] = values.get(boxed), entry_of(value)
                 old = text_at(packed, start) if earlier is None else text_at(earlier, 0)
             payload += len(value) + (len(field) if old is None else -len(old))
             replaced.append((field, old))

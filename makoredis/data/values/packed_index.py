@@ -9,7 +9,7 @@ A search finds a mark at the speed of C, and walks from the start before it. So 
 In a set, the mark of an integer or a short string takes the place of its last byte, so the index adds under a tenth.
 """
 
-from typing import Final
+from typing import Any, Final
 from zlib import crc32
 
 from mypy_extensions import i64, mypyc_attr
@@ -38,8 +38,6 @@ PAIRS_INDEXED_FROM: Final = 137
 """A pair's mark takes a byte of its own, which adds a seventh to a pair of ids."""
 SHORT_BYTES_MAX: Final = 10
 _STEP: Final = 16
-_ONES: Final = [int.from_bytes(b"\0\0\1" * count) for count in range(140)]
-"""By a number of starts, the number that moves each of them by one."""
 _CHARACTERS: Final = [chr(mark) for mark in range(256)]
 _crc32: Final = crc32
 
@@ -56,7 +54,7 @@ def _is_indexed(count: i64, width: i64) -> bool:
 def _mix(data: bytes, at: i64, end: i64) -> i64:
     mixed: i64 = 0
     while at < end:
-        mixed = (mixed + data[at]) * 11
+        mixed = (mixed + data[at]) * 11 & 255
         at += 1
     return mixed
 
@@ -119,37 +117,37 @@ def _start(at: i64) -> bytes:
     return b"%b%b%b" % (BYTE[at >> 16], BYTE[at >> 8 & 255], BYTE[at & 255])
 
 
-def _add_starts(pieces: list[bytes], data: bytes, at: i64, stop: i64, moved: i64) -> None:
-    """Appends the starts between two offsets, for entries that have moved by some bytes."""
-    if moved == 0:
-        pieces.append(data[at:stop])
-    elif stop - at > 3 * 12:  # one addition moves them all
-        pieces.append((int.from_bytes(data[at:stop]) + int(moved) * _ONES[(stop - at) // 3]).to_bytes(stop - at))
-    else:
-        while at < stop:
-            pieces.append(_start(_start_at(data, at) + moved))
-            at += 3
+def _move_starts(starts: bytearray, old: bytes, at: i64, stop: i64, moved: i64) -> None:
+    """Moves the starts between two offsets by some bytes, in a copy of `old`. Mostly only their last byte changes."""
+    while moved != 0 and at < stop:
+        low = i64(old[at + 2]) + moved
+        starts[at + 2] = low & 255
+        if low >> 8 != 0:
+            start = _start_at(old, at) + moved
+            starts[at], starts[at + 1] = start >> 16, start >> 8 & 255
+        at += 3
 
 
 def with_values(data: bytes, count: i64, values: dict[int, bytes]) -> bytes:
     """Returns a copy of `count` pairs with some other values, which are entries by the offsets of the old ones."""
-    pieces, starts, size = list[bytes](), list[bytes](), entries_bytes(data, count, 2)
-    end = min(size + count, i64(len(data)))
-    copied, moved, start = i64(0), i64(0), end
+    end = min(entries_bytes(data, count, 2) + count, i64(len(data)))
+    pieces, old = list[Any](), data[end:]
+    starts, copied, moved, start = bytearray(old), i64(0), i64(0), i64(0)
     for offset in sorted(values):
         at, stop, entry = i64(offset), start, values[offset]
-        while stop + 24 < len(data) and _start_at(data, stop + 24) < at:
+        while stop + 24 < len(old) and _start_at(old, stop + 24) < at:
             stop += 24
-        while stop < len(data) and _start_at(data, stop) < at:
+        while stop < len(old) and _start_at(old, stop) < at:
             stop += 3
-        _add_starts(starts, data, start, stop, moved)
+        _move_starts(starts, old, start, stop, moved)
         pieces.append(data[copied:at])
         pieces.append(entry)
         copied, start = end_of(data, at), stop
         moved += len(entry) - (copied - at)
+    _move_starts(starts, old, start, len(old), moved)
     pieces.append(data[copied:end])
-    _add_starts(starts, data, start, len(data), moved)
-    return b"".join(pieces + starts)
+    pieces.append(starts)
+    return b"".join(pieces)
 
 
 def with_marks(entries: bytes, width: i64, marks: list[int]) -> bytes:
@@ -178,28 +176,28 @@ class Finder:
         size = entries_bytes(data, count, width)
         self._marks = data[size : size + count].decode("latin1")
         """Compiled, `str.find` is a direct call, and `bytes.find` is not."""
-        self._places: dict[bytes, tuple[int, int]] | None = None
-        """By name. Without an index, building it takes as long as 20 walks."""
-        if searches > 20 and size == len(data):
-            self._places = places = {}
-            at: i64 = 0
+        self._offsets: list[int] | None = None
+        """Many searches without an index get a temporary one: these offsets, and marks that `_mix` gives."""
+        if searches > 12 + (size >> 8) and size == len(data):  # long names take longer to mix
+            self._offsets = offsets = [0] * count
+            marks, at = bytearray(count), i64(0)
             for rank in range(count):
-                places[text_at(data, at)] = int(at), int(rank)
-                at = skip(data, at, width)
+                end = end_of(data, at)
+                offsets[rank], marks[rank] = at, _mix(data, at, end)
+                at = skip(data, end, width - 1)
+            self._marks = marks.decode("latin1")
 
     def find(self, name: bytes) -> tuple[i64, i64]:
-        if self._places is not None:
-            at, rank = self._places.get(name, (-1, 0))
-            return at, rank
         if len(self._marks) == 0 or len(name) >> 16:
             return find_text(self._data, name, self._width == 2, len(self._data))
-        return self.find_entry(entry_of(name), mark_of(name))
+        entry = entry_of(name)
+        return self.find_entry(entry, mark_of(name) if self._offsets is None else _mix(entry, 0, len(entry)))
 
     def find_entry(self, entry: bytes, mark: i64) -> tuple[i64, i64]:
-        data, marks, character = self._data, self._marks, _CHARACTERS[mark]
+        data, marks, offsets, character = self._data, self._marks, self._offsets, _CHARACTERS[mark]
         rank: i64 = marks.find(character)
         while rank >= 0:
-            at = offset_of(data, self._count, self._width, rank)
+            at = offset_of(data, self._count, self._width, rank) if offsets is None else i64(offsets[rank])
             if at + len(entry) <= len(data) and is_at(data, at, entry):
                 return at, rank
             rank = marks.find(character, rank + 1)
@@ -229,7 +227,7 @@ class Editor:
         self._data, self._count, self._width = data, count, width
         self._entries: list[bytes] = []
         self._marks: list[bytes] = []
-        self._starts: list[bytes] = []
+        self._starts: list[Any] = []
         self._rank: i64 = 0
         self._at: i64 = 0
         """The first item that is neither copied nor removed yet."""
@@ -263,7 +261,12 @@ class Editor:
             self._marks.append(data[marks + self._rank : marks + rank])
             first, stop = (self._new_rank * width + _STEP - 1) >> 4, ((rank + moved_ranks) * width + _STEP - 1) >> 4
             if moved_ranks == 0:
-                _add_starts(self._starts, data, marks + count + 3 * first, marks + count + 3 * stop, moved)
+                starts = data[marks + count + 3 * first : marks + count + 3 * stop]
+                if moved != 0 and first < stop:
+                    _move_starts(changed := bytearray(starts), starts, 0, len(starts), moved)
+                    self._starts.append(changed)
+                else:
+                    self._starts.append(starts)
             else:
                 step = _STEP >> (width - 1)
                 for number in range(first, stop):

@@ -94,3 +94,25 @@ def test_a_scan_by_marks_has_the_cursors_of_any_other(count):
 def test_the_index_adds_less_than_a_tenth_to_a_set(form):
     value = Set([form % at for at in range(500)])
     assert memory_bytes(value) < 1.1 * (PACKED_BYTES + len(value.packed))
+
+
+@pytest.mark.parametrize("size", [1, 30, PAIRS_INDEXED_FROM - 1, 500, 1090])
+def test_many_values_of_other_lengths_match_a_dict(size, seed=0):
+    rng, access, history = Random(size + seed), Access(Keyspace(1), Random(0)), []
+    pool = [rng.choice([b"%d", b"f%d", b"%d:one-suffix"]) % at for at in range(size + 12)] + TEXTS
+    model = dict.fromkeys(pool[:size], b"v" * rng.choice([1, 50, 120]))
+    run(access, "HSET", b"k", *sum(model.items(), ()))
+    for _ in range(40):
+        names = rng.choices(rng.choice([pool, list(model)]), k=rng.choice([1, 2, 13, 40]))
+        if history and rng.random() < 0.3:
+            count, model = history.pop()
+            access.rollback_to(count, count)
+        else:
+            history.append((len(access.effects), model))
+            pairs = [(name, rng.choice([*TEXTS, bytes(rng.randrange(600))])) for name in names]
+            assert run(access, "HSET", b"k", *sum(pairs, ())) == len(names - model.keys())
+            model = model | dict(pairs)
+        value, built = access.database.get(b"k"), Hash(dict(model))
+        assert value.fields == model and value.get_all(pool) == [model.get(name) for name in pool]
+        assert (value._packed, memory_bytes(value)) == (built._packed, memory_bytes(built))
+        check_counts(access.space)
