@@ -191,6 +191,9 @@ class SparseEditor:
             if first + length > index:
                 return at, before, first
             before, at, first = at, end, first + length
+            if size > 768:  # a shorter string has too many XZEROs
+                end, left = _skip_short_runs(data, at, min(size, next_mark + 1), index - first)
+                before, at, first = before if end == at else end - 1, end, index - left
         raise Corrupted
 
     def _move_marks(self, start: int, end: int, growth: int) -> None:
@@ -201,6 +204,20 @@ class SparseEditor:
             if offsets[mark] < end:
                 del offsets[mark], self._firsts[mark]
             mark -= 1
+
+
+def _skip_short_runs(data: bytes, at: i64, stop: i64, left: i64) -> tuple[i64, i64]:
+    """Skips runs of one byte, up to an offset and `left` registers. Returns the new `at` and `left`."""
+    while 0 <= at < stop - 3:  # the lower bound spares the compiled code a check for a negative index
+        runs = i64(data[at]) | i64(data[at + 1]) << 8 | i64(data[at + 2]) << 16 | i64(data[at + 3]) << 24
+        runs &= ~((runs >> 7 & 0x01010101) * 0xFC)  # a VAL keeps only its length, so 0x40 is left only of an XZERO
+        length = (runs * 0x01010101 >> 24 & 255) + 4  # the product adds the four bytes
+        if runs & 0x40404040 != 0 or length > left:
+            break
+        at, left = at + 4, left - length
+    while at < stop and 0 < (length := i64(_LENGTHS[data[at]])) <= left:
+        at, left = at + 1, left - length
+    return at, left
 
 
 def _span(data: bytes, at: int) -> tuple[int, int]:
