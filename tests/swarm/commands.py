@@ -67,6 +67,7 @@ SENT_BY_THE_RUN = [
     "MAKO|STATUS",
     "SYNC",
     "MIGRATE",
+    "SHUTDOWN",
     "AUTH",
     "ACL|SETUSER",
 ]
@@ -92,7 +93,6 @@ NOT_DRAWN = {
     "The model has no rights; tests/cluster/security has them.": """
         ACL|CAT ACL|DELUSER ACL|DRYRUN ACL|GENPASS ACL|GETUSER ACL|LIST ACL|LOAD ACL|LOG ACL|SAVE ACL|USERS ACL|WHOAMI
     """,
-    "The fault `stop` takes the same path, by a signal.": "SHUTDOWN",
 }
 
 

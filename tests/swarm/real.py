@@ -102,7 +102,7 @@ class Node(Server):
         self.keys |= {"zone": settings.zone_of(driver.plan, number), "join": role == "joining"}
         self.keys |= {"witness": role == "witness", "observer": role == "observer"}
         self._may_end, self._logged_bytes, self._strangers = False, 0, 0
-        self.plan = driver.plan
+        self.plan, self._rng = driver.plan, driver.plan.rng(f"node {number}")
 
     @property
     def is_up(self):
@@ -174,7 +174,10 @@ class Node(Server):
         process, end = self.process, time.monotonic() + STOP_SECONDS
         if self.is_up and not self._may_end:
             self._may_end = True
-            process.terminate()
+            if self._rng.random() < 0.5:
+                self._ask_briefly(self._rng.choice(("SHUTDOWN", "SHUTDOWN SAVE", "SHUTDOWN NOW")))
+            with suppress(ProcessLookupError):  # the command may have been refused, or not have arrived
+                process.terminate()
         while self.is_up and self.process is process:
             assert time.monotonic() < end, f"a node does not stop: node {self.id}"
             gevent.sleep(0.02)
