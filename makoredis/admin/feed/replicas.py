@@ -16,7 +16,7 @@ from collections.abc import Callable
 from contextlib import closing, suppress
 from functools import partial
 from tempfile import TemporaryFile
-from typing import IO, TypeVar
+from typing import IO
 
 import trio
 
@@ -42,8 +42,6 @@ FAILURES_MAX = 1000
 """Replicas whose failed copies are remembered."""
 PIECE_BYTES = 1 << 20
 _BROKEN = (trio.BrokenResourceError, trio.ClosedResourceError, trio.TooSlowError, EOFError)
-
-T = TypeVar("T")
 
 
 class _Link:

@@ -43,6 +43,7 @@ from makoredis.server.net.listeners import Listeners
 from makoredis.server.server import Server
 from makoredis.server.settings.local import has_cold_values, stored_maxmemory
 from makoredis.storage.directory import DataDirectory
+from makoredis.storage.disk import Durability
 from makoredis.storage.engine import WRITE_BUFFER_BYTES
 from makoredis.version import VERSION
 
@@ -311,6 +312,8 @@ def _raise_open_files(config: Config) -> None:
 
 
 async def _run(server: Server, recorder: Recorder, announce: Callable[[], None], stops_with_stdin: bool) -> None:
+    for number in (signal.SIGINT, signal.SIGTERM) if server.node.durability is Durability.MEMORY else ():
+        signal.signal(number, signal.SIG_IGN)  # trio restores this, so no further signal ends the last checkpoint
     with trio.open_signal_receiver(signal.SIGINT, signal.SIGTERM) as signals:
         # Only now does a signal stop the server in order, so only now is it ready.
         announce()
