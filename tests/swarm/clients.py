@@ -123,7 +123,7 @@ class Client:
             self._busy_since = None
             if self.driver.now() - began < 0.0001:  # it has reached no node
                 self.driver.sleep(0.03)
-        self._disconnect()
+        self.disconnect()
 
     def is_stuck(self):
         return self._busy_since is not None and self.driver.now() - self._busy_since > 0.1
@@ -143,9 +143,15 @@ class Client:
             if not self._settle(self._exchange([Transaction(db, [words])], 0), self.shared.families()):
                 self.shared.is_exclusive = True
                 break
-        self._disconnect()
+        self.disconnect()
 
-    def _disconnect(self):
+    def check_indexes(self):
+        """An index is a copy too, so it has to find what the model's does. No other client may be writing."""
+        if "search" in self.plan and not (self.shared.are_indexes_stale or self.evicts):
+            searches = [f"FT.SEARCH i {query} NOCONTENT LIMIT 0 10000".encode().split() for query in ("*", "red")]
+            self._settle(self._exchange([Transaction(0, [each]) for each in searches], 0), self.shared.families())
+
+    def disconnect(self):
         while self.connections:
             self.connections.popitem()[1].close()
 
@@ -180,7 +186,10 @@ class Client:
     def _draw_transaction(self, db):
         form, commands = self.rng.choice(self.forms), self.commands
         count = 1 if form == "alone" else self.rng.choices((1, 2, 4, 12, 50), (10, 15, 10, 10, 1))[0]
-        return Transaction(db, [commands.draw(self.family) for _ in range(count)], form)
+        drawn = [commands.draw(self.family) for _ in range(count)]
+        if 1 < count < 50 and self.rng.random() < 0.2:  # a command that comes twice may hide what is in between
+            drawn += drawn[-2::-1]
+        return Transaction(db, drawn, form)
 
     def _send_batch(self, pipelines):
         shared, families = self.shared, [self.family]
@@ -197,6 +206,7 @@ class Client:
             self._prepare(each, is_wide=is_wide)
         tasks = [self.driver.spawn(self._exchange, pipeline, at) for at, pipeline in enumerate(pipelines)]
         if self._settle([each for task in tasks for each in task.get()], families) and is_wide:
+            self.check_indexes()
             shared.is_exclusive = False
         if is_flush and shared.has_new_indexes and self.plan.has("nodes", "workers", "grow"):
             self._leave([], [DEFINITIONS])  # a late node drops only the indexes that it knows

@@ -31,7 +31,7 @@ def kill(run, rng):
     _for_a_while(run, rng, lambda node: node.kill(), _start)
 
 
-@FAULTS.row(0.3)
+@FAULTS.row(0.45)
 def power_cut(run, rng):
     """Half of the cuts come while a sync is slow, because otherwise few meet a write that is not synced."""
     is_in_sync = rng.random() < 0.5
@@ -102,7 +102,7 @@ def skew(run, rng):
 
 @FAULTS.row(0.25)
 def clock_step(run, rng):
-    ms = rng.choice((-HOUR_MS, -3000, 3000, HOUR_MS))
+    ms = rng.choice((-HOUR_MS, -3000, 3000, HOUR_MS, HOUR_MS))
     run.has_wrong_clocks = True
     _for_a_while(run, rng, lambda node: node.set_clock(ms), lambda node: node.set_clock(0), all_share=0.5)
 

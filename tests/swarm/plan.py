@@ -101,7 +101,8 @@ def impossible(plan):
         (
             plan.driver == "sim",
             "It needs real processes, files or sockets.",
-            "workers redis.conf tls masterauth damaged-disk stranger salvage alone grow sync migrate redis-replica",
+            """workers redis.conf tls masterauth damaged-disk stranger salvage alone grow sync migrate redis-replica
+            write-buffer""",
         ),
         (
             plan.driver == "chaos",

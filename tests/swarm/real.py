@@ -158,7 +158,9 @@ class Node(Server):
                 command = [sys.executable, "-u", "-m", "makoredis", *words]
                 self.process = subprocess.Popen(command, cwd=tree, stdout=log, stderr=log)
             else:
-                self.process = start_forked(words, self.log_path)
+                size = self.plan["write-buffer"]
+                lower = f"from makoredis.admin.start import serving; serving.WRITE_BUFFER_BYTES = {size}; " * bool(size)
+                self.process = start_forked(words, self.log_path, program=lower + MAKOREDIS)
 
     def kill(self):
         process, self.process = self.process, None
@@ -174,10 +176,12 @@ class Node(Server):
         process, end = self.process, time.monotonic() + STOP_SECONDS
         if self.is_up and not self._may_end:
             self._may_end = True
-            if self._rng.random() < 0.5:
+            if self._rng.random() < 0.5 and not self.is_old:
                 self._ask_briefly(self._rng.choice(("SHUTDOWN", "SHUTDOWN SAVE", "SHUTDOWN NOW")))
-            with suppress(ProcessLookupError):  # the command may have been refused, or not have arrived
-                process.terminate()
+            for _ in range(self._rng.choice((1, 1, 1 if self.is_old else 20))):  # supervisors may repeat the signal
+                with suppress(ProcessLookupError):
+                    process.terminate()
+                gevent.sleep(0.002)
         while self.is_up and self.process is process:
             assert time.monotonic() < end, f"a node does not stop: node {self.id}"
             gevent.sleep(0.02)

@@ -261,6 +261,8 @@ class Run:
         self.model.has_evicted |= any(each != contents.families[at] for at, each in self.model.families.items())
         self.model.adopt(contents, self.clients.families())
         self.history.record([self.model.families], -inf)
+        self.clients.all[0].check_indexes()
+        self.clients.all[0].disconnect()
         if self.has_wrong_clocks:
             self.driver.sleep(1)
         self.has_wrong_clocks = False

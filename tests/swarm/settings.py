@@ -16,13 +16,15 @@ DEPLOYMENTS = {
     "listeners": (0.15, (True,)),
     "crowd": (0.35, (True,)),
     "faulty-loads": (0.6, (True,)),
+    "write-buffer": (0.6, (1 << 16, 1 << 16, 1 << 19)),
     "aging": (0.5, (True,)),
     "long-faults": (0.2, (8, 8, 8, 45)),
     "slow-checkpoints": (0.7, (3, 30, 30, 300, 1500)),
     "slow-migrations": (0.7, (True,)),
 }
 """A long fault has its seconds: 45 outlast a request's timeout, a replica's staleness, and the memory of committed
-transactions. A slow checkpoint has the milliseconds of its longest pause."""
+transactions. A slow checkpoint has the milliseconds of its longest pause. With a small write buffer, little data makes
+LevelDB switch its logs and compact."""
 FILE_KEYS = {
     "shards": (0.6, (2, 2, 2, 3, 3, 4)),
     "first_shards": (0.05, (1,)),
