@@ -94,8 +94,6 @@ class SelfRepair:
 
     def request(self) -> bool:
         """Has the planner carry out `--repair`. Returns False if none knows the directory. Raises: as `run`."""
-        if not with_noted_peers(self._directory, self._settings).addresses.keys() - {self._settings.id}:
-            return False
         verdict = self._repair("--repair was given", gives_up_at=(NO_LEADER, NO_MEMBER))
         if verdict.is_final and verdict.obstacle != NO_CALL:
             raise Fatal(f"--repair: {verdict.obstacle}; nothing was changed here")
@@ -114,7 +112,7 @@ class SelfRepair:
                 return verdict
             DiskSpace(self._directory).release_ballast()
             aside = directory.put_store_aside(successor_of(identity))
-        console.log("info", f"the old data is in {aside} now; delete it when you no longer need it")
+        console.log("info", f"the old data is in {aside} now; keep it until the cluster is healthy")
         return verdict
 
     def _note_peers(self, addresses: Mapping[NodeId, Address]) -> None:

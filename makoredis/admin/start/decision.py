@@ -89,7 +89,11 @@ def content_of(path: Path) -> Content:
 
 def withdrawal(path: Path) -> str:
     """Returns the advice on giving up an unfinished intent."""
-    return f"if the data here is intact and current, delete {' and '.join(map(str, directory.intent_files(path)))}"
+    files = directory.intent_files(path)
+    if moved := [each.parent for each in files if each.parent not in (path, path / "db")]:  # this one would start empty
+        undo = f"move all that is in {moved[0]} into {path}, and delete {path / Intent.REPAIR.value}"
+        return f"if the old data is intact and current, {undo}"
+    return f"if the data here is intact and current, delete {' and '.join(map(str, files))}"
 
 
 def settings_to_open(path: Path, settings: NodeSettings) -> NodeSettings:

@@ -177,7 +177,7 @@ def put_aside(path: Path) -> None:
     """Moves a directory's data away, if it has any. Raises: Fatal, OSError."""
     if not is_empty(path):
         with closing(DataDirectory(path)) as directory:
-            console.log("info", f"the old data is in {directory.put_aside()} now; delete it when you no longer need it")
+            console.log("info", f"the old data is in {directory.put_aside()} now; keep it until the cluster is healthy")
 
 
 def _facts(reply: Reply) -> Facts:

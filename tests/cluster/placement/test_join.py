@@ -15,6 +15,7 @@ import redis
 from makoredis.admin.start import joining
 from makoredis.command_line import main
 from tests.certificates import Authority
+from tests.cluster.archiving import ctl
 from tests.cluster.commands import Command, Commands
 from tests.cluster.namespaces import Network, Unavailable
 from tests.cluster.processes import Cluster, wait_for
@@ -244,3 +245,20 @@ def test_another_machine_joins_without_bind_but_not_past_protected_mode(tmp_path
         with network.inside():
             assert new.client().set("k", "v")
             assert [node["client_address"] for node in first.status()["nodes"]] == [first.address, new.address]
+
+
+def test_the_first_node_is_repaired_by_the_planner_like_those_that_joined(tmp_path):
+    with Commands(tmp_path) as commands:
+        first = commands.new().start().ready()
+        second, _ = (commands.new().start("--join", first.address).ready() for _ in range(2))
+        wait_for(lambda: first.voters() == [1, 2, 3], "three voters")
+        wait_for(lambda: b"healthy" in first.client(protocol=2).execute_command("MAKO", "HEALTH"), "three replicas")
+        assert first.client().set("k", "v")
+        ctl("--port", first.port, "balancer", "off")
+        first.kill()
+        first.start("--repair", "--join", second.address)
+        wait_for(lambda: "balancer is off" in first.output() or "old data" in first.output(), "a verdict")
+        assert not list(tmp_path.rglob("*damaged-*"))
+        ctl("--port", second.port, "balancer", "on")
+        wait_for(lambda: "now a voter" in first.output().partition("--repair was given")[2], "node 1 is repaired")
+        assert first.voters() == [1, 2, 3] and first.client().get("k") == b"v"

@@ -63,7 +63,8 @@ def test_the_markers_of_the_last_release_stop_the_command_and_the_library(data, 
     marker.parent.mkdir(exist_ok=True)
     marker.touch()
     assert main(["--dir", str(data), "--port", "0"]) == 1
-    assert f"delete {marker}" in capsys.readouterr().err
+    advice = f"move all that is in {marker.parent} into {data}, and delete {data / marker.name}"
+    assert (advice if "damaged" in place else f"current, delete {marker}") in capsys.readouterr().err
     with pytest.raises(makoredis.DatabaseError, match="--repair was interrupted"):
         makoredis.open(data)
 
