@@ -2,6 +2,7 @@
 
 import os
 import shutil
+import signal
 import subprocess
 import time
 from collections.abc import Callable, Iterator
@@ -204,7 +205,12 @@ def test_shutdown_is_refused_until_the_keys_fit(small_disk, new_server, how):
 
 def test_a_save_that_does_not_fit_fails_without_a_log_too(small_disk, new_server):
     server = unsaved(small_disk, new_server, 0)
-    fill(small_disk, 4 * MIB)
+    filler = fill(small_disk, 4 * MIB)
     with pytest.raises(redis.ResponseError, match="disk is full"):
         server.client(socket_timeout=20).save()
-    assert server.stop() == 1 and "Traceback" not in server.read_output()
+    os.kill(server.pid, signal.SIGTERM)
+    wait_for(lambda: "cannot save" in server.read_output() or not server.is_alive(), "the stop is refused")
+    assert server.client().dbsize() == 200
+    filler.unlink()
+    assert server.stop() == 0 and "Traceback" not in server.read_output()
+    assert server.start().client().dbsize() == 200

@@ -1,4 +1,4 @@
-"""Without a log, only the last checkpoint of a clean stop keeps the data."""
+"""A clean stop saves what it has to."""
 
 import os
 import signal
@@ -7,6 +7,7 @@ from contextlib import suppress
 
 import pytest
 
+from tests.cluster.commands import Commands
 from tests.server_process import ServerProcess
 
 
@@ -20,3 +21,12 @@ def test_further_signals_do_not_end_the_last_checkpoint(tmp_path, number):
                 time.sleep(0.005)
         server.wait()
         assert server.start().client().dbsize() == 30_000
+
+
+def test_workers_write_no_dump_so_none_keeps_them_from_stopping(tmp_path):
+    (path := tmp_path / "redis.conf").write_text(f'dir {tmp_path}\nsave ""\ndurability sync\n')
+    with Commands(tmp_path) as commands:
+        server = commands.new()
+        server.run(str(path), "--port", str(server.port), "--workers", "2").ready()
+        server.client().shutdown(save=True)
+        assert server.process.wait(60) == 0

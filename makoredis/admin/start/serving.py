@@ -34,6 +34,7 @@ from makoredis.cluster.net.names import wait_for_own_name
 from makoredis.cluster.node import Clients, Node, open_node
 from makoredis.cluster.settings import NodeSettings
 from makoredis.cluster.state.budget import budget_for
+from makoredis.server.commands.admin import save_and_stop
 from makoredis.server.config.config import Config
 from makoredis.server.config.places import Places
 from makoredis.server.info.cluster import warnings
@@ -335,6 +336,8 @@ async def _stop_on_signal(server: Server, signals: AsyncIterator[int]) -> None:
         console.log("info", f"{signal.Signals(number).name}: stopping")
         if server.node.balancer.is_stopping:  # a second signal does not wait
             server.stop_event.set()
+        elif server.node.durability is Durability.MEMORY and not server.conditions.is_busy:
+            server.polls.add(partial(save_and_stop, server, None, []))
         else:
             Stopping(server, server.stop_event.set).begin()
 

@@ -84,7 +84,7 @@ def node_settings(file: FileConfig, node: NodeConfig, durability: str | None = N
         raise ConfigError(f"{file.path}: shards: {file.shards} needs `nodes`, for example: 'nodes: {{n1: {{id: 1}}}}'")
     if (durability or file.durability) == "memory":
         place = "--durability" if durability else f"{file.path}: durability"
-        raise ConfigError(f"{place}: 'memory' is for a single node; use 'interval' or 'sync'")
+        raise ConfigError(f"{place}: 'memory' is for a single node with one shard; use 'interval' or 'sync'")
     if file.first_shards > file.shards:
         raise ConfigError(f"{file.path}: first_shards: {file.first_shards} is more than shards: {file.shards}")
     if file.redirect == "moved" and not file.shows_cluster:

@@ -74,28 +74,30 @@ def shutdown(server: "Server", session: Session, *options: bytes) -> Reply:
         raise ClientError("ERR No shutdown in progress.")
     if b"ABORT" in words or (b"SAVE" in words and b"NOSAVE" in words):
         raise SYNTAX_ERROR
-    must_save = b"SAVE" in words or server.saves.is_due_at_stop() or server.node.durability is Durability.MEMORY
+    if b"SAVE" in words:
+        server.saves.request()
+    must_save = server.saves.is_due_at_stop() or server.node.durability is Durability.MEMORY
     if b"NOSAVE" in words or not (must_save and server.saves_at_stop) or server.conditions.is_busy:
-        if b"SAVE" in words:  # the stop saves when it has rolled the busy script back
-            server.saves.request()
         server.saves_at_stop &= b"NOSAVE" not in words
         server.stop_event.set()
     else:
         session.block(Wait.SAVE)
-        server.polls.add(partial(_save_and_stop, server, session, words))
+        server.polls.add(partial(save_and_stop, server, session, words))
     return NO_REPLY
 
 
-def _save_and_stop(server: "Server", session: Session, words: list[bytes]) -> bool:
+def save_and_stop(server: "Server", session: Session | None, words: list[bytes]) -> bool:
     """Saves while no client is served. As in Redis, a failure keeps the server running, unless FORCE is given."""
+    if server.stop_event.is_set():
+        return True
     try:
         if server.node.durability is Durability.MEMORY:
             server.node.checkpoint_and_wait()
         server.saves.finish(dumps=b"SAVE" in words or server.saves.is_due_at_stop())
     except StorageError as error:
-        console.log("error", f"SHUTDOWN cannot save: {error}; NOSAVE or FORCE stops without that")
+        console.log("error", f"the stop cannot save: {error}; SHUTDOWN NOSAVE or FORCE stops without that")
         if b"FORCE" not in words:
-            if session.closed_reason is None:
+            if session is not None and session.closed_reason is None:
                 session.answer_late(Error("ERR Errors trying to SHUTDOWN. Check logs."))
                 server.clients.release(session)
             return True

@@ -44,7 +44,7 @@ def test_no_durability_in_a_cluster_is_refused_wherever_it_is_said(
     file.write_text(nodes)
     one = ["--config", str(file), "--node", "n1", "--check-config"]
     assert main([*one, "--durability", "memory"]) == 1
-    rest = "'memory' is for a single node; use 'interval' or 'sync'\n"
+    rest = "'memory' is for a single node with one shard; use 'interval' or 'sync'\n"
     assert capsys.readouterr().err == f"makoredis: --durability: {rest}"
     file.write_text(nodes + "durability: memory\n")
     assert main(one) == 1
