@@ -270,6 +270,8 @@ def _catch_up(run, rng, service, copy, what, gives_up=bool):
 
     def has_mark():
         if not ask(run.any_node(rng), "EXISTS mark") and run.model.policy != "noeviction":
+            if len(marks) > 3:  # records of MAKO ONCE can take all room, and then each mark goes at once
+                ask(run.any_node(rng), "CONFIG SET maxmemory 16mb")
             marks.append(run.write_mark(rng))
         return gives_up() or ask(copy, "GET mark") == marks[-1].encode()
 
