@@ -20,6 +20,7 @@ import gevent.socket
 import gevent.ssl
 import yaml
 
+from makoredis.storage.directory import intent_files
 from tests.certificates import Authority
 from tests.cluster.commands import free_series
 from tests.cluster.proxy import Proxy
@@ -102,7 +103,7 @@ class Node(Server):
         self.keys |= {"zone": settings.zone_of(driver.plan, number), "join": role == "joining"}
         self.keys |= {"witness": role == "witness", "observer": role == "observer"}
         self._may_end, self._logged_bytes, self._strangers = False, 0, 0
-        self.plan, self._rng, self._join_words = driver.plan, driver.plan.rng(f"node {number}"), []
+        self.plan, self._rng = driver.plan, driver.plan.rng(f"node {number}")
 
     @property
     def is_up(self):
@@ -148,7 +149,9 @@ class Node(Server):
             return
         if "--alone" in options:
             self.own_words = self.driver.words_without_file(self)
-        words = [*map(str, self.own_words or self.driver.write_config(self)), *self._join_words, *options]
+        words = [*map(str, self.own_words or self.driver.write_config(self)), *options]
+        if "grow" in self.plan and self.own_words is None and ("--repair" in options or intent_files(self.data)):
+            words += ["--join", f"{HOST}:{self.driver.nodes[-1].port}"]  # its file names no peers
         self.log_path.touch()
         self._may_end, self._logged_bytes = False, self.log_path.stat().st_size
         with patch.dict(os.environ, SWARM_MACHINE=str(self.machine.folder)), self.log_path.open("ab") as log:
@@ -240,8 +243,6 @@ class Node(Server):
 
     def repair(self):
         self.stop()
-        if "grow" in self.plan and self.own_words is None:  # its file names no peers
-            self._join_words = ["--join", f"{HOST}:{self.driver.nodes[-1].port}"]
         self.start("--repair")
 
 
