@@ -4,6 +4,7 @@ A copy that is taken in a storm is checked at the next rest, when the history up
 """
 
 import json
+import re
 from base64 import b64decode
 from contextlib import closing
 
@@ -155,6 +156,7 @@ class _Service:
     def __init__(self, run, rng, program, words):
         self.run, self.rng, self.program, self.words = run, rng, program, words
         self.output, self.tool, self.node = run.driver.new_path("output"), None, None
+        self.may_have_missed_a_step = False
         run.services.append(self)
 
     def keep_running(self):
@@ -165,6 +167,7 @@ class _Service:
         if self.tool is not None:
             assert "Traceback" not in self.tool.errors(), f"a tool has crashed: {self.tool.errors()}"
             self.tool.kill()
+        self.may_have_missed_a_step |= self.run.has_wrong_clocks
         self.node = self.run.any_node(self.rng)
         self.tool = self.run.driver.launch(self.program, self.words(self.node), self.output)
 
@@ -207,6 +210,13 @@ def archive(run, rng):
         found = run.ctl(rng, "archive-status", place).json().get("periods", ())
         return [[driver.time_of(parse_moment(each[end], 0)) for end in ("from", "to")] for each in found]
 
+    def restorable(moment):
+        """Returns the moment, or the later one that its refusal names if the archiver took a step for downtime."""
+        tool = run.ctl(rng, "restore", "--replace", "--at", moment, place, "--dry-run")
+        if service.may_have_missed_a_step and (found := re.search(r"was stepped.* and (\S+Z);", tool.errors())):
+            return driver.time_of(parse_moment(found[1], 0)) <= driver.now() and restorable(found[1])
+        return tool.status == 0 and moment
+
     service.await_(periods, "an archive begins")
     while True:
         yield
@@ -221,9 +231,10 @@ def archive(run, rng):
             first, last = rng.choice(known)
             writes = [each.since for versions in run.history.versions.values() for each in versions]
             at = now if is_present else rng.choice([each for each in writes if first <= each <= last] or [last])
-            words = ["restore", "--replace", "--at", moment_text(driver.timestamp_of(at)), place]
+            moment = moment_text(driver.timestamp_of(at))
             if is_present:
-                run.insist(lambda words=words: run.ctl(rng, *words, "--dry-run").status == 0, "the present is archived")
+                moment = run.insist(lambda moment=moment: restorable(moment), "the present is archived")
+            words = ["restore", "--replace", "--at", moment, place]
             if is_present or "clock-step" not in run.plan or run.ctl(rng, *words, "--dry-run").status == 0:
                 _load(run, "an archive", lambda words=words: run.ctl(rng, *words, seconds=60), at - margin, at + margin)
 
