@@ -62,7 +62,7 @@ def on_pre_vote_request(state: RaftState, sender: NodeId, message: PreVoteReques
 def on_pre_vote_response(state: RaftState, sender: NodeId, message: PreVoteResponse) -> None:
     """Counts consent to the term asked for; anything older is void."""
     if not message.granted or message.term == state.next_term:
-        count(state, sender, message.granted)
+        count(state, sender, message.granted and not paxos.is_out_of_reach(state, sender))
 
 
 def on_vote_request(state: RaftState, sender: NodeId, message: VoteRequest) -> None:

@@ -78,19 +78,12 @@ def has_learned(state: RaftState) -> bool:
 
     Returns: whether the own log is as complete as those of a quorum, by the configuration that it contains.
     """
-    log = state.log
     while better := {
         voter: promised
         for voter, promised in state.promises.items()
-        if not _is_reached(state, promised) and voter not in state.configuration.witnesses
+        if not _is_reached(state, promised) and not is_out_of_reach(state, voter)
     }:
         voter, best = max(better.items(), key=lambda item: (item[1].last_term, item[1].last_index, item[0]))
-        if best.previous_index > log.commit_index:
-            rare_branch("paxos: a candidate needs a snapshot first")
-            state.become_follower(state.term, None)  # What it lacks is compacted there: it needs a snapshot first.
-            # The campaign has restarted the voters' timers. They must expire first, even if this node is preferred.
-            state.election_timeout += 2 * state.config.election_ticks
-            return False
         if best.told_to < best.last_index:
             rare_branch("paxos: a candidate fetches a log in pieces")
             state.send_synced(voter, _prepare(state, best.told_to))
@@ -99,15 +92,23 @@ def has_learned(state: RaftState) -> bool:
     return _is_still_elected(state)
 
 
+def is_out_of_reach(state: RaftState, voter: NodeId) -> bool:
+    """Returns whether a voter's last promise showed a better log that it cannot send. Its votes then do not count."""
+    promised = state.promises.get(voter)
+    if promised is None or _is_reached(state, promised):
+        return False
+    if promised.previous_index > state.log.commit_index:
+        rare_branch("paxos: a candidate needs a snapshot first")
+        return True
+    return voter in state.configuration.witnesses
+
+
 def _is_reached(state: RaftState, promised: Promised) -> bool:
     return (promised.last_term, promised.last_index) <= (state.log.last_term, state.log.last_index)
 
 
 def _is_still_elected(state: RaftState) -> bool:
-    """Counts again: what was learned may contain a configuration, which decides who has to agree and who may lead.
-
-    A log witness that has accepted more than anybody told does not count: it has no data to tell.
-    """
+    """Counts again: what was learned may contain a configuration, which decides who has to agree and who may lead."""
     if not state.may_campaign:
         rare_branch("paxos: a candidate learns that it may not lead")
         state.become_follower(state.term, None)

@@ -436,7 +436,7 @@ class RaftState:
         self.is_leader = role is Role.LEADER
         self.leader = leader
         if leader is not None:
-            self.leaderless_terms = 0
+            self.leaderless_terms, self.promises = 0, {}
         self.is_role_changed = True
         self.is_quiesced = False
         self.draw_election_timeout()

@@ -163,7 +163,7 @@ def test_a_node_whose_lack_is_compacted_elsewhere_does_not_stand() -> None:
     ballot = Term(bench.term(3))
     told = Promise(ballot, Index(4), [entry(5, 1), entry(6, 1)], Index(6), Term(BALLOT_NODES + 1))
     bench.step(3, 2, told)
-    assert bench.role(3) is Role.FOLLOWER
+    assert bench.role(3) is Role.CANDIDATE and bench[3].status().last_index == 1
 
 
 @pytest.mark.parametrize("seed", range(5))
@@ -177,6 +177,30 @@ def test_a_preferred_node_that_cannot_learn_lets_another_one_lead(seed: int) -> 
         bench[node].compact(Index(4))
     bench.tick_all(4 * bench[3].state.config.election_ticks)
     assert bench[3].status().commit_index > 6
+
+
+@pytest.mark.parametrize("failed_terms", [0, 5])
+@pytest.mark.parametrize("is_reluctant", [False, True])
+@pytest.mark.parametrize(
+    ("lengths", "witnesses"),
+    [((6, 5), ()), ((6, 6, 5), ()), ((6, 4, 5), ()), ((6, 6, 5), (2,)), ((6, 0, 0, 5, 5), ()), ((6, 6, 0, 0, 5), (2,))],
+)
+def test_a_node_that_cannot_learn_yields_whatever_the_timers(lengths, witnesses, is_reluctant, failed_terms):
+    """The last node has the shortest timeout. Logs of length 6 are compacted, and a node without a log is down."""
+    nodes = range(1, len(lengths) + 1)
+    bench = group(configuration(*nodes, witnesses=witnesses), preferred=NodeId(nodes[-1]))
+    for node, length in zip(nodes, lengths):
+        with_log(bench, node, [1] * length)
+        if length == 6 and node not in witnesses:
+            bench.step(node, 9, Heartbeat(Term(1), Index(4), 1, Index(6)))
+            bench[node].compact(Index(4))
+            bench[node].state.is_reluctant, bench[node].state.leaderless_terms = is_reluctant, failed_terms
+            bench[node].state.draw_election_timeout()
+        elif not length:
+            bench.crash(node)
+    bench.tick_all(10 * bench[1].state.config.election_ticks << failed_terms)
+    assert bench[nodes[-1]].status().commit_index > 5
+    assert bench.term(1) // BALLOT_NODES <= 4
 
 
 @reaches("paxos: the learned configuration needs more promises")
