@@ -15,7 +15,7 @@ from makoredis.base.ids import NodeId
 from makoredis.base.record import changed, record
 from makoredis.cluster.membership.driver import Membership
 from makoredis.cluster.membership.members import notes_of, placement_of, with_notes
-from makoredis.cluster.net.messages import Hello, Refusal
+from makoredis.cluster.net.messages import Hello, Refusal, Standing
 from makoredis.cluster.net.outbox import Outbox
 from makoredis.consensus.types import Configuration
 from makoredis.storage.store import Store
@@ -54,6 +54,8 @@ class Levels:
     def require(self, level: int, feature: str) -> None:
         """To be called by a new command or option before it does anything. Raises: ClientError."""
         if level > self._store.identity.level:
+            if self._store.identity.standing != Standing.MEMBER:
+                raise ClientError("TRYAGAIN this node is not a member of a cluster yet")
             raise ClientError(
                 f"ERR {feature} needs feature level {level}, and this cluster is at level {self.active}; upgrade all "
                 "nodes, then run `makoctl finalize`"

@@ -37,6 +37,13 @@ def test_a_new_cluster_has_its_highest_level_before_it_answers() -> None:
         assert all(each.node.levels.active == NEW for each in world.up() if each.node.identity.is_admitted)
 
 
+def test_an_empty_node_does_not_take_its_own_level_for_the_clusters():
+    world = Network(1, 3, level_max=NEW)
+    world.node(1).start()
+    with pytest.raises(ClientError, match=r"^TRYAGAIN"):
+        world.node(1).node.levels.require(NEW, "NOVELTY")
+
+
 def test_founders_with_different_programs_take_the_lower_level() -> None:
     world = Network(1, 3, level_max=NEW)
     world.node(3).settings = replace(world.node(3).settings, level_max=OLD)
