@@ -23,7 +23,7 @@ from makoredis.consensus.messages import (
     VoteResponse,
 )
 from makoredis.consensus.quorum import VoteResult, vote_result
-from makoredis.consensus.state import RaftState
+from makoredis.consensus.state import QUICK_ELECTIONS, RaftState
 from makoredis.consensus.types import Role
 
 
@@ -50,8 +50,8 @@ def campaign(state: RaftState) -> None:
 
 
 def on_pre_vote_request(state: RaftState, sender: NodeId, message: PreVoteRequest) -> None:
-    """Says whether a vote would be granted."""
-    if state.config.election_rule is ElectionRule.PAXOS:
+    """Says whether a vote would be granted. After failed terms, Paxos too wants a candidate with nothing to learn."""
+    if state.config.election_rule is ElectionRule.PAXOS and state.leaderless_terms < QUICK_ELECTIONS:
         could_win = message.last_index >= state.log.base_index
     else:
         could_win = state.log.is_up_to_date(message.last_index, message.last_term)
@@ -62,7 +62,7 @@ def on_pre_vote_request(state: RaftState, sender: NodeId, message: PreVoteReques
 def on_pre_vote_response(state: RaftState, sender: NodeId, message: PreVoteResponse) -> None:
     """Counts consent to the term asked for; anything older is void."""
     if not message.granted or message.term == state.next_term:
-        count(state, sender, message.granted and not paxos.is_out_of_reach(state, sender))
+        count(state, sender, message.granted)
 
 
 def on_vote_request(state: RaftState, sender: NodeId, message: VoteRequest) -> None:

@@ -28,6 +28,7 @@ from makoredis.consensus.follower import take_over
 from makoredis.consensus.messages import Prepare, Promise, VoteResponse
 from makoredis.consensus.quorum import VoteResult, vote_result
 from makoredis.consensus.state import Promised, RaftState
+from makoredis.consensus.types import EntryKind
 
 
 def ask(state: RaftState, voters: Iterable[NodeId]) -> None:
@@ -78,11 +79,7 @@ def has_learned(state: RaftState) -> bool:
 
     Returns: whether the own log is as complete as those of a quorum, by the configuration that it contains.
     """
-    while better := {
-        voter: promised
-        for voter, promised in state.promises.items()
-        if not _is_reached(state, promised) and not is_out_of_reach(state, voter)
-    }:
+    while better := {voter: each for voter, each in state.promises.items() if _can_learn(state, voter, each)}:
         voter, best = max(better.items(), key=lambda item: (item[1].last_term, item[1].last_index, item[0]))
         if best.told_to < best.last_index:
             rare_branch("paxos: a candidate fetches a log in pieces")
@@ -92,15 +89,14 @@ def has_learned(state: RaftState) -> bool:
     return _is_still_elected(state)
 
 
-def is_out_of_reach(state: RaftState, voter: NodeId) -> bool:
-    """Returns whether a voter's last promise showed a better log that it cannot send. Its votes then do not count."""
-    promised = state.promises.get(voter)
-    if promised is None or _is_reached(state, promised):
+def _can_learn(state: RaftState, voter: NodeId, promised: Promised) -> bool:
+    """Returns whether a voter has a better log, and can send it. A witness has no data, also after its removal."""
+    if _is_reached(state, promised) or voter in state.configuration.witnesses:
         return False
     if promised.previous_index > state.log.commit_index:
         rare_branch("paxos: a candidate needs a snapshot first")
-        return True
-    return voter in state.configuration.witnesses
+        return False
+    return all(each.kind is not EntryKind.METADATA for each in promised.entries)
 
 
 def _is_reached(state: RaftState, promised: Promised) -> bool:
@@ -108,7 +104,10 @@ def _is_reached(state: RaftState, promised: Promised) -> bool:
 
 
 def _is_still_elected(state: RaftState) -> bool:
-    """Counts again: what was learned may contain a configuration, which decides who has to agree and who may lead."""
+    """Counts again: what was learned may contain a configuration, which decides who has to agree and who may lead.
+
+    A voter whose better log could not be learned does not count.
+    """
     if not state.may_campaign:
         rare_branch("paxos: a candidate learns that it may not lead")
         state.become_follower(state.term, None)

@@ -282,7 +282,7 @@ class Raft:
         return Quiesced(state.leader, state.term, state.log.last_index)
 
     def end_back_off(self) -> None:
-        """A peer has connected again. It may have lost a vote request, and elections may succeed in time now."""
+        """A peer has connected again, or the candidate is gone. Elections may succeed in time now."""
         if self.state.leaderless_terms > QUICK_ELECTIONS:
             self.state.leaderless_terms = 0
             self.state.draw_election_timeout()
@@ -296,6 +296,8 @@ class Raft:
         elif node == self.state.leader:
             heartbeat.end_patience(self.state)
             quiesce.wake(self.state)
+        elif node == self.state.vote:
+            self.end_back_off()
 
     def forget_progress(self, node: NodeId) -> None:
         """A node has another disk now: what it has acknowledged says nothing about its log any more."""

@@ -402,6 +402,7 @@ class RaftState:
             self.peers[node].fill_mark = 0 if node in configuration.learners else -1
         for node, progress in self.peers.items():
             progress.is_leaving = node not in members
+            progress.is_witness = progress.is_witness if progress.is_leaving else node in configuration.witnesses
         self.has_witness = any(progress.is_witness for progress in self.peers.values())
 
     def close_transfer(self, progress: Progress) -> None:
@@ -436,7 +437,7 @@ class RaftState:
         self.is_leader = role is Role.LEADER
         self.leader = leader
         if leader is not None:
-            self.leaderless_terms, self.promises = 0, {}
+            self.leaderless_terms = 0
         self.is_role_changed = True
         self.is_quiesced = False
         self.draw_election_timeout()

@@ -235,6 +235,66 @@ def test_a_witness_that_accepted_more_than_anybody_told_does_not_count() -> None
     assert Role.LEADER in (bench.role(1), bench.role(2))
 
 
+def test_entries_without_data_are_not_learned_from_a_witness_that_was_removed():
+    """Node 1 first learns of the removal from node 2, and then hears of the witness's longer log."""
+    bench = group(configuration(1, 2, 3, 4, 5, witnesses=(3,)))
+    bench.lead(5)
+    bench.tick_all(3)
+    bench.isolate(1)
+    bench[5].propose_configuration(configuration(1, 2, 4, 5))
+    bench.perform(5)
+    bench.cuts.add((2, 5))
+    bench.settle()
+    bench.isolate(2)
+    bench.propose(5, b"data")
+    bench.tick_all(2)
+    bench.crash(5)
+    bench.heal()
+    elect(bench, 1)
+    bench.tick_all(5)
+    assert [bench.seats[node].applied_payloads for node in (1, 2, 4)] == [[b"data"]] * 3
+
+
+def test_a_replica_that_takes_a_removed_witnesss_id_is_sent_data():
+    bench = group(configuration(1, 2, 3, witnesses=(3,)))
+    bench.lead(1)
+    bench.tick_all(3)
+    bench.isolate(3)
+    for target in (configuration(1, 2), configuration(1, 2, learners=(3,))):
+        bench[1].propose_configuration(target)
+        bench.perform(1)
+        bench.settle()
+    bench.heal()
+    bench.propose(1, b"data")
+    bench.tick_all(30)
+    assert bench.seats[3].applied_payloads == [b"data"]
+
+
+def test_a_lagging_candidate_by_rafts_rule_lets_a_reluctant_voter_lead():
+    bench = group(configuration(1, 2), preferred=NodeId(2))
+    bench.seats[2].config.election_rule = ElectionRule.RAFT
+    with_log(bench, 1, [1] * 6)
+    with_log(bench, 2, [1] * 5)
+    bench[1].state.is_reluctant = True
+    bench[1].state.draw_election_timeout()
+    bench.tick_all(100)
+    assert bench[2].status().commit_index > 6
+
+
+@pytest.mark.parametrize("rule", ElectionRule)
+def test_voters_end_their_back_off_when_their_candidate_dies(rule):
+    bench = Bench(THREE, election_rule=rule, preferred=NodeId(1))
+    bench.seats[2].is_disk_held = bench.seats[3].is_disk_held = True
+    bench.tick_all(700)
+    bench.crash(1)
+    for node in (2, 3):
+        bench.seats[node].is_disk_held = False
+        bench.sync(node)
+        bench[node].unreachable(NodeId(1))
+    bench.tick_all(60)
+    assert Role.LEADER in (bench.role(2), bench.role(3))
+
+
 def test_votes_are_refused_under_a_live_leader_here_too() -> None:
     bench = group()
     elect(bench, 1)
