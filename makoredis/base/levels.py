@@ -88,6 +88,8 @@ FENCED_DEFINITIONS: Final = 7
 """A change of a standby's functions or indexes carries its writer's token."""
 LEFT_OUT: Final = 7
 """A node remembers the shared parameters that its files no longer state."""
+ORDINALS: Final = 7
+"""A transaction on time series of several shards logs the order of its effects for the change feed."""
 
 LEVEL_MAX: Final = 7
 """CONTRIBUTING.md says how to add a level."""

@@ -18,6 +18,7 @@ from makoredis.data.effects import (
     ExchangeDatabases,
     FlushDatabase,
     MoveValue,
+    Ordinal,
     Published,
     PutDefinition,
     PutLibrary,
@@ -44,7 +45,7 @@ def commands_of(
 ) -> list[Command]:
     """With `wanted`, functions and indexes are left out. So are keys with the prefix `hidden`. Raises: NotPublished."""
     logs = [_shown(effects, wanted, hidden) for shard, effects in by_shard.items() if shard not in (METADATA, MESSAGES)]
-    effects = logs[0] if len(logs) == 1 else _interleaved(logs)
+    effects = logs[0] if len(logs) == 1 else _by_ordinals(_interleaved(logs), by_shard.values())
     effects += by_shard.get(MESSAGES, ())
     steps = [(effect.db, _translated(effect)) for effect in effects]
     if wanted is None:  # the metadata group's only key has the users and their passwords
@@ -97,7 +98,7 @@ def _shown(effects: list[Effect], wanted: Wanted | None, hidden: bytes) -> list[
         if effect.key is None:
             if isinstance(effect, FlushDatabase | ExchangeDatabases):
                 shown.append(effect)
-        elif is_shown(effect.key, wanted, hidden):
+        elif type(effect) is not Ordinal and is_shown(effect.key, wanted, hidden):
             if type(effect) is Published:
                 shown.pop()
             elif type(effect) is MoveValue and not is_shown(effect.source, wanted, hidden):
@@ -112,6 +113,18 @@ def _translated(effect: Effect) -> list[Command]:
     if commands is None:
         raise NotPublished(effect.key)
     return commands
+
+
+def _by_ordinals(effects: list[Effect], logs: Iterable[list[Effect]]) -> list[Effect]:
+    """Restores the order that the logs state, between the effects on whole databases."""
+    places: dict[int, int] = {}
+    for log in logs:
+        place = 0
+        for effect in log:
+            place = effect.place if type(effect) is Ordinal else place
+            places[id(effect)] = 0 if effect.key is None else place
+    runs = groupby(effects, lambda effect: effect.key is None)
+    return [effect for _, run in runs for effect in sorted(run, key=lambda each: places[id(each)])]
 
 
 def _interleaved(logs: list[list[Effect]]) -> list[Effect]:

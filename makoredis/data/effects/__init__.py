@@ -45,7 +45,7 @@ from makoredis.data.effects.filters import (
 from makoredis.data.effects.hashes import HashDelete, HashExpire, HashSet
 from makoredis.data.effects.keys import Delete, MoveValue, PutValue, SetDeadline
 from makoredis.data.effects.lists import ListInsert, ListPop, ListPush, ListRemove, ListSet
-from makoredis.data.effects.published import Published
+from makoredis.data.effects.published import Ordinal, Published
 from makoredis.data.effects.sets import SetAdd, SetRemove
 from makoredis.data.effects.sketches import CountMinAdd, CountMinCreate, TDigestAdd, TopKCreate, TopKPut
 from makoredis.data.effects.slots import AssignSlots, PutSlotTable
@@ -145,6 +145,7 @@ Effect = Union[  # noqa: UP007 - msgspec reads the union at run time
     SuggestionPut,
     SuggestionRemove,
     Published,
+    Ordinal,
 ]
 
 decode_effects = wire_decoder(list[Effect])
@@ -155,6 +156,7 @@ REPLACES_VALUE: frozenset[type] = frozenset({Delete, PutValue, MoveValue, SetStr
 WAKES_NOBODY: frozenset[type] = frozenset(
     {
         Published,
+        Ordinal,
         StreamTrim,
         StreamDelete,
         StreamPutInfo,
@@ -201,6 +203,7 @@ __all__ = [
     "ListRemove",
     "ListSet",
     "MoveValue",
+    "Ordinal",
     "Published",
     "PutDefinition",
     "PutLibrary",

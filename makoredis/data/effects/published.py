@@ -1,4 +1,4 @@
-"""The effect that changes nothing, and tells the change feed how to show another one (docs/adr/0128)."""
+"""The effects that change nothing, and tell the change feed how to show others (docs/adr/0128)."""
 
 from makoredis.base.record import Wire
 from makoredis.data.effects.base import NOTHING, Undo
@@ -14,6 +14,17 @@ class Published(Wire, tag=5):
     db: int
     key: bytes
     commands: list[list[bytes]]
+
+    def apply(self, space: Keyspace) -> Undo:
+        return NOTHING
+
+
+class Ordinal(Wire, tag=6):
+    """The next effect, which is on the same key, has this place in a transaction over several shards."""
+
+    db: int
+    key: bytes
+    place: int
 
     def apply(self, space: Keyspace) -> Undo:
         return NOTHING

@@ -16,13 +16,14 @@ done here can be taken back.
 from collections.abc import Callable, Iterable
 from random import Random
 
-from makoredis.base.levels import USE_COUNTS
+from makoredis.base.levels import ORDINALS, USE_COUNTS
 from makoredis.base.record import changed
 from makoredis.cluster.node import Node
 from makoredis.commands.glob import matcher
 from makoredis.data.access import Access, row_of
 from makoredis.data.copying import copy_value
-from makoredis.data.effects import Delete, Effect, ExchangeDatabases, FlushDatabase, PutValue, Undo
+from makoredis.data.effects import Delete, Effect, ExchangeDatabases, FlushDatabase, Ordinal, PutValue, Undo
+from makoredis.data.effects.time_series import TimeSeriesPut, TimeSeriesRemove, TimeSeriesTie
 from makoredis.data.encoding import weight
 from makoredis.data.key_order import KeyRange, Row
 from makoredis.data.keyspace import Database, Keyspace
@@ -56,6 +57,8 @@ LOOKS_PER_SIGN = 1000
 """After so many looks for keys a run shows the other nodes that it goes on."""
 _UNOPENED = -1
 """The id of the one `Part` that stands for all databases which no run has used."""
+_ORDERED = frozenset((TimeSeriesPut, TimeSeriesRemove, TimeSeriesTie))
+"""The feed's commands for these effects also read and write a series' compactions, which may be in other shards."""
 
 
 def _open(space: Keyspace, number: int) -> Database:
@@ -447,7 +450,12 @@ class Scratch:
             everywhere: the shards that take part, for what is done to whole databases.
         """
         divided: dict[int, list[Effect]] = {}
-        for effect in self.effects:
+        is_followed = self.space.config.is_followed and self.node.levels.active >= ORDINALS
+        is_ordered, last_shard = is_followed and not _ORDERED.isdisjoint(map(type, self.effects)), -1
+        for place, effect in enumerate(self.effects):
             for shard in everywhere if effect.key is None else (owner(effect.key),):
+                if is_ordered and effect.key is not None and shard != last_shard:
+                    divided.setdefault(shard, []).append(Ordinal(effect.db, effect.key, place))
+                    last_shard = shard
                 divided.setdefault(shard, []).append(effect)
         return divided

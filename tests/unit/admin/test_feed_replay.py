@@ -6,6 +6,7 @@ DIFFERENTIAL_EXAMPLES changes the number of sequences.
 import os
 import re
 from random import Random
+from unittest.mock import Mock
 
 import pytest
 
@@ -13,12 +14,15 @@ from makoredis.admin.feed.translation import commands_of, in_databases, steps_of
 from makoredis.admin.from_redis.held_deadlines import field_deadlines
 from makoredis.admin.from_redis.verify import _content
 from makoredis.base.errors import ClientError
+from makoredis.base.levels import LEVEL_MAX
 from makoredis.commands.lua.engine import ScriptEngine
 from makoredis.data.access import Access
 from makoredis.data.config import DataConfig
+from makoredis.data.effects import MoveValue
 from makoredis.data.keyspace import Keyspace
 from makoredis.data.rdb.payload import dump
 from makoredis.data.values import Stream
+from makoredis.server.crossshard.workspace import Scratch
 from makoredis.server.lookup.routes import Routes
 from resp.replies import Error
 
@@ -172,7 +176,14 @@ def command(rng, source, templates):
     return [word(each) for each in template.split()]
 
 
-def check(steps):
+def divided(source, effects, rng):
+    """Returns the logs of three shards in any order, as a transaction over them leaves them."""
+    scratch = Mock(effects=effects, space=source.space, **{"node.levels.active": LEVEL_MAX})
+    logs = Scratch.effects_by_shard(scratch, lambda key: 1 + min(len(key), 2), (1, 2, 3))
+    return dict(rng.sample(list(logs.items()), len(logs)))
+
+
+def check(steps, *, is_sharded=False):
     """One copy follows from the start, and one from a snapshot of the middle."""
     source, copies, done = Side(is_followed=True), [Side(is_standby=True)], []
     for number, commands in enumerate(steps(source)):
@@ -180,6 +191,8 @@ def check(steps):
         done += [commands] * bool(effects)
         logs = {0: [each for each in effects if each.db < 0 and not hasattr(each, "first")]}
         logs[1] = [each for each in effects if each not in logs[0]]
+        if is_sharded and MoveValue not in map(type, effects):  # a value moves only within a shard
+            logs |= divided(source, logs.pop(1), Random(number))
         for copy in copies:
             copy.replay(commands_of(logs, None))
         if number == STEPS // 2:
@@ -189,17 +202,18 @@ def check(steps):
             assert copy.contents() == source.contents(), done
 
 
+@pytest.mark.parametrize("is_sharded", [False, True])
 @pytest.mark.parametrize("family", FAMILIES)
-def test_a_replay_ends_equal(family):
-    for seed in range(SEQUENCES):
+def test_a_replay_ends_equal(family, is_sharded):
+    for seed in range(SEQUENCES // 10 if is_sharded and family != "time series" else SEQUENCES):
         rng = Random(f"{family} {seed}")
 
         def steps(source, rng=rng):
             for _ in range(STEPS):
-                kinds = rng.choices([FAMILIES[family], ON_ANY_KEY], [12, 1], k=rng.randint(1, 2))
+                kinds = rng.choices([FAMILIES[family], ON_ANY_KEY], [12, 1], k=rng.randint(1, 8 if is_sharded else 2))
                 yield [command(rng, source, each) for each in kinds]
 
-        check(steps)
+        check(steps, is_sharded=is_sharded)
 
 
 RULE = "TS.CREATERULE s d AGGREGATION sum 10"
