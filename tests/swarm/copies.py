@@ -211,9 +211,10 @@ def archive(run, rng):
         return [[driver.time_of(parse_moment(each[end], 0)) for end in ("from", "to")] for each in found]
 
     def restorable(moment):
-        """Returns the moment, or the later one that its refusal names if the archiver took a step for downtime."""
+        """Returns the moment, or the later one that its refusal names after a gap or a missed step of the clock."""
         tool = run.ctl(rng, "restore", "--replace", "--at", moment, place, "--dry-run")
-        if service.may_have_missed_a_step and (found := re.search(r"was stepped.* and (\S+Z);", tool.errors())):
+        is_excused = service.may_have_missed_a_step if "was stepped" in tool.errors() else run.plan.has(*GAPS)
+        if is_excused and (found := re.search(r"moments are \S+ and (\S+Z);", tool.errors())):
             return driver.time_of(parse_moment(found[1], 0)) <= driver.now() and restorable(found[1])
         return tool.status == 0 and moment
 

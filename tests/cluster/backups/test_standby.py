@@ -135,6 +135,17 @@ def test_a_switch_compares_the_keys_without_the_node_that_was_named(tmp_path, pa
         assert stop(process, signal.SIGINT) == 0 and "1 keys verified" in process.output()
 
 
+def test_a_transaction_on_a_series_and_its_compactions_keeps_its_order(tmp_path, pair):
+    source, standby = pair
+    with source.client() as client, following(tmp_path, source, standby):
+        for series, compaction in ("ab", "bc", "ca", "ba"):  # each key has another shard
+            block = client.pipeline().delete("a", "b", "c")
+            for line in ("CREATE {0}", "CREATE {1}", "CREATERULE {0} {1} AGGREGATION sum 10", "MADD {0} 1 1 {0} 11 1"):
+                block.execute_command(*f"TS.{line}".format(series, compaction).split())
+            block.execute_command("TS.ADD", compaction, 0, 7, "ON_DUPLICATE", "LAST").execute()
+            check_equal(source, standby)
+
+
 def test_every_type_is_copied_and_followed(tmp_path, pair):
     source, standby = pair
     with source.client() as client, standby.client() as other:
