@@ -325,7 +325,7 @@ class Run:
         units = self.rng.choice((3, 50, 99))
         self.tell(f"all clocks advance by {units * RELATIVE_MS} ms")
         for node in self.driver.nodes:
-            node.set_clock(units * RELATIVE_MS)
+            node.set_clock(units * RELATIVE_MS + RELATIVE_MS // 100)  # a deadline may stem from a clock that was ahead
         expected = self.model.expire(units)
         self.history.record([self.model.families], -inf)
 

@@ -213,7 +213,9 @@ class Archiver:
         leaders = [each for each in answers.values() if each.led] or list(answers.values())
         if leaders and all(each.wall_us for each in leaders):
             wall_us, ts = max(each.wall_us for each in leaders), max(each.clock_ts for each in leaders)
-            self._reading = Reading(wall_us, ts, sent_us, _uptime_us(), max(each.ahead_ts for each in leaders))
+            cursor, led = self.manifest.cursor, {shard for each in leaders for shard in each.led}
+            ahead_ts, is_complete = max(each.ahead_ts for each in leaders), bool(cursor and led >= {*cursor.positions})
+            self._reading = Reading(wall_us, ts, sent_us, _uptime_us(), ahead_ts, is_complete)
             self.manifest = with_reading(self.manifest, last, self._reading)
         return answers
 

@@ -7,6 +7,7 @@ and the archiver's readings say which belongs to which moment (docs/adr/0180).
 
 from bisect import bisect_left
 from collections.abc import Iterator
+from dataclasses import replace
 
 from makoredis.admin.archive.format import Lead, Manifest
 from makoredis.admin.archive.moments import moment_text
@@ -28,10 +29,18 @@ class Reading:
     received_us: int
     ahead_ts: int = 0
     """As in `Description`."""
+    is_complete: bool = False
+    """Whether every group's leader has answered, so that no log has a higher timestamp."""
 
 
 def with_reading(manifest: Manifest, last: Reading | None, now: Reading) -> Manifest:
     """Records what the clock has done since this process's last reading."""
+    if now.is_complete and manifest.restorable_ts() <= (bound_ts := now.ts + STEP_US_MIN):
+        # Higher timestamps have died with a leader that could not commit them.
+        jumps = [(first, end if end <= bound_ts else now.ts) for first, end in manifest.jumps if first <= bound_ts]
+        leads = [each for each in manifest.leads if each.readings[0][1] <= bound_ts]
+        manifest = changed(manifest, jumps=jumps, leads=leads)
+        now = now if now.ahead_ts <= bound_ts else replace(now, ahead_ts=0)
     leads, is_ahead = list(manifest.leads), now.ts - now.wall_us > STEP_US_MIN
     readings = leads.pop().readings if manifest.has_open_lead() else []
     if last is None:
