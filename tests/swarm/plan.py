@@ -146,6 +146,11 @@ def impossible(plan):
             "backup export sync restore import archive changes redis-replica standby",
         ),
         (plan.driver == "chaos" and "old-release" in plan, "The last release revives flushed data.", "flushes"),
+        (
+            "old-release" in plan and "time-series" in plan and plan.has("shards", "workers", "add-shard"),
+            "The last release's log lacks the order of a series and its compactions.",
+            "changes standby standby-faults",
+        ),
         (nodes == 1, "A standalone server raises its level when it starts.", "step-back finalize"),
         ("durability" in plan, "This durability may lose acknowledged writes then.", "power-cut"),
         (
