@@ -58,7 +58,7 @@ def test_every_effect_has_a_translation_or_is_published():
     published = "SpliceString ListInsert ListRemove StreamTrim VectorSetPut BloomAdd FilterWrite CuckooAdd CuckooRemove"
     published += " TimeSeriesRemove TimeSeriesTie TopKPut"
     of_migrations = {"PutSlotTable", "AssignSlots", "StageValue", "StageElements", "StageGroups"}
-    assert others == {*published.split(), *of_migrations, "SwapDatabases"}
+    assert others == {*published.split(), *of_migrations, "SwapDatabases", "Ordinal"}
 
 
 def test_a_redis_replica_does_not_lose_an_index_silently_by_a_flush():
