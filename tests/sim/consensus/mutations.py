@@ -237,6 +237,10 @@ def counts_voters_it_cannot_learn_from(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(paxos, "vote_result", lambda configuration, votes: paxos.VoteResult.WON)
 
 
+def learns_entries_without_data(patch: pytest.MonkeyPatch) -> None:
+    patch.setattr(paxos, "EntryKind", type("Kinds", (), {"METADATA": None}))
+
+
 def keeps_its_lease_in_silence(patch: pytest.MonkeyPatch) -> None:
     original = reads.is_lease_valid
     patch.setattr(reads, "is_lease_valid", lambda replica: replica.is_quiesced or original(replica))
@@ -294,6 +298,7 @@ CAUGHT_BY_SCENARIO: dict[Patch, Callable[[], None]] = {
     sleeps_through_broken_connections: on_silence.test_a_broken_connection_to_the_leader_wakes,
     learns_the_longest_log: on_paxos.test_the_value_of_the_highest_ballot_is_taken_not_the_longest_log,
     counts_voters_it_cannot_learn_from: on_paxos.test_a_node_whose_lack_is_compacted_elsewhere_does_not_stand,
+    learns_entries_without_data: on_paxos.test_entries_without_data_are_not_learned_from_a_witness_that_was_removed,
     leads_by_a_majority_of_the_past: (
         on_paxos.test_the_quorum_is_counted_by_the_configuration_that_was_learned
     ),
