@@ -116,7 +116,7 @@ class Loading:
                 if isinstance(sock, TlsSocket):
                     await _handshake(sock)
                 while not parser.broken:
-                    is_kept = is_stateless and not parser.held_bytes
+                    is_kept = is_stateless and parser.at_boundary
                     await trio.lowlevel.wait_readable(sock)
                     is_kept = False
                     with suppress(BlockingIOError):
