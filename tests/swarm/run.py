@@ -255,6 +255,8 @@ class Run:
     def _rest(self):
         self.tell("a rest")
         self.await_late_writes() if any(batch for batch, _ in self.clients.unsettled) else self.await_health()
+        if "min-replicas-to-write" in self.plan and len(self.voters()) == 1:  # it rightly refuses all writes
+            self.insist(lambda: ask(self.voters()[0], "CONFIG SET min-replicas-to-write 0"), "a survivor takes writes")
         contents = self.read_all()
         self.clients.resolve(self.history, contents)
         self.check_present("the cluster", contents)
