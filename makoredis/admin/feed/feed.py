@@ -38,7 +38,7 @@ from makoredis.base.record import changed, record
 from makoredis.cluster.directory.shard_set import METADATA
 from makoredis.commands.glob import matcher
 from makoredis.data.keyspace import Keyspace
-from makoredis.server.transfer.archives import OTHER_HISTORY, HoldRequest
+from makoredis.server.transfer.archives import OTHER_HISTORY, STEP_US_MIN, HoldRequest
 
 ROUND_SECONDS = 0.04
 """A round costs a node about a millisecond, however little it fetches."""
@@ -161,10 +161,14 @@ class Feed:
         self._read_ts, self._trail = ts, deque([(0.0, cursor)])
         self._move_to(ts, cursor)
         self._round()
-        deadline = time.monotonic() + self.patience_seconds
+        began = time.monotonic()
         while after is None and min(each.closed_ts for each in self._timeline.fetched.positions.values()) < ts:
-            if time.monotonic() > deadline:
+            if time.monotonic() > began + self.patience_seconds:
                 raise Unreachable("the feed cannot start while a shard has no leader; see `makoctl status`")
+            if time.monotonic() > began + PROGRESS_SECONDS and self.present_ts() < ts - STEP_US_MIN:
+                self._unread, self._needs_facts = deque(), True  # the timestamp has died with a clock that was ahead
+                self.start(None)
+                return
             self._close_due = 0.0
             self._round()
         self._move_to(ts, cursor)
