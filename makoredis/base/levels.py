@@ -91,5 +91,12 @@ LEFT_OUT: Final = 7
 ORDINALS: Final = 7
 """A transaction on time series of several shards logs the order of its effects for the change feed."""
 
-LEVEL_MAX: Final = 7
+CALLERS: Final = 8
+"""Every forwarded request carries its caller."""
+CLIENT_LEASES: Final = 8
+"""What a node holds for the clients of another node is a lease."""
+TAKEOVER: Final = 8
+"""A cluster records that it is taking over from a Redis."""
+
+LEVEL_MAX: Final = 8
 """CONTRIBUTING.md says how to add a level."""
