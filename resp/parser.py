@@ -221,6 +221,12 @@ class RequestParser:
             self._parse_strictly(data, 0, requests)
         return requests
 
+    def take_rest(self) -> bytes:
+        """Removes and returns the bytes that are kept but not parsed. They have to begin the next chunk."""
+        rest, self._buffer = self._buffer, b""
+        self._update_boundary()
+        return rest
+
     def _parse_strictly(self, data: bytes, pos: int, requests: list[Request]) -> None:
         """Parses `data` from `pos` on, appends what is complete, and keeps the rest.
 
