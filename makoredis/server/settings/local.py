@@ -21,6 +21,7 @@ from makoredis.server.config.config import Config
 from makoredis.server.config.parameters import ALIASES
 from makoredis.server.settings.model import (
     COLD_VALUES,
+    CREATED,
     DEFAULT_USER,
     REQUIREPASS,
     SHARED_PARAMETERS,
@@ -78,6 +79,8 @@ class LocalSettings:
         self._digests: dict[bytes, bytes] = {}
         self._left_out: dict[bytes, bytes] = {}
         self._in_force: Entries = {}
+        self._saved: dict[bytes, bytes] = {}
+        """This is `Settings.saved` of the settings in force."""
         self._repeats_until = -inf
 
     def start(self, logged: Settings) -> None:
@@ -155,7 +158,9 @@ class LocalSettings:
         """Drops the edits that are committed, and puts what has changed into force."""
         own = self._node.settings.id
         self.pending = [edit for edit in self.pending if edit.number > self.committed.applied.get(own, 0)]
-        entries = edited(self.committed, own, [edit for edit in self.pending if edit.seen_version is None]).entries
+        settings = edited(self.committed, own, [edit for edit in self.pending if edit.seen_version is None])
+        self._delete_replaced_users(settings)
+        entries = dict(settings.entries)
         parameters: dict[str, str] = {}
         for key, value in entries.items():
             if key in self._in_force and self._in_force[key] == value:
@@ -170,6 +175,15 @@ class LocalSettings:
         mark, self._in_force = self.standby_mark(), entries
         if self._config.adopt(parameters) or self.standby_mark() != mark:
             self._on_change()
+
+    def _delete_replaced_users(self, settings: Settings) -> None:
+        """Deletes the users that were deleted and created again since the last refresh, with their connections."""
+        for key, _ in self._saved.items() ^ settings.saved.items():
+            user = key.removeprefix(CREATED)
+            if key.startswith(CREATED) and user in settings.entries and user != DEFAULT_USER:
+                self._acl.put_user(user.removeprefix(USER), None)
+                self._in_force.pop(user, None)
+        self._saved = settings.saved
 
     def standby_mark(self) -> bytes:
         return b"".join(self._in_force.get(STANDBY) or ())

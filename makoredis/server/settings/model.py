@@ -26,6 +26,9 @@ USER = b"user "
 """Begins a user's key. A parameter's key is its name."""
 DEFAULT_USER = USER + DEFAULT
 REQUIREPASS = b"requirepass"
+CREATED = b"created "
+"""With a user's key behind it, this key of `Settings.saved` identifies the edit that created the user (docs/adr/0211).
+All releases pass such a key on unchanged, so it needs no feature level."""
 
 Value = list[bytes] | None
 """A parameter's value as one word, or a user's rules; None for a deleted user, while some node's file still has it."""
@@ -76,7 +79,7 @@ class Settings(Wire):
     applied: dict[int, int] = field(default_factory=dict)
     """By node, the number of its last edit."""
     saved: dict[bytes, bytes] = field(default_factory=dict)
-    """By key, the digest of the value that a node has last written to a file."""
+    """By key, the digest of the value that a node has last written to a file. See also `CREATED`."""
     shares_files: bool = False
     """Whether a node has come by `--join`. The values of files are entries from then on."""
     last_request: tuple[bytes, int] = (b"", 0)
@@ -122,10 +125,18 @@ def edited(settings: Settings, node: int, edits: Iterable[Edit]) -> Settings:
             if not is_shared or saved.get(edit.key) == digest(edit.value) or _removes_password(entries, changes):
                 continue
             saved.pop(edit.key, None)
+        if _creates_user(entries, edit):
+            saved[CREATED + edit.key] = b"%d %d" % (node, edit.number)
         entries.update(changes)
     applied = {**settings.applied, node: new[-1].number}
     version, request = settings.version + 1, new[-1].request
     return Settings(version, entries, applied, saved, settings.shares_files, request, node, file_users, compared)
+
+
+def _creates_user(entries: Entries, edit: Edit) -> bool:
+    if not edit.key.startswith(USER) or (edit.rules is None and edit.value is None):
+        return False
+    return entries.get(edit.key, edit.value) is None
 
 
 def pruned(settings: Settings, nodes: Collection[int]) -> Settings:
@@ -133,8 +144,8 @@ def pruned(settings: Settings, nodes: Collection[int]) -> Settings:
     file_users = {node: keys for node, keys in settings.file_users.items() if keys and node in nodes}
     in_files = {key for keys in file_users.values() for key in keys}
     entries = {key: value for key, value in settings.entries.items() if value is not None or key in in_files}
-    kept = {*in_files, *entries, DEFAULT_USER}
-    saved = {key: known for key, known in settings.saved.items() if key in kept or not key.startswith(USER)}
+    kept = {*in_files, *entries, DEFAULT_USER, *(CREATED + key for key in entries)}
+    saved = {key: known for key, known in settings.saved.items() if key in kept or not key.startswith((USER, CREATED))}
     applied = {node: number for node, number in settings.applied.items() if node in nodes}
     return changed(settings, entries=entries, applied=applied, saved=saved, file_users=file_users)
 
