@@ -7,4 +7,5 @@
 * The console: on every node the `recorder` keeps samples and `events`, which it reads with `probe`. A `survey` gathers
   the nodes' `reports`; `overview` judges them, also for `/health`, the metrics and MAKO HEALTH;
   `history` merges them, and `static/` shows the result. The recorder also sends the `pings`.
+* `redaction` removes the names of keys from what needs no login.
 """

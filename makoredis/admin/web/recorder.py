@@ -58,9 +58,9 @@ class Recorder:
         """Its entries in the table of peer messages."""
         return {ReportRequest: self._respond, ReportResponse: self.survey.receive, **self._pings.receivers()}
 
-    def judge_health(self, reply: Callable[[Reply], None]) -> None:
+    def judge_health(self, reply: Callable[[Reply], None], *, names_keys: bool = True) -> None:
         """MAKO HEALTH."""
-        self.survey.judge(reply)
+        self.survey.judge(reply, names_keys=names_keys)
 
     async def run(self) -> None:
         """Until cancelled."""

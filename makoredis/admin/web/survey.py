@@ -17,6 +17,7 @@ from makoredis.admin.web import probe
 from makoredis.admin.web.bridge import Bridge, call_soon
 from makoredis.admin.web.history import History, charts, recent_events
 from makoredis.admin.web.overview import Facts, Layout, overview, summary
+from makoredis.admin.web.redaction import without_names
 from makoredis.admin.web.reports import NodeState, Report, decode_report
 from makoredis.base import console
 from makoredis.base.ids import NodeId
@@ -72,8 +73,11 @@ class Survey:
         if not self._end_if_due(round):
             self._server.polls.add(partial(self._end_if_due, round))
 
-    def judge(self, reply: Callable[[Reply], None]) -> None:
-        self.gather(lambda node: NO_HISTORY, lambda facts, reports: reply(_as_reply(summary(facts))))
+    def judge(self, reply: Callable[[Reply], None], *, names_keys: bool) -> None:
+        def done(facts: Facts, reports: list[Report]) -> None:
+            reply(_as_reply(summary(facts if names_keys else without_names(facts))))
+
+        self.gather(lambda node: NO_HISTORY, done)
 
     def receive(self, peer: NodeId, response: ReportResponse) -> None:
         try:
@@ -124,7 +128,7 @@ class ClusterView:
         self._gathered_at = -inf
 
     async def health(self) -> Facts:
-        """The same as MAKO HEALTH."""
+        """Returns what MAKO HEALTH does, without the names of keys."""
         await self._refresh()
         return summary(self._overview)
 
@@ -154,7 +158,7 @@ class ClusterView:
         for report in reports:
             self._histories.setdefault(report.state.node, History()).add(report)
         up = {facts["node"], *(node["id"] for node in facts["nodes"] if node["health"] == "up")}
-        self._overview, self._up = facts, [node for node in self._histories if node in up]
+        self._overview, self._up = without_names(facts), [node for node in self._histories if node in up]
         for node, history in list(self._histories.items()):
             history.trim(time.time())
             if not history.samples and node not in up:
