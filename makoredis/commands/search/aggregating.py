@@ -238,7 +238,7 @@ def show(definition: Definition, words: Sequence[bytes], found: list[Found], ask
     results = Results(plan.results, rows, progress, shown)
     if aggregation.cursor is None:
         return results.read(None, asker.protocol)
-    return open_cursor(definition.name, results, aggregation.cursor, asker)
+    return open_cursor(definition, results, aggregation.cursor, asker)
 
 
 def _documents(plan: Plan, found: list[Found], *, has_arrays: bool) -> "Columns":

@@ -1,6 +1,7 @@
 """FT.CURSOR: results that are read some at a time.
 
 They wait on the node that has computed them, and are gone when it stops or nobody has read them for some minutes.
+A cursor is reached only through the index that it was opened on, because rights are checked on that index.
 """
 
 from dataclasses import dataclass
@@ -15,6 +16,7 @@ from makoredis.commands.search.questions import Asker, asker_of
 from makoredis.commands.search.results import Results
 from makoredis.data.access import Access
 from makoredis.search.catalog import find_definition, index_entry
+from makoredis.search.definition import Definition
 from resp.numbers import parse_integer
 from resp.replies import OK, Reply
 
@@ -28,6 +30,8 @@ _KEPT: Final = b"cursors"
 @dataclass(slots=True)
 class _Cursor:
     index: bytes
+    prefixes: list[bytes]
+    """Its rows are from these keys. Through another node, the name may be given to an index over others."""
     results: Results
     count: int
     """How many rows are read at once, if nothing else is said."""
@@ -62,14 +66,14 @@ def cursor_figures(index: bytes, asker: Asker) -> list[tuple[bytes, int]]:
     ]
 
 
-def open_cursor(index: bytes, results: Results, options: CursorOptions, asker: Asker) -> Reply:
+def open_cursor(definition: Definition, results: Results, options: CursorOptions, asker: Asker) -> Reply:
     """The first rows, and the id with which the others are read. Raises: ClientError."""
-    cursors = _cursors(asker)
+    cursors, index = _cursors(asker), definition.name
     if sum(cursor.index == index for cursor in cursors.values()) >= _CURSORS_MAX:
         raise ClientError(f"INDEX_CURSOR_LIMIT of {_CURSORS_MAX} has been reached for an index")
     idle_max_ms = min(options.idle_max_ms or _IDLE_MAX_MS, _IDLE_MAX_MS)
     number = max(asker.now_ms, *cursors) + 1 if cursors else asker.now_ms
-    cursors[number] = _Cursor(index, results, options.count or _COUNT_DEFAULT, idle_max_ms, 0)
+    cursors[number] = _Cursor(index, definition.prefixes, results, options.count or _COUNT_DEFAULT, idle_max_ms, 0)
     return _read(cursors, number, 0, asker)
 
 
@@ -89,7 +93,7 @@ def _read(cursors: dict[int, _Cursor], number: int, count: int, asker: Asker) ->
 def cursor(access: Access, subcommand: bytes, *words: bytes) -> Reply:
     if len(words) < 2:
         raise wrong_arity("FT.CURSOR")
-    find_definition(access.space.catalog, words[0])
+    definition = find_definition(access.space.catalog, words[0])
     number = parse_integer(words[1])
     if number is None:
         raise ClientError("Bad cursor ID")
@@ -98,18 +102,21 @@ def cursor(access: Access, subcommand: bytes, *words: bytes) -> Reply:
     cursors, name = _cursors(asker), subcommand.upper()
     if name == b"GC":
         return before - len(cursors)
+    found = cursors.get(number)
+    is_own = found is not None and (found.index, found.prefixes) == (definition.name, definition.prefixes)
     if name == b"DEL":
-        if cursors.pop(number, None) is None:
+        if not is_own:
             raise ClientError("Cursor does not exist")
+        del cursors[number]
         return OK
     if name != b"READ":
         raise ClientError("Unknown subcommand")
     count = _count(words[2:])
-    if number not in cursors:
-        raise ClientError(f"Cursor not found, id: {number}")
-    if index_entry(cursors[number].index) not in access.space.catalog:
+    if found is not None and index_entry(found.index) not in access.space.catalog:
         del cursors[number]
         raise ClientError("The index was dropped while the cursor was idle")
+    if not is_own:
+        raise ClientError(f"Cursor not found, id: {number}")
     return _read(cursors, number, count, asker)
 
 

@@ -1,4 +1,4 @@
-"""Keys that a command reads though it does not name them: whether a user may is looked at when the command runs."""
+"""Keys that a command reaches though it does not name them: the user's rights to them are checked when it runs."""
 
 from collections.abc import Mapping
 from typing import TYPE_CHECKING, Final
@@ -12,16 +12,18 @@ from makoredis.server.users.selector import READ
 if TYPE_CHECKING:
     from makoredis.server.users.user import User
 
-_SHOW_SERIES: Final = frozenset(("TS.MGET", "TS.MRANGE", "TS.MREVRANGE"))
+_SHOW_SERIES: Final = frozenset(("TS.MGET", "TS.MRANGE", "TS.MREVRANGE", "TS.QUERYLABELS"))
 _NO_SERIES: Final = ClientError(
     "NOPERM TSDB: current user doesn't have read permission to one or more keys that match the specified filter"
 )
-_INDEX_BEHIND: Final = frozenset(("FT.CURSOR", "FT.ALIASADD", "FT._ALIASADDIFNX", "FT.ALIASUPDATE"))
-"""Their second argument is an index, not the first."""
-_WITHOUT_INDEX: Final = frozenset((
-    *("FT.CREATE", "FT._CREATEIFNX", "FT.ALIASDEL", "FT._ALIASDELIFX", "FT._LIST", "FT.CONFIG"),
-    *("FT.DICTADD", "FT.DICTDEL", "FT.DICTDUMP"),
-))  # fmt: skip
+_NO_SOURCE: Final = ClientError("NOPERM No permissions to access a key")
+_INDEXES_AT: Final[dict[str, slice]] = {
+    **dict.fromkeys(("FT.CREATE", "FT._CREATEIFNX", "FT._LIST", "FT.CONFIG"), slice(0)),
+    **dict.fromkeys(("FT.DICTADD", "FT.DICTDEL", "FT.DICTDUMP"), slice(0)),
+    **dict.fromkeys(("FT.CURSOR", "FT.ALIASADD", "FT._ALIASADDIFNX"), slice(2, 3)),
+    "FT.ALIASUPDATE": slice(1, 3),
+}
+"""These arguments name existing indexes or their aliases. In any other command of search, the first one does."""
 _NO_INDEX: Final = ClientError("NOPERM User does not have the required permissions to query the index")
 _NO_RANGE: Final = ClientError("NOPERM this user has no permissions to read all keys in this range")
 
@@ -37,7 +39,10 @@ def refusal(
     if user is None:
         return None
     if row.group == "search":
-        return None if row.name in _WITHOUT_INDEX or _may_search(user, row.name, argv, catalog) else _NO_INDEX
+        indexes, deletes = argv[_INDEXES_AT.get(row.name, slice(1, 2))], _deletes_documents(row.name, argv)
+        return None if all(_may_use(user, index, catalog, deletes=deletes) for index in indexes) else _NO_INDEX
+    if row.name == "TS.CREATERULE" and not any(each.allows_key(argv[1], READ) for each in user.selectors):
+        return _NO_SOURCE  # the rule copies all later samples of its source
     if row.name in _SHOW_SERIES and not user.reads_every_key():
         return _NO_SERIES
     for _, wanted in ranges_of(row, argv, 0):
@@ -50,10 +55,16 @@ def refusal(
     return ClientError(f"ERR {option} option of SORT denied due to insufficient ACL permissions.")
 
 
-def _may_search(user: "User", name: str, argv: list[bytes], catalog: Mapping[bytes, bytes]) -> bool:
-    """An index shows all keys that begin as it says."""
+def _deletes_documents(name: str, argv: list[bytes]) -> bool:
+    if name == "FT.DROP":
+        return len(argv) == 2
+    return name == "FT.DROPINDEX" and any(word.upper() == b"DD" for word in argv[2:])
+
+
+def _may_use(user: "User", index: bytes, catalog: Mapping[bytes, bytes], *, deletes: bool) -> bool:
+    """An index reaches all keys that begin with one of its prefixes."""
     try:
-        definition = find_definition(catalog, argv[2 if name in _INDEX_BEHIND else 1])
+        prefixes = find_definition(catalog, index).prefixes
     except ClientError:
         return True  # there is none
-    return all(map(user.reads_prefix, definition.prefixes))
+    return all(map(user.reads_prefix, prefixes)) and (not deletes or all(map(user.writes_prefix, prefixes)))

@@ -8,7 +8,7 @@ from enum import IntEnum
 from makoredis.base.errors import printable
 from makoredis.commands.table import CommandRow
 from makoredis.server.users.arguments import channels_of, keys_of, sort_options_by_other_keys
-from makoredis.server.users.selector import READ, BadRule, Selector
+from makoredis.server.users.selector import READ, WRITE, BadRule, Selector
 
 DEFAULT = b"default"
 _HASH_LETTERS = frozenset(b"0123456789abcdef")
@@ -153,6 +153,10 @@ class User:
     def reads_prefix(self, prefix: bytes) -> bool:
         """Whether this user may read all keys that begin so."""
         return any(each.allows_prefix(prefix, READ) for each in self.selectors)
+
+    def writes_prefix(self, prefix: bytes) -> bool:
+        """Returns whether this user may write all keys that begin so."""
+        return any(each.allows_prefix(prefix, WRITE) for each in self.selectors)
 
     # -- showing
 
