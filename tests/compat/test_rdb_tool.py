@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 import redis
 
-from makoredis.admin.from_redis import export, rdb_tool
+from makoredis.admin.from_redis import export, rdb_import, rdb_tool
 from tests.cluster.processes import wait_for
 from tests.forked_process import run_forked as run
 from tests.server_process import ServerProcess
@@ -259,6 +259,6 @@ def test_an_export_uses_no_key(new_server, tmp_path, rights):
     client.config_resetstat()
     login = ["--port", str(server.port), "--user", "exporter", "--password", "word"]
     assert rdb_tool.main(["export", str(tmp_path / "dump.rdb"), *login]) == 0
-    assert [item.key for batch in rdb_tool.batches_of(tmp_path / "dump.rdb") for item in batch] == [b"idle"]
+    assert [item.key for batch in rdb_import.batches_of(tmp_path / "dump.rdb") for item in batch] == [b"idle"]
     assert client.object("idletime", "idle") >= 1000
     assert ("cmdstat_dump" in client.info("commandstats")) == (len(rights) > 1)

@@ -94,11 +94,11 @@ def _prepare(
         log_bytes = min(later, default=manifest.log_bytes) - backup.log_bytes_before
         phases.begin(f"verifying the full backup of {moment_text(backup.ts)} and its log", backup.bytes + log_bytes)
         backup = replay.download(archive, manifest, backup)
-        shards = replay.shards()
+        shards, settings = replay.shards(), replay.definitions()[1]
         phases.begin(f"replaying up to {moment_text(moment_us)}", spool.size)
         for shard in shards:
             for piece in replay.items(shard):
-                for request in restoring.requests(restoring.select(piece, moment_us // 1000)):
+                for request in restoring.requests(restoring.select(piece, moment_us // 1000, settings)):
                     spool.add(("requests", 0), wire_encode(request))
         definitions, settings = replay.definitions()  # this reads the spool, so all of that is written by now
     except Damaged as damage:

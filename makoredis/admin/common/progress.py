@@ -1,5 +1,6 @@
 """A progress bar on a terminal; nothing where the output goes elsewhere."""
 
+import os
 import time
 from typing import TextIO
 
@@ -22,8 +23,7 @@ class Progress:
         now = time.monotonic()
         if self._is_shown and now >= self._next_at:
             self._next_at = now + REDRAW_SECONDS
-            self._stream.write(f"\r{self._bar(done)}{text}\x1b[K")
-            self._stream.flush()
+            write_quietly(self._stream, f"\r{self._bar(done)}{text}\x1b[K")
 
     def _bar(self, done: int) -> str:
         if not self._total:
@@ -35,5 +35,14 @@ class Progress:
     def end(self) -> None:
         """Takes the bar away."""
         if self._is_shown:
-            self._stream.write("\r\x1b[K")
-            self._stream.flush()
+            write_quietly(self._stream, "\r\x1b[K")
+
+
+def write_quietly(stream: TextIO, text: str) -> None:
+    """Writes a message. If the terminal has hung up, the work goes on, and this and all later output is dropped."""
+    try:
+        stream.write(text)
+        stream.flush()
+    except OSError:
+        with open(os.devnull, "wb") as nowhere:
+            os.dup2(nowhere.fileno(), stream.fileno())

@@ -115,10 +115,19 @@ class Wire:
             raise NoReply(f"no server at {address.place}: {error.strerror or error}", error) from None
         if address.logs_in:
             try:
-                self.ask(b"AUTH", address.user.encode(), address.password.encode())
+                self._log_in(address)
             except Refused:
                 self.close()
                 raise
+
+    def _log_in(self, address: Address) -> None:
+        """Redis 5 and earlier have no users, and take the password alone."""
+        try:
+            self.ask(b"AUTH", address.user.encode(), address.password.encode())
+        except Refused as error:
+            if address.user != "default" or not str(error).startswith("ERR wrong number of arguments"):
+                raise
+            self.ask(b"AUTH", address.password.encode())
 
     def set_timeout(self, seconds: float) -> None:
         """For all that is asked from now on."""

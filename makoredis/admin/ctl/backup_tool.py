@@ -149,7 +149,7 @@ def restore(address: Address, path: Path, wanted: Wanted) -> Outcome:
             backup = BackupFile(stack.enter_context(path.open("rb")))
             head, restoring = backup.head, stack.enter_context(closing(Restore(address, wanted)))
             for piece in backup.items():
-                restoring.select(piece, _moment_ms(head))
+                restoring.select(piece, _moment_ms(head), head.settings)
             restoring.check(backup.definitions(), head.settings)
         restoring.write(_requests(path, backup, restoring))
     counts = restoring.outcome()
@@ -161,7 +161,7 @@ def restore(address: Address, path: Path, wanted: Wanted) -> Outcome:
 def _requests(path: Path, backup: BackupFile, restoring: Restore) -> Iterator[Request]:
     with _reading(path):
         for piece in backup.items():
-            yield from restoring.requests(restoring.select_again(piece, _moment_ms(backup.head)))
+            yield from restoring.requests(restoring.select_again(piece, _moment_ms(backup.head), backup.head.settings))
 
 
 @contextmanager

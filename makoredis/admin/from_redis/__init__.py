@@ -1,6 +1,6 @@
 """Moves data from Redis, and back.
 
-* `rdb_tool`, `export`, `definitions`: import and export of RDB files, with search indexes
+* `rdb_tool`, `rdb_import`, `export`, `definitions`: import and export of RDB files, with search indexes
 * `follow`, `replica_feed`, `verify`: take over a running Redis as its replica, and compare the copy
 * `append_only`: reads append-only files
 * `replay`, `logged_forms`, `held_deadlines`: apply a Redis's history to a server

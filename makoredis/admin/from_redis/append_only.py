@@ -9,8 +9,10 @@ from functools import partial
 from pathlib import Path
 from typing import BinaryIO
 
-from makoredis.admin.common.wire import READ_BYTES, Failed
+from makoredis.admin.common.wire import READ_BYTES, Address, Failed
+from makoredis.admin.from_redis.rdb_import import Contents
 from makoredis.admin.from_redis.replay import Replay
+from makoredis.base import console
 from makoredis.commands.table import TABLE
 from makoredis.data.rdb.file import HEAD_BYTES, MAGICS
 from makoredis.server.transfer.redis_files import RedisFiles
@@ -31,18 +33,23 @@ def parts_of(files: RedisFiles) -> list[Path]:
         if files.single_append_file.exists():
             return [files.single_append_file]
         raise Failed(f"{files.append_directory} has files, but no {files.manifest.name}")
+    return parts_in(files.manifest)
+
+
+def parts_in(manifest: Path) -> list[Path]:
+    """Returns the files that a manifest names, in order. Raises: Failed, OSError."""
     parts: dict[bytes, list[Path]] = {_BASE: [], _INCREMENT: [], _HISTORY: []}
-    for number, line in enumerate(files.manifest.read_bytes().splitlines(), 1):
+    for number, line in enumerate(manifest.read_bytes().splitlines(), 1):
         if not line.strip() or line.startswith(_COMMENT):
             continue
         words = split_words(line) or []
         fields = dict(zip(words[::2], words[1::2]))
         name = fields.get(b"file", b"").decode("utf-8", "surrogateescape")
         if not name or "/" in name or fields.get(b"type") not in parts:
-            raise Failed(f"{files.manifest}: line {number} does not name a file and its type")
-        parts[fields[b"type"]].append(files.append_directory / name)
+            raise Failed(f"{manifest}: line {number} does not name a file and its type")
+        parts[fields[b"type"]].append(manifest.parent / name)
     if len(parts[_BASE]) > 1 or not (parts[_BASE] or parts[_INCREMENT]):
-        raise Failed(f"{files.manifest} names no file, or several base files")
+        raise Failed(f"{manifest} names no file, or several base files")
     return parts[_BASE] + parts[_INCREMENT]
 
 
@@ -50,6 +57,28 @@ def begins_as_rdb(path: Path) -> bool:
     """Raises: OSError."""
     with path.open("rb") as file:
         return file.read(HEAD_BYTES).startswith(MAGICS)
+
+
+def replay_parts(
+    address: Address, parts: list[Path], renamed: Mapping[str, str], *, may_be_truncated: bool
+) -> tuple[Contents | None, int]:
+    """Fills an empty server. Returns what the RDB part held, and the number of commands.
+
+    Raises: Failed, Refused, OSError.
+    """
+    replay, base = Replay(address, "Redis"), None
+    for part in parts:
+        start = 0
+        if begins_as_rdb(part):
+            base = replay.load(part, replaces=False)
+            start = base.facts.end
+        if replay_commands(replay, part, start, renamed):
+            continue
+        if part != parts[-1] or not may_be_truncated:
+            raise Failed(f"{part} ends inside a command or transaction")
+        console.log("warning", f"{part} ends inside a command or transaction, which is left out (aof-load-truncated)")
+    replay.finish()
+    return base, replay.writes
 
 
 def replay_commands(replay: Replay, path: Path, start: int, renamed: Mapping[str, str]) -> bool:

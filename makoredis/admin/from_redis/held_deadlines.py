@@ -22,13 +22,9 @@ from makoredis.data.rdb.file import Entry
 from makoredis.data.rdb.payload import dump, is_intact, restore
 from makoredis.data.rdb.types import HASH_DEADLINES, HASH_LISTPACK_DEADLINES, VALKEY_HASH_DEADLINES
 from makoredis.data.values import Hash, Value
+from makoredis.server.state.takeovers import HELD_BEFORE_MS, SHIFT_MS, released
 from resp.parser import Request
 from resp.replies import Error, Reply
-
-SHIFT_MS = 50_000_000_000_000
-"""About 1,584 years. The result still fits a hash field's deadline."""
-HELD_BEFORE_MS = 5_000_000_000_000
-"""The year 2128. Later deadlines cannot pass during a replay, and stay as they are."""
 
 _UNITS = {b"EX": (1000, True), b"PX": (1, True), b"EXAT": (1000, False), b"PXAT": (1, False)}
 """Milliseconds per unit, and whether the time is relative."""
@@ -38,11 +34,6 @@ _SETEX = {b"SETEX": b"EX", b"PSETEX": b"PX"}
 _FIRST_OPTION = {b"SET": 3, b"GETEX": 2, b"HSETEX": 2, b"HGETEX": 2}
 _WITH_OPERAND = (b"IFEQ", b"IFNE", b"IFDEQ", b"IFDNE")
 _HAS_FIELD_DEADLINES = (HASH_DEADLINES, HASH_LISTPACK_DEADLINES, VALKEY_HASH_DEADLINES)
-
-
-def released(deadline_ms: int) -> int:
-    """The true deadline, whether this one is held or not."""
-    return deadline_ms - SHIFT_MS if 0 <= deadline_ms - SHIFT_MS < HELD_BEFORE_MS else deadline_ms
 
 
 class HeldDeadlines:

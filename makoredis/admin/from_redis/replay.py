@@ -11,7 +11,7 @@ from pathlib import Path
 from makoredis.admin.common.wire import BATCH_BYTES, BATCH_KEYS, Address, Failed, Wire, error_text
 from makoredis.admin.from_redis.held_deadlines import HeldDeadlines
 from makoredis.admin.from_redis.logged_forms import client_form
-from makoredis.admin.from_redis.rdb_tool import Contents, import_contents
+from makoredis.admin.from_redis.rdb_import import Contents, import_contents
 from makoredis.admin.loader.target import connect
 from makoredis.base.errors import printable
 from resp.parser import Request, RequestLimits, RequestParser

@@ -13,13 +13,14 @@ from pathlib import Path
 from makoredis.admin.common.progress import Progress
 from makoredis.admin.common.wire import Failed, Refused, Wire, ask_in_databases, database_sizes, error_text, shown
 from makoredis.admin.from_redis.export import libraries_of
-from makoredis.admin.from_redis.held_deadlines import field_deadlines, released
-from makoredis.admin.from_redis.rdb_tool import batches_of
+from makoredis.admin.from_redis.held_deadlines import field_deadlines
+from makoredis.admin.from_redis.rdb_import import batches_of
 from makoredis.data.config import DataConfig
 from makoredis.data.rdb.errors import BadFormat
 from makoredis.data.rdb.file import Entry, Library
 from makoredis.data.rdb.payload import dump, restore
 from makoredis.data.values import Hash, List, Set, SortedSet, Stream, Value
+from makoredis.server.state.takeovers import released
 from resp.replies import Error, Reply
 
 DIFFERENCES_SHOWN = 20

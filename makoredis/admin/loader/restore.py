@@ -24,6 +24,7 @@ from makoredis.data.keyspace import Keyspace
 from makoredis.search.catalog import definitions as indexes_of
 from makoredis.search.catalog import index_entry
 from makoredis.server.settings.model import DEFAULT_USER, USER, Entries, is_open
+from makoredis.server.state.takeovers import TAKEOVERS, takeovers_of
 
 NOTHING_RESTORED = "nothing was restored"
 CLOCK_MARGIN_MS = 60_000
@@ -92,9 +93,9 @@ class Restore:
             raise Failed(f"there are {keys:,} keys and {count} function libraries already; {remedy}")
         return keys
 
-    def select(self, piece: list[Item], moment_ms: int) -> list[Item]:
+    def select(self, piece: list[Item], moment_ms: int, entries: Entries) -> list[Item]:
         """Returns the keys to be written, which have passed their checks."""
-        items = self._selection.take(piece, moment_ms)
+        items = self._selection.take(piece, moment_ms, entries)
         self._load.inspect(items)
         for item in items:
             if isinstance(item, Bulk):
@@ -104,9 +105,9 @@ class Restore:
                 self._deadlines[item.db, item.deadline_ms // MINUTE_MS] += 1
         return items
 
-    def select_again(self, piece: list[Item], moment_ms: int) -> list[Item]:
+    def select_again(self, piece: list[Item], moment_ms: int, entries: Entries) -> list[Item]:
         """The same keys in a second reading of the backup."""
-        return copy(self._selection).take(piece, moment_ms)
+        return copy(self._selection).take(piece, moment_ms, entries)
 
     def requests(self, items: Iterable[Item]) -> Iterator[Request]:
         return self._load.requests(items)
@@ -125,7 +126,9 @@ class Restore:
             raise Failed(f"the backup has no key that --match and --db select{hint}")
         else:
             self._before = self._missing_definitions(definitions.catalog)
-        self._settings = self._wanted_settings(entries)
+        for each in takeovers_of(b"".join(entries.get(TAKEOVERS) or ())):
+            self._warnings.append(f"the backup is from an unfinished takeover, so it may lack keys of {each.source}")
+        self._settings = self._wanted_settings({key: value for key, value in entries.items() if key != TAKEOVERS})
         commands = settings.commands_of(self._settings, self._target)
         capacity = self._load.check([*self._before, *commands])
         if not capacity.is_known:

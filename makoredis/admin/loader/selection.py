@@ -8,6 +8,8 @@ from makoredis.admin.loader.bulk import Bulk, Item
 from makoredis.commands.glob import matcher
 from makoredis.data.rdb.file import Entry
 from makoredis.data.values import Hash
+from makoredis.server.settings.model import Entries
+from makoredis.server.state.takeovers import TAKEOVERS, release
 
 
 class Selection:
@@ -29,11 +31,11 @@ class Selection:
         self._now_ms = 0
         """Of the first `take`, so that a second reading selects the same keys."""
 
-    def take(self, items: list[Item], moment_ms: int) -> list[Item]:
+    def take(self, items: list[Item], moment_ms: int, settings: Entries) -> list[Item]:
         """Returns the selected keys among some as of a moment. Deadlines of fields are changed in place."""
         self._now_ms = self._now_ms or time.time_ns() // 1_000_000
         found: list[Item] = []
-        for item in items:
+        for item in map(_released, items) if settings.get(TAKEOVERS) else items:
             if not self._databases or item.db in self._databases:
                 for each in _expired_apart(item, self._now_ms):
                     found += self._selected(each, moment_ms, self._now_ms)
@@ -62,6 +64,13 @@ class Selection:
             value.set_deadline(field, new(fields[field]))
         self.extended += bool(renewed) or new(deadline_ms) != deadline_ms
         return [Entry(item.db, item.key, value, new(deadline_ms), 0)]
+
+
+def _released(item: Item) -> Item:
+    """Returns the keys of a backup that was taken during a takeover, with their true deadlines."""
+    if isinstance(item, Bulk):
+        return Bulk(item.db, item.keys, item.values, [*map(release, item.values, item.deadlines)])
+    return Entry(item.db, item.key, item.value, release(item.value, item.deadline_ms), 0)
 
 
 def _expired_apart(item: Item, now_ms: int) -> list[Item]:

@@ -17,6 +17,7 @@ from makoredis.data.keyspace import Keyspace
 from makoredis.data.rdb.file import FileWriter
 from makoredis.data.values import Hash
 from makoredis.search.rdb.encode import sections
+from makoredis.server.state.takeovers import TAKEOVERS, release
 from makoredis.version import VERSION
 
 
@@ -58,10 +59,12 @@ def convert(
 def _put_keys(backup: BackupFile, writer: FileWriter, show: Callable[[int], object]) -> int:
     """Leaves out the keys and fields that have expired."""
     count, now_ms = 0, time.time_ns() // 1_000_000
+    is_held = bool(backup.head.settings.get(TAKEOVERS))
     for space in backup.pieces():
         for number, database in space.used_by_number():
             for key in list(database.keys()):
                 value, deadline_ms = database.get(key), database.expires.get(key)
+                deadline_ms = release(value, deadline_ms) if is_held else deadline_ms
                 if isinstance(value, Hash) and value.deadlines is not None:
                     for field in value.deadlines.due(now_ms, len(value)):
                         value.remove(field)

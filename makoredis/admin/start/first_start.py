@@ -15,10 +15,9 @@ from functools import partial
 from pathlib import Path
 
 from makoredis.admin.common.wire import Address, Failed, Refused
-from makoredis.admin.from_redis.append_only import begins_as_rdb, parts_of, replay_commands
+from makoredis.admin.from_redis.append_only import parts_of, replay_parts
 from makoredis.admin.from_redis.private_server import Start, free_stopped_servers, private_server
-from makoredis.admin.from_redis.rdb_tool import Contents, import_contents
-from makoredis.admin.from_redis.replay import Replay
+from makoredis.admin.from_redis.rdb_import import Contents, import_contents
 from makoredis.base import console
 from makoredis.base.config import DEFAULT_DIRECTORY
 from makoredis.base.errors import Fatal
@@ -154,19 +153,9 @@ def _load(
 
 
 def _replay(config: Config, address: Address, parts: list[Path]) -> str:
-    replay, base = Replay(address, "Redis"), "no keys"
-    for part in parts:
-        start = 0
-        if begins_as_rdb(part):
-            contents = replay.load(part, replaces=False)
-            base, start = _described(contents), contents.facts.end
-        if replay_commands(replay, part, start, config.renamed):
-            continue
-        if part != parts[-1] or config.table["aof-load-truncated"] == "no":
-            raise Failed(f"{part} ends inside a command or transaction")
-        console.log("warning", f"{part} ends inside a command or transaction, which is left out (aof-load-truncated)")
-    replay.finish()
-    return f"{base} and {replay.writes:,} later commands"
+    may_be_truncated = config.table["aof-load-truncated"] != "no"
+    base, writes = replay_parts(address, parts, config.renamed, may_be_truncated=may_be_truncated)
+    return f"{'no keys' if base is None else _described(base)} and {writes:,} later commands"
 
 
 def _described(contents: Contents) -> str:

@@ -59,7 +59,7 @@ _READING_STEPS = {
     "MAKO|ARCHIVE": (b"HOLD", b"READ"),  # see `Audit.consumer`
     "MAKO|JOIN": (b"OFFER", b"ROSTER", b"FIND"),
     "MAKO|RECOVER": (b"STATE", b"AUDIT"),
-    "MAKO|STANDBY": (b"GET",),
+    "MAKO|STANDBY": (b"GET", b"TAKEOVERS"),
 }
 _SHOWN_COUNTS = {
     **_INDEX_NAME_COUNTS,

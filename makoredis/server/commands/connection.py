@@ -69,7 +69,8 @@ def mako_restore(server: "Server", session: Session, *options: bytes) -> Reply:
     facts = {b"is_restricted": session.is_restricted(), b"disk_free_bytes_min": reserve, b"may_get_parameters": may_get}
     route = server.routes.find_valid([b"MAKO.LOAD", b"NX", b"", b""])
     facts[b"takes_blocks"] = route is not None and server.acl.permits(session.user, route.row, [b"MAKO.LOAD"])
-    process = server.node.incarnation if server.node.durability is Durability.MEMORY else 0
+    is_unsynced = server.node.durability is Durability.INTERVAL and not server.node.is_replicated
+    process = server.node.incarnation if is_unsynced or server.node.durability is Durability.MEMORY else 0
     return Map([(name, int(value)) for name, value in (*facts.items(), (b"unlogged_process", process))])
 
 

@@ -36,6 +36,7 @@ from makoredis.server.settings.model import (
     is_open,
 )
 from makoredis.server.state.standby import STANDBY
+from makoredis.server.state.takeovers import TAKEOVERS
 from makoredis.server.users.user import DEFAULT
 from makoredis.storage.bad_sectors import read_with_zeros
 from makoredis.storage.errors import Damaged
@@ -188,6 +189,10 @@ class LocalSettings:
     def standby_mark(self) -> bytes:
         return b"".join(self._in_force.get(STANDBY) or ())
 
+    def takeovers(self) -> bytes:
+        """Returns the encoded records of `state.takeovers`; empty if there are none."""
+        return b"".join(self._in_force.get(TAKEOVERS) or ())
+
     # -- changes
 
     def edits(self, entries: Entries, source: Source = Source.COMMAND) -> list[Edit]:
@@ -299,6 +304,11 @@ def stored_maxmemory(directory: Path) -> int:
 def stored_standby_mark(directory: Path) -> bytes:
     """Returns the mark in a data directory's settings; empty if they have none."""
     return b"".join(_stored_entries(directory).get(STANDBY) or ())
+
+
+def has_stored_takeover(directory: Path) -> bool:
+    """Returns whether a data directory's settings record a takeover from Redis."""
+    return bool(_stored_entries(directory).get(TAKEOVERS))
 
 
 def _stored_entries(directory: Path) -> Entries:

@@ -38,6 +38,7 @@ from makoredis.server.config.config import Config
 from makoredis.server.sessions.clients import ClientTable
 from makoredis.server.sessions.session import Session
 from makoredis.server.settings.local import LocalSettings
+from makoredis.server.state.takeovers import TAKEOVERS
 from makoredis.server.stats.counters import Stats
 from makoredis.server.transfer.memory_copy import MemoryCopy
 from makoredis.server.turn.clock import TurnClock
@@ -100,6 +101,8 @@ class _Backup:
     """The beginning of the file, until the client has it."""
     crc: int = 0
     frames: int = 1
+    takeovers: bytes = b""
+    """These were under way at the beginning. They may end between the backup's moment and its head."""
 
 
 class Backups:
@@ -153,6 +156,7 @@ class Backups:
             wanted.setdefault(self._source_of(shard), []).append(shard)
         version, deadline = shards.slots.set.version, node.now() + BEGIN_SECONDS
         backup = self._backups[session.id] = _Backup(next(self._numbers), session, version, list(wanted), deadline)
+        backup.takeovers = self._settings.takeovers()
         self._clients.hold(session)
         for source, numbers in wanted.items():
             self._ask(backup, source, Freeze(numbers))
@@ -270,7 +274,7 @@ class Backups:
             facts=[fact for each in covered for fact in each.facts],
             libraries=dict(space.libraries),
             catalog=dict(space.catalog),
-            settings=self._settings.for_backup(),
+            settings=self._settings.for_backup() | ({TAKEOVERS: [backup.takeovers]} if backup.takeovers else {}),
             level=node.levels.active,
         )
         backup.is_begun, backup.unread = True, beginning(head)

@@ -30,7 +30,9 @@ from makoredis.data.values import Hash, Value
 from makoredis.search.rdb.encode import sections
 from makoredis.server.config.config import Config
 from makoredis.server.lookup.routes import Routes
+from makoredis.server.settings.local import has_stored_takeover
 from makoredis.server.state.conditions import Conditions
+from makoredis.server.state.takeovers import release
 from makoredis.server.transfer.cold_feed import ColdFeed
 from makoredis.server.transfer.redis_files import RedisFiles, keep_unless_own, marks_of, read_known, write_known
 from makoredis.server.turn.clock import TurnClock
@@ -315,6 +317,7 @@ def _write_and_exit(node: Node, config: Config, path: Path, server_pid: int, col
 def _write(node: Node, config: Config, path: Path, server_pid: int, cold: ColdFeed | None) -> None:
     """Raises: OSError, also when the server has exited."""
     data, definitions = config.data, node.definitions()
+    is_held = has_stored_takeover(Path(config.directory))
     hashes = (value for _, _, value, _ in _entries(node) if isinstance(value, Hash))
     mode = 0o600 if RedisFiles(path.parent, config.table).dump.exists() else 0o666  # `_install` copies that one's
     with open_large(path, "x+", mode) as file:
@@ -327,7 +330,8 @@ def _write(node: Node, config: Config, path: Path, server_pid: int, cold: ColdFe
             writer.section(section.name, section.version, section.write)
         for source in definitions.libraries.values():
             writer.library(source)
-        for number, key, value, deadline_ms in chain(_entries(node), () if cold is None else cold.entries()):
+        for number, key, value, stored_ms in chain(_entries(node), () if cold is None else cold.entries()):
+            deadline_ms = release(value, stored_ms) if is_held else stored_ms
             if is_paged(value):
                 form, pieces = value_pieces(value, definitions, writer.compressible_bytes)
                 writer.put_pieces(number, key, form, pieces, deadline_ms)

@@ -1,0 +1,64 @@
+"""A cluster records each unfinished `makoredis follow` from a Redis in a shared setting (docs/adr/0220).
+
+While it has such a record, its copy may be incomplete, and deadlines may be *held*: moved ahead by `SHIFT_MS`, so that
+only the Redis decides what expires (docs/adr/0074).
+"""
+
+from collections.abc import Callable
+from typing import Final
+
+from makoredis.base.record import Wire, wire_decoder
+from makoredis.data.values import Hash, Value
+
+TAKEOVERS: Final = b"takeovers"
+"""This is the setting's key. Its value is an encoded list of `Takeover`, or None."""
+SHIFT_MS: Final = 50_000_000_000_000
+"""This is about 1,584 years. The result still fits a hash field's deadline."""
+HELD_BEFORE_MS: Final = 5_000_000_000_000
+"""This is the year 2128. Later deadlines cannot pass during a replay, and stay as they are."""
+
+
+class Takeover(Wire):
+    """Fields are a file format."""
+
+    token: bytes
+    """The token is that of the process that has last followed this source."""
+    source: str
+    """This is the source's address."""
+    history: str
+    """This is the source's replication id, which its replicas share."""
+    slots: bytes
+    """This bitmap has the slots of a Redis Cluster's master. It is empty if the source may have any key."""
+    kept: list[bytes] | None
+    """These are the digests of the names in those slots that did not come from the source; None if they are unknown."""
+    is_shared: bool = False
+    """Another source has been followed into the same slots meanwhile."""
+    has_failed: bool = False
+
+
+decode_takeovers: Callable[[bytes], list[Takeover]] = wire_decoder(list[Takeover])
+
+
+def takeovers_of(encoded: bytes) -> list[Takeover]:
+    """Returns the records in the setting's value. Raises: msgspec.DecodeError, UnicodeDecodeError."""
+    return decode_takeovers(encoded) if encoded else []
+
+
+def problem_of(takeover: Takeover) -> str:
+    """Returns the reason that health gives."""
+    state = "has failed:" if takeover.has_failed else "is not finished, and its keys do not expire; if it was killed,"
+    remedy = f"run `makoredis follow {takeover.source}` again with --replace, or with --abandon to keep what was copied"
+    return f"the takeover from {takeover.source} {state} {remedy}"
+
+
+def released(deadline_ms: int) -> int:
+    """Returns the true deadline, whether this one is held or not."""
+    return deadline_ms - SHIFT_MS if 0 < deadline_ms - SHIFT_MS < HELD_BEFORE_MS else deadline_ms
+
+
+def release(value: Value | None, deadline_ms: int) -> int:
+    """Gives the fields in a copy of a value their true deadlines, and returns that of its key."""
+    if isinstance(value, Hash) and value.deadlines is not None:
+        for field, held_ms in list(value.deadlines.by_name.items()):
+            value.set_deadline(field, released(held_ms))
+    return released(deadline_ms)
