@@ -134,7 +134,7 @@ class Reporter(Protocol):
         """Its entries in the table of peer messages."""
         ...
 
-    def judge_health(self, reply: Callable[[Reply], None]) -> None:
+    def judge_health(self, reply: Callable[[Reply], None], *, names_keys: bool) -> None:
         """Passes the verdict on the cluster to `reply`, now or later."""
         ...
 

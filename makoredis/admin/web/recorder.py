@@ -58,7 +58,7 @@ class Recorder:
         """Its entries in the table of peer messages."""
         return {ReportRequest: self._respond, ReportResponse: self.survey.receive, **self._pings.receivers()}
 
-    def judge_health(self, reply: Callable[[Reply], None], *, names_keys: bool = True) -> None:
+    def judge_health(self, reply: Callable[[Reply], None], *, names_keys: bool) -> None:
         """MAKO HEALTH."""
         self.survey.judge(reply, names_keys=names_keys)
 

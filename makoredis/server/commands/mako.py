@@ -114,7 +114,11 @@ def mako_health(server: "Server", session: Session) -> Reply:
     if server.reporter is None:
         raise ClientError("ERR this node keeps no reports on the cluster")
     server.clients.hold(session)
-    server.reporter.judge_health(lambda verdict: server.clients.reply(session, encode(verdict, session.protocol)))
+    may_read = session.user is None or session.user.reads_every_key()
+    server.reporter.judge_health(
+        lambda verdict: server.clients.reply(session, encode(verdict, session.protocol)),
+        names_keys=may_read and server.admission.shows_secrets(session),
+    )
     return NO_REPLY
 
 
