@@ -46,7 +46,9 @@ def is_whole(request: Request) -> bool:
 
 def record_of(request: Request, incarnation: int, term: int, after_ts: int, now_ms: int) -> Record:
     id, keys = (incarnation, request.id, request.sequence), [key for _, key in request.names()]
-    return Record(*id, term, after_ts, now_ms, request.database, request.protocol, request.commands, keys)
+    # The record has the commands' own names, because a successor's `rename-command` may differ.
+    commands = [[route.name.encode(), *argv[1:]] for route, argv in zip(request.routes, request.commands)]
+    return Record(*id, term, after_ts, now_ms, request.database, request.protocol, commands, keys)
 
 
 def is_independent(participant: Participant, names: list[Name]) -> bool:
@@ -92,8 +94,10 @@ class Replay:
 
     def _request_of(self, record: Record) -> Request:
         request = Request(record.session, record.database, record.protocol)
-        by_name = self.handlers.routes.by_name  # this node may have renamed a command
-        request.set_commands([by_name[argv[0].decode().upper()] for argv in record.commands], record.commands)
+        table = self.handlers.routes
+        # Up to 0.7.0, a record has the names that its client has used.
+        routes = [table.by_name.get(argv[0].decode("latin-1").upper()) or table.find(argv) for argv in record.commands]
+        request.set_commands(routes, record.commands)
         return request
 
     def _execute(self, participant: Participant, record: Record, request: Request, ts: int) -> None:
