@@ -10,6 +10,7 @@ from makoredis.base.ids import NodeId, ShardId
 from makoredis.cluster.directory.shard_set import METADATA
 from makoredis.consensus.core import PeerStatus
 from makoredis.consensus.raft import Raft
+from makoredis.consensus.reads import has_recent_quorum
 from makoredis.server.info.shards import Lines, shards
 from makoredis.server.sessions.session import Session
 from makoredis.server.state.topology import alive_nodes, applied_index, shown_leader, shown_shard, shows_cluster
@@ -235,9 +236,11 @@ def unserved_groups(server: "Server") -> list[ShardId]:
 def _may_serve(core: Raft) -> bool:
     """Whether a leader still is one; in a quiesced group after a round. To ask does not keep it awake.
 
-    After a failed transfer there is no lease to go by. A leader without a majority steps down soon in any case.
+    The lease cannot decide that: there is none with `reads: quorum`, or after a failed transfer.
     """
-    return core.quiesced() is not None or core.state.is_lease_spoiled or core.lease_valid(is_use=False)
+    if core.quiesced() is not None:
+        return True
+    return core.state.is_leader and core.state.has_committed_in_term and has_recent_quorum(core.state)
 
 
 def role_reply(server: "Server", session: Session) -> Reply:
