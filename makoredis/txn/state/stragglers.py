@@ -27,11 +27,12 @@ def learn_omitted(records: Iterable[TransactionRecord], knowledge: Knowledge) ->
     """Learns from a log what its leaders knew: a dependency that a key's next writer did not inherit was satisfied.
 
     This node may have missed that watermark, or lost it in a restart, and a shard that is down does not repeat it.
+    A record without effects proves nothing: results that are logged late inherit no dependency.
     """
     last: dict[Name | None, Vector] = {}  # None: the shard as a whole
     for record in records:
         vector = vector_of_record(record)
-        if not (last or vector) or knowledge.is_broken(vector):
+        if not record.effects or not (last or vector) or knowledge.is_broken(vector):
             continue
         names = [None if effect.key is None else (effect.db, effect.key) for effect in record.effects]
         for name in list(last) if None in names else [None, *names]:

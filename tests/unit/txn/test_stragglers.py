@@ -105,3 +105,12 @@ def test_a_replica_that_arrives_holds_nothing_up_and_catches_up():
     snapshot.tick(0)
     snapshot.advance()
     assert snapshot.has(1) and elements(replica.space) == [b"60"]
+
+
+def test_a_record_without_effects_proves_nothing():
+    """Results that are logged for a silent coordinator have no vector, even behind an undecided flush."""
+    flush = TransactionRecord(50, [FlushDatabase(0)], cross=WAITS)
+    replica, knowledge = passed(push(40, b"k"), flush, TransactionRecord(60, []))
+    knowledge.learn([ClosedEpochs(1, 0, 1, 45)])
+    replica.pass_to(90, knowledge)
+    assert replica.ts == 90 and elements(replica.space) == [b"40"]
