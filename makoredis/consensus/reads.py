@@ -8,6 +8,7 @@ chosen by themselves (`support`): the leader notes how far that can be, if it is
 Lease: a quorum answered a heartbeat round that *began* at tick s. Each of them votes for nobody within an election
 timeout of hearing it, so until then nobody else leads. The lease ends a margin earlier: both ends count whole ticks
 (one each), a follower that was stopped counts the pause as one tick, and clocks may differ by 10 %.
+A peer may have a shorter election timeout than the leader, so the shortest one bounds the lease.
 """
 
 from makoredis.base.errors import Busy, NotLeader
@@ -25,6 +26,17 @@ def lease_ticks(election_ticks: int) -> int:
     return election_ticks - 3 - election_ticks // 10
 
 
+def promise_us(election_ticks: int, tick_us: int) -> int:
+    """Returns for how long a node certainly refuses to vote after a heartbeat: a lease, and its leader's one tick."""
+    return (lease_ticks(election_ticks) + 1) * tick_us
+
+
+def limit_lease(state: RaftState, promise_ticks: int) -> None:
+    """Bounds the present lease and all later ones by the shortest promise of any peer."""
+    if promise_ticks != state.promise_ticks:
+        state.promise_ticks, state.lease_until = promise_ticks, 0
+
+
 def is_lease_valid(state: RaftState) -> bool:
     """Whether nobody else can have been elected by now."""
     if not state.is_leader or state.is_lease_spoiled or not state.config.lease_reads:
@@ -33,7 +45,8 @@ def is_lease_valid(state: RaftState) -> bool:
         return False
     if state.is_only_voter or state.now < state.lease_until:
         return True
-    state.lease_until = _acknowledged_tick(state) + lease_ticks(state.config.election_ticks)
+    ticks = min(lease_ticks(state.config.election_ticks), state.promise_ticks - 1)
+    state.lease_until = _acknowledged_tick(state) + ticks
     return state.now < state.lease_until
 
 
