@@ -62,6 +62,7 @@ HOT = {
     "state/monitors state/oversize stats/counters stats/lookups sessions/clients sessions/request sessions/session "
     "sessions/backlog "
     "stats/slow_commands sessions/used_shards net/reactor notify/feed notify/source notify/stream scripts/scripting "
+    "sessions/caller "
     "acl/control settings/admission commands/transactions lookup/reach state/topology memory/victims",
     "makoredis/server/execute": "bounds definitions handlers leader loop performing snapshot_reads values waiters "
     "watching wire",

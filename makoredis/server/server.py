@@ -206,7 +206,7 @@ class Server(Stages):
         slow = SlowCommands(clock, self.slowlog, self.latency)
         self.handlers = handlers = Handlers(routes, stats, conditions, scripting, RangeViews(node), slow)
         self.long_replies = long_replies = LongReplies(node, agenda, clients, handlers.views)
-        self.performer = Performer(node, clock, clients, conditions, handlers, pubsub)
+        self.performer = Performer(node, clock, conditions, handlers, pubsub)
         self.leader = leader = Leader(node, clock, conditions, handlers, self.performer, pubsub)
         snapshot = SnapshotReads(node, clock, handlers)
         fetching = Fetching(node, clock, handlers, pubsub, conditions.oversize, snapshot)

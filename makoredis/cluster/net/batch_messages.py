@@ -38,7 +38,7 @@ class RequestOptions(Wire):
     is_recorded: bool
     part: Part | None
     permissions: tuple[bytes, ...] = ()
-    """Of a restricted user's scripts (`User.permissions`); from feature level 4 on."""
+    """The caller's permissions, where execution checks them (`server.execute.wire`); from feature level 4 on."""
 
 
 class Submit(Wire, tag=28):

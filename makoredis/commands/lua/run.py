@@ -80,7 +80,7 @@ class Surroundings(ABC):
         """Whether the caller's permissions have to be looked at."""
 
     @abstractmethod
-    def permission_refusal(self, row: CommandRow, argv: Sequence[bytes]) -> ClientError | None:
+    def permission_refusal(self, access: Access, row: CommandRow, argv: Sequence[bytes]) -> ClientError | None:
         """Why the caller may not run a command, noted in the log; None: it is allowed."""
 
     @abstractmethod
@@ -115,7 +115,7 @@ class Surroundings(ABC):
 
     @abstractmethod
     def is_audited(self, row: CommandRow, argv: Sequence[bytes]) -> bool:
-        """Whether the audit log records a command that is about to run. Raises: RunEnded if it cannot do so here."""
+        """Whether the audit log records a command that is about to run. It ends the run if it cannot do so here."""
 
     @abstractmethod
     def audit(self, row: CommandRow, number: int, argv: Sequence[bytes]) -> None:
@@ -323,7 +323,7 @@ class ScriptRun:
     def _refusal(self, command: ScriptCommand, argv: Sequence[bytes]) -> ClientError | None:
         surroundings = self._surroundings
         if self._is_restricted and surroundings is not None:
-            refused = surroundings.permission_refusal(command.row, argv)
+            refused = surroundings.permission_refusal(self._access, command.row, argv)
             if refused is not None:
                 return refused
         if command.changes and self._is_read_only:

@@ -20,6 +20,7 @@ from makoredis.server.config.config import Config
 from makoredis.server.config.parameters import ALIASES, PARAMETERS
 from makoredis.server.config.search_names import SEARCH_PARAMETERS
 from makoredis.server.lookup.routes import Route
+from makoredis.server.sessions.caller import ALL_RIGHTS
 from makoredis.server.sessions.session import Session, Wait
 from makoredis.server.stats.redaction import HIDDEN
 from makoredis.server.users.user import DEFAULT, User
@@ -104,10 +105,10 @@ class Audit:
         if self._file is not None:
             self._file.report_gap(_now())
 
-    def _write(self, session: Session, user: User | None, event: str, command: str, outcome: str, more: Fields) -> None:
+    def _write(self, session: Session, user: User, event: str, command: str, outcome: str, more: Fields) -> None:
         if self._file is None:
             return
-        name = None if user is None else _text(user.name)
+        name = None if user is ALL_RIGHTS else _text(user.name)
         fields: Fields = {"event": event, "user": name, "address": session.address, "command": command}
         is_failure = outcome in ("failed", "denied", "aborted")
         source = (session.address.rpartition(":")[0], name) if is_failure else None
@@ -168,7 +169,7 @@ class Audit:
         if reply.startswith(b"-NOAUTH"):
             self.denied(session, row, "auth", "toplevel")
 
-    def _block(self, session: Session, user: User | None, database: int, queued: list[Command], reply: bytes) -> None:
+    def _block(self, session: Session, user: User, database: int, queued: list[Command], reply: bytes) -> None:
         has_run = reply[:1] == b"*" and not reply.startswith(b"*-1")
         replies = split_array(reply) if has_run else [reply] * len(queued) * reply.startswith(_NOT_RUN)
         if len(replies) != len(queued):  # the block has failed halfway, or its SUBSCRIBE has several replies
@@ -182,7 +183,7 @@ class Audit:
                 database = int(argv[1])
 
     def _command(
-        self, session: Session, user: User | None, database: int, context: str, command: Command, reply: bytes
+        self, session: Session, user: User, database: int, context: str, command: Command, reply: bytes
     ) -> None:
         """An empty reply means that the connection has ended first."""
         route, argv = command

@@ -179,7 +179,7 @@ class AccessControl:
             return None
         denied = self.check(session, row, argv, "toplevel" if session.multi is None else "multi")
         if denied is not None:
-            return ClientError("NOPERM " + self.text_of(session, row, denied))
+            return ClientError("NOPERM " + self.text_of(session.user, row, denied))
         return self.unnamed_refusal(session, row, argv) if session.multi is None else None
 
     def queued_refusal(self, session: Session, row: CommandRow, argv: list[bytes]) -> ClientError | None:
@@ -194,24 +194,10 @@ class AccessControl:
             f"command is no longer allowed for the following reason: {EXEC_REASONS[denied]}"
         )
 
-    def permits(self, user: User | None, row: CommandRow, argv: list[bytes]) -> bool:
+    def permits(self, user: User, row: CommandRow, argv: list[bytes]) -> bool:
         """Whether a user may run this request; nothing is noted."""
-        if user is None:
-            return True
         catalog = self.node.definitions().catalog
         return user.check(row, argv) is None and acl_unnamed.refusal(user, row, argv, catalog) is None
-
-    def script_refusal(self, session: Session, user: User, row: CommandRow, argv: list[bytes]) -> ClientError | None:
-        """Why a script may not call a command. Nothing is noted, because its run may be repeated."""
-        found = user.check(row, argv)
-        if found is None:
-            return acl_unnamed.refusal(user, row, argv, self.node.definitions().catalog)
-        return ClientError(f"ERR ACL failure in script: {self.text_of(session, row, found[0])}")
-
-    def note_script_denial(self, session: Session, row: CommandRow, argv: list[bytes]) -> None:
-        """Logs the same, for the run that counts."""
-        if self.check(session, row, argv, "lua") is None:
-            self.unnamed_refusal(session, row, argv, "lua")
 
     def unnamed_refusal(
         self, session: Session, row: CommandRow, argv: list[bytes], context: str = "toplevel"
@@ -222,23 +208,29 @@ class AccessControl:
             self.audit.denied(session, row, "key", context)
         return refusal
 
-    def text_of(self, session: Session, row: CommandRow, denied: Denied) -> str:
+    def text_of(self, user: User, row: CommandRow, denied: Denied) -> str:
         """What a client is told of why it may not."""
-        return REFUSALS[denied].format(user=printable(user_name(session)), command=row.name.lower())
+        return REFUSALS[denied].format(user=printable(user.name), command=row.name.lower())
 
     def check(self, session: Session, row: CommandRow, argv: list[bytes], context: str) -> Denied | None:
         """The same as a reason. `context`: toplevel, multi or lua."""
         user = session.user
-        found = None if user is None else user.check(row, argv)
+        found = user.check(row, argv)
         if found is None and user is repair_login.USER and not repair_login.is_repair(self.node, argv):
             found = Denied.COMMAND, 0
-        if user is None or found is None:
+        if found is None:
             return None
+        self.note_denial(session, user, row, argv, found, context)
+        return found[0]
+
+    def note_denial(
+        self, session: Session, user: User, row: CommandRow, argv: list[bytes], found: tuple[Denied, int], context: str
+    ) -> None:
+        """Writes what `User.check` has found to the ACL log and the audit log."""
         reason, at = found
         shown = row.name.lower().encode() if reason is Denied.COMMAND else argv[at]
         self.log.add(session, reason.name.lower(), context, shown, user.name)
         self.audit.denied(session, row, reason.name.lower(), context)
-        return reason
 
     def log_in(self, session: Session, name: bytes, password: bytes) -> None:
         """Makes a session that user's. Raises: ClientError WRONGPASS, which is noted in the log."""
@@ -299,7 +291,7 @@ class AccessControl:
             if named is not None and named.is_enabled:
                 if named is not session.user or not session.authenticated:
                     self._become(session, named, "certificate")
-            elif session.user is not None and not session.user.is_open() and not self.has_early_password(session):
+            elif not session.user.is_open() and not self.has_early_password(session):
                 self.log_out(session)
         self.early_logins = None
         self._early_certificates.clear()
@@ -307,7 +299,7 @@ class AccessControl:
     def has_early_password(self, session: Session) -> bool:
         """Whether a session has logged in, before the users were current, with credentials that are valid here now."""
         user = session.user
-        if user is None or not user.is_enabled:
+        if not user.is_enabled:
             return False
         is_named = self._early_certificates.get(session.id) == user.name
         return is_named or (self.early_logins or {}).get(session.id) in user.passwords
@@ -414,7 +406,7 @@ def _apply_line(user: User, rules: list[bytes], place: str, config: Config) -> l
 
 def user_name(session: Session) -> bytes:
     """The user that a session is logged in as."""
-    return DEFAULT if session.user is None else session.user.name
+    return session.user.name
 
 
 def _default_user() -> User:

@@ -29,15 +29,13 @@ _NO_RANGE: Final = ClientError("NOPERM this user has no permissions to read all 
 
 
 def refusal(
-    user: "User | None", row: CommandRow, argv: list[bytes], catalog: Mapping[bytes, bytes]
+    user: "User", row: CommandRow, argv: list[bytes], catalog: Mapping[bytes, bytes]
 ) -> ClientError | None:
     """Why a user may not run a command that names no forbidden key.
 
     Args:
         catalog: `Keyspace.catalog`.
     """
-    if user is None:
-        return None
     if row.group == "search":
         indexes, deletes = argv[_INDEXES_AT.get(row.name, slice(1, 2))], _deletes_documents(row.name, argv)
         return None if all(_may_use(user, index, catalog, deletes=deletes) for index in indexes) else _NO_INDEX

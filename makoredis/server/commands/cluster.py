@@ -50,7 +50,7 @@ def node_name(server: "Server", node: int, suffix: str = "") -> bytes:
 def _forwards(server: "Server", session: Session, slot: int, *words: bytes) -> bool:
     """Has the leader of a slot run a CLUSTER subcommand, unless this node holds the slot. Raises: ClientError."""
     shard = shard_of_slot(server.node, slot).id
-    if session is server.scripting.nobody or server.node.shards.holds(shard):
+    if session.is_server or server.node.shards.holds(shard):
         return False
     if server.scripting.answers_within(session):
         raise ClientError(f"ERR this node does not hold slot {slot}; send the command outside MULTI and scripts")

@@ -65,7 +65,7 @@ def mako_status(server: "Server", session: Session, *options: bytes) -> Reply:
     if options and (len(options) > 1 or options[0].upper() != b"LOCAL"):
         raise SYNTAX_ERROR
     main = server.node.main_group()
-    if not options and session is not server.scripting.nobody and reaches(server, main.leader):
+    if not options and not session.is_server and reaches(server, main.leader):
         server.metadata.administer(session, main.shard, [b"MAKO", b"STATUS"], is_change=False)
         return NO_REPLY
     return local_status(server)
@@ -212,11 +212,11 @@ def _answering(server: "Server") -> set[NodeId]:
 @session_command("MAKO|REMOVE", "Removes a node from the cluster, and replies when it is no member any more.")
 def mako_remove(server: "Server", session: Session, id: bytes, *options: bytes) -> Reply:
     node, argv, option = _node_id(id), [b"MAKO", b"REMOVE", id], b" ".join(options).upper()
-    if session is server.scripting.nobody and option == _PROGRESS:
+    if session.is_server and option == _PROGRESS:
         return _removal_progress(server.node.metadata.core.status(), node)
     if options and option != b"NOWAIT":
         raise SYNTAX_ERROR
-    if options or session is server.scripting.nobody:
+    if options or session.is_server:
         return _change(server, session, argv, lambda current: _without(server, current, node))
     _need_cluster(server)
 
@@ -303,7 +303,7 @@ def mako_transfer(server: "Server", session: Session, id: bytes, *shard: bytes) 
     if shard or main in notes_of(members).pinned or _has_preference(server):
         shards = _shard_numbers(server, shard) if shard else [main]
         return _change(server, session, argv, lambda current: _led_by(current, node, shards))
-    if session is not server.scripting.nobody:
+    if not session.is_server:
         server.metadata.administer(session, main, argv, is_change=True)
         return NO_REPLY
     group = server.node.main_group()
@@ -368,7 +368,7 @@ def mako_plan(server: "Server", session: Session, *options: bytes) -> Reply:
     if options and (len(options) > 1 or options[0].upper() != b"NEXT"):
         raise SYNTAX_ERROR
     _need_cluster(server)
-    if session is not server.scripting.nobody:
+    if not session.is_server:
         server.metadata.administer(session, METADATA, [b"MAKO", b"PLAN", *options], is_change=False)
         return NO_REPLY
     view = PlacementView(server)
@@ -596,7 +596,7 @@ def _propose(
     server: "Server", session: Session, argv: list[bytes], target_of: Callable[[Configuration], Configuration]
 ) -> Reply:
     """Has the metadata leader change the configuration. The handler runs again there, without a client."""
-    if session is not server.scripting.nobody:
+    if not session.is_server:
         server.metadata.administer(session, METADATA, argv, is_change=True)
         return NO_REPLY
     target = target_of(server.node.metadata.core.status().configuration)

@@ -54,7 +54,7 @@ def mako_join(server: "Server", session: Session, step: bytes, *words: bytes) ->
         node.identity.searched(_read(words[0], Search))
         server.conditions.refresh()
         return msgspec.json.encode(Found(node.identity.cluster_id, node.settings.id, node.settings.peer_address))
-    if session is server.scripting.nobody:  # on the metadata leader
+    if session.is_server:  # on the metadata leader
         return msgspec.json.encode(_add(server.node, _decoded(words[0])) if words else _committed_roster(server.node))
     if words:
         request = _decoded(words[0])

@@ -215,7 +215,7 @@ def mako_verify(server: "Server", session: Session, word: bytes, name: bytes, *o
     shard = ShardId(unsigned(word))
     if word != b"0" and shard not in server.node.shards.slots.set.replicated():
         raise ClientError(f"ERR there is no shard '{printable(word[:64])}'; MAKO STATUS lists the shards")
-    if session is not server.scripting.nobody:
+    if not session.is_server:
         server.node.levels.require(MARKS if rest or not shard else VERIFY, "MAKO VERIFY")
         server.metadata.administer(session, shard, [b"MAKO", b"VERIFY", word, name, *options], is_change=False)
         return NO_REPLY

@@ -21,6 +21,7 @@ from makoredis.server.lookup.keys import Name, locks_on, names_of
 from makoredis.server.lookup.reach import BETWEEN, BLOCKING, EXEC, KEYLESS, MESSAGE, MULTI, SELECT, UNWATCH
 from makoredis.server.lookup.routes import Route
 from makoredis.server.scripts.scripting import Scripting
+from makoredis.server.sessions.caller import ADMITTED, Caller
 from makoredis.server.sessions.request import NO_STOP, Request
 from makoredis.server.stats import lookups
 from makoredis.txn.messages import Part
@@ -97,8 +98,8 @@ def uses_time(group: Group) -> bool:
 class _Share:
     """One shard's commands, and then their replies."""
 
-    def __init__(self, database: int, protocol: int) -> None:
-        self.request = Request(0, database, protocol)
+    def __init__(self, database: int, protocol: int, caller: Caller) -> None:
+        self.request = Request(0, database, protocol, caller)
         self.database = database
         self.protocol = protocol
         self.routes: list[Route] = []
@@ -136,7 +137,8 @@ class Division:
         """Those that the shares have."""
         first = group.members[0].request
         self._divided = group.divided()
-        self._shares = {shard: _Share(first.database, first.protocol) for shard in self._divided}
+        caller = ADMITTED if group.is_shared else first.caller
+        self._shares = {shard: _Share(first.database, first.protocol, caller) for shard in self._divided}
         self._awaited: set[Name] = set()
         for member in group.members:
             self._add(member, first.step_end(0) if member.request is first else 0)
@@ -187,7 +189,6 @@ class Division:
         first, after_ts = group.members[0], group.after_ts()
         for shard, share in self._shares.items():
             share.request.set_commands(share.routes, share.commands)
-            share.request.no_touch = first.request.no_touch
             least = share.least if group.is_read_only else len(share.routes)
             batch = message_of(scripting, [share.request])
             clients = share.clients if scripting.node.levels.active >= FORWARDED_CLIENTS else None

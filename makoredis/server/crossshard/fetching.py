@@ -193,12 +193,13 @@ class Fetching:
         needs, writes, after_ts = first.own_needs(), first.request.is_write, group.after_ts()
         runs_locked = group.is_shared or not group.is_read_only
         may_borrow = runs_locked and all(each.own_needs().may_borrow for each in group.members)
+        no_touch = first.request.caller.no_touch
         walks = None if needs.walks is None else sorted(needs.walks)
         whole = [] if walks is None else lock_on_all(is_exclusive=writes)
         readers = _readers_of(group) if self.node.levels.active >= STREAM_READERS else None
         for shard, names in group.divided().items():
             known_ts = self.borrowing.known_ts(shard) if may_borrow else 0
-            fetch = Fetch(names, first.request.no_touch, writes, known_ts, walks, [*needs.ranges], needs.is_escalated)
+            fetch = Fetch(names, no_touch, writes, known_ts, walks, [*needs.ranges], needs.is_escalated)
             fetch = fetch if readers is None else changed(fetch, readers=readers)
             locks = whole + locks_on(names, is_exclusive=writes)
             parts[shard] = Part(wire_encode(fetch), locks, first.watched(names), after_ts)
@@ -286,7 +287,6 @@ class Fetching:
         needs, request, missing = member.own_needs(), member.request, scratch.missing
         if needs.is_killed:
             return
-        self.scripting.session = member.session
         began, kill_count, known_count = self.node.now(), self.scripting.kill_count, len(missing.names)
         try:
             scratch.run(request, needs.refusal)

@@ -47,8 +47,7 @@ class HomeKeys(Limits):
         self._calls += 1
         if self._calls % CALLS_PER_LOOK == 1:
             self.check_time()
-        is_denied = self.user is not None and not self.scripting.acl.permits(self.user, row, list(argv))
-        if is_denied or not runs_anywhere(self.scripting.routes.by_name[row.name]):
+        if not runs_anywhere(self.scripting.routes.by_name[row.name]):
             self._cross()
 
     def check_time(self) -> None:

@@ -64,11 +64,11 @@ class HomeRun:
         participant.clock.observe(max([guest.batch.ts for guest in guests]))
         clock.advance()
         scratch.access.read_clock(participant.clock, clock.wall_us)
-        caller, self.scripting.session, self.scripting.bounds = self.scripting.session, self.scripting.nobody, keys
+        self.scripting.bounds = keys
         try:
             self._run_all(guests, scratch, values, keys)
         finally:
-            self.scripting.session, self.scripting.bounds = caller, None
+            self.scripting.bounds = None
             scratch.close()
         if self.done and not fetching.oversize.takes((scratch.effects, scratch.notices)):
             self.declined, self.done = self.declined + self.done, []
@@ -126,7 +126,7 @@ class HomeRun:
 
     def _run_one(self, guest: Guest, scratch: Scratch, keys: HomeKeys) -> None:
         request, missing, is_void = guest.request, scratch.missing, True
-        keys.is_crossed, keys.user = False, request.restricted_user()
+        keys.is_crossed = False
         self.scripting.hold()
         try:
             scratch.run(request, None)

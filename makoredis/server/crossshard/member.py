@@ -98,7 +98,7 @@ class Member:
         needs, request = self.needs, self.request
         if needs is not None and (needs.walks is not None or needs.refusal is not None or needs.runs > SETBACKS_MAX):
             return False
-        return not (request.watches or request.no_touch or request.before) and self.session.tracking is None
+        return not (request.watches or request.caller.no_touch or request.before) and self.session.tracking is None
 
     def watched(self, names: list[Name]) -> list[WatchedKey]:
         """Those of some keys that must not have been written."""

@@ -13,17 +13,15 @@ it meets, up to a limit (`Participant.submit`).
 from collections.abc import Sequence
 from typing import Final
 
-from makoredis.base.levels import HOME_LAST
 from makoredis.commands.lua.run import RunEnded
 from makoredis.commands.table import CommandRow
 from makoredis.data.access import Access
 from makoredis.server.execute import limits
 from makoredis.server.lookup.keys import Name, names_of
-from makoredis.server.lookup.reach import BLOCKING, CENSUS, MESSAGE, OPEN, OTHER, PLAIN, SCRIPT
+from makoredis.server.lookup.reach import BLOCKING, MESSAGE, PLAIN, SCRIPT
 from makoredis.server.lookup.routes import Route
 from makoredis.server.scripts.scripting import Limits, Scripting
-from makoredis.server.sessions.request import HOME, SHARED, Request
-from makoredis.server.sessions.session import Session
+from makoredis.server.sessions.request import Request
 from makoredis.txn.shard.participant import Participant
 from makoredis.txn.shard.pending import NO_SHARDS
 
@@ -71,7 +69,6 @@ class Bounds(Limits):
         self._has_scripts = False
         self._latest = 0.0
         """Where it is shared, until when the present scripts may run; monotonic seconds."""
-        self._caller = scripting.session
         self._libraries = access.space.libraries
 
     def begin(self, request: Request) -> None:
@@ -89,9 +86,8 @@ class Bounds(Limits):
         if has_scripts:
             scripting, space = self.scripting, self.access.space
             space.scripting, space.libraries = scripting.engine, scripting.node.definitions().libraries
-            scripting.bounds, scripting.session = self, scripting.nobody
+            scripting.bounds = self
             scripting.hold()
-            self.user = request.restricted_user()
             self._latest = scripting.node.now() + limits.PIPELINE_SECONDS_MAX
 
     def end(self, *, is_void: bool = False) -> bool:
@@ -101,15 +97,13 @@ class Bounds(Limits):
         if self._has_scripts:
             scripting = self.scripting
             scripting.let_go(is_void=not counts)
-            scripting.bounds, scripting.session = None, self._caller
+            scripting.bounds = None
             self.access.space.libraries = self._libraries
         return counts
 
     def check(self, row: CommandRow, argv: Sequence[bytes]) -> None:
         """A script calls a command. Raises: RunEnded if it is not to be had here."""
         self._count_call()
-        if self.user is not None and not self.scripting.acl.permits(self.user, row, list(argv)):
-            self._cross()
         route = self.scripting.routes.by_name[row.name]
         if route.kind in (PLAIN, BLOCKING):
             access = self.access
@@ -123,7 +117,7 @@ class Bounds(Limits):
             self._cross()
 
     def admits_at_once(self, key: bytes) -> bool:
-        if not self._is_clear or self.user is not None:
+        if not self._is_clear:
             return False
         self._count_call()
         self.added.append((self.access.number, key))
@@ -174,13 +168,3 @@ class Bounds(Limits):
 def runs_anywhere(route: Route) -> bool:
     """Whether a script may call a command without its client's node, if it has the keys that the command names."""
     return route.kind in (PLAIN, BLOCKING, MESSAGE) or route.name in _WITHOUT_CALLER
-
-
-def needs_caller(scripting: Scripting, session: Session) -> bool:
-    """Whether a session's scripts have to run on its own node: for its permissions, its cache, or MONITOR."""
-    if session.tracking is not None or len(scripting.conditions.monitors.sessions) > 0:
-        return True
-    if not session.is_restricted():
-        return False
-    is_bounded = session.mode in (SHARED, HOME) and not session.kinds & (OPEN | CENSUS | OTHER)
-    return not is_bounded or scripting.node.levels.active < HOME_LAST

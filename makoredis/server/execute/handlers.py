@@ -9,8 +9,10 @@ from makoredis.commands.arguments import wrong_arity
 from makoredis.data.access import Access
 from makoredis.server.execute.limits import ARGUMENTS_MANY
 from makoredis.server.execute.range_views import RangeViews
+from makoredis.server.lookup.reach import SCRIPT
 from makoredis.server.lookup.routes import Route, Routes
 from makoredis.server.scripts.scripting import Scripting
+from makoredis.server.sessions.caller import Caller
 from makoredis.server.sessions.request import Request
 from makoredis.server.sessions.session import Session
 from makoredis.server.state.conditions import Conditions
@@ -56,10 +58,9 @@ class Handlers:
         """The same, but an error is raised and not counted."""
         if not route.is_data:
             return route.run(session, argv)
-        self.scripting.session = session
         access = self.scripting.definitions_access()
         access.protocol = session.protocol
-        return self.run(access, route, argv)
+        return self.run(access, route, argv, session.caller)
 
     def call_own(self, session: Session, route: Route, argv: list[bytes]) -> Any:
         """`call_here` for a part of a transaction: what one command runs into must not end the rest."""
@@ -71,22 +72,20 @@ class Handlers:
             console.log("error", f"a command of client {session.address} failed:\n{traceback.format_exc()}")
             return INTERNAL_ERROR
 
-    def run(self, access: Access, route: Route, argv: list[bytes], refusal: str | None = None) -> Any:
+    def run(self, access: Access, route: Route, argv: list[bytes], caller: Caller, refusal: str | None = None) -> Any:
         """Runs one command within a transaction. Raises: ClientError, which does not undo what was done.
 
         Args:
             refusal: the error for writes; only the shards' leaders know whether they have disk and replicas.
         """
         if refusal is not None:
-            return self._run_refusing(access, route, argv, refusal)
+            return self._run_refusing(access, route, argv, caller, refusal)
         access.notes_misses = self.conditions.notes_misses and route.reads
-        if route.runs_scripts:
-            self.scripting.command = argv
         if len(argv) > ARGUMENTS_MANY:
             access.space.begins_long(len(argv))
         if access.leaves_no_trace and route.name != "TOUCH":
-            return self._run_without_trace(access, route, argv)
-        return route.run(access, argv)
+            return self._run_without_trace(access, route, argv, caller)
+        return self.scripting.call(access, route, argv, caller) if route.kind == SCRIPT else route.run(access, argv)
 
     def note_forwarded(self, request: Request, clients: dict[int, tuple[str, bytes]] | None) -> None:
         """Records the slow commands of a request that has run here for another node. For `clients` see `RunPart`."""
@@ -99,21 +98,21 @@ class Handlers:
                 address, name = (clients or {}).get(at, (sent.address, sent.name))
                 self.slow.note(route.row, request.commands[at], nanos // 1000, address, name, is_forwarded=True)
 
-    def _run_refusing(self, access: Access, route: Route, argv: list[bytes], refusal: str) -> Any:
+    def _run_refusing(self, access: Access, route: Route, argv: list[bytes], caller: Caller, refusal: str) -> Any:
         if route.is_write:
             raise ClientError(refusal)
         self.scripting.disk_refusal = refusal
         try:
-            return self.run(access, route, argv)
+            return self.run(access, route, argv, caller)
         finally:
             self.scripting.disk_refusal = None
 
-    def _run_without_trace(self, access: Access, route: Route, argv: list[bytes]) -> Any:
+    def _run_without_trace(self, access: Access, route: Route, argv: list[bytes], caller: Caller) -> Any:
         database = access.database
         touched, database.touched = database.touched, {}
         access.leaves_no_trace = False
         try:
-            return self.run(access, route, argv)
+            return self.run(access, route, argv, caller)
         finally:
             database.touched = touched
             access.leaves_no_trace = True

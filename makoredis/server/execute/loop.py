@@ -22,6 +22,7 @@ from makoredis.commands.long_ranges import LongRange
 from makoredis.commands.registry import WouldBlock
 from makoredis.data.access import Access
 from makoredis.data.events import POSITION_SHIFT
+from makoredis.server.acl import unnamed
 from makoredis.server.execute import limits
 from makoredis.server.execute.bounds import BY_SHA1, Bounds
 from makoredis.server.execute.handlers import INTERNAL_ERROR, Handlers, as_sent
@@ -30,9 +31,23 @@ from makoredis.server.execute.operations import RunPart
 from makoredis.server.execute.waiters import Waiter, Waiters
 from makoredis.server.execute.watching import Watching
 from makoredis.server.lookup.keys import Name
-from makoredis.server.lookup.reach import BETWEEN, BLOCKING, GUARD, MULTI, PLAIN, SCRIPT, SELECT, TIED, UNWATCH, WATCH
+from makoredis.server.lookup.reach import (
+    BETWEEN,
+    BLOCKING,
+    GUARD,
+    MULTI,
+    OPEN,
+    OTHER,
+    PLAIN,
+    SCRIPT,
+    SELECT,
+    TIED,
+    UNWATCH,
+    WATCH,
+)
 from makoredis.server.lookup.routes import Route
 from makoredis.server.scripts.scripting import ServerStops
+from makoredis.server.sessions.caller import Caller, NeedsConnection
 from makoredis.server.sessions.request import NO_STOP, SIGNED, Request
 from makoredis.server.stats import lookups
 from makoredis.server.stats.counters import reply_of
@@ -47,7 +62,7 @@ _OK: Final = OK.encoded
 _QUEUED: Final = QUEUED.encoded
 _seconds: Final = perf_counter
 _NOBODY: Final = AwaitedKeys()
-_NEEDS_MORE: Final = SCRIPT | SELECT | BETWEEN | WATCH | UNWATCH | GUARD
+_NEEDS_MORE: Final = SCRIPT | SELECT | BETWEEN | WATCH | UNWATCH | GUARD | OPEN | OTHER
 """The kinds for which it is not enough to call the handler on the keyspace."""
 
 
@@ -210,7 +225,7 @@ class Execution:
         if access.space.config.is_standby:  # only `follow` sends write commands
             access.is_replica = not any(route.is_write for route in request.routes)
         self._is_rare = (
-            request.no_touch
+            request.caller.no_touch
             or request.switches is not None
             or request.before is not None
             or (not self.is_shared and (self.refusal is not None or self.handlers.conditions.notes_misses))
@@ -260,6 +275,8 @@ class Execution:
         except Unreadable as damage:
             if not (isinstance(damage, NotInExcerpt) and (at or self.follows_others)):
                 error = ClientError(f"{damage.code} {damage}")
+        except NeedsConnection:
+            pass
         except (Fatal, ServerStops, Undeclared):
             raise
         except ClientError as refusal:
@@ -346,23 +363,32 @@ class Execution:
             return OK  # the next command has the switch
         if route.kind == GUARD:
             return 1 if GUARDS[route.name] == ONCE else OK  # `_multi` does the work
+        caller = request.caller_at(at)
         if route.kind == BETWEEN:
-            caller = handlers.scripting.session
-            try:
-                return handlers.run_here(handlers.scripting.nobody, route, argv)
-            finally:
-                handlers.scripting.session = caller
-        access.leaves_no_trace = request.no_touch
+            return handlers.run_here(handlers.scripting.stand_in(caller), route, argv)
+        if route.kind & (OPEN | OTHER) and caller.is_restricted():
+            self._check_unnamed(request, caller, route, argv)
+        access.leaves_no_trace = caller.no_touch
         if route.kind != SCRIPT:
-            return handlers.run(access, route, argv, self.refusal)
+            return handlers.run(access, route, argv, caller, self.refusal)
         if request.scripts is not None and route.name in BY_SHA1 and argv[1] in request.scripts:
             route = handlers.routes.by_name[BY_SHA1[route.name]]
             argv = [route.name.encode(), request.scripts[argv[1]], *argv[2:]]
         handlers.scripting.request = request
         try:
-            return handlers.run(access, route, argv, self.refusal)
+            return handlers.run(access, route, argv, caller, self.refusal)
         finally:
             handlers.scripting.request = None
+
+    def _check_unnamed(self, request: Request, caller: Caller, route: Route, argv: list[bytes]) -> None:
+        """Raises ClientError if a command would read forbidden keys through an index as this transaction sees it."""
+        refusal = unnamed.refusal(caller.user, route.row, argv, self.access.space.catalog)
+        if refusal is None:
+            return
+        scripting, may_decline = self.handlers.scripting, self.participant is not None
+        if scripting.acl.is_audited and (caller.session_id or may_decline):
+            scripting.note_key_denial(caller, route.row, "multi" if request.kinds & MULTI else "toplevel")
+        raise refusal
 
     def _call_before(self, request: Request, at: int) -> None:
         """Has the block's commands on the connection and the server run up to a position, unless it may be refused."""

@@ -21,7 +21,6 @@ from makoredis.data.access import Access
 from makoredis.data.slot_table import POSITION_MAX
 from makoredis.data.values import Hash
 from makoredis.server.execute import limits
-from makoredis.server.execute.bounds import needs_caller
 from makoredis.server.execute.definitions import apply_changes, lent
 from makoredis.server.execute.handlers import INTERNAL_ERROR, Handlers, as_sent
 from makoredis.server.execute.loop import Execution
@@ -44,7 +43,7 @@ from makoredis.server.execute.wire import requests_in
 from makoredis.server.notify.pubsub import PubSub
 from makoredis.server.scripts.libraries import SameLibraries
 from makoredis.server.scripts.scripting import ServerStops
-from makoredis.server.sessions.clients import ClientTable
+from makoredis.server.sessions.caller import ADMITTED, SERVER
 from makoredis.server.sessions.request import NO_NANOS, WHOLE, Request
 from makoredis.server.state.conditions import Conditions
 from makoredis.server.turn.clock import TurnClock
@@ -65,14 +64,12 @@ class Performer:
         self,
         node: Node,
         clock: TurnClock,
-        clients: ClientTable,
         conditions: Conditions,
         handlers: Handlers,
         pubsub: PubSub,
     ) -> None:
         self.node = node
         self.clock = clock
-        self.clients = clients
         self.conditions = conditions
         self.handlers = handlers
         self.routes = handlers.routes
@@ -166,7 +163,7 @@ class Performer:
     def _administer(self, access: Access, operation: Administer) -> bytes:
         route, members = self.routes.find(operation.words), self.node.metadata.core
         last_index = members.status().last_index
-        reply = self.handlers.call_own(self.scripting.nobody, route, operation.words)
+        reply = self.handlers.call_own(self.scripting.stand_in(SERVER), route, operation.words)
         if members.status().configuration_index > last_index:
             access.force_record()  # so the reply waits until the new configuration is committed
         return encode(reply, operation.protocol)
@@ -198,21 +195,14 @@ class Performer:
     def _run_on_all(self, execution: Execution, request: Request, is_local: bool) -> None:
         """Runs a request with no bounds to keep to."""
         access, scripting = execution.access, self.scripting
-        session = self.clients.by_id.get(request.id) if is_local else None
-        if is_local and session is None:  # its client has left, and with it the permissions of its scripts
-            request.set_result(b"", 0, NO_NANOS, Stop.DECLINED)
-            return
         execution.is_bounded, access.space.scripting = False, scripting.engine
-        is_named = scripting.acl.is_audited or request.restricted_user() is not None
-        has_caller = session is not None and (is_named or session.is_restricted() or needs_caller(scripting, session))
-        scripting.session, scripting.lacks_caller = session if has_caller else scripting.nobody, False
         access.may_await_index = is_local or self.node.levels.active >= AWAITED_INDEXES
         with lent(self.node.definitions(), access) as changes:
             execution.run(request)
         if access.lacks_index:
             access.rollback()
             request.set_result(b"", 0, NO_NANOS, Stop.INDEXING)
-        elif access.lacks_key_order or scripting.lacks_caller:  # the coordinator has the caller, and awaits the index
+        elif access.lacks_key_order:  # the coordinator awaits the index
             access.rollback()
             request.set_result(b"", 0, NO_NANOS, Stop.DECLINED)
         elif changes:
@@ -238,7 +228,7 @@ class Performer:
         _check_known(request)
         execution = self._begin(access, request)
         access.space.scripting, execution.refusal = self.scripting.engine, self.node.full_disk.refusal
-        self.scripting.session, self.libraries.asking_node = self.scripting.nobody, operation.node
+        self.libraries.asking_node = operation.node
         try:
             execution.run(request)
         finally:
@@ -333,7 +323,7 @@ def _look(handlers: Handlers, access: Access, operation: Look) -> Looked:
         series = find(access, parse(route.name, words[1:]))
         is_partial = any(access.find(key) is None for _, key in access.unnamed)
         return Looked([], len(series), series=series, is_partial=is_partial)
-    reply: Any = handlers.run(access, route, words)
+    reply: Any = handlers.run(access, route, words, ADMITTED)
     if isinstance(reply, list):
         if route.name == "SCAN":
             return Looked(reply[1], int(reply[0]))

@@ -12,6 +12,7 @@ from makoredis.server.execute.handlers import Handlers
 from makoredis.server.execute.limits import UNLIMITED
 from makoredis.server.execute.loop import Execution
 from makoredis.server.lookup.keys import Name
+from makoredis.server.sessions.caller import ADMITTED
 from makoredis.server.sessions.request import Request
 from makoredis.txn.dedup.records import RequestRecord
 from makoredis.txn.shard.participant import Participant
@@ -32,7 +33,7 @@ COMMANDS: Final = frozenset(name for family in _FAMILIES for name in family.spli
 
 def is_eligible(request: Request) -> bool:
     """Whether a request may be recorded, as far as the client's node can tell."""
-    if not request.is_write or request.watches or request.mode or request.no_touch or request.part is not None:
+    if not request.is_write or request.watches or request.mode or request.caller.no_touch or request.part is not None:
         return False
     if request.switches is not None:
         return False
@@ -93,7 +94,7 @@ class Replay:
         return count
 
     def _request_of(self, record: Record) -> Request:
-        request = Request(record.session, record.database, record.protocol)
+        request = Request(record.session, record.database, record.protocol, ADMITTED)
         table = self.handlers.routes
         # Up to 0.7.0, a record has the names that its client has used.
         routes = [table.by_name.get(argv[0].decode("latin-1").upper()) or table.find(argv) for argv in record.commands]

@@ -2,18 +2,24 @@
 
 from functools import lru_cache
 from hashlib import sha1
+from typing import Final
 
 from makoredis.base.errors import ClientError
 from makoredis.base.levels import FORWARDED_CLIENTS, HOME_LAST
 from makoredis.cluster.net.batch_messages import BatchedRequest, RequestOptions, Submit
 from makoredis.commands.guards import UNKNOWN_SCRIPT
 from makoredis.server.execute.bounds import BY_SHA1
-from makoredis.server.lookup.reach import BETWEEN, SCRIPT
+from makoredis.server.lookup.reach import BETWEEN, OPEN, OTHER, SCRIPT
 from makoredis.server.lookup.routes import Route
 from makoredis.server.scripts.scripting import Scripting
-from makoredis.server.sessions.request import NO_COMMANDS, SHARED, Request
+from makoredis.server.sessions.caller import ADMITTED, ALL_RIGHTS, Caller
+from makoredis.server.sessions.request import ALONE, NO_COMMANDS, SHARED, WHOLE, Request
 from makoredis.server.sessions.session import Session
 from makoredis.server.users.user import User, user_from
+
+_CHECKED: Final = SCRIPT | OPEN | OTHER
+"""Rights are checked while commands of these kinds run, so the caller's permissions travel with them."""
+_UNRESTRICTED: Final = Caller(ALL_RIGHTS, 0, False)
 
 
 def message_of(
@@ -24,16 +30,17 @@ def message_of(
     sent: list[BatchedRequest] = []
     names_clients = node.levels.active >= FORWARDED_CLIENTS
     for each in requests:
-        commands, options, user = each.commands if each.part is None else NO_COMMANDS, None, None
+        commands, options, caller = each.commands if each.part is None else NO_COMMANDS, None, each.caller_at(0)
         if each.kinds & (SCRIPT | BETWEEN) and each.part is None:
             commands = [_with_script(scripting, scripts, route, argv) for route, argv in zip(each.routes, commands)]
             has_functions = has_functions or _calls_functions(each)
-            user = each.restricted_user() if node.levels.active >= HOME_LAST else None
-        has_options = each.mode != SHARED or len(each.watches) > 0 or each.no_touch or each.is_recorded
-        if has_options or each.switches is not None or each.part is not None or user is not None:
-            rules = () if user is None else user.permissions()
+        has_rights = each.kinds & _CHECKED != 0 and each.part is None and node.levels.active >= HOME_LAST
+        has_rights = has_rights and (caller.is_restricted() or _must_state_rights(each))
+        has_options = each.mode != SHARED or len(each.watches) > 0 or caller.no_touch or each.is_recorded
+        if has_options or each.switches is not None or each.part is not None or has_rights:
+            rules = caller.user.permissions() if has_rights else ()
             options = RequestOptions(
-                each.watches, each.switches, each.mode, each.no_touch, each.is_recorded, each.part, rules
+                each.watches, each.switches, each.mode, caller.no_touch, each.is_recorded, each.part, rules
             )
         address, name = "", b""
         if names_clients and isinstance(each, Session):
@@ -51,13 +58,14 @@ def message_of(
 
 def requests_in(scripting: Scripting, message: Submit) -> list[Request]:
     """The inverse of `message_of`. A request has no routes, and is declined, if this node does not know all of its
-    commands, or if it calls functions and the libraries differ."""
+    commands or its caller, or if it calls functions and the libraries differ."""
     table, scripts = scripting.routes, message.scripts
     is_outdated = message.libraries is not None and message.libraries != _library_digests(scripting)
     is_forwarded = message.incarnation != scripting.node.incarnation
     requests: list[Request] = []
     for sent in message.requests:
-        request, options, commands = Request(sent.session, sent.database, sent.protocol), sent.options, sent.commands
+        request = Request(sent.session, sent.database, sent.protocol, ADMITTED)
+        options, commands = sent.options, sent.commands
         request.sequence, request.attempt, request.scripts = sent.sequence, sent.attempt, scripts
         request.forwarded, request.incarnation = sent if is_forwarded else None, message.incarnation
         try:
@@ -67,13 +75,35 @@ def requests_in(scripting: Scripting, message: Submit) -> list[Request]:
         request.set_commands(routes, commands)
         if is_outdated and _calls_functions(request):
             request.set_commands([], commands)
+        if request.kinds & _CHECKED:
+            request.caller = _UNRESTRICTED
         if options is not None:
             request.watches, request.switches, request.mode = options.watches, options.switches, options.mode
-            request.no_touch, request.is_recorded, request.part = options.no_touch, options.is_recorded, options.part
+            request.is_recorded, request.part = options.is_recorded, options.part
             request.is_write = request.is_write or request.is_recorded
-            request.user = _user_with(options.permissions) if options.permissions else None
+            _take_caller(request, options)
         requests.append(request)
     return requests
+
+
+def _must_state_rights(request: Request) -> bool:
+    """Returns whether a request's caller is unknown unless its permissions are stated.
+
+    Otherwise every release leaves them out only for a user that may do everything, or for commands that read no keys.
+    """
+    if request.mode == WHOLE:
+        return request.kinds & _CHECKED != 0
+    return request.mode == ALONE and request.kinds & SCRIPT != 0
+
+
+def _take_caller(request: Request, options: RequestOptions) -> None:
+    if options.permissions:
+        request.caller = Caller(_user_with(options.permissions), 0, options.no_touch)
+    elif _must_state_rights(request):
+        request.caller = ADMITTED
+        request.set_commands([], request.commands)
+    elif options.no_touch:
+        request.caller = Caller(request.caller.user, 0, True)
 
 
 def _with_script(scripting: Scripting, texts: dict[bytes, bytes], route: Route, argv: list[bytes]) -> list[bytes]:

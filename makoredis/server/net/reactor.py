@@ -33,6 +33,7 @@ from makoredis.server.request.dispatch import Dispatcher
 from makoredis.server.request.in_flight import PATIENCE_SECONDS
 from makoredis.server.request.long_requests import LongRequests
 from makoredis.server.request.waits import Waits
+from makoredis.server.sessions.caller import ALL_RIGHTS
 from makoredis.server.sessions.clients import ClientTable
 from makoredis.server.sessions.session import INTERNAL, Session, State, Wait
 from makoredis.server.state.outage import timeout_error
@@ -623,7 +624,7 @@ class Reactor:
         """Begins a session of this server's own, which may do everything; somebody else has the other end."""
         sock.setblocking(False)
         session = self.stages.new_session(sock, INTERNAL, INTERNAL)
-        session.user = None
+        session.user = ALL_RIGHTS
         session.authenticated = session.parser.authenticated = True
         session.ignores_maxmemory = ignores_maxmemory
         session.database = database

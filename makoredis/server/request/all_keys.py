@@ -38,6 +38,7 @@ from makoredis.server.lookup.reach import reads_range
 from makoredis.server.lookup.routes import FLUSHES, Route
 from makoredis.server.request.router import Router
 from makoredis.server.request.shares import Shares
+from makoredis.server.sessions.caller import Caller
 from makoredis.server.sessions.request import Request
 from makoredis.server.sessions.session import Session
 from makoredis.server.turn.clock import TurnClock
@@ -89,7 +90,7 @@ class AllKeys:
         else:
             is_first = route.name == "FLUSHALL" or (route.name == "FLUSHDB" and not session.database)
             dropped = flushed_definitions(self.node.definitions()) if is_first else []
-            self._change(session, route, argv, _request(session.database, route, argv), dropped)
+            self._change(session, route, argv, _request(session.caller, session.database, route, argv), dropped)
 
     def _drop(self, session: Session, route: Route, argv: list[bytes]) -> None:
         """Runs FT.DROPINDEX or FT.DROP: if documents are meant, too, each shard deletes its own first."""
@@ -104,7 +105,7 @@ class AllKeys:
         entry = index_entry(definition.name)
         if has_documents:
             clear, words = self.handlers.routes.by_name["MAKO|CLEAR"], [b"MAKO", b"CLEAR", wire_encode(definition)]
-            self._change(session, route, argv, _request(0, clear, words), [entry])
+            self._change(session, route, argv, _request(session.caller, 0, clear, words), [entry])
         else:
             answer = partial(self.answer, session, route, argv, OK, 0)
             self.router.metadata.define(session, [DeleteDefinition(entry)], answer)
@@ -135,7 +136,10 @@ class AllKeys:
         operation = Look(session.database, argv, client=self.client_of(session))
         if route.name in QUESTIONS:
             space = self.node.definitions()
+            denial = self.handlers.scripting.acl.unnamed_refusal(session, route.row, argv)
             try:
+                if denial is not None:  # at a retry, the name may stand for another index
+                    raise denial
                 definition = index_asked(route.name, space.catalog, argv[1])
             except ClientError as error:
                 self.answer(session, route, argv, error, 0)
@@ -213,8 +217,8 @@ class AllKeys:
         self.router.clients.reply(session, data)
 
 
-def _request(database: int, route: Route, argv: list[bytes]) -> Request:
-    request = Request(0, database, 2)
+def _request(caller: Caller, database: int, route: Route, argv: list[bytes]) -> Request:
+    request = Request(0, database, 2, caller)
     request.set_commands([route], [argv])
     return request
 

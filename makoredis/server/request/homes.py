@@ -10,9 +10,9 @@ from typing import Final
 from makoredis.base.levels import HOME_LAST
 from makoredis.cluster.node import Node
 from makoredis.server.crossshard.home_last import HomeLast
-from makoredis.server.execute.bounds import needs_caller
 from makoredis.server.lookup.keys import Name
 from makoredis.server.lookup.reach import BLOCKING, CENSUS, OPEN, OTHER, SCRIPT, TIED, WATCH
+from makoredis.server.request.locality import needs_connection
 from makoredis.server.scripts.scripting import Scripting
 from makoredis.server.sessions.request import HOME, SHARED
 from makoredis.server.sessions.session import Session
@@ -91,8 +91,8 @@ class Homes:
         """Whether a request needs neither its client's node nor locks, and has not been declined."""
         if session.mode not in (SHARED, HOME) or session.kinds & _NEVER:
             return False
-        if session.before is not None or session.no_touch or session.needs_caller:
+        if session.before is not None or session.no_touch:
             return False
         node = self._node
         is_possible = node.levels.active >= HOME_LAST and not node.settings.is_synchronous
-        return is_possible and not needs_caller(self._scripting, session)
+        return is_possible and not needs_connection(self._scripting.conditions, session)

@@ -18,9 +18,11 @@ from makoredis.cluster.tickets import ANY_ATTEMPT
 from makoredis.server.config.config import Config
 from makoredis.server.execute.leader import Batch, Leader
 from makoredis.server.execute.limits import REQUEST_BYTES_MAX
+from makoredis.server.execute.operations import WAS_IT_EXECUTED
 from makoredis.server.execute.wire import message_of
 from makoredis.server.lookup.keys import all_led_at, divide, lacks_leader
 from makoredis.server.request.fast_path import FastPath
+from makoredis.server.request.locality import needs_connection
 from makoredis.server.request.stalls import StallLog
 from makoredis.server.sessions.clients import ClientTable
 from makoredis.server.sessions.request import Request
@@ -135,7 +137,7 @@ class Requests:
                 session.state, session.leader, session.term = State.SENT, leader, term
                 session.attempt += 1
                 after_ts = max(after_ts, session.seen_ts)
-                requests.append(session)
+                requests.append(session if leader == shards.node else self._to_forward(session))
         if not requests:
             return
         if leader == shards.node:
@@ -152,6 +154,15 @@ class Requests:
             requests = [each for each in requests if not (each.is_recorded and each.attempt == 1)]
         for portion in _portions(requests):
             self._forward(NodeId(leader), shard, term, portion, after_ts, 0)
+
+    def _to_forward(self, session: Session) -> Request:
+        """Returns what another node is sent for a request. If the request has to run here, its leader has moved since
+        it was routed. The new one then only reports the result of an earlier attempt, or has it routed again."""
+        if session.part is not None or not needs_connection(self.leader.conditions, session):
+            return session
+        inquiry = session.copy()
+        inquiry.part = WAS_IT_EXECUTED
+        return inquiry
 
     def _forward(self, leader: NodeId, shard: int, term: int, requests: list[Request], ts: int, now_ms: int) -> None:
         self.shards.send(leader, message_of(self.leader.handlers.scripting, requests, shard, term, ts, now_ms))

@@ -7,12 +7,11 @@ from makoredis.base.errors import ClientError
 from makoredis.base.ids import ShardId
 from makoredis.cluster.node import Node
 from makoredis.data.slots import slot_of
-from makoredis.server.execute.bounds import needs_caller
 from makoredis.server.execute.snapshot_reads import SnapshotReads
 from makoredis.server.lookup.keys import names_of
 from makoredis.server.lookup.reach import BLOCKING, CENSUS, EXEC, GUARD, MULTI, OPEN, OTHER, SCRIPT, TIED, WATCH, Reach
 from makoredis.server.lookup.routes import Route
-from makoredis.server.scripts.scripting import Scripting
+from makoredis.server.request.locality import needs_connection
 from makoredis.server.sessions.request import ALONE, FETCHED, HOME, SIGNED
 from makoredis.server.sessions.session import Session
 from makoredis.server.state.conditions import Conditions
@@ -53,12 +52,11 @@ class Path(IntEnum):
 class Paths:
     """Looks at requests, and changes nothing."""
 
-    def __init__(self, node: Node, conditions: Conditions, scripting: Scripting, snapshot: SnapshotReads) -> None:
+    def __init__(self, node: Node, conditions: Conditions, snapshot: SnapshotReads) -> None:
         self._node = node
         self._shards = node.shards
         self._slots = node.shards.slots
         self._conditions = conditions
-        self._scripting = scripting
         self._snapshot = snapshot
 
     def choose(self, session: Session) -> Path:
@@ -73,12 +71,12 @@ class Paths:
             return Path.SNAPSHOT
         if self._begins_with_snapshot_read(session) and _is_pipeline(session):
             return Path.FIRST_STEP
-        shard, needs_caller_ = self.shard_of(session), self._needs_caller(session)
-        if session.mode == FETCHED or self._is_in_snapshot(session) or (needs_caller_ and not self._is_here(session)):
+        shard, is_local = self.shard_of(session), needs_connection(self._conditions, session)
+        if session.mode == FETCHED or self._is_in_snapshot(session) or (is_local and not self._is_here(session)):
             return Path.FETCH
         if not shard or session.mode == HOME:
             return Path.AT_SHARDS
-        if session.mode >= ALONE or needs_caller_ or session.kinds & ANYWHERE:
+        if session.mode >= ALONE or is_local or session.kinds & ANYWHERE:
             return Path.WHOLE if self._slots.table.sole_shard and session.kinds & _UNNAMED else Path.ALONE
         return Path.SIGNED if session.mode == SIGNED or session.tracking is not None else Path.BATCH
 
@@ -143,11 +141,6 @@ class Paths:
         shards = {table.shard_of(key) for _, key in session.names()} or {table.sole_shard}
         return _is_pipeline(session) and not all(self._leads(shard) for shard in shards)
 
-    def _needs_caller(self, session: Session) -> bool:
-        """Whether a request has to run on its client's node."""
-        has_scripts = session.kinds & (SCRIPT | OPEN) != 0
-        return session.needs_caller or (has_scripts and needs_caller(self._scripting, session))
-
     def _is_here(self, session: Session) -> bool:
         """Whether this node leads all that a request may touch."""
         is_bounded = self._slots.table.sole_shard != 0 or not session.kinds & _UNNAMED
@@ -162,4 +155,4 @@ def _is_pipeline(session: Session) -> bool:
 
 
 def _may_use_snapshot(session: Session) -> bool:
-    return session.reads_here and not session.watches and not session.needs_caller
+    return session.reads_here and not session.watches and not session.is_interleaved

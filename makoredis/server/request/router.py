@@ -97,7 +97,7 @@ class Router:
         self.shards = node.shards
         self.slots = node.shards.slots
         self.scripting = leader.handlers.scripting
-        self.paths = Paths(node, conditions, self.scripting, snapshot)
+        self.paths = Paths(node, conditions, snapshot)
         self.homes = Homes(node, self.scripting, scheduler.home_last)
         self.hold: Callable[[Session], bool] | None = None
         """While values may be on disk: whether a READONLY session has to wait for some, until `resume`."""
@@ -116,7 +116,7 @@ class Router:
             is_again: whether it has taken another way before. Then its time limit goes on.
         """
         self.requests.begin(session, is_again=is_again)
-        is_rare = session.is_special or session.is_cluster_client or self._redirects_all or session.needs_caller
+        is_rare = session.is_special or session.is_cluster_client or self._redirects_all or session.is_interleaved
         kinds = session.kinds
         if (kinds & SCRIPT or len(session.watches) > 0) and not session.mode and not self.slots.table.sole_shard:
             self.homes.note(session.names())

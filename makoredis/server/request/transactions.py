@@ -49,7 +49,7 @@ _DROPS_INDEX: Final = frozenset(("FT.DROPINDEX", "FT.DROP", "FT._DROPINDEXIFX"))
 def _behind(session: Session, route: Route, argv: list[bytes]) -> Session:
     """What a connection will be like behind one of `_CHANGES_SESSION`: a copy with its user, database and protocol."""
     copy = Session(session.id, None, session.address, session.laddress, session.connected_at)
-    copy.user, copy.authenticated = session.user, session.authenticated
+    copy.caller, copy.authenticated = session.caller, session.authenticated
     copy.database, copy.protocol = session.database, session.protocol
     copy.name, copy.last_command = session.name, session.last_command
     with suppress(ClientError):
@@ -225,7 +225,6 @@ class _Block:
         """For each of the request's commands on keys, its position in the block."""
         self._own: dict[int, Error | None] = {}
         """By position, the other commands: the reply of one that must not run, or None."""
-        self._user = session.user
         self._replies: dict[int, bytes] = {}
         self._is_over = False
         self._done = 0
@@ -238,6 +237,7 @@ class _Block:
         has_definitions = any(is_routed(each, owner.node) for each, _ in self.queued if each.reach is Reach.DEFINITIONS)
         routes, commands, seen = [by_name["MULTI"]], [[b"MULTI"]], session
         switches = {0: (session.database, session.protocol)}
+        logins = {0: session.caller}
         has_own = needs_place = subscribes = False
         for at, (route, argv) in enumerate(self.queued):
             refusal = owner.acl.queued_refusal(seen, route.row, argv)
@@ -255,16 +255,17 @@ class _Block:
                 if route.name in _CHANGES_SESSION:
                     seen = _behind(seen, route, argv)
                     switches[len(routes)] = (seen.database, seen.protocol)
+                    logins[len(routes)] = seen.caller
         last, words = by_name["EXEC"], [b"EXEC"]
         if conditions:  # their keys are in the database in which the block begins
             last, words = owner.handlers.routes.conditional_exec, [CONDITIONAL_EXEC, *conditions]
             switches[len(routes)] = (session.database, seen.protocol)
         session.set_commands([*routes, last], [*commands, words])
         if self._own:
-            session.mode, session.switches = ALONE, switches
+            session.mode, session.switches, session.logins = ALONE, switches, logins
         if has_own:
-            session.before, session.needs_caller = self._before, needs_place or subscribes
-            session.is_write = session.is_write or session.needs_caller  # so it runs under its locks
+            session.before, session.is_interleaved = self._before, needs_place or subscribes
+            session.is_write = session.is_write or session.is_interleaved  # so it runs under its locks
 
     def _is_in_request(self, route: Route, has_definitions: bool) -> bool:
         if route.kind == GUARD or (has_definitions and route.reach is Reach.DEFINITIONS):
@@ -273,16 +274,15 @@ class _Block:
 
     def _before(self, at: int, ts: int) -> None:
         """See `Request.before`."""
-        session, scripting = self.session, self.owner.handlers.scripting
+        session = self.session
         if self._is_over or session.closed_reason is not None:
             return  # the client has given up
         if session.late_pushes is None:
             session.late_pushes = []
-        caller, listens = scripting.session, session.subscription_count() > 0
+        listens = session.subscription_count() > 0
         self._run_own(self.places[at - 1] if at <= len(self.places) else len(self.queued))
         if not listens and session.subscription_count():
             session.hears_after_ts = ts
-        scripting.session = caller if session.user is self._user else session
 
     def _run_own(self, end: int) -> None:
         """Runs the own commands before a position that have not run yet."""

@@ -9,7 +9,7 @@ import time
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from functools import partial
-from typing import Final
+from typing import Any, Final
 
 import trio
 
@@ -22,19 +22,20 @@ from makoredis.commands.lua.engine import ScriptEngine
 from makoredis.commands.lua.run import RunEnded, RunKind, ScriptCommand, ScriptRun, Surroundings
 from makoredis.commands.table import TABLE, CommandRow
 from makoredis.data.access import Access
+from makoredis.server.acl import unnamed
 from makoredis.server.acl.audit import event_of
 from makoredis.server.acl.control import AccessControl
 from makoredis.server.config.config import Config
 from makoredis.server.lookup.reach import PLAIN
 from makoredis.server.lookup.routes import NO_REPLY, Route, Routes
 from makoredis.server.notify.tracking import TrackingTable
+from makoredis.server.sessions.caller import ADMITTED, Caller, NeedsConnection
 from makoredis.server.sessions.request import Request
 from makoredis.server.sessions.session import INTERNAL, Session
 from makoredis.server.state.conditions import NO_REPLICAS, OUT_OF_MEMORY, Conditions
 from makoredis.server.state.standby import READ_ONLY
 from makoredis.server.stats.counters import Stats, reply_of
 from makoredis.server.turn.clock import TurnClock
-from makoredis.server.users.user import User
 from resp.replies import OK, Error, Reply
 
 _VOID_SECONDS_MAX: Final = 0.05
@@ -67,9 +68,6 @@ class Limits:
 
     def __init__(self, *, is_shared: bool) -> None:
         self.is_shared = is_shared
-        self.user: User | None = None
-        """That of the present request, if it is restricted. The leader ends a run at a command that it denies, and the
-        client's node gives the error and logs it."""
 
     def check(self, row: CommandRow, argv: Sequence[bytes]) -> None:
         """A script calls a command."""
@@ -115,12 +113,14 @@ class Scripting(Surroundings):
         self.run_of_now: ScriptRun | None = None
         self.kind = RunKind.SCRIPT
         self.name = b""
-        self.caller: Session | None = None
-        """Whose request it is."""
+        self._caller = ADMITTED
+        """The argument of `call`, while that runs."""
+        self._session: Session | None = None
+        """The caller's connection, if it is on this node and open."""
+        self._is_ordinary = False
+        """Whether the caller may do everything, and caches nothing."""
         self.command: list[bytes] = []
-        """That request, if the script may take long."""
-        self.session: Session | None = None
-        """The caller of the handler that runs now, or ran last."""
+        """The command whose script runs now."""
         self.request: Request | None = None
         """The one whose script runs now. Its result takes the errors to its client's node."""
         self.block: list[Route] = []
@@ -136,12 +136,9 @@ class Scripting(Surroundings):
         self.kill_count = 0
         self.bounds: Limits | None = None
         """What the present run may use, if it runs on a shard's leader."""
-        self.nobody = Session(0, None, INTERNAL, INTERNAL, 0.0)
-        """Who calls scripts that are run for clients of any node."""
+        self._stand_in = Session(0, None, INTERNAL, INTERNAL, 0.0)
         self.disk_refusal: str | None = None
         """The error for writes of the present request, as the shards' leaders say. No batch runs while they refuse."""
-        self.lacks_caller = False
-        """Whether a run without its client has come to what the audit log records. It has to be rolled back."""
         self._held: list[Callable[[], None]] | None = None
         """What scripts have said, and nobody may hear yet."""
         self._counted: list[Counters] = []
@@ -181,14 +178,35 @@ class Scripting(Surroundings):
         self._time_us = self._time_us or clock.show_us()
         return self._time_us
 
+    def stand_in(self, caller: Caller) -> Session:
+        """Returns a session without a connection, for one command on the server that runs within a transaction."""
+        self._stand_in.caller = caller
+        return self._stand_in
+
+    def connection_of(self, caller: Caller) -> Session:
+        """Returns a caller's connection. Raises: NeedsConnection if it is on another node, or closed."""
+        session = self.acl.clients.by_id.get(caller.session_id)
+        if session is None:
+            raise NeedsConnection
+        return session
+
     # -- a run
 
+    def call(self, access: Access, route: Route, argv: list[bytes], caller: Caller) -> Any:
+        """Runs EVAL, FCALL or one of their variants. A script that began in any other way would have no rights."""
+        session = self.acl.clients.by_id.get(caller.session_id) if caller.session_id else None
+        self._caller, self._session, self.command = caller, session, argv
+        self._is_ordinary = not caller.is_restricted() and (session is None or session.tracking is None)
+        try:
+            return route.run(access, argv)
+        finally:
+            self._caller, self._session, self._is_ordinary = ADMITTED, None, False
+
     def begin(self, kind: RunKind, name: bytes, run: ScriptRun) -> None:
-        """Takes the time, and remembers who asked."""
+        """Takes the time."""
         self.kind, self.name, self.run_of_now = kind, name, run
         self._started = _monotonic()
         self._lacking = self._time_us = 0
-        self.caller = self.session
 
     def end(self) -> None:
         """Lets other clients go on."""
@@ -223,9 +241,7 @@ class Scripting(Surroundings):
             return
         if not self.conditions.is_busy:
             self._become_busy(elapsed)
-        session = self.session
-        self.serve_others(session)
-        self.session = session
+        self.serve_others(self._session)
         if self.stop_event.is_set():
             raise ServerStops
         if self._is_killed:
@@ -242,16 +258,15 @@ class Scripting(Surroundings):
     # -- what scripts may do
 
     def is_plain(self) -> bool:
-        session = self.session
         is_watched = self._held is not None or self.disk_refusal is not None
         is_watched = is_watched or self.conditions.is_special or self.has_monitors()
-        return session is not None and not (session.is_special or is_watched or self.conditions.replicas_min)
+        return self._is_ordinary and not (is_watched or self.conditions.replicas_min)
 
     def has_only_bounds(self) -> bool:
         conditions = self.conditions
         is_watched = conditions.is_special or conditions.notes_misses or self.disk_refusal is not None
         is_watched = is_watched or conditions.replicas_min > 0 or self.config.data.is_standby or self.has_monitors()
-        return self.bounds is not None and self.session is self.nobody and not is_watched
+        return self.bounds is not None and self._is_ordinary and not is_watched
 
     def only_keys(self) -> dict[str, int]:
         return {name: route.only_key for name, route in self.routes.by_name.items() if route.kind == PLAIN}
@@ -263,25 +278,32 @@ class Scripting(Surroundings):
             bounds.check(command.row, argv)
 
     def is_restricted(self) -> bool:
-        session = self.session
-        is_user = session is not None and session.is_restricted()
-        return is_user or self.bounds is not None
+        return self.bounds is not None or self._caller.is_restricted()
 
-    def permission_refusal(self, row: CommandRow, argv: Sequence[bytes]) -> ClientError | None:
-        session, acl = self.caller, self.acl
-        if self.bounds is not None:
+    def permission_refusal(self, access: Access, row: CommandRow, argv: Sequence[bytes]) -> ClientError | None:
+        refusal = self._denial(access, row, list(argv)) if self._caller.is_restricted() else None
+        if refusal is None and self.bounds is not None:
             self.bounds.check(row, argv)
-        if session is None or session.user is None:
-            return None
-        refusal = acl.script_refusal(session, session.user, row, list(argv))
-        if refusal is not None:
-            self._show(partial(acl.note_script_denial, session, row, list(argv)))
         return refusal
 
+    def _denial(self, access: Access, row: CommandRow, argv: list[bytes]) -> ClientError | None:
+        """Returns why the caller may not run a command. The denial is logged if the run counts."""
+        acl, user = self.acl, self._caller.user
+        found = user.check(row, argv)
+        if found is not None:
+            self._show(partial(acl.note_denial, self.connection_of(self._caller), user, row, argv, found, "lua"))
+            return ClientError(f"ERR ACL failure in script: {acl.text_of(user, row, found[0])}")
+        refusal = unnamed.refusal(user, row, argv, access.space.catalog)
+        if refusal is not None:
+            self.note_key_denial(self._caller, row, "lua")
+        return refusal
+
+    def note_key_denial(self, caller: Caller, row: CommandRow, context: str) -> None:
+        """Audits the denial of keys that a command does not name, if the run counts. Raises: NeedsConnection."""
+        self._show(partial(self.acl.audit.denied, self.connection_of(caller), row, "key", context))
+
     def is_permitted(self, row: CommandRow, argv: Sequence[bytes]) -> bool:
-        user = None if self.caller is None else self.caller.user
-        user = user if self.bounds is None else self.bounds.user
-        return user is None or user.check(row, list(argv)) is None
+        return self._caller.user.check(row, list(argv)) is None
 
     def write_refusal(
         self, row: CommandRow | None, argv: Sequence[bytes], *, is_write: bool, denies_oom: bool
@@ -305,10 +327,10 @@ class Scripting(Surroundings):
         )
 
     def run(self, row: CommandRow, argv: Sequence[bytes]) -> Reply:
-        session, route = self.session, self.routes.by_name.get(row.name)
-        if session is None or route is None:
+        route = self.routes.by_name.get(row.name)
+        if route is None:
             raise ClientError("ERR Unknown Redis command called from script")
-        reply: Reply = route.handler(session, *argv[route.skip :])
+        reply: Reply = route.handler(self.stand_in(self._caller), *argv[route.skip :])
         return None if reply is NO_REPLY else reply
 
     def has_monitors(self) -> bool:
@@ -318,26 +340,23 @@ class Scripting(Surroundings):
         return self.conditions.notes_misses and self.routes.by_name[row.name].reads
 
     def note_command(self, row: CommandRow, argv: Sequence[bytes]) -> None:
-        if self.caller is not None and self.caller.tracking is not None:
-            self.tracking.script_calls(self.caller, row, argv)
+        if self._session is not None and self._session.tracking is not None:
+            self.tracking.script_calls(self._session, row, argv)
 
     def is_audited(self, row: CommandRow, argv: Sequence[bytes]) -> bool:
         route = self.routes.by_name.get(row.name)
         if not self.acl.is_audited or route is None or not event_of(route, list(argv)):
             return False
-        if self.caller is None or self.caller is self.nobody:
-            self.lacks_caller = True
-            raise RunEnded("ERR the audit log needs this script to run on its client's node")
+        self.connection_of(self._caller)
         return True
 
     def audit(self, row: CommandRow, number: int, argv: Sequence[bytes]) -> None:
-        assert self.caller is not None
         route = self.routes.by_name[row.name]
-        self._show(partial(self.acl.audit.script_called, self.caller, route, list(argv), number))
+        self._show(partial(self.acl.audit.script_called, self.connection_of(self._caller), route, list(argv), number))
 
     def monitor(self, row: CommandRow, number: int, argv: Sequence[bytes]) -> None:
-        if self.caller is not None:
-            self._show(partial(self.conditions.monitors.feed_call, self.caller, self.command, row, argv, number))
+        session = self._session or self._stand_in
+        self._show(partial(self.conditions.monitors.feed_call, session, self.command, row, argv, number))
 
     def error_reply(self, error: ClientError) -> Error:
         if self.request is None:

@@ -16,7 +16,7 @@ from makoredis.data.slot_table import SlotTable
 from makoredis.server.lookup.keys import MESSAGE_KEY, Name, names_of
 from makoredis.server.lookup.reach import EXEC, MESSAGE, MULTI, SELECT
 from makoredis.server.lookup.routes import Route
-from makoredis.server.users.user import User
+from makoredis.server.sessions.caller import Caller
 from makoredis.txn.messages import Part, WatchedKey
 from resp.replies import OK, QUEUED
 
@@ -46,7 +46,7 @@ NO_NANOS: Final[list[int]] = []
 class Request:
     """The same on the client's node and at the leader."""
 
-    def __init__(self, id: int, database: int, protocol: int) -> None:
+    def __init__(self, id: int, database: int, protocol: int, caller: Caller) -> None:
         self.id = id
         """The session's."""
         self.incarnation = 0
@@ -58,7 +58,9 @@ class Request:
         next request."""
         self.database = database
         self.protocol = protocol
-        self.no_touch = False
+        self.caller = caller
+        self.logins: dict[int, Caller] | None = None
+        """For a block with AUTH or HELLO, this has the caller from each position on. It never leaves its node."""
         self.commands = NO_COMMANDS
         self.routes = NO_ROUTES
         """By command. Empty at a leader that does not know all of them."""
@@ -72,8 +74,6 @@ class Request:
         """By position, the database and protocol from there on."""
         self.scripts: dict[bytes, bytes] | None = None
         """See `Submit.scripts`."""
-        self.user: User | None = None
-        """None: the server itself, which may do everything. Another node's leader knows only the permissions."""
         self.is_recorded = False
         """Whether it may be in the fast path's pools. Then every result is logged, so that no recovery repeats it."""
         self.part: Part | None = None
@@ -108,24 +108,24 @@ class Request:
         """Forgets the commands and their result."""
         self.commands, self.routes, self.kinds, self.is_write, self._names = NO_COMMANDS, NO_ROUTES, 0, False, None
         self.mode, self.watches, self.switches, self.is_recorded = SHARED, NO_WATCHES, None, False
-        self.part = self.before = None
+        self.part = self.before = self.logins = None
         self.set_result(b"", 0, NO_NANOS, NO_STOP)
 
     def copy(self) -> "Request":
         """The same request without its result."""
-        other = Request(self.id, self.database, self.protocol)
-        other.sequence, other.attempt, other.no_touch = self.sequence, self.attempt, self.no_touch
+        other = Request(self.id, self.database, self.protocol, self.caller)
+        other.sequence, other.attempt = self.sequence, self.attempt
         other.commands, other.routes, other.kinds, other._names = self.commands, self.routes, self.kinds, self._names
         other.is_write, other.mode, other.watches = self.is_write, self.mode, self.watches
         other.scripts, other.is_recorded, other.part = self.scripts, self.is_recorded, self.part
-        other.before, other.switches, other.user = self.before, self.switches, self.user
+        other.before, other.switches, other.logins = self.before, self.switches, self.logins
         other.forwarded, other.incarnation = self.forwarded, self.incarnation
         return other
 
-    def restricted_user(self) -> User | None:
-        """Its user, if there is anything that this one may not do."""
-        user = self.user
-        return None if user is None or user.is_unrestricted else user
+    def caller_at(self, position: int) -> Caller:
+        """Returns the caller of a command."""
+        logins = self.logins
+        return self.caller if logins is None else logins[max([at for at in logins if at <= position])]
 
     def names(self) -> list[Name]:
         """All keys that the commands name, and the watched ones. The list must not be changed."""

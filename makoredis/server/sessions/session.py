@@ -19,8 +19,10 @@ from makoredis.fastpath.quorum import Tally
 from makoredis.server.lookup.reach import EXEC
 from makoredis.server.lookup.routes import Route
 from makoredis.server.sessions.caching import Tracking
+from makoredis.server.sessions.caller import NO_RIGHTS, SERVER, Caller
 from makoredis.server.sessions.request import NO_WATCHES, Request
 from makoredis.server.sessions.used_shards import UsedShards
+from makoredis.server.users.user import User
 from resp.encode import encode
 from resp.parser import RequestLimits, RequestParser
 
@@ -122,7 +124,7 @@ class Session(Request):
             sock: None for a stand-in, such as the caller of another node's script.
             limits: what requests may be; None for Redis's defaults.
         """
-        super().__init__(id, 0, 2)
+        super().__init__(id, 0, 2, Caller(NO_RIGHTS, id, False))
         self.state = State.IDLE
         self.shard = 0
         self.leader = self.term = 0
@@ -138,8 +140,8 @@ class Session(Request):
         """On the fast path: the votes for its first attempt."""
         self.observe: Callable[[float], None] | None = None
         """Gets the seconds that the request has taken, for the choice of the fast path."""
-        self.needs_caller = False
-        """Whether the request has to run on this node, whatever its commands are."""
+        self.is_interleaved = False
+        """Whether the request is a block whose commands on the connection have to run between those on keys."""
         self.asides: Asides | None = None
         """By position, the CLIENT REPLY and CLIENT CACHING that came before a command. No leader sees them."""
         self.is_shown = False
@@ -247,6 +249,28 @@ class Session(Request):
         self.on_reply: Callable[[bytes], None] | None = None
         """Gets the next reply, even one that CLIENT REPLY hides (`acl.audit`)."""
 
+    @property
+    def user(self) -> User:
+        """The user that the connection is logged in as. A new session has no rights."""
+        return self.caller.user
+
+    @user.setter
+    def user(self, user: User) -> None:
+        self.caller = Caller(user, self.id, self.caller.no_touch)
+
+    @property
+    def no_touch(self) -> bool:
+        return self.caller.no_touch
+
+    @no_touch.setter
+    def no_touch(self, no_touch: bool) -> None:
+        self.caller = Caller(self.caller.user, self.id, no_touch)
+
+    @property
+    def is_server(self) -> bool:
+        """Whether the session stands for the server, which runs a command at a group's leader (`Administer`)."""
+        return self.caller is SERVER
+
     def refresh_special(self) -> None:
         """To be called after any change of what decides about the fast path."""
         self.is_special = self.is_occupied() or self.has_modes() or self.is_restricted()
@@ -288,7 +312,7 @@ class Session(Request):
 
     def clear(self) -> None:
         super().clear()
-        self.needs_caller = self.is_shown = self.is_noted = self.is_refused = False
+        self.is_interleaved = self.is_shown = self.is_noted = self.is_refused = False
         self.redirections = 0
         self.tally = self.observe = self.script_calls = self.asides = None
 
@@ -325,7 +349,7 @@ class Session(Request):
 
     def is_restricted(self) -> bool:
         """Whether there is anything that its user may not do."""
-        return self.user is not None and not self.user.is_unrestricted
+        return self.caller.is_restricted()
 
     def channel_count(self) -> int:
         """Channels and patterns, as SUBSCRIBE's replies count them."""

@@ -6,6 +6,7 @@ import pytest
 from makoredis.server.execute.wire import message_of
 from makoredis.server.lookup.reach import SCRIPT
 from makoredis.server.server import Server
+from makoredis.server.sessions.caller import SERVER
 from makoredis.server.sessions.request import ALONE, SHARED, Request
 from makoredis.txn.messages import KeyLock
 from tests.accelerator import both_ways  # noqa: F401
@@ -49,7 +50,7 @@ def test_a_script_runs_where_its_keys_are(server_with_shards: Server, client: Cl
 def test_who_leads_next_need_not_know_the_script(server_with_shards: Server, client: Client) -> None:
     """Each attempt that leaves the node brings the text."""
     sha, scripting = client.run("SCRIPT LOAD 'return 5'"), server_with_shards.scripting
-    request, argv = Request(1, 0, 2), [b"EVALSHA", sha, b"1", b"a"]
+    request, argv = Request(1, 0, 2, SERVER), [b"EVALSHA", sha, b"1", b"a"]
     request.set_commands([scripting.routes.find(argv)], [argv])
     assert message_of(scripting, [request]).scripts == {sha: b"return 5"}
 
