@@ -222,6 +222,9 @@ class Node(Host):
         shards = Shards(settings.id, self.incarnation, slots, outside, self.rng, uses_fast_path=uses_fast_path)
         shards.sessions.close_processes(self.store.directory.begin_process(self.incarnation))
         heartbeat_us = int(settings.tick_seconds * 1e6)
+        roster = shards.roster
+        roster.now, roster.tick_seconds = self.now, settings.tick_seconds
+        roster.tick_due = self._ticked_at + settings.tick_seconds
         shards.set_patience(heartbeat_us, settings.election_ticks * heartbeat_us)
         return shards
 
@@ -433,7 +436,7 @@ class Node(Host):
         if elapsed:
             self._ticked_at += elapsed * self.settings.tick_seconds
             self.shards.tick_cores(elapsed)
-            self.shards.tick_due = self._ticked_at + self.settings.tick_seconds
+            self.shards.roster.tick_due = self._ticked_at + self.settings.tick_seconds
 
     def tick(self) -> None:
         """About `tick_seconds` have passed."""

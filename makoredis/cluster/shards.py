@@ -175,8 +175,6 @@ class Shards:
         self._results: list[Reply | Finished | Logged] = []
         self._turned: list[Ticket] = []
         self._voided: list[Gate] = []
-        self.tick_due = 0.0
-        """When the cores have to be told of the time again, monotonic seconds."""
         self.is_round_delayed = False
         """Kept by the scheduler: whether its next group commits wait for clients."""
         self._is_stirred = True
@@ -315,7 +313,6 @@ class Shards:
             replica.announce()
 
     def _refresh(self, replica: ShardReplica) -> None:
-        replica.serving = None
         replica.announce()
         replica.set_time()
         participant = replica.participant
@@ -381,14 +378,14 @@ class Shards:
     def serving(self, shard: ShardId) -> Participant | None:
         """Who runs transactions of a shard in place; None: it is not led here, or must not now.
 
-        A gate that it hands out may be among `take_voided`; whoever waits there has to ask by `submit` then. Call it
-        when the request is there and the time that has passed is accounted for, never before.
+        A gate that it hands out may be among `take_voided`; whoever waits there has to ask by `submit` then. The
+        answer holds for the requests that have arrived by now.
         """
         replica = self.replicas.get(shard)
         if replica is None:
             return None
         replica.announce()
-        return replica.serving or replica.look()
+        return replica.look()
 
     def leading(self, shard: ShardId) -> Participant | None:
         """The same for what is always logged, and so needs no lease."""

@@ -186,7 +186,7 @@ class Raft:
         """Whether the configuration in force is not known to be committed."""
         return self.state.membership.index > self.state.log.commit_index
 
-    def read_index(self, context: int) -> None:
+    def read_index(self, context: int, late_ticks: int = 0) -> None:
         """Asks for a linearizable read; `Ready.read_states` or `Ready.failed_reads` answers with the context.
 
         On a follower the leader is asked, and a lost message is not noticed: the driver has its own time limit.
@@ -194,20 +194,20 @@ class Raft:
         Raises: NotLeader (no leader known), Busy.
         """
         quiesce.wake(self.state)
-        reads.begin(self.state, context)
+        reads.begin(self.state, context, late_ticks)
 
-    def lease_valid(self, is_use: bool = True) -> bool:
+    def lease_valid(self, is_use: bool = True, late_ticks: int = 0) -> bool:
         """Whether this replica leads and nobody else can have been elected: its state may be read as it is.
 
-        Right only if `tick` was called for all time that passed. Asking counts as use, unless somebody only wants to
-        know: it keeps the group awake.
+        `late_ticks` is the time that has passed since the last `tick`. Asking counts as use, unless somebody only
+        wants to know: it keeps the group awake.
         """
         state = self.state
         if is_use:
             state.active_at = state.now
             if state.is_quiesced:
                 quiesce.wake(state)
-        return reads.is_lease_valid(state)
+        return reads.is_lease_valid(state, late_ticks)
 
     def transfer_leadership(self, node: NodeId) -> None:
         """Starts a hand-over; given up after an election timeout. Proposals are refused (Busy) in between.

@@ -37,17 +37,17 @@ def limit_lease(state: RaftState, promise_ticks: int) -> None:
         state.promise_ticks, state.lease_until = promise_ticks, 0
 
 
-def is_lease_valid(state: RaftState) -> bool:
-    """Whether nobody else can have been elected by now."""
+def is_lease_valid(state: RaftState, late_ticks: int = 0) -> bool:
+    """Whether nobody else can have been elected by now, which is `late_ticks` after the last tick."""
     if not state.is_leader or state.is_lease_spoiled or not state.config.lease_reads:
         return False
     if not state.has_committed_in_term:
         return False
-    if state.is_only_voter or state.now < state.lease_until:
+    if state.is_only_voter or state.now + late_ticks < state.lease_until:
         return True
     ticks = min(lease_ticks(state.config.election_ticks), state.promise_ticks - 1)
     state.lease_until = _acknowledged_tick(state) + ticks
-    return state.now < state.lease_until
+    return state.now + late_ticks < state.lease_until
 
 
 def has_recent_quorum(state: RaftState) -> bool:
@@ -62,14 +62,14 @@ def _acknowledged_tick(state: RaftState) -> int:
     return quorum_value(state.configuration, ticks, LONG_AGO)
 
 
-def begin(state: RaftState, context: int) -> None:
+def begin(state: RaftState, context: int, late_ticks: int) -> None:
     """A read of the own driver.
 
     Raises: NotLeader, Busy.
     """
     state.active_at = state.now
     if state.is_leader:
-        if is_lease_valid(state):
+        if is_lease_valid(state, late_ticks):
             state.read_states.append(ReadState(context, _noted_index(state)))
         else:
             _check_room(state, state.waiting_reads)

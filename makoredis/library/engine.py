@@ -333,10 +333,10 @@ def _read_in_place(server: Server, key: bytes) -> object:
     """
     node, names = server.node, [(0, key)]
     shards = node.shards
-    if server.conditions.is_special or node.now() >= shards.tick_due:
+    if server.conditions.is_special or node.now() >= shards.roster.tick_due:
         return _NOT_NOW
     replica = shards.replicas.get(ShardId(shards.slots.shard_of(key)))
-    leader = None if replica is None else replica.serving
+    leader = None if replica is None else replica.look()
     if leader is None or not leader.in_place.is_free(names, is_exclusive=False) or leader.pending.seen_on(names):
         return _NOT_NOW
     access = Access(leader.space, leader.rng, 0, time.time_ns() // 1_000_000)

@@ -392,7 +392,7 @@ class Server(Stages):
         self.clock.advance()
         self.stats.turns += 1
         now = self.clock.uptime
-        if now >= self.node.shards.tick_due:
+        if now >= self.node.shards.roster.tick_due:
             self.node.account_time()
         self.node.shards.set_time(self.clock.wall_us, now)
         if self.eviction.limit and self.eviction.run() and self.node.durability is Durability.MEMORY:

@@ -7,6 +7,7 @@ keyspace, and in the end takes back what the snapshot does not show.
 """
 
 from collections.abc import Callable
+from math import inf
 from random import Random
 from typing import Final
 
@@ -14,6 +15,7 @@ from makoredis.base import console
 from makoredis.base.clock import Skew
 from makoredis.base.errors import ClientError, Retryable
 from makoredis.base.ids import NodeId, ShardId
+from makoredis.base.uptime import uptime_seconds
 from makoredis.cluster.directory.shard_set import METADATA
 from makoredis.cluster.group.fast_path import FastReplica
 from makoredis.cluster.group.log_owner import ENTRY_TRANSACTIONS_WAIT, Disk, Host, LogOwner
@@ -66,6 +68,15 @@ class Roster:
         """Whether the feature level has the reports of `succession`."""
         self.take_over_us = 0
         """The `time_us` at which a new leader that waits may take over."""
+        self.now: Callable[[], float] = uptime_seconds
+        self.tick_seconds = inf
+        self.tick_due = inf
+        """When the cores have to be told of the time again, by `now`. The node keeps these three fields."""
+
+    def late_ticks(self) -> int:
+        """Reads the clock, and returns how many ticks have passed that the cores do not know of."""
+        late = self.now() - self.tick_due
+        return 0 if late < 0 else 1 + int(late / self.tick_seconds)
 
     def advance_wall(self, wall_us: int) -> None:
         """Within a turn: a request that came after its start must not get an earlier timestamp."""
@@ -112,8 +123,6 @@ class ShardReplica(LogOwner):
         self.participant: Participant | None = None
         self.fast: FastReplica | None = None
         """None in the metadata group."""
-        self.serving: Participant | None = None
-        """The participant, while it is known that transactions may run in place: until anything happens."""
         self.left: Output | None = None
         """What the end of a leadership has left: gates that never open, and tickets that it will not answer."""
         self.early: list[TransactionRecord] = []
@@ -186,7 +195,7 @@ class ShardReplica(LogOwner):
     def stop(self) -> None:
         """The replica is being destroyed. Whoever waits for its leader is in `left`."""
         self._stand_down()
-        self.serving, self.is_leader, self.is_silent = None, False, True
+        self.is_leader, self.is_silent = False, True
 
     def new_loader(self, metadata: SnapshotMetadata, blob: bytes) -> ShardLoader:
         """For a checkpoint that the leader sends."""
@@ -255,7 +264,6 @@ class ShardReplica(LogOwner):
         Raises: NotLeader, Busy, ClientError.
         """
         self.propose()
-        self.serving = None
         self.core.transfer_leadership(node)
 
     def is_unchosen(self) -> bool:
@@ -267,22 +275,25 @@ class ShardReplica(LogOwner):
         return self.is_settled() and has_recent_quorum(self.core.state)
 
     def has_lease(self) -> bool:
-        """Whether nobody else can lead."""
-        return self.core.lease_valid() and not self.core.is_transferring()
+        """Returns whether no other node can lead at this moment. Every lease read is granted here.
+
+        It reads the clock, so the answer holds for every request that has arrived, even after a pause within a turn.
+        """
+        core = self.core
+        late_ticks = 0 if core.state.is_only_voter else self.roster.late_ticks()
+        return core.lease_valid(True, late_ticks) and not core.is_transferring()
 
     def is_leaseless(self) -> bool:
         """Whether waiting for a lease is futile: leases are off, or a failed transfer has ended them for this term."""
         return self.reads_by_quorum or (self.core.state.is_lease_spoiled and not self.core.is_transferring())
 
     def step(self, sender: NodeId, message: Message) -> None:
-        self.serving = None
         self.announce()
         if not self.is_silent:
             super().step(sender, message)
 
     def tick(self, elapsed: int) -> None:
         """So many ticks of the core have passed."""
-        self.serving = None
         self.announce()
         state = self.core.state
         if state.heard_at >= state.now or not state.now:
@@ -293,11 +304,7 @@ class ShardReplica(LogOwner):
 
     def look(self) -> Participant | None:
         """The participant if transactions may run in place now: nobody else can have been elected."""
-        participant = self.participant
-        if participant is None or not self.is_serving() or not self.has_lease():
-            return None
-        self.serving = participant
-        return participant
+        return self.participant if self.is_serving() and self.has_lease() else None
 
     def is_gathering(self) -> bool:
         """Whether an entry waits for something that no event may end: turns have to go on."""
@@ -406,7 +413,6 @@ class ShardReplica(LogOwner):
                     return False
             index = self.core.propose(self._payload)
         except Retryable:
-            self.serving = None
             return False  # again in the next turn, unless the leadership is lost until then
         except ClientError:
             # Other shards may depend on what was executed. It is void when the leadership is over, and only then.
@@ -443,7 +449,7 @@ class ShardReplica(LogOwner):
         if participant is None or not participant.held.is_wanted:
             return False
         try:
-            self.core.read_index(self._round_count + 1)
+            self.core.read_index(self._round_count + 1, self.roster.late_ticks())
         except Retryable:
             return False  # again in the next turn, unless the leadership is lost until then
         self._round_count += 1
@@ -460,7 +466,6 @@ class ShardReplica(LogOwner):
                 participant.confirmed(number)
 
     def _perform(self, ready: Ready) -> None:
-        self.serving = None
         if ready.role_change is not None or ready.install is not None:
             self.follow()
         if ready.role_change is not None:

@@ -157,10 +157,7 @@ class Leader:
 
     def serving(self, shard: int) -> Participant | None:
         """The shard's leader if it is on this node and has its lease."""
-        now = self.node.now()
-        if now >= self.shards.tick_due:
-            self.node.account_time()
-        self._is_clock_fresh = now - self.shards.turn_began < CLOCK_SECONDS
+        self._is_clock_fresh = self.node.now() - self.shards.turn_began < CLOCK_SECONDS
         return self.shards.serving(ShardId(shard))
 
     # -- batches

@@ -135,7 +135,6 @@ class ChangeSource:
         entry that it commits for the purpose."""
         if not self._barriers:
             return
-        self._node.account_time()  # a lease is valid only if all time has been counted
         for (node, shard), (number, writer, ts) in list(self._barriers.items()):
             replica = self._shards.replicas.get(shard)
             if replica is None or not replica.is_leader:

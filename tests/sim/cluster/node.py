@@ -45,6 +45,10 @@ def settings_for(node: NodeId, nodes: tuple[NodeId, ...], **settings: Any) -> No
     return replace(common, **settings)
 
 
+class Killed(BaseException):
+    """Ends the turn of a node that has crashed while it was paused in that turn."""
+
+
 class Process:
     """A node's life: crashes, pauses, and a turn whenever a file is ready or something is due."""
 
@@ -80,7 +84,8 @@ class Process:
     def start(self) -> None:
         self.files: dict[int, Any] = {}
         self.actions: list[Callable[[], object]] = []
-        self.stalled_us = 0
+        self.stalled_us = self._pause_us = 0
+        self._is_within_turn = False
         self._fds = count(3)
         self._turn_at = NEVER
         self._is_woken = self.is_paused = False
@@ -140,6 +145,20 @@ class Process:
 
     def pause(self) -> None:
         self.is_paused = True
+
+    def pause_within_turn(self, duration_us: int) -> None:
+        """Pauses the node when it next reads a client's socket. The world's events run meanwhile, inside that call."""
+        self._pause_us = duration_us
+
+    def before_read(self) -> None:
+        if not self._pause_us:
+            return
+        files, end_us, self._pause_us = self.files, self.world.clock.now + self._pause_us, 0
+        self._is_within_turn = True
+        self.world.run_until(end_us)
+        if files is not self.files or not self.is_up:
+            raise Killed
+        System.current, self._is_within_turn = self, False
 
     def resume(self) -> None:
         if self.is_paused:
@@ -240,7 +259,7 @@ class Process:
         self.world.clock.after(delay_us, self._turn_if_due)
 
     def _turn_if_due(self) -> None:
-        if self.world.clock.now == self._turn_at and self.is_up and not self.is_paused:
+        if self.world.clock.now == self._turn_at and self.is_up and not (self.is_paused or self._is_within_turn):
             self.turn()
 
     def turn(self) -> None:
@@ -253,6 +272,8 @@ class Process:
             self.server.reactor.run().send(None)
         except Idle as idle:
             seconds = idle.seconds
+        except Killed:
+            return
         has_ticked = timer.run_if_due()
         self._is_woken = False
         if self.error is not None:

@@ -90,6 +90,7 @@ class ClientSocket:
         return READABLE | WRITABLE if self.input or self.has_ended else WRITABLE
 
     def recv(self, size: int) -> bytes:
+        self.process.before_read()
         if not self.input and not self.has_ended:
             raise BlockingIOError
         data, self.input = self.input[:size], self.input[size:]

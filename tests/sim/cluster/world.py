@@ -120,7 +120,7 @@ class Network:
         clock = self.clock
         while clock.next_at <= time_us:
             clock.run_next()
-        clock.now = time_us
+        clock.now = max(clock.now, time_us)  # a pause within a turn may have gone further
 
     def node(self, number: int) -> Any:
         return self.processes[NodeId(number)]

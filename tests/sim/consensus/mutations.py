@@ -243,7 +243,7 @@ def learns_entries_without_data(patch: pytest.MonkeyPatch) -> None:
 
 def keeps_its_lease_in_silence(patch: pytest.MonkeyPatch) -> None:
     original = reads.is_lease_valid
-    patch.setattr(reads, "is_lease_valid", lambda replica: replica.is_quiesced or original(replica))
+    patch.setattr(reads, "is_lease_valid", lambda replica, *late: replica.is_quiesced or original(replica, *late))
     patch.setattr(quiesce, "wake", lambda replica: None)
 
 
