@@ -80,6 +80,7 @@ class Snapshot:
     def tick(self, now: float) -> None:
         """Time has passed; monotonic seconds. `advance` has to follow."""
         self.is_behind |= any(local.ts < min(self.ts, local.complete_to) for local in self.local.values())
+        self.knowledge.applied_ts = min([self.knowledge.global_ts, *[local.ts for local in self.local.values()]])
         marks = self._marks
         if not marks or now - marks[-1][0] >= self.patience_seconds / MARKS:
             marks.append((now, {shard: local.complete_to for shard, local in self.local.items()}))
@@ -122,8 +123,8 @@ class Snapshot:
         rare_branch("replica: a late one catches up with the snapshot")
         ts = min(self.ts, local.complete_to)
         step = local.step_to(ts)
-        self.is_behind |= step < ts
         local.advance_to(step, self.knowledge)
+        self.is_behind |= step < ts and local.ts >= step
 
     def _pass(self) -> None:
         """One step of each replica that has waited for long enough."""

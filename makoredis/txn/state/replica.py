@@ -145,7 +145,25 @@ class Replica:
             ts = passable_ts([each for each in passed if not is_decided(each, knowledge)], ts)
         self._apply_to(ts, knowledge, is_all_decided=False)
 
+    def _decidable_ts(self, ts: int, knowledge: Knowledge) -> int:
+        """Lowers a timestamp below the transactions that depend on an epoch whose end this log has yet to bring.
+
+        `W` does not decide those, because the peers have forgotten that end. Every leader logs the ends that it knows.
+        """
+        for each in self.undecided:
+            record_ = each.record
+            for shard, epoch, _ in record_.cross.dependencies if record_.cross is not None and record_.ts <= ts else ():
+                if knowledge.lacks_end(shard, epoch) and not self._has_logged_end(shard, epoch):
+                    ts = record_.ts - 1
+        return ts
+
+    def _has_logged_end(self, shard: int, epoch: int) -> bool:
+        """Returns whether this log has had the end of an epoch, or of a later one."""
+        return any(fact.shard == shard and fact.last >= epoch for fact in self.facts)
+
     def _apply_to(self, ts: int, knowledge: Knowledge, *, is_all_decided: bool) -> None:
+        if knowledge.may_lack_ends:
+            ts = self._decidable_ts(ts, knowledge)
         later: list[LoggedTransaction] = []
         new_ts, self.has_stragglers = max(self.ts, ts), False
         for transaction in self.undecided:

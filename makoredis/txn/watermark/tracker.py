@@ -6,9 +6,8 @@ All of it is monotone, so stale knowledge only makes somebody wait. Invariants:
 * The global watermark stands still while a newer shard set is known to exist: it may lack a shard (docs/adr/0083).
 * A closed epoch has one final timestamp, for ever: it is announced only after a majority has the entry that says so.
 
-How an epoch ended is kept for as long as anybody can depend on it: the last `FACTS_MAX` of a shard always, earlier ones
-until `W` has passed them by `FACTS_KEEP_US`. Whatever depended on those was pending for as long, through as many
-leaders.
+The last `FACTS_MAX` epoch ends of a shard are always kept. An earlier one is kept until `W` and this node's replicas
+have passed the next end by `FACTS_KEEP_US`. A replica that lags behind its peers finds the forgotten ones in its log.
 """
 
 from collections.abc import Iterable, Sequence
@@ -37,6 +36,8 @@ class Knowledge:
         """By shard, without overlap, in no particular order."""
         self._last_closed: dict[int, int] = {}
         """By shard, the latest epoch that has been among them. Nearly every dependency is on a later one."""
+        self.may_lack_ends = False
+        """Whether a shard has had so many leaderships that its announcements may leave some out."""
         self.proven: Vector = {}
         """Dependencies that a checkpoint or a log has shown to be satisfied. They do not count for `W`."""
         self.version = 0
@@ -45,6 +46,8 @@ class Knowledge:
         """Grows with every epoch that is heard to have ended."""
         self.global_ts = 0
         """`W`: every shard's log is chosen up to here."""
+        self.applied_ts = 1 << 61
+        """The lowest timestamp of this node's replicas, which the snapshot keeps up to date."""
         self.highest_ts = 0
         """Of all watermarks."""
         self.logged_ts = 0
@@ -73,7 +76,8 @@ class Knowledge:
 
     def hear(self, announced: Watermark) -> bool:
         """Takes in an announcement, however old. Returns whether anything is new."""
-        is_new = self.learn(announced.closed)
+        # Nearly every announcement repeats the known list, and `learn` is quadratic in its length.
+        is_new = announced.closed != self.closed.get(announced.shard) and self.learn(announced.closed)
         return self.advance(announced.shard, announced.epoch, announced.ts) or is_new
 
     def advance(self, shard: int, epoch: int, ts: int) -> bool:
@@ -119,15 +123,14 @@ class Knowledge:
         by_shard: dict[int, list[ClosedEpochs]] = {}
         for fact in sorted(facts, key=_first):
             by_shard.setdefault(fact.shard, []).append(fact)
+        # An idle shard's epoch ends long before the transactions that it loses, so the next end gives its age.
+        old_ts = min(self.global_ts, self.applied_ts) - FACTS_KEEP_US
         return [
             fact
             for own in by_shard.values()
-            for number, fact in enumerate(reversed(own))
-            if number < FACTS_MAX or not self._is_old(fact)
+            for at, fact in enumerate(own)
+            if len(own) - at <= FACTS_MAX or own[at + 1].final_ts >= old_ts
         ]
-
-    def _is_old(self, fact: ClosedEpochs) -> bool:
-        return fact.final_ts + FACTS_KEEP_US < self.global_ts
 
     def forget(self) -> None:
         """Drops what nobody depends on any more."""
@@ -144,10 +147,9 @@ class Knowledge:
         for fact in facts:
             known = self._find(fact.shard, fact.first)
             if known is None:
-                if self._is_forgotten(fact):
-                    continue
                 self.closed.setdefault(fact.shard, []).append(fact)
                 self._last_closed[fact.shard] = max(fact.last, self._last_closed.get(fact.shard, -1))
+                self.may_lack_ends |= len(self.closed[fact.shard]) >= FACTS_MAX
                 is_new = True
                 self.version += 1
                 self.facts_version += 1
@@ -155,9 +157,9 @@ class Knowledge:
                 raise Fatal(f"shard {fact.shard}: epochs closed twice: {known} and {fact}")
         return is_new
 
-    def _is_forgotten(self, fact: ClosedEpochs) -> bool:
-        facts = self.closed.get(fact.shard, [])
-        return len(facts) >= FACTS_MAX and self._is_old(fact) and all(fact.first < known.first for known in facts)
+    def lacks_end(self, shard: int, epoch: int) -> bool:
+        """Returns whether an epoch is over, and its end is not known."""
+        return epoch <= self._last_closed.get(shard, -1) and self._find(shard, epoch) is None
 
     def _find(self, shard: int, epoch: int) -> ClosedEpochs | None:
         if epoch > self._last_closed.get(shard, -1):

@@ -242,10 +242,11 @@ def test_how_epochs_ended_is_forgotten_except_for_the_last() -> None:
     knowledge.learn(facts)
     knowledge.forget()
     assert sorted(knowledge.closed[0], key=lambda fact: fact.first) == facts
-    knowledge.raise_global(FACTS_KEEP_US + 2)
+    knowledge.raise_global(FACTS_KEEP_US + 3)
     knowledge.forget()
     assert len(knowledge.closed[0]) == FACTS_MAX + 1
     knowledge.learn(facts)
+    knowledge.forget()
     assert sorted(fact.first for fact in knowledge.closed[0]) == list(range(2, FACTS_MAX + 3))
 
 

@@ -1,5 +1,7 @@
 """A replica that goes on without the snapshot, around transactions that wait for shard 1."""
 
+import pytest
+
 from makoredis.base.record import wire_encode
 from makoredis.data.effects import FlushDatabase, ListPush
 from makoredis.data.keyspace import Keyspace
@@ -9,7 +11,7 @@ from makoredis.txn.messages import Watermark
 from makoredis.txn.state.checkpoint import decode_checkpoint, finish
 from makoredis.txn.state.follower import PATIENCE_SECONDS, Snapshot
 from makoredis.txn.state.replica import Replica
-from makoredis.txn.watermark.tracker import Knowledge
+from makoredis.txn.watermark.tracker import FACTS_KEEP_US, FACTS_MAX, Knowledge
 from tests.sim.marks import reaches
 from tests.unit.txn.test_replica import elements, follower, leader, load
 
@@ -114,3 +116,19 @@ def test_a_record_without_effects_proves_nothing():
     knowledge.learn([ClosedEpochs(1, 0, 1, 45)])
     replica.pass_to(90, knowledge)
     assert replica.ts == 90 and elements(replica.space) == [b"40"]
+
+
+@pytest.mark.parametrize(("final_ts", "expected"), [(49, []), (50, [b"50"])])
+def test_a_replica_awaits_from_its_log_an_epoch_end_that_is_no_longer_announced(final_ts, expected):
+    replica, knowledge = follower(EntryPayload(1, 90, [push(50, b"k", WAITS)]), shards=2)
+    snapshot, now_ts = Snapshot([replica], knowledge), 2 * FACTS_KEEP_US
+    later = [ClosedEpochs(1, epoch, epoch, 100 + epoch) for epoch in range(2, FACTS_MAX + 2)]
+    knowledge.hear(Watermark(0, 1, now_ts, []))
+    knowledge.hear(Watermark(1, FACTS_MAX + 2, now_ts, later))
+    snapshot.advance()
+    assert elements(replica.space) == [] and not snapshot.has(0)
+    replica.take(replica.index + 1, EntryPayload(1, 95, [], facts=[ClosedEpochs(1, 0, 1, final_ts)]), knowledge)
+    snapshot.tick(0)
+    knowledge.forget()
+    snapshot.advance()
+    assert elements(replica.space) == expected and snapshot.has(0)
