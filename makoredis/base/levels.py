@@ -91,8 +91,8 @@ LEFT_OUT: Final = 7
 ORDINALS: Final = 7
 """A transaction on time series of several shards logs the order of its effects for the change feed."""
 
-CALLERS: Final = 8
-"""Every forwarded request carries its caller."""
+SEEN_DEFINITIONS: Final = 8
+"""The second commit of a transaction names the version of the definitions that the transaction saw."""
 CLIENT_LEASES: Final = 8
 """What a node holds for the clients of another node is a lease."""
 TAKEOVER: Final = 8

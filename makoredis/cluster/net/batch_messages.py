@@ -110,6 +110,8 @@ class Notes(Wire):
     """Keys that it has changed outside a batch, and that blocked clients wait for."""
     long_ranges: list[tuple[int, bytes]] = field(default_factory=list)
     """The node that has each, and its placeholder in the replies."""
+    definitions_ts: int = 0
+    """The version that `definitions` were applied to; from feature level 8 on."""
 
 
 class RangeRequest(Wire, tag=150):

@@ -32,7 +32,7 @@ from makoredis.server.crossshard.delta_fetch import Values
 from makoredis.server.crossshard.home_keys import HomeKeys
 from makoredis.server.crossshard.parts import Missing, Part, Whole
 from makoredis.server.execute import limits
-from makoredis.server.execute.definitions import is_change, lent
+from makoredis.server.execute.definitions import is_change, lent, note_changes
 from makoredis.server.execute.handlers import Handlers
 from makoredis.server.execute.loop import Execution, Undeclared
 from makoredis.server.execute.operations import Surveyed
@@ -414,8 +414,7 @@ class Scratch:
             with lent(self.node.definitions(), access) as changes:
                 execution.run(request)
                 assert access.has_looked(), "a command has changed a key without looking at it"
-            if changes:
-                request.own_notes().definitions.extend(changes)
+            note_changes(self.node, request, changes)
             if access.effects:
                 self.notices += access.notices
             elif access.notices:

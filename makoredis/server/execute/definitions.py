@@ -5,10 +5,16 @@ Its changes of the copy are submitted to the metadata group once the keys are co
 
 from collections.abc import Iterable
 
+from makoredis.base.errors import ClientError
+from makoredis.base.levels import SEEN_DEFINITIONS
+from makoredis.base.record import changed
+from makoredis.cluster.node import Node
 from makoredis.cluster.state.definitions import CHANGES
 from makoredis.data.access import Access
 from makoredis.data.effects import DeleteDefinition, DeleteLibrary, Effect
 from makoredis.data.keyspace import Keyspace
+from makoredis.server.sessions.request import Request
+from makoredis.txn.shard.definition_times import DefinitionTimes
 
 
 def is_change(effect: object) -> bool:
@@ -38,9 +44,28 @@ class lent:
             access.undo[:] = [undo for undo in access.undo if not is_change(undo)]
 
 
-def apply_changes(access: Access, changes: Iterable[Effect]) -> None:
-    """Applies changes that were made on a copy. Another client may have deleted the same entry meanwhile."""
+def seen_version(node: Node) -> int:
+    """Returns the version of the definitions that a transaction on this node sees, for `Log.seen_ts`."""
+    return node.definitions_ts() if node.levels.active >= SEEN_DEFINITIONS else 0
+
+
+def note_changes(node: Node, request: Request, changes: list[Effect]) -> None:
+    """Adds a run's changes of its copy to the request's result."""
+    if changes:
+        notes = request.own_notes()
+        request.notes = changed(notes, definitions=notes.definitions + changes, definitions_ts=seen_version(node))
+
+
+def apply_changes(access: Access, changes: Iterable[Effect], times: DefinitionTimes, seen_ts: int) -> None:
+    """Applies changes that were made on a copy, except to definitions that others have changed since.
+
+    Raises: ClientError if that is no longer known.
+    """
+    if 0 < seen_ts < times.floor:
+        raise ClientError("UNKNOWN the keys were changed, but the change of functions or indexes came too late")
     for change in changes:
+        if seen_ts and times.has_changed(change, seen_ts):
+            continue
         if isinstance(change, DeleteLibrary) and change.name not in access.space.libraries:
             continue
         if not isinstance(change, DeleteDefinition) or change.name in access.space.catalog:

@@ -48,12 +48,14 @@ class RunOnDefinitions(Wire, tag=21):
 
 
 class Log(Wire, tag=22):
-    """Logs what a request's own transaction could not. Results: nothing."""
+    """Logs what a request's own transaction could not. Results: nothing, or an encoded error."""
 
     changes: list[Effect]
     """`Notes.definitions`, for the metadata group."""
     notices: list[Notice]
     """`Notes.notices`, for a shard."""
+    seen_ts: int = 0
+    """Unless it is 0, definitions that were changed after it stay as they are; from feature level 8 on."""
 
 
 class Administer(Wire, tag=23):

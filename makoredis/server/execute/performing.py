@@ -21,7 +21,7 @@ from makoredis.data.access import Access
 from makoredis.data.slot_table import POSITION_MAX
 from makoredis.data.values import Hash
 from makoredis.server.execute import limits
-from makoredis.server.execute.definitions import apply_changes, lent
+from makoredis.server.execute.definitions import apply_changes, lent, note_changes
 from makoredis.server.execute.handlers import INTERNAL_ERROR, Handlers, as_sent
 from makoredis.server.execute.loop import Execution
 from makoredis.server.execute.operations import (
@@ -142,7 +142,8 @@ class Performer:
         if type(operation) is Administer:
             return self._administer(access, operation)
         if type(operation) is Log:
-            apply_changes(access, operation.changes)
+            times = self.node.shards.leader_on(access.space).written.definitions
+            apply_changes(access, operation.changes, times, operation.seen_ts)
             access.notices += operation.notices
         if type(operation) is Look:
             redirection = _elsewhere(access, operation.owner, operation.first, operation.last)
@@ -205,8 +206,8 @@ class Performer:
         elif access.lacks_key_order:  # the coordinator awaits the index
             access.rollback()
             request.set_result(b"", 0, NO_NANOS, Stop.DECLINED)
-        elif changes:
-            request.own_notes().definitions.extend(changes)
+        else:
+            note_changes(self.node, request, changes)
 
     def _run_part(self, access: Access, operation: RunPart) -> Voted:
         [request] = requests_in(self.scripting, operation.batch)
@@ -292,6 +293,8 @@ def _failed(operation: object, error: Error) -> bytes:
     """The results of an operation, or with None of a request, that cannot be run or ran into a fault of ours."""
     if type(operation) is Administer:
         return encode(error, operation.protocol)
+    if type(operation) is Log:
+        return encode(error, 2)
     if type(operation) is RunPart:
         return wire_encode(Voted([encode(error, 2)], [], is_refused=True))
     if operation is None or type(operation) is RunOnDefinitions:

@@ -23,6 +23,7 @@ from makoredis.data.keyspace import Keyspace
 from makoredis.data.slot_table import POSITION_MAX, SLOT_TABLE_DB, position_of
 from makoredis.txn.dedup.records import Origin
 from makoredis.txn.dedup.sessions import Intervals
+from makoredis.txn.shard.definition_times import DefinitionTimes
 from makoredis.txn.state.journal import Journals
 
 WRITES_MAX: Final = 200_000
@@ -78,6 +79,7 @@ class WriteTimes:
         "_young_count",
         "bytes_max",
         "copied",
+        "definitions",
         "emptied",
         "floor",
         "has_exchanged",
@@ -86,6 +88,7 @@ class WriteTimes:
 
     def __init__(self, floor: int = 0) -> None:
         self.floor = floor
+        self.definitions = DefinitionTimes(floor)
         self._young: dict[int, dict[bytes, int]] = {}
         """By database and key. Pairs of both would take twice the time, on every replica for every write."""
         self._old: dict[int, dict[bytes, int]] = {}
@@ -218,6 +221,7 @@ class WriteTimes:
         return found
 
     def _note_whole(self, effect: Effect, ts: int) -> None:
+        self.definitions.note(effect, ts)
         before = WriteTimes(self.floor)
         before._young, before._old, before._runs = self._young, self._old, self._runs
         before._old_bytes = self._young_bytes + self._old_bytes
