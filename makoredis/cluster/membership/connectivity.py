@@ -78,6 +78,8 @@ class Connectivity:
         self._avoided_until: dict[NodeId, float] = {}
         self._successors: dict[ShardId, Successors] = {}
         """Of the groups that this node is handing over."""
+        self.shortage = 0
+        """What this node reports of its disk's room."""
         self.slowness = Slowness()
         self.reports_delay = False
         """Whether the feature level allows that."""
@@ -152,6 +154,10 @@ class Connectivity:
         """Whether a group's leader and a quorum are heard, and have disks that do not hang."""
         return leader not in self.hung and has_quorum(members, {self.node, *map(NodeId, self._own.heard)} - self.hung)
 
+    def peer_shortages(self) -> dict[NodeId, int]:
+        """Returns what each peer that is heard has reported of its disk's room."""
+        return {NodeId(peer): self._reports[NodeId(peer)].shortage for peer in self._own.heard}
+
     def node_reports(self) -> dict[NodeId, NodeReport]:
         """This node's own, and at the metadata leader those of the members that it hears."""
         found = [self._own_report[1], *(self._reports[NodeId(peer)].report for peer in self._own.heard)]
@@ -183,7 +189,7 @@ class Connectivity:
         self, peers: Iterable[NodeId], heard: Collection[NodeId], now: float, leader: NodeId | None, report: NodeReport
     ) -> None:
         linked = [peer for peer in heard if self.node in self._reports[peer].heard and self._is_connected(peer)]
-        own = Links([*heard], [*linked], can_lead=not report.is_full)
+        own = Links([*heard], [*linked], can_lead=not report.is_full, shortage=self.shortage)
         is_due, is_news = own != self._own or now >= self._report_due, (leader, report) != self._own_report
         self._own, self._own_report = own, (leader, report)
         if self.reports_delay:
