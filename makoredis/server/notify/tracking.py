@@ -42,7 +42,7 @@ Readers = dict[int, tuple[int, int]]
 
 @dataclass(slots=True)
 class Prefix:
-    """A prefix that somebody wants to hear of, and the keys changed in this turn with the client that did it last."""
+    """A prefix that somebody wants to hear of, and the keys changed in this turn, each with its only author or 0."""
 
     sessions: dict[int, Session] = field(default_factory=dict)
     changed: dict[bytes, int] = field(default_factory=dict)
@@ -157,7 +157,7 @@ class TrackingTable:
         if is_retry:  # a blocking command's last attempt gave the client nothing to keep
             self._forget_keys(session, tracking.provisional)
         tracking.provisional = []
-        tracking.reading, tracking.stale, tracking.reread, tracking.reread_ts = {}, set(), set(), 0
+        tracking.reading, tracking.stale, tracking.reread = {}, set(), set()
         tracking.may_change, tracking.meanwhile = False, {}
         tracking.script_reads, tracking.is_alone, tracking.is_cached = set(), len(commands) == 1, False
         tracking.written = _written_by(commands)
@@ -206,12 +206,11 @@ class TrackingTable:
             if readers is None or session.id not in readers:
                 continue
             seen = ts - (tracking.may_change and key in tracking.stale)
-            readers[session.id] = (min(readers[session.id][0] or seen, seen), seen)
+            readers[session.id] = (min(readers[session.id][0] or seen, seen), ts if key in tracking.reread else seen)
             if tracking.meanwhile.get(key, 0) > ts:
                 self._forget(key, readers, session.id)
                 self._send(session, [key])
         if tracking.reading:
-            tracking.reread_ts = ts if tracking.may_change else 0
             tracking.reading = {}
 
     def _may_hold_written(self, session: Session) -> bool:
@@ -259,13 +258,12 @@ class TrackingTable:
         elif row.is_write:
             written = tracking.script_reads.intersection(row.keys(argv)) if row.key_specs else tracking.script_reads
             tracking.stale |= written
-            tracking.reread -= written
+            tracking.reread.difference_update(row.keys(argv) if row.key_specs else written)
 
     def script_ended(self, session: Session) -> None:
         """Keys that the script has declared and not read are not its client's to keep."""
         tracking = _wishes(session)
         keys, tracking.provisional = tracking.provisional, []
-        tracking.reread &= tracking.script_reads
         self._forget_keys(session, [key for key in keys if key not in tracking.script_reads])
 
     def _forget_keys(self, session: Session, keys: Iterable[bytes]) -> None:
@@ -307,7 +305,7 @@ class TrackingTable:
     def _invalidate_key(self, key: bytes, author: int, version: int) -> None:
         for prefix in self._prefixes_of(key) if self.prefixes else ():
             entry = self._changed_prefixes[prefix] = self.prefixes[prefix]
-            entry.changed[key] = author
+            entry.changed[key] = author if entry.changed.get(key, author) == author else 0
         readers = self.keys.get(key)
         if readers is None:
             return
@@ -323,15 +321,8 @@ class TrackingTable:
                 continue
             if session is not None and self._waits_for_answer(session, key, version):
                 continue
-            if session is not None and id == author:
-                tracking = _wishes(session)
-                if tracking.rereads(key, version):
-                    readers[id] = (version, version)
-                    if not tracking.no_loop:
-                        self._send(session, [key])
-                    continue
-                if tracking.no_loop and key in tracking.reading:
-                    continue  # it reads the key again, behind its own change, and would not be told to forget that
+            if session is not None and id == author and _wishes(session).no_loop and key in _wishes(session).reading:
+                continue  # it reads the key again, behind its own change, and would not be told to forget that
             self._forget(key, readers, id)
             if session is not None and self._hears_of(session, id == author):
                 self._send(session, [key])

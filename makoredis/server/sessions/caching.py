@@ -29,8 +29,6 @@ class Tracking:
     """Those of its keys that the client may hold from before, or that are read ahead of being changed."""
     reread: set[bytes] = field(default_factory=set)
     """Those that are read behind all changes of the same request: they stay remembered."""
-    reread_ts: int = 0
-    """Of which request `reread` are; 0 while it is being asked."""
     provisional: list[bytes] = field(default_factory=list)
     """Those of the script or blocking command that is being run there that were not remembered before."""
     script_reads: set[bytes] = field(default_factory=set)
@@ -51,7 +49,3 @@ class Tracking:
         if self.is_broadcast or (self.opts_in and not is_caching):
             return False
         return not (self.opts_out and is_caching)
-
-    def rereads(self, key: bytes, ts: int) -> bool:
-        """Whether the request with this timestamp has read a key behind all its changes of that."""
-        return ts == self.reread_ts and key in self.reread
