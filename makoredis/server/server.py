@@ -106,6 +106,7 @@ from makoredis.server.settings.local import LocalSettings, has_cold_values
 from makoredis.server.settings.replication import SharedSettings
 from makoredis.server.state.conditions import Conditions
 from makoredis.server.state.monitors import Monitors
+from makoredis.server.state.peer_leases import PeerLeases
 from makoredis.server.stats.counters import Stats
 from makoredis.server.stats.latency import LatencyMonitor
 from makoredis.server.stats.rates import Rates
@@ -184,6 +185,7 @@ class Server(Stages):
         self.clients = ClientTable(self._close_session, node.now)
         self.by_id = self.clients.by_id
         self.monitors = Monitors()
+        self.leases = PeerLeases(node)
         self.conditions = Conditions(node, config, self.clock, self.monitors)
         self.routes = Routes(config.renamed, config.databases, self)
         self.routes.require_level = node.levels.require
@@ -192,7 +194,7 @@ class Server(Stages):
         """From the last stage to the first."""
         agenda, clock, timer, stats, routes = self.agenda, self.clock, self.timer, self.stats, self.routes
         clients, conditions = self.clients, self.conditions
-        self.pubsub = pubsub = PubSub(node, config, clients, conditions)
+        self.pubsub = pubsub = PubSub(node, config, clients, conditions, self.leases)
         self.tracking = tracking = TrackingTable(node, config, clients)
         self.feed = feed = Feed(node, config, agenda, routes, clients, pubsub, tracking)
         acl_log = AclLog(config, clock, stats, self._describe)
@@ -207,7 +209,7 @@ class Server(Stages):
         self.handlers = handlers = Handlers(routes, stats, conditions, scripting, RangeViews(node), slow)
         self.long_replies = long_replies = LongReplies(node, agenda, clients, handlers.views)
         self.performer = Performer(node, clock, conditions, handlers, pubsub)
-        self.leader = leader = Leader(node, clock, conditions, handlers, self.performer, pubsub)
+        self.leader = leader = Leader(node, clock, conditions, handlers, self.performer, pubsub, self.leases)
         snapshot = SnapshotReads(node, clock, handlers)
         fetching = Fetching(node, clock, handlers, pubsub, conditions.oversize, snapshot)
         self.scheduler = scheduler = Scheduler(node, clients, leader, fetching)
@@ -494,6 +496,7 @@ class Server(Stages):
         """Ten times a second, less often while nothing happens."""
         before, calls = set(self.node.shards.replicas.values()), self.routes.call_count()
         self.node.tick()
+        self.leases.tick()
         if self.node.shards.replicas and before.isdisjoint(self.node.shards.replicas.values()):
             self.config_changed()  # a new replica takes its eviction settings from an older one, if there is any
         if self.node.is_replicated:

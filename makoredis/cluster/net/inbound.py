@@ -264,6 +264,8 @@ class Callers:
         if size <= READ_BYTES - RECORD_BYTES_MAX:
             caller.emptied_at = now  # with more in the buffer, a record might be left for which there was no room
         data = self._buffer[:size].tobytes()
+        if caller.node is not None:
+            self._heard_at[caller.node] = now  # before its messages are handled, which may need its lease
         try:
             self._hear(caller, data)
         except _Refused:
@@ -274,10 +276,8 @@ class Callers:
             self._hang_up(caller)
             return
         caller.held_bytes = caller.parser.held_bytes
-        if caller.node is not None:
-            self._heard_at[caller.node] = now
-            if caller.held_bytes:
-                self.transport.moving.add(caller.node)
+        if caller.node is not None and caller.held_bytes:
+            self.transport.moving.add(caller.node)
         if caller.parser.broken:
             self.transport.say("refused a peer: it does not use the peer protocol; clients must use the client port")
             self._hang_up(caller)
@@ -313,6 +313,7 @@ class Callers:
                     raise _BadPeer("its message is nested too deeply") from None
                 self._handle(caller, message)
         if was_stranger and caller.node is not None:
+            self._heard_at[caller.node] = self.now()
             caller.parser.authenticated = True
             self._hear(caller, b"")  # what came behind the hello
 

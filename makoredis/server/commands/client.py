@@ -1,6 +1,7 @@
 """CLIENT: connections looking at themselves and at each other."""
 
 from collections.abc import Callable
+from functools import partial
 from typing import TYPE_CHECKING
 
 from makoredis.base.errors import ClientError, printable
@@ -10,6 +11,7 @@ from makoredis.server.commands.connection import checked_name
 from makoredis.server.info.client_info import client_type
 from makoredis.server.lookup.routes import NO_REPLY, session_command
 from makoredis.server.sessions.session import Session
+from resp.encode import encode
 from resp.replies import OK, Reply, Verbatim
 
 if TYPE_CHECKING:
@@ -89,12 +91,37 @@ def client_kill(server: "Server", session: Session, *options: bytes) -> Reply:
         filters = {name: _kill_filter(server, session, name, value) for name, value in [(b"SKIPME", b"yes"), *pairs]}
         victims = [each for each in server.by_id.values() if all(passes(each) for passes in filters.values())]
     for victim in victims:
+        if victim.id in server.waiting.waiters:
+            server.clients.hang_up(victim)
+            server.waiting.withdraw(victim)
+        elif victim is not session:
+            _kill(server, session, [victim])
+    reply = OK if len(options) == 1 else len(victims)
+    return _after_recall(server, session, victims, reply, partial(_kill, server, session, victims))
+
+
+def _after_recall(
+    server: "Server", session: Session, targets: list[Session], reply: Reply, then: Callable[[], None]
+) -> Reply:
+    """Calls `then` and replies once no leader can serve the targets' blocking commands. EXEC cannot wait for that."""
+
+    def answer() -> None:
+        then()
+        server.clients.reply(session, encode(reply, session.protocol))
+
+    if not session.in_exec and server.waiting.after_end(targets, answer):
+        server.clients.hold(session)
+        return NO_REPLY
+    then()
+    return reply
+
+
+def _kill(server: "Server", session: Session, victims: list[Session]) -> None:
+    for victim in victims:
         if victim is session:  # a client that kills itself still gets its reply
-            session.close_after_reply = True
-            session.refresh_special()
+            server.clients.hang_up(session)
         else:
             server.reactor.close(victim, "killed by CLIENT KILL")
-    return OK if len(options) == 1 else len(victims)
 
 
 def _kill_filter(server: "Server", session: Session, name: bytes, value: bytes) -> Callable[[Session], bool]:
@@ -176,4 +203,6 @@ def client_unblock(server: "Server", session: Session, number: bytes, *mode: byt
     if target is None:
         return 0
     waits, waiting, with_error = server.waits, server.waiting, how == b"ERROR"
-    return int(waits.unblock(target, with_error=with_error) or waiting.unblock(target, with_error=with_error))
+    if waiting.unblock(target, with_error=with_error):
+        return _after_recall(server, session, [target], 1, lambda: None)
+    return int(waits.unblock(target, with_error=with_error))

@@ -34,6 +34,7 @@ from makoredis.server.lookup.keys import Name, lock_on_all, locks_on
 from makoredis.server.notify.pubsub import PubSub
 from makoredis.server.sessions.request import HOME, NO_NANOS, NO_STOP, SHARED, SIGNED, WHOLE, Request
 from makoredis.server.state.conditions import Conditions
+from makoredis.server.state.peer_leases import PeerLeases
 from makoredis.server.turn.clock import TurnClock
 from makoredis.txn.dedup.records import JointAnswers, RequestRecord
 from makoredis.txn.gate import Gate, JointGate
@@ -132,12 +133,14 @@ class Leader:
         handlers: Handlers,
         performer: Performer,
         pubsub: PubSub,
+        leases: PeerLeases,
     ) -> None:
         self.node = node
         self.clock = clock
         self.conditions = conditions
         self.handlers = handlers
         self.performer = performer
+        self.leases = leases
         self.shards = node.shards
         self.final: list[Batch] = []
         """Batches of this node's clients whose results may leave. The router takes them."""
@@ -489,7 +492,7 @@ class Leader:
         if waiters is None or waiters.participant is not participant:
             if waiters is not None:
                 waiters.close()
-            waiters = self.waiters[participant.shard] = Waiters(participant, self._wake)
+            waiters = self.waiters[participant.shard] = Waiters(participant, self.leases, self._wake)
         return waiters
 
     def _park(self, participant: Participant, batch: Batch, request: Request) -> None:
@@ -502,7 +505,10 @@ class Leader:
         names = [(request.database, key) for key in dict.fromkeys(blocked.keys)]
         origin, queue = (batch.incarnation, request.id), queue_of(request.routes[0].row, argv)
         participant.asked.note(*origin, request.sequence, request.attempt)
-        self._waiters_of(participant).add(Waiter(NodeId(batch.node), origin, request.sequence, names, queue, parked))
+        waiter = Waiter(NodeId(batch.node), origin, request.sequence, names, queue, parked)
+        if blocked.timeout_ms:
+            waiter.deadline = self.shards.turn_began + blocked.timeout_ms / 1000
+        self._waiters_of(participant).add(waiter)
         request.stop = Stop.PARKED
 
     def _await_tries(self, shard: int, ticket: Ticket, part: Part) -> None:
@@ -531,7 +537,7 @@ class Leader:
     def peer_gone(self, node: NodeId) -> None:
         """A node's clients may be gone, and must not get elements."""
         for waiters in self.waiters.values():
-            waiters.dismiss([waiter for waiter in waiters.by_origin.values() if waiter.node == node])
+            waiters.dismiss_node(node)
 
     def remote_waiter_count(self) -> int:
         """How many clients of other nodes wait here."""

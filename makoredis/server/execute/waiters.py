@@ -7,6 +7,9 @@ A waiter is one of two kinds:
   for it, and holds the pusher's reply, and the waiters behind it, until the node has tried the command. If a change
   has something for those too, the reply waits for their tries in turn.
 
+A parked request that takes something is run only within its timeout, and while its node's lease is fresh. Otherwise its
+client may be gone, so the waiter becomes a registered one, and keeps its place (docs/adr/0215).
+
 Waiters stand in one queue per key and kind of command, in order of arrival. Serving stops at the first that finds
 nothing, so a wake-up costs the same however many wait. The queues end with the leadership; the clients' nodes notice
 that, and come again.
@@ -14,6 +17,7 @@ that, and come again.
 
 from collections import OrderedDict
 from collections.abc import Callable, Sequence
+from math import inf
 from typing import Final
 
 from makoredis.base.errors import Unreadable
@@ -24,6 +28,7 @@ from makoredis.data.tables import delete
 from makoredis.data.values import List, SortedSet, Stream
 from makoredis.server.lookup.keys import Name
 from makoredis.server.sessions.request import Request
+from makoredis.server.state.peer_leases import PeerLeases
 from makoredis.txn.dedup.records import Origin
 from makoredis.txn.gate import Gate, JointGate
 from makoredis.txn.shard.participant import Participant
@@ -80,6 +85,8 @@ class Waiter:
         self.queue = queue
         self.request = request
         """None: it is only registered."""
+        self.deadline = inf
+        """When the timeout of a parked request ends; monotonic seconds."""
         self.number = 0
         """Counts the waiters of a leadership, in order of arrival."""
         self.tried: Try | None = None
@@ -92,8 +99,11 @@ TryParked = Callable[[Waiter, Request], Stop]
 class Waiters:
     """The queues of one leadership."""
 
-    def __init__(self, participant: Participant, send: Callable[[NodeId, WakeWaiter], None]) -> None:
+    def __init__(
+        self, participant: Participant, leases: PeerLeases, send: Callable[[NodeId, WakeWaiter], None]
+    ) -> None:
         self.participant = participant
+        self.leases = leases
         self.send = send
         self.count_by_node: dict[int, int] = {}
         self.by_origin: dict[Origin, Waiter] = {}
@@ -160,6 +170,10 @@ class Waiters:
             self.send(waiter.node, WakeWaiter(self.participant.shard, *waiter.origin))
             self.forget(waiter.origin, waiter.sequence)
 
+    def dismiss_node(self, node: int) -> None:
+        """Dismisses all waiters of one node."""
+        self.dismiss([waiter for waiter in self.by_origin.values() if waiter.node == node])
+
     def close(self) -> None:
         """The leadership is over, or nobody waits."""
         self.dismiss(list(self.by_origin.values()))
@@ -172,8 +186,12 @@ class Waiters:
     def tick(self) -> None:
         """A node that does not try a woken command holds up nobody for long."""
         latest = self.participant.now_us - self.participant.resolve_after_us
-        for waiter in [waiter for waiter in self._woken.values() if waiter.tried and waiter.tried.woken_us < latest]:
-            self.dismiss([waiter])
+        late = [waiter for waiter in self._woken.values() if waiter.tried and waiter.tried.woken_us < latest]
+        silent = {waiter.node for waiter in late if not self.leases.is_fresh(waiter.node)}
+        self.dismiss(late)
+        for node, count in self.count_by_node.items():
+            if count and (node in silent or not self.leases.is_present(NodeId(node))):
+                self.dismiss_node(node)
 
     def serve(self, name: Name, try_parked: TryParked) -> list[Gate]:
         """Serves or wakes the waiters of a key that has changed. Returns the `tried` gates of those it has woken."""
@@ -213,6 +231,8 @@ class Waiters:
         for waiter in queue.values():
             if not self._has_something(name, kind, kept_back):
                 break
+            if waiter.request is not None and kind != READERS and not kept_back and not self._has_lease(waiter):
+                waiter.request = None
             request, stop = waiter.request, Stop.BLOCKED
             if request is None:
                 if waiter.tried is None or not is_exact(kind):
@@ -232,6 +252,9 @@ class Waiters:
         for waiter in served:
             self.remove(waiter)
         self.dismiss(dismissed)
+
+    def _has_lease(self, waiter: Waiter) -> bool:
+        return self.leases.now() < waiter.deadline and self.leases.is_fresh(waiter.node)
 
     def _kept_for(self, waiter: Waiter, name: Name) -> int:
         """A woken client keeps all elements that it was woken for, or the next one's node could be quicker."""

@@ -4,6 +4,7 @@ A subscriber gets every message and notification that was published after it sub
 from before. A caching client gets every invalidation. Where the node cannot keep this, it closes the connection.
 
 * Nothing from before: a request that subscribes waits for a read barrier.
+* Nothing left out at the end: a request that unsubscribes waits for one too.
 * In order: the changes of all shards are merged by timestamp, wherever their replicas are (`stream`).
 * No silent gap: listeners are closed when a shard's log no longer has what this node lacks, when the node is no member,
   when the feed is older than `max_staleness_ms`, and when another node may have left something out (`interests`).
@@ -38,15 +39,15 @@ from makoredis.server.notify.stream import Barrier, ChangeStream
 from makoredis.server.notify.tracking import TrackingTable
 from makoredis.server.sessions.clients import ClientTable
 from makoredis.server.sessions.session import Session, Wait
+from makoredis.server.state.outage import SUBSCRIBES
 from makoredis.server.turn.agenda import FEED, Agenda
-from resp.replies import Error
 
 LOOK_SECONDS = 0.1
 """How often membership, staleness and the shards' leaders are checked while anybody listens."""
-NO_FEED = Error(b"CLUSTERDOWN this node does not receive the cluster's messages; subscribe at another node")
 
-_SUBSCRIBES = frozenset(("SUBSCRIBE", "PSUBSCRIBE", "SSUBSCRIBE"))
-_MAY_LISTEN = _SUBSCRIBES | {"CLIENT|TRACKING", "EXEC"}
+_UNSUBSCRIBES = frozenset(("UNSUBSCRIBE", "PUNSUBSCRIBE", "SUNSUBSCRIBE", "RESET", "QUIT"))
+_SHARE_BARRIER = SUBSCRIBES | _UNSUBSCRIBES
+_MAY_WAIT = _SHARE_BARRIER | {"CLIENT|TRACKING", "EXEC"}
 _SENTINEL_EVENT = re.compile(rb"[+-][a-z][a-z-]*")
 
 
@@ -116,18 +117,18 @@ class Feed:
     # -- subscribing
 
     def holds(self, session: Session, route: Route, argv: list[bytes]) -> bool:
-        """Whether a request begins to listen and has to wait for a barrier. If so, it is kept in the session's backlog.
+        """Whether a request begins or ceases to listen, and has to wait for a barrier in the session's backlog.
 
         A caching client waits only for cursors: a local replica reports whatever follows the client's reads. A
         broadcasting one also waits for the changes that are on their way, since it would hear of them.
         """
-        if route.name not in _MAY_LISTEN:
+        if route.name not in _MAY_WAIT:
             return False
         if self._admitted.get(session, {}).pop(id(argv), None) is not None:
             return False
         wants, is_broadcast = 0, False
         for each, words in (session.multi or []) if route.name == "EXEC" else [(route, argv)]:
-            wants |= _wants_of(each, words)
+            wants |= NOTICES if each.name in _UNSUBSCRIBES and _subscribes(session) else _wants_of(each, words)
             is_broadcast |= each.name == "CLIENT|TRACKING" and b"BCAST" in [word.upper() for word in words]
         if wants or route.name != "EXEC":
             self.agenda.announce(FEED)
@@ -184,7 +185,7 @@ class Feed:
     def _begin_barrier(self) -> None:
         for session in self._waiting:
             first, *rest = session.backlog
-            self._covered[session] = [first, *takewhile(lambda argv: self._command(argv) in _SUBSCRIBES, rest)]
+            self._covered[session] = [first, *takewhile(lambda argv: self._command(argv) in _SHARE_BARRIER, rest)]
             if len(self._covered[session]) > 1:
                 self._expected[session] |= NOTICES
                 self.stream.begin_turn(self.stream.wants | NOTICES)
@@ -208,10 +209,8 @@ class Feed:
         """Closes those that wait in vain. Client libraries subscribe again after a lost connection, not an error."""
         for session, since in list(self._waiting.items()):
             if not is_member or now - since > self.config.request_timeout_seconds:
-                session.close_after_reply = True
                 self._release(session)
-                session.send_reply(NO_FEED)
-                session.want_flush()
+                self.clients.hang_up(session)
 
     # -- delivering
 
@@ -300,14 +299,14 @@ class Feed:
 
     def _listens(self, session: Session) -> bool:
         if session.close_after_reply:
-            return False  # it may still have to get the error that says why
+            return False  # it may still have to get its last replies
         is_admitted = session in self._expected and session not in self._waiting
         return is_admitted or session.tracking is not None or _subscribes(session)
 
 
 def _wants_of(route: Route, argv: list[bytes]) -> int:
     """What a client wants of the stream after this command, for which there must be no gap."""
-    if route.name in _SUBSCRIBES:
+    if route.name in SUBSCRIBES:
         return 0 if all(map(_SENTINEL_EVENT.fullmatch, argv[1:])) else NOTICES
     return KEYS if route.name == "CLIENT|TRACKING" and argv[2].upper() == b"ON" else 0
 

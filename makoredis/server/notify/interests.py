@@ -4,7 +4,8 @@ asked, and so that keyspace notifications are noted there for them.
 Every node tells all others how many of its clients listen to what: all of it when a connection is new, later at a
 turn's end what has changed. Messages reach all nodes through the feed, so only these numbers rest on it, and which
 notifications there are. It may be out of date: a subscription counts elsewhere a moment after it was
-confirmed, and so does `notify-keyspace-events`, which the nodes apply at different moments.
+confirmed, and so does `notify-keyspace-events`, which the nodes apply at different moments. A node's subscribers
+count only while its lease lasts.
 
 Another node notes the classes of notifications that this node wants, beyond those of its own
 `notify-keyspace-events`. That ends with the connection to it, so the subscribers are closed then.
@@ -24,6 +25,7 @@ from makoredis.server.config.config import Config
 from makoredis.server.sessions.clients import ClientTable
 from makoredis.server.sessions.session import Session
 from makoredis.server.state.conditions import Conditions
+from makoredis.server.state.peer_leases import PeerLeases
 from makoredis.server.state.topology import is_cluster_client
 
 _LITERAL_START = re.compile(rb"[^*?[\\]*")
@@ -45,9 +47,16 @@ class Interests:
     """The other nodes' subscribers, and what they have to be told of this one's."""
 
     def __init__(
-        self, tables: Tables, node: Node, config: Config, clients: ClientTable, conditions: Conditions
+        self,
+        tables: Tables,
+        node: Node,
+        config: Config,
+        clients: ClientTable,
+        conditions: Conditions,
+        leases: PeerLeases,
     ) -> None:
         self._tables = tables
+        self._leases = leases
         self.node = node
         self.config = config
         self.clients = clients
@@ -64,14 +73,17 @@ class Interests:
 
     def count(self, channel: bytes, is_sharded: bool) -> int:
         """How many clients of other nodes would get a message, as often as they would."""
-        total = 0
-        for known in self._elsewhere.values():
+        total, present = 0, self._present()
+        for known in present:
             total += known.get((SHARD_CHANNEL if is_sharded else CHANNEL, channel), 0)
         if self._matchers and not is_sharded:
             for pattern, matches in self._matchers.items():
                 if matches(channel):
-                    total += sum(known.get((PATTERN, pattern), 0) for known in self._elsewhere.values())
+                    total += sum(known.get((PATTERN, pattern), 0) for known in present)
         return total
+
+    def _present(self) -> list[dict[Interest, int]]:
+        return [known for peer, known in self._elsewhere.items() if known and self._leases.is_present(peer)]
 
     def names(self, kind: int, asker: Session) -> list[bytes]:
         """All channels or patterns that somebody listens to."""
@@ -90,7 +102,7 @@ class Interests:
 
     def _spoken_for(self, asker: Session) -> Iterable[dict[Interest, int]]:
         """The other nodes' clients, unless whoever asks takes the nodes for a Redis Cluster, and sums up over them."""
-        return () if is_cluster_client(self.node, asker) else self._elsewhere.values()
+        return () if is_cluster_client(self.node, asker) else self._present()
 
     # -- telling the others
 

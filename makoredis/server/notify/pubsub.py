@@ -19,6 +19,7 @@ from makoredis.server.notify.interests import CHANNEL, PATTERN, SHARD_CHANNEL, I
 from makoredis.server.sessions.clients import ClientTable
 from makoredis.server.sessions.session import Session
 from makoredis.server.state.conditions import Conditions
+from makoredis.server.state.peer_leases import PeerLeases
 from makoredis.server.state.topology import is_cluster_client, notifying_shards
 from resp.encode import encode
 
@@ -29,7 +30,9 @@ Message = tuple[bytes, bytes, bool]
 class PubSub:
     """Who listens to what on this node."""
 
-    def __init__(self, node: Node, config: Config, clients: ClientTable, conditions: Conditions) -> None:
+    def __init__(
+        self, node: Node, config: Config, clients: ClientTable, conditions: Conditions, leases: PeerLeases
+    ) -> None:
         self.node = node
         self.config = config
         self.channels: dict[bytes, Subscribers] = {}
@@ -41,7 +44,7 @@ class PubSub:
         """Of `patterns`, in the same order."""
         self._cluster_clients: set[int] = set()
         """The ids of those that have subscribed to anything."""
-        self.interests = Interests(self._tables, node, config, clients, conditions)
+        self.interests = Interests(self._tables, node, config, clients, conditions, leases)
 
     # -- subscribing
 

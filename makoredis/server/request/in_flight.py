@@ -27,7 +27,7 @@ from makoredis.server.request.stalls import StallLog
 from makoredis.server.sessions.clients import ClientTable
 from makoredis.server.sessions.request import Request
 from makoredis.server.sessions.session import Errand, Session, State, Wait
-from makoredis.server.state.outage import timeout_error
+from makoredis.server.state.outage import ends_by_close, timeout_error
 from makoredis.txn.messages import Part
 from resp.encode import encode
 from resp.replies import Error
@@ -187,6 +187,13 @@ class Requests:
 
     def fail(self, session: Session, error: Error) -> None:
         """Ends a request with an error. The commands behind it do not wait for a missing leader again."""
+        at = _first_closing_step(session)
+        if at == 0:
+            self.clients.close(session, "no leader answered in time")
+            return
+        if at is not None:
+            session.hand_back(at)
+            self.clients.hang_up(session)
         session.note_timeout()
         session.part = session.errand = None
         session.fail(encode(error, session.protocol))
@@ -278,6 +285,16 @@ class Requests:
         session.state, session.batch = State.IDLE, None
         session.then = session.errand = None
         self.shards.sessions.close(session.id)
+
+
+def _first_closing_step(request: Request) -> int | None:
+    """Returns the position of the first step that must not get the error of an outage."""
+    at = 0
+    while at < len(request.routes):
+        if ends_by_close(request.routes[at].row, request.commands[at]):
+            return at
+        at = request.step_end(at)
+    return None
 
 
 def _may_have_effect(session: Session) -> bool:

@@ -11,9 +11,11 @@ A pop never looks behind its first key with an element. So a try leaves out the 
 which often leaves a single shard. If such a try finds nothing, the client registers for all its keys.
 
 This node keeps the timeout. To end a parked request it retries it with an operation that does nothing: the leader
-answers from its deduplication table if it has served the request, and never serves it afterwards.
+answers from its deduplication table if it has served the request, and never serves it afterwards. While no
+leader answers, the command outlasts its timeout, because an element may have been popped for it.
 """
 
+from collections.abc import Callable
 from functools import partial
 from heapq import heappop, heappush
 from itertools import count
@@ -31,7 +33,7 @@ from makoredis.server.request.waits import UNBLOCKED
 from makoredis.server.sessions.request import SIGNED
 from makoredis.server.sessions.session import Session, State, Wait
 from makoredis.server.state.conditions import Conditions
-from makoredis.server.state.outage import blocking_seconds, failover_seconds
+from makoredis.server.state.outage import blocking_seconds
 from makoredis.server.turn.clock import TurnClock
 from makoredis.server.turn.timer import Timer
 from makoredis.server.users.user import User
@@ -41,6 +43,8 @@ _PAUSED_MS = 100
 """A try that is due during CLIENT PAUSE is put off by so much."""
 _AS_TIMEOUT = b"timeout"
 """For `BlockedClient.ends_with`, since the reply to a timeout is known only after the first try."""
+_WITHDRAWN = b"withdrawn"
+"""This value of `BlockedClient.ends_with` means that the command gets no reply (`Waiting.withdraw`)."""
 _POPS = frozenset(("BLPOP", "BRPOP", "BZPOPMIN", "BZPOPMAX"))
 """Their arguments are keys and a timeout."""
 
@@ -118,7 +122,8 @@ class Waiting:
         """By session, its last command and its protocol then, if that was a pop that waited for several shards."""
         self._blocked_ids: set[int] = set()
         """Those of `waiters` that have found nothing."""
-        self._trying: dict[int, BlockedClient] = {}
+        self._watches: list[tuple[list[BlockedClient], float, Callable[[], None]]] = []
+        """Each call of `after_end` has the commands that may not have ended, its deadline, and its callback."""
         self._times: list[tuple[int, int, int]] = []
         """A heap of Unix milliseconds, a serial number and a session: when a client may have something due."""
         self._serials = count()
@@ -199,7 +204,6 @@ class Waiting:
 
     def _begin_try(self, waiter: BlockedClient) -> None:
         waiter.is_trying, waiter.tried_at = True, self.node.now()
-        self._trying[waiter.session.id] = waiter
 
     def _on_result(self, waiter: BlockedClient) -> None:
         """A try is over, or the leader has served the parked request."""
@@ -207,7 +211,6 @@ class Waiting:
         is_from_queue, waiter.parked_attempt = session.attempt == waiter.parked_attempt, 0
         waiter.is_trying = False
         waiter.nanos += sum([self.router.accounts.count_lookups(waiter.route, each) for each in session.nanos])
-        self._trying.pop(session.id, None)
         if session.count:
             self.router.accounts.count_errors(session)
             if is_from_queue:
@@ -351,23 +354,14 @@ class Waiting:
                     self._look_at(waiter, waiter.blocked.again_ms)
                 else:
                     self._wake(waiter)
-        for waiter in [waiter for waiter in self._trying.values() if self._has_timed_out(waiter)]:
-            self.requests.give_up(waiter.session)
+        if self._watches:
+            self._check_watches()
         version = self.shards.leaders.version() + self.shards.slots.set.version
         if version != self._leaders_version:
             self._leaders_version = version
             for waiter in list(self.waiters.values()):
                 if not waiter.parked_attempt and not waiter.is_trying:
                     self._register(waiter, is_renewal=True)
-
-    def _has_timed_out(self, waiter: BlockedClient) -> bool:
-        """Whether a try outlasts the command's own timeout because a leader is missing."""
-        now = self.node.now()
-        if now - waiter.tried_at < failover_seconds(self.node.settings):
-            return False
-        own = blocking_seconds(waiter.route.row, waiter.asked)
-        is_due = waiter.ends_with is not None or (own is not None and 0 < own <= now - waiter.began)
-        return is_due and lacks_leader(self.shards, waiter.names())
 
     # -- ends
 
@@ -386,6 +380,32 @@ class Waiting:
         if session.leader == self.shards.node:  # what follows in this turn is not for it any more
             self.router.leader.forget(self.shards.node, self._farewell(session, session.shard))
         self._recall(waiter)
+
+    def withdraw(self, session: Session) -> None:
+        """Returns a blocking command to its session's input, unless a leader has served it. Then it is answered."""
+        if session.id in self.waiters:
+            self.finish(session, _WITHDRAWN)
+
+    def after_end(self, sessions: list[Session], then: Callable[[], None]) -> bool:
+        """Calls `then` when the blocking commands of these sessions have ended, and their replies have left.
+
+        It waits for at most one election timeout, by which time a leader that does not hear this node pops nothing for
+        it. Returns False, and calls nothing, if there is no such command.
+        """
+        waiters, settings = [self.waiters[each.id] for each in sessions if each.id in self.waiters], self.node.settings
+        if waiters:
+            self._watches.append((waiters, self.node.now() + settings.election_ticks * settings.tick_seconds, then))
+        return len(waiters) > 0
+
+    def _check_watches(self) -> None:
+        watches, self._watches = self._watches, []
+        for waiters, deadline, then in watches:
+            while waiters and self.waiters.get(waiters[-1].session.id) is not waiters[-1]:
+                waiters.pop()
+            if waiters and self.node.now() < deadline:
+                self._watches.append((waiters, deadline, then))
+            else:
+                self.clients.defer(then)
 
     def _farewell(self, session: Session, shard: int) -> ForgetWaiter:
         return ForgetWaiter(shard, self.shards.incarnation, session.id, session.sequence)
@@ -412,6 +432,12 @@ class Waiting:
 
     def _give_up(self, waiter: BlockedClient) -> None:
         assert waiter.ends_with is not None and waiter.blocked is not None
+        if waiter.ends_with is _WITHDRAWN:
+            self.forget(waiter.session)
+            waiter.session.set_commands([waiter.route], [waiter.asked])
+            waiter.session.hand_back(0)
+            self.clients.reply(waiter.session, b"")
+            return
         waiter.route.failed += waiter.ends_with.startswith(b"-")
         self._end(waiter, waiter.blocked.on_timeout if waiter.ends_with is _AS_TIMEOUT else waiter.ends_with)
 
@@ -429,7 +455,8 @@ class Waiting:
         waiter = self.waiters.pop(session.id, None)
         if waiter is None:
             return
-        self._trying.pop(session.id, None)
+        if self._watches:
+            self._check_watches()
         self._blocked_ids.discard(session.id)
         if session.state is State.SENT:
             waiter.known_by[session.shard] = (session.leader, session.term)  # it may be parked by now

@@ -72,6 +72,13 @@ class ClientTable:
         if session.has_ended or session.backlog or session.unparsed_bytes:
             self.resume(session)
 
+    def hang_up(self, session: Session) -> None:
+        """Closes a connection behind the replies of its present request. Its further commands do not run."""
+        session.drop_input()
+        session.close_after_reply = True
+        session.refresh_special()
+        session.want_flush()
+
     def defer(self, work: Callable[[], None]) -> None:
         """Runs something in the next turn, so that other clients are served in between."""
         self.deferred.append(work)

@@ -4,4 +4,5 @@
 the cluster as clients are shown it. `outage` has the errors for shards without a leader, and `standby` those of
 a cluster that follows another. `reply_limit` bounds the replies of one turn.
 `takeovers` has the record of a move from Redis that is under way.
+`peer_leases` decides how long the clients of a silent node count.
 """

@@ -3,6 +3,8 @@
 Client libraries retry `CLUSTERDOWN` and `TRYAGAIN` by themselves, so those prefixes are for commands that certainly had
 no effect. A write that a leader may have executed gets `UNKNOWN`, which no library retries.
 
+A blocking or subscribing command gets no such error, but a closed connection (`ends_by_close`).
+
 A request waits for `request-timeout-ms`. When it gives up, the commands that the client has already sent behind it are
 *overdue*: they are refused at once while their leader is missing, so a pipeline waits once.
 """
@@ -11,7 +13,6 @@ from collections.abc import Sequence
 from typing import Final
 
 from makoredis.base.errors import ClientError
-from makoredis.cluster.settings import NodeSettings
 from makoredis.commands.table import CommandRow
 from resp.numbers import parse_double, parse_integer
 from resp.replies import Error
@@ -21,14 +22,15 @@ NOT_EXECUTED: Final = Error(_NOT_EXECUTED.encode())
 OVERDUE: Final = ClientError(_NOT_EXECUTED)
 UNKNOWN_OUTCOME: Final = Error(b"UNKNOWN no leader answered in time; the command may or may not have taken effect")
 
-FAILOVER_ELECTIONS: Final = 4
-"""A blocking command outlasts its own timeout until its leader has been missing for this many election timeouts, so
-that an ordinary failover causes no error."""
+SUBSCRIBES: Final = frozenset(("SUBSCRIBE", "PSUBSCRIBE", "SSUBSCRIBE"))
 
 
-def failover_seconds(settings: NodeSettings) -> float:
-    """See `FAILOVER_ELECTIONS`."""
-    return FAILOVER_ELECTIONS * settings.election_ticks * settings.tick_seconds
+def ends_by_close(row: CommandRow, argv: Sequence[bytes]) -> bool:
+    """Returns whether an outage ends a command by closing its connection, in place of an error.
+
+    Workers and subscribers reconnect after a closed connection, but most of them exit on an error reply.
+    """
+    return row.name in SUBSCRIBES or blocking_seconds(row, argv) is not None
 
 
 def timeout_error(*, may_have_effect: bool) -> Error:

@@ -80,8 +80,8 @@ def test_a_snapshot_closes_listeners_and_so_does_a_removal(tmp_path: Path, shard
         for sock in socks:
             read_until(sock, None)
         wait_for(lambda: "this node is not a member" in victim.output(), "it says why")
-        with connect(victim, b"SUBSCRIBE news\r\n", b"-CLUSTERDOWN") as late:
-            assert b"subscribe at another node" in read_until(late, None)
+        with connect(victim, b"SUBSCRIBE news\r\n", b"") as late:
+            assert read_until(late, None) == b""
 
 
 @pytest.mark.parametrize("shards", [1, 3])

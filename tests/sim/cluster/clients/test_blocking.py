@@ -113,7 +113,7 @@ def test_a_client_is_unblocked_though_the_leader_dies() -> None:
     waiter = Client(process, [[b"BLPOP", b"a", b"0"]])
     world.run(500)
     world.leader().crash()
-    assert unblock(world, process) == b":1\r\n"
+    assert world.ask(process.id, f"CLIENT UNBLOCK {waiter.session.id} ERROR") == 1
     world.run(5000)
     assert waiter.replies == UNBLOCKED
 

@@ -88,7 +88,7 @@ def test_a_node_that_is_cut_off_closes_its_listeners(world: ShardsWorld) -> None
     assert b"subscribe" in connect(world, process, "SUBSCRIBE +switch-master").replies
     process.server.config.request_timeout_seconds = 1
     late = connect(world, process, "SUBSCRIBE a", 1500)
-    assert late.replies.startswith(b"-CLUSTERDOWN") and late.session.closed_reason
+    assert not late.replies and late.session.closed_reason
 
 
 def test_listeners_outlive_a_failover(world: ShardsWorld) -> None:

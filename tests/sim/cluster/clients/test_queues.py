@@ -103,7 +103,9 @@ def lose_the_end_of_a_wait():
     queues = Queues(0)
     world = queues.world
     world.node(3).node.inbox.receivers[ForgetWaiter] = lambda sender, message: None
-    queues.consumers[0].say([b"BLPOP", b"a", b"0.02"])
+    queues.consumers[0].say([b"BLPOP", b"a", b"0"])
+    world.run(20)
+    world.send(1, f"CLIENT UNBLOCK {queues.consumers[0].session.id}")
     world.until(lambda: len(replies(queues.consumers[0])) == 2)
     queues.pushed.append("job")
     world.ask(3, "RPUSH a job")
@@ -117,7 +119,7 @@ def run_with_faults():
         Queues(seed).run()
 
 
-def test_a_pop_that_has_timed_out_gets_nothing():
+def test_a_pop_that_was_recalled_gets_nothing():
     lose_the_end_of_a_wait()
 
 

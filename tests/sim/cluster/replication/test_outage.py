@@ -66,7 +66,7 @@ def test_a_pipeline_waits_once(world):
     ask(world, process, "CONFIG SET request-timeout-ms 5000")
     world.isolate(process)
     world.run(4000)
-    commands = ["INCR k", "DBSIZE", "BLPOP q 1", "PUBLISH c m", "MULTI", "INCR k", "EXEC", *["GET k"] * 300, "PING"]
+    commands = ["INCR k", "DBSIZE", "LPOP q", "PUBLISH c m", "MULTI", "INCR k", "EXEC", *["GET k"] * 300, "PING"]
     say(client, *commands)
     world.run(9000)
     found = prefixes(client)
@@ -81,14 +81,29 @@ def test_a_pipeline_waits_once(world):
 
 
 @pytest.mark.parametrize("command", ["BLPOP k 1", "BLMPOP 1 1 k LEFT", "XREAD BLOCK 1000 STREAMS k $", "BLPOP a b 1"])
-def test_a_blocking_command_ends_with_its_own_timeout(world, command):
+def test_a_blocking_command_waits_and_is_then_closed(world, command):
     process = follower_of(world, b"k")
-    client = Client(process)
+    ask(world, process, "CONFIG SET request-timeout-ms 3000")
+    world.isolate(process)
+    world.run(1500)
+    alone = world.send(process.id, command, "PING")
+    world.run(2500)
+    assert not alone.session.closed_reason
+    world.run(1000)
+    assert prefixes(alone) == [] and alone.session.closed_reason
+
+
+def test_a_job_that_was_popped_at_the_start_of_a_cut_arrives_behind_it(world):
+    process, leader = follower_of(world, b"k"), leader_of(world, b"k")
+    served, idle = world.send(process.id, "BRPOP k 1"), world.send(process.id, "BRPOP {k}idle 1")
+    world.run(100)
+    world.cut(*[(peer, process.id) for peer in process.peers()], is_noticed=False)
+    assert world.ask(leader.id, "RPUSH k job", "LLEN k") == 0
     world.isolate(process)
     world.run(4000)
-    say(client, command)
-    world.run(2200)
-    assert prefixes(client) in (["CLUSTERDOWN"], ["UNKNOWN"])
+    world.heal()
+    world.until(lambda: served.replies and idle.replies)
+    assert replies(served) == [["k", "job"]] and replies(idle) == [None]
 
 
 def test_a_failover_is_no_error_for_a_blocking_command(world):

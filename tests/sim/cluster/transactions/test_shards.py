@@ -129,7 +129,7 @@ def test_who_is_told_that_its_request_has_failed_waits_no_more() -> None:
     assert ask(world, process, "CONFIG SET request-timeout-ms 3000") == b"+OK\r\n"
     world.isolate(process)
     world.run(6000)
-    assert client.replies.startswith(b"-UNKNOWN")
+    assert not client.replies and client.session.closed_reason
     assert not waiting.waiters
     other.say([b"CLIENT", b"UNBLOCK", b"%d" % client.session.id])
     world.run(100)
