@@ -87,6 +87,7 @@ from makoredis.server.request.accounts import Accounts
 from makoredis.server.request.all_keys import AllKeys
 from makoredis.server.request.cutter import Cutter
 from makoredis.server.request.dispatch import Dispatcher
+from makoredis.server.request.drain import Drain
 from makoredis.server.request.fast_path import FastPath
 from makoredis.server.request.in_flight import Requests
 from makoredis.server.request.long_replies import LongReplies
@@ -223,6 +224,7 @@ class Server(Stages):
         self.waiting = Waiting(clock, timer, conditions, router)
         self.client_info = ClientInfo(clock, routes, self.waiting, self.transactions)
         self.pause = Pause(clock, timer, clients, conditions, scripting)
+        self.drain = Drain(self.pause, self.waiting)
         self.waits = Waits(node, agenda, clock, timer, stats, clients)
         self.long_requests = LongRequests(node, agenda, routes, clients)
         self.recovery = Recovery(node, config, clients)

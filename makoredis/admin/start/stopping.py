@@ -1,11 +1,10 @@
 """A stop on a signal, in such an order that the other nodes' clients wait neither for an election nor for a lock.
 
-1. The node reports that it cannot lead, so that no leadership returns to it, and transfers those that it has.
-2. It pauses its own clients, and finishes their requests. Their cross-shard transactions hold locks on other nodes.
+The node reports that it cannot lead, so that no leadership returns to it, and transfers those that it has. Meanwhile it
+finishes its own clients' requests (`server.request.drain`), whose cross-shard transactions hold locks on other nodes.
 """
 
 from collections.abc import Callable
-from math import inf
 
 from makoredis.base import console
 from makoredis.base.ids import NodeId, ShardId
@@ -13,9 +12,7 @@ from makoredis.cluster.membership.driver import successors, try_transfer
 from makoredis.server.server import Server
 
 TRANSFER_ELECTIONS = 2
-"""The time for the first step, in election timeouts. A transfer that fails takes one, and the second step has one."""
-PAUSE_MS = 3_600_000
-"""Longer than any stop."""
+"""The time for the transfers, in election timeouts. A transfer that fails takes one."""
 
 
 class Stopping:
@@ -27,13 +24,13 @@ class Stopping:
         self._stop = stop
         self._election_seconds = node.settings.election_ticks * node.settings.tick_seconds
         self._transfers_until = node.now() + TRANSFER_ELECTIONS * self._election_seconds
-        self._requests_until = inf
         self._tried: dict[ShardId, list[NodeId]] = {}
         """Each successor is tried once: the other nodes may be stopping too."""
 
     def begin(self) -> None:
         """May be called between turns."""
-        if not self._node.shards.peers():
+        self._server.drain.begin()
+        if not self._node.shards.peers() and self._server.drain.is_over():
             self._stop()
             return
         self._node.balancer.is_stopping = True
@@ -44,12 +41,11 @@ class Stopping:
         """Returns whether the node has stopped."""
         server, now = self._server, self._node.now()
         groups = self._node.shards.groups
-        if now < self._transfers_until and [shard for shard in groups if self._transfer(shard)]:
+        is_transferring = now < self._transfers_until and [shard for shard in groups if self._transfer(shard)]
+        if not server.drain.has_answered_clients() or is_transferring:
             return False
-        if self._requests_until == inf:
-            self._requests_until = now + self._election_seconds
-            server.pause.start(server.clock.steady_ms + PAUSE_MS, writes_only=False)
-        if now < self._requests_until and (server.router.is_waiting() or len(self._node.shards.coordinator)):
+        server.reactor.close_all()  # they need not wait for the rest
+        if not server.drain.is_over():
             return False
         if transferred := [shard for shard in self._tried if shard in groups and not groups[shard].is_leader]:
             console.log("info", f"leaderships transferred: {len(transferred)}")

@@ -76,19 +76,31 @@ def shutdown(server: "Server", session: Session, *options: bytes) -> Reply:
         raise SYNTAX_ERROR
     if b"SAVE" in words:
         server.saves.request()
-    must_save = server.saves.is_due_at_stop() or server.node.durability is Durability.MEMORY
-    if b"NOSAVE" in words or not (must_save and server.saves_at_stop) or server.conditions.is_busy:
-        server.saves_at_stop &= b"NOSAVE" not in words
+    server.saves_at_stop &= b"NOSAVE" not in words
+    if server.conditions.is_busy:  # a script keeps the requests from finishing
         server.stop_event.set()
-    else:
-        session.block(Wait.SAVE)
-        server.polls.add(partial(save_and_stop, server, session, words))
+        return NO_REPLY
+    if not _must_save(server):  # nothing can refuse this stop
+        server.drain.stop_siblings()
+    session.block(Wait.SAVE)
+    server.drain.begin()
+    server.polls.add(partial(save_and_stop, server, session, words))
     return NO_REPLY
 
 
+def _must_save(server: "Server") -> bool:
+    return server.saves_at_stop and (server.saves.is_due_at_stop() or server.node.durability is Durability.MEMORY)
+
+
 def save_and_stop(server: "Server", session: Session | None, words: list[bytes]) -> bool:
-    """Saves while no client is served. As in Redis, a failure keeps the server running, unless FORCE is given."""
+    """Drains the node, and saves if needed. As in Redis, a failure keeps the server running, unless FORCE is given."""
     if server.stop_event.is_set():
+        return True
+    server.drain.begin()
+    if b"NOW" not in words and not server.drain.is_over():
+        return False
+    if not _must_save(server):
+        server.stop_event.set()
         return True
     try:
         if server.node.durability is Durability.MEMORY:
@@ -97,12 +109,12 @@ def save_and_stop(server: "Server", session: Session | None, words: list[bytes])
     except StorageError as error:
         console.log("error", f"the stop cannot save: {error}; SHUTDOWN NOSAVE or FORCE stops without that")
         if b"FORCE" not in words:
+            server.drain.cancel()
             if session is not None and session.closed_reason is None:
                 session.answer_late(Error("ERR Errors trying to SHUTDOWN. Check logs."))
                 server.clients.release(session)
             return True
-    server.reactor.close_all()  # no later write may be acknowledged, nor one of a new HTTP or library session
-    server.pause.start(server.clock.steady_ms + 3_600_000, writes_only=False)
+    server.reactor.close_all()  # no later write may be acknowledged
     server.saves_at_stop = False
     server.stop_event.set()
     return True

@@ -154,6 +154,8 @@ class Leader:
         """While values may be on disk: keeps the requests that need one, to `run` them later, and returns the rest."""
         self.throttle: Callable[[Batch], Batch] | None = None
         """While there are search indexes: the same for the writers of documents (`indexing`)."""
+        self.is_stopping = False
+        """Whether other nodes' requests are turned away, because their results might not leave any more."""
         self._count_receivers = pubsub.count_receivers
         self._is_clock_fresh = False
         """Whether the next transaction may go by the time of the turn."""
@@ -171,7 +173,7 @@ class Leader:
         batch = Batch(self, sender, message.incarnation, shard, requests_in(self.handlers.scripting, message))
         batch.ts, batch.now_ms = message.after_ts, message.now_ms
         replica = self.shards.groups.get(shard)
-        if replica is not None and replica.term == message.term:
+        if replica is not None and replica.term == message.term and not self.is_stopping:
             self.run(batch)
         else:
             batch.turn_away()

@@ -10,4 +10,5 @@
   metadata group
 * delays: `pause`, `long_requests` (large values go to the followers first), `waits` (WAIT), `recovery` (functions
   and indexes after a restart); `stalls` logs the requests that wait for long
+* `drain` finishes the requests before a stop
 """

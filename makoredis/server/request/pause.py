@@ -18,6 +18,8 @@ _MAY_WRITE = frozenset(("PUBLISH", "SPUBLISH", "PFCOUNT"))
 """PFCOUNT keeps its result in the key; messages are replicated."""
 _EXEMPT = frozenset(("CLIENT|UNPAUSE", "CLIENT|PAUSE"))
 _WAITS = (Wait.PAUSE, Wait.MEMORY)
+_STOP_MS = 3_600_000
+"""No stop takes so long."""
 
 
 class Pause:
@@ -32,6 +34,7 @@ class Pause:
         self.conditions = conditions
         self.scripting = scripting
         self.writes_only = False
+        self.is_for_stop = False
         self._parked: list[Session] = []
 
     def start(self, until_ms: int, *, writes_only: bool) -> None:
@@ -43,6 +46,11 @@ class Pause:
         self.timer.wake_at(until_ms)
         self.conditions.refresh()
 
+    def start_for_stop(self) -> None:
+        """Begins a pause of all commands, which CLIENT UNPAUSE does not end."""
+        self.is_for_stop = True
+        self.start(self.clock.steady_ms + _STOP_MS, writes_only=False)
+
     def count(self) -> int:
         """How many clients wait for its end."""
         return sum(session.blocked in _WAITS for session in self._parked)
@@ -53,7 +61,7 @@ class Pause:
             if route.name == "EXEC":
                 return any(adds_data(queued) for queued, _ in session.multi or ())
             return adds_data(route)
-        if not self.conditions.is_paused() or route.name in _EXEMPT:
+        if not self.conditions.is_paused() or (route.name in _EXEMPT and not self.is_for_stop):
             return False
         if not self.writes_only:
             return True
