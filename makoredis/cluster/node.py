@@ -55,6 +55,7 @@ from makoredis.cluster.state.log_files import LogFiles
 from makoredis.cluster.verify.driver import Verifier
 from makoredis.consensus.progress import LONG_AGO
 from makoredis.consensus.raft import Raft
+from makoredis.consensus.reads import limit_lease, promise_us
 from makoredis.consensus.ready import Ready
 from makoredis.data.access import Access
 from makoredis.data.config import DataConfig
@@ -435,8 +436,17 @@ class Node(Host):
         elapsed = int((self.now() - self._ticked_at) / self.settings.tick_seconds)
         if elapsed:
             self._ticked_at += elapsed * self.settings.tick_seconds
+            self._limit_leases()
             self.shards.tick_cores(elapsed)
             self.shards.roster.tick_due = self._ticked_at + self.settings.tick_seconds
+
+    def _limit_leases(self) -> None:
+        """Bounds all leases by the shortest election timeout of any peer, because the nodes' files may differ."""
+        promises = [hello.promise_us for hello in self._hellos().values() if hello.promise_us]
+        if promises:
+            ticks = min(promises) // round(1e6 * self.settings.tick_seconds)
+            for core in self.cores().values():
+                limit_lease(core.state, ticks)
 
     def tick(self) -> None:
         """About `tick_seconds` have passed."""
@@ -614,6 +624,7 @@ def hello_of(settings: NodeSettings, incarnation: int, clock_us: int) -> Hello:
         level_max=settings.level_max,
         software=VERSION,
         cluster_replica_ports=settings.cluster_replica_ports,
+        promise_us=promise_us(settings.election_ticks, round(1e6 * settings.tick_seconds)),
     )
 
 

@@ -284,8 +284,9 @@ class ShardReplica(LogOwner):
         return core.lease_valid(True, late_ticks) and not core.is_transferring()
 
     def is_leaseless(self) -> bool:
-        """Whether waiting for a lease is futile: leases are off, or a failed transfer has ended them for this term."""
-        return self.reads_by_quorum or (self.core.state.is_lease_spoiled and not self.core.is_transferring())
+        """Whether waiting for a lease is futile: leases are off, shorter than a tick, or ended by a failed transfer."""
+        is_off = self.reads_by_quorum or self.core.state.promise_ticks <= 1
+        return is_off or (self.core.state.is_lease_spoiled and not self.core.is_transferring())
 
     def step(self, sender: NodeId, message: Message) -> None:
         self.announce()
