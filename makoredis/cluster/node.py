@@ -458,6 +458,7 @@ class Node(Host):
                 for core in self.cores().values():
                     core.note_alive(peer, int(seconds / self.settings.tick_seconds))
                 self.shards.note_alive(peer)
+                self.inbox.note_working(peer, 0)
         self.account_time()
         if self.durability is Durability.INTERVAL:
             # Other nodes build on what a group commits. No majority could return it to a group's only voter.

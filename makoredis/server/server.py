@@ -86,6 +86,7 @@ from makoredis.server.notify.tracking import TrackingTable
 from makoredis.server.request.accounts import Accounts
 from makoredis.server.request.all_keys import AllKeys
 from makoredis.server.request.cutter import Cutter
+from makoredis.server.request.deadlines import Deadlines
 from makoredis.server.request.dispatch import Dispatcher
 from makoredis.server.request.drain import Drain
 from makoredis.server.request.fast_path import FastPath
@@ -197,12 +198,12 @@ class Server(Stages):
         clients, conditions = self.clients, self.conditions
         self.pubsub = pubsub = PubSub(node, config, clients, conditions, self.leases)
         self.tracking = tracking = TrackingTable(node, config, clients)
-        self.feed = feed = Feed(node, config, agenda, routes, clients, pubsub, tracking)
+        self.feed = feed = Feed(node, agenda, routes, clients, pubsub, tracking)
         acl_log = AclLog(config, clock, stats, self._describe)
         self.acl = acl = AccessControl(node, config, clients, acl_log, self._user_changed)
         local = LocalSettings(node, config, acl, self.config_changed)
         self.settings = settings = SharedSettings(node, config, agenda, local, clients, self._settings_answered)
-        self.admission = admission = Admission(node, config, clients, acl, settings)
+        self.admission = admission = Admission(node, clients, acl, settings)
         self.scripting = scripting = Scripting(
             node, config, clock, stats, routes, acl, conditions, tracking, self.stop_event, self._serve_others
         )
@@ -227,7 +228,8 @@ class Server(Stages):
         self.drain = Drain(self.pause, self.waiting)
         self.waits = Waits(node, agenda, clock, timer, stats, clients)
         self.long_requests = LongRequests(node, agenda, routes, clients)
-        self.recovery = Recovery(node, config, clients)
+        self.recovery = Recovery(node, clients)
+        self.deadlines = Deadlines(router)
         self.dispatcher = Dispatcher(
             node, config, stats, routes, acl, conditions, self.pause, feed, self.recovery, admission, handlers,
             Cutter(node, routes, acl, conditions), router, AllKeys(clock, handlers, router), self.waiting,
@@ -510,6 +512,7 @@ class Server(Stages):
             self.acl.audit.tick()
         if self.conditions.oversize.look():
             self.conditions.refresh()
+        self.deadlines.tick()
         self.router.tick()
         self.handlers.views.tick()
         self.eviction.tick()
@@ -536,7 +539,7 @@ class Server(Stages):
             return False
         if self.router.is_waiting() or self.settings.is_waiting() or self.node.jobs.ready:
             return False
-        if self.backups.is_waiting() or self.conditions.is_paused():
+        if self.backups.is_waiting() or self.conditions.is_paused() or len(self.clients.parked) > 0:
             return False
         due_ms = self.expiry.next_due_ms()
         return due_ms is None or due_ms > self.clock.now_ms + 1000 * IDLE_TICK_SECONDS

@@ -85,8 +85,6 @@ class Connectivity:
         """Whether the feature level allows that."""
         self.is_measuring = False
         """Whether any node lags, so that all need fresh measurements."""
-        self.hung: set[NodeId] = set()
-        """The nodes whose disks hang."""
         self._peers: frozenset[NodeId] = frozenset()
 
     def hear(self, sender: NodeId, report: Links, now: float) -> None:
@@ -137,7 +135,6 @@ class Connectivity:
         delays = {peer: delay for peer in heard if (delay := self._reports[peer].delay) is not None}
         delays[self.node] = self.slowness.report()
         self.is_measuring = any(delay.is_suspect for delay in delays.values())
-        self.hung = {node for node, delay in delays.items() if delay.is_hung}
         slow = frozenset(node for node, delay in delays.items() if delay.is_slow)
         self._avoided_until.update(dict.fromkeys(slow, now + AVOID_SLOW_SECONDS))
         return slow
@@ -149,10 +146,6 @@ class Connectivity:
             self._reports[peer].delay if self._heard_at.get(peer, -inf) > oldest else None for peer in self._peers
         ]
         return [inf if delay is None else delay.milliseconds / 1000 for delay in delays]
-
-    def can_commit(self, leader: int, members: Configuration) -> bool:
-        """Whether a group's leader and a quorum are heard, and have disks that do not hang."""
-        return leader not in self.hung and has_quorum(members, {self.node, *map(NodeId, self._own.heard)} - self.hung)
 
     def peer_shortages(self) -> dict[NodeId, int]:
         """Returns what each peer that is heard has reported of its disk's room."""

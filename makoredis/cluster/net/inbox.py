@@ -34,6 +34,8 @@ _OF_ONE_GROUP: Final = frozenset((
     Consensus, Announced, Advance, ToShard, ToCoordinator, Submitted, TurnedAway, *get_args(BatchMessage)
 ))  # fmt: skip
 """The messages of the request path. Their receivers announce the replicas that they concern."""
+WORKING_TICKS: Final = 4
+"""A sign of long work counts for this many ticks. The next one is due after one."""
 
 
 class Inbox:
@@ -45,6 +47,8 @@ class Inbox:
         """The one table of what handles each type of message. The server adds its own."""
         self.heard_at = 0.0
         """When the leader was last heard of; monotonic seconds."""
+        self.working_until: dict[NodeId, float] = {}
+        """Until when each peer is known to execute a long command, or to exchange a long message with this node."""
         self.recency = Recency()
         """Of what the metadata group has applied."""
 
@@ -86,10 +90,16 @@ class Inbox:
         node = self.node
         if type(message) is TimeoutNow and node.full_disk.refusal is not None:
             return  # it could not lead, and with all disks full nobody would
+        if type(message) is Heartbeat and not (message.round or message.commit):  # a sign of life
+            self.note_working(sender, message.patience)
         if shard == METADATA and sender == node.metadata.leader:
             self._hear_leader(message)
         if shard in node.shards.groups:
             node.shards.groups[shard].step(sender, message)
+
+    def note_working(self, peer: NodeId, ticks: int) -> None:
+        """Notes that a peer is busy with long work, and has announced this many ticks of silence."""
+        self.working_until[peer] = self.node.now() + (ticks + WORKING_TICKS) * self.node.settings.tick_seconds
 
     def _hear_leader(self, message: Message) -> None:
         """Takes note of it, and of how much there is, where it says that."""

@@ -18,7 +18,7 @@ Conflicts are not settled here: all shards take transactions in one order, so a 
   alone. The coordinator retries it until the fault is over, and then the rest of its line returns to the rounds
   (docs/adr/0084).
 * Requests that cannot share a transaction, such as those with WATCH, run a few per key at a time, in order of arrival.
-* Overload: a request that has been in a line for `request-timeout-ms` fails, and has had no effect.
+* Overload: a request whose deadline passes while it waits here fails, and has had no effect.
 """
 
 from collections import deque
@@ -101,20 +101,12 @@ class Contention:
         """Whether `take` has something to do."""
         return len(self._ready) > 0 or len(self._due) > 0 or self._has_changed
 
-    def tick(self) -> list[Member]:
-        """Returns the requests that have waited for as long as a transaction may take. Nothing of them has happened."""
+    def tick(self) -> None:
         self._rounds = {nodes: each for nodes, each in self._rounds.items() if not nodes or not each.is_idle()}
         self._has_changed = any(len(each.waiting) > 0 for each in self._rounds.values())
         shards = self._shards
         voters = shards.members_of(shards.slots.shards[0]).voters
         self._has_failover = len(voters) >= FAILOVER_VOTERS_MIN or len(shards.peers()) == 0
-        latest_us = self._coordinator.now_us - self._coordinator.timeouts.give_up_after_us
-        overdue: list[Member] = []
-        for line in self._lines.values():
-            if any(member.since_us <= latest_us for member in line.members):
-                overdue += [member for member in line.members if member.since_us <= latest_us]
-                line.members = deque([member for member in line.members if member.since_us > latest_us])
-        return overdue
 
     def oldest_wait(self) -> tuple[int, bytes | None] | None:
         """Returns since when the oldest request in a line waits, and the line's key."""

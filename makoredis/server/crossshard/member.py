@@ -76,7 +76,7 @@ class Member:
         self.setbacks = 0
         """How many of its groups came to nothing."""
         self.since_us = 0
-        """When its time limit began. A run that finds more keys renews it while all shards have leaders."""
+        """When it began to wait, on the coordinator's clock."""
         self.verdict = Verdict.DONE
         self.ts = 0
 
@@ -97,6 +97,8 @@ class Member:
         """Whether the shards need to know nothing of it but its keys, and nobody who it was that changed them."""
         needs, request = self.needs, self.request
         if needs is not None and (needs.walks is not None or needs.refusal is not None or needs.runs > SETBACKS_MAX):
+            return False
+        if len(self.session.unfenced) > 0:  # a group may grow into any shard
             return False
         return not (request.watches or request.caller.no_touch or request.before) and self.session.tracking is None
 

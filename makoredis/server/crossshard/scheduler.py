@@ -9,7 +9,7 @@ is a member of a group commit, as `contention` decides.
   too, takes over its locks. So what the names were made of, a counter for example, is still the same in the next run.
 """
 
-from collections.abc import Hashable, Mapping
+from collections.abc import Callable, Hashable, Mapping
 from functools import partial
 from typing import Final
 
@@ -24,7 +24,6 @@ from makoredis.server.crossshard.member import NAMES_MAX, Group, Member
 from makoredis.server.crossshard.parts import Missing
 from makoredis.server.crossshard.workspace import Scratch
 from makoredis.server.execute.leader import Leader
-from makoredis.server.lookup.keys import all_led_at
 from makoredis.server.sessions.clients import ClientTable
 from makoredis.server.sessions.request import NO_NANOS
 from makoredis.server.sessions.session import Session, State
@@ -68,6 +67,9 @@ class Scheduler:
         self.committed_requests = 0
         """Of the groups that could be shared."""
         self._divisions: dict[Group, Division] = {}
+        self._behind_fences: list[Member] = []
+        self._begun: dict[Group, None] = {}
+        """The groups that the coordinator has, until their verdicts are taken."""
 
     # -- arriving
 
@@ -83,9 +85,10 @@ class Scheduler:
         self._start(member)
         return True
 
-    def coordinate(self, ticket: Hashable, parts: Mapping[int, Part], author: int, *, is_read_only: bool) -> None:
+    def coordinate(self, ticket: Hashable, parts: Mapping[int, Part], session: Session, *, is_read_only: bool) -> None:
         """Begins a transaction of operations on whole shards. It shares nothing, and its sender takes the verdict."""
-        self.coordinator.begin(ticket, parts, is_read_only=is_read_only, author=author)
+        since_us = self._as_us(session.since)
+        self.coordinator.begin(ticket, parts, is_read_only=is_read_only, author=session.id, since_us=since_us)
 
     def _as_us(self, at: float) -> int:
         """Returns a past time of the node's clock on the coordinator's."""
@@ -98,6 +101,12 @@ class Scheduler:
         if member.needs is not None and not self.fetching.needs_shards(member):
             self._ran(member)
             return
+        self._enter(member)
+
+    def _enter(self, member: Member) -> None:
+        if len(member.session.unfenced) > 0 and member.session.awaits_fence(member.divided):
+            self._behind_fences.append(member)
+            return
         member.may_join, member.setbacks = member.can_share(), 0
         self.contention.add(member)
 
@@ -105,8 +114,27 @@ class Scheduler:
         return len(self.ended) > 0 or self.contention.has_work() or self.home_last.has_work()
 
     def tick(self) -> None:
-        for member in self.contention.tick():
-            self._end(member, Verdict.NOT_DONE)
+        self.contention.tick()
+        members, self._behind_fences = self._behind_fences, []
+        for member in members:
+            if member.is_live():
+                self._enter(member)
+
+    def give_up(self, overdue: list[Session], end: Callable[[Session, bool], None]) -> None:
+        """Calls `end` for the overdue requests that may end now, with whether they may have taken effect.
+
+        The coordinator ends a request's own transaction at the same deadline. A shared one is soon decided or declined.
+        """
+        if not overdue:
+            return
+        groups = {member.session: group for group in self._begun for member in group.members if member.is_live()}
+        decided = self.coordinator.decided_tickets()
+        for session in overdue:
+            group = groups.get(session)
+            if group is None and session.errand is None:
+                end(session, False)
+            elif group is not None and group.is_shared and (group.is_read_only or group in decided):
+                end(session, not group.is_read_only)
 
     # -- one group
 
@@ -116,7 +144,10 @@ class Scheduler:
             self.home_last.begin()
         if self.contention.has_work() or self.shards.is_round_delayed:
             for group in self.contention.take():
-                self._prepare(group, None)
+                if group.is_shared or group.members[0].is_live():
+                    self._prepare(group, None)
+                else:
+                    self.contention.ended(group, is_answered=False)
 
     def _prepare(self, group: Group, replaces: TransactionId | None) -> None:
         first, is_alone, is_independent = group.members[0], not group.is_shared, False
@@ -128,6 +159,7 @@ class Scheduler:
             is_independent = self.coordinator.ways.agrees_on_order and is_independent_request(first.request)
             parts = division.parts(self.scripting, self.scripting.clock.now_ms, is_independent=is_independent)
             has_combine = True
+        self._begun[group] = None
         self.coordinator.begin(
             group,
             parts,
@@ -138,7 +170,7 @@ class Scheduler:
             is_mixed=group.is_mixed,
             replaces=replaces,
             combine_us=self.fetching.expected_us(first) if is_alone and group.is_fetched else 0,
-            since_us=first.since_us if is_alone else 0,
+            since_us=self._as_us(first.session.since) if is_alone else 0,
             author=first.session.id if is_alone else 0,
             blocked=first.blocked_shards() if is_alone else (),
             uses_time=not group.is_fetched and (group.is_read_only or not is_independent) and uses_time(group),
@@ -217,6 +249,7 @@ class Scheduler:
 
     def finished(self, group: Group, result: Finished) -> None:
         """A group's transaction is over."""
+        del self._begun[group]
         self.contention.ended(group, is_answered=result.verdict is Verdict.DONE)
         self.contention.expose(result.exposed)
         members, verdict, division = group.members, result.verdict, self._divisions.pop(group, None)
@@ -268,7 +301,8 @@ class Scheduler:
             self._end(member, Verdict.DONE)
             return
         self.fetching.widen(member, missing)
-        member.since_us = max(member.since_us, self._as_us(all_led_at(self.node, self.shards.turn_began)))
+        if member.is_live():
+            member.session.since = self.node.now()  # to find more keys is progress
         if len(member.names) > PIPELINE_NAMES_MAX and request.step_end(0) < len(request.routes):
             self._split(member)
         elif len(member.names) > NAMES_PER_TURN or missing.is_building:

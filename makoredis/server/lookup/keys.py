@@ -4,10 +4,9 @@ from collections.abc import Iterable, Sequence
 from itertools import pairwise
 
 from makoredis.base.errors import ClientError
-from makoredis.base.ids import DATABASES_MAX, NodeId
+from makoredis.base.ids import DATABASES_MAX, ShardId
 from makoredis.cluster.directory.slots import SlotMap
 from makoredis.cluster.node import Node
-from makoredis.cluster.shards import Shards
 from makoredis.commands.registry import COMMANDS
 from makoredis.commands.search.questions import QUESTIONS
 from makoredis.commands.table import CommandRow
@@ -87,26 +86,6 @@ def is_routed(route: Route, node: Node) -> bool:
     return route.reach is not Reach.ELSEWHERE
 
 
-def lacks_leader(shards: Shards, names: list[Name]) -> bool:
-    """Whether a shard of these keys, or without keys any shard, has no leader that answers."""
-    silent = shards.leaders.silent()
-    return any(shard in silent for shard in divide(shards.slots, names)) if names else bool(silent)
-
-
-def all_led_at(node: Node, now: float) -> float:
-    """Returns when the leaders of all shards were last heard. Up to then no time counts against a running request.
-
-    A request that a leader has taken may run for long. But its reply may also wait for any other shard.
-    A shard that cannot commit because a disk hangs counts as one without a leader.
-    """
-    shards, transport, at = node.shards, node.transport, now
-    links = node.connectivity
-    for shard in shards.slots.shards:
-        leader = shards.leaders.reachable(shard)[0]
-        if not leader or (leader == shards.node and links.slowness.is_hung):
-            return 0.0
-        if len(links.hung) > 0 and not links.can_commit(leader, shards.members_of(shard)):
-            return 0.0
-        if leader != shards.node and transport is not None:
-            at = min(at, now - transport.callers.silent_seconds(NodeId(leader)))
-    return at
+def shards_for(slots: SlotMap, names: list[Name]) -> list[ShardId]:
+    """Returns the shards of some keys, or without keys all shards."""
+    return [ShardId(shard) for shard in divide(slots, names)] or list(slots.shards)

@@ -31,7 +31,6 @@ from makoredis.cluster.net.feed_messages import (
 from makoredis.cluster.net.messages import PeerMessage
 from makoredis.cluster.node import Node
 from makoredis.cluster.watermark.recency import Recency
-from makoredis.server.config.config import Config
 from makoredis.server.lookup.routes import Route, Routes
 from makoredis.server.notify.pubsub import PubSub
 from makoredis.server.notify.source import ChangeSource
@@ -57,7 +56,6 @@ class Feed:
     def __init__(
         self,
         node: Node,
-        config: Config,
         agenda: Agenda,
         routes: Routes,
         clients: ClientTable,
@@ -65,7 +63,6 @@ class Feed:
         tracking: TrackingTable,
     ) -> None:
         self.node = node
-        self.config = config
         self.agenda = agenda
         self.routes = routes
         self.clients = clients
@@ -75,8 +72,8 @@ class Feed:
         self.stream = ChangeStream(node.shards, self._send, tracking.concerns)
         self._expected: dict[Session, int] = {}
         """Sessions that are about to listen, and what they will want of the stream."""
-        self._waiting: dict[Session, float] = {}
-        """Those of them that wait for a barrier, and since when."""
+        self._waiting: dict[Session, None] = {}
+        """Those of them that wait for a barrier."""
         self._barrier: Barrier | None = None
         self._barrier_count = 0
         self._covered: dict[Session, list[list[bytes]]] = {}
@@ -140,9 +137,9 @@ class Feed:
         needs_barrier = wants & NOTICES or self.stream.cursors or (is_broadcast and self.stream.waiting)
         if not (needs_barrier and self._may_lag()):
             return False
-        session.block(Wait.BARRIER)
+        self.clients.park(session, Wait.BARRIER)
         session.backlog.appendleft(argv)
-        self._waiting[session] = self.node.now()
+        self._waiting[session] = None
         return True
 
     def _may_lag(self) -> bool:
@@ -205,12 +202,11 @@ class Feed:
         self._covered.pop(session, None)
         session.unblock()
 
-    def _give_up(self, now: float, *, is_member: bool) -> None:
-        """Closes those that wait in vain. Client libraries subscribe again after a lost connection, not an error."""
-        for session, since in list(self._waiting.items()):
-            if not is_member or now - since > self.config.request_timeout_seconds:
-                self._release(session)
-                self.clients.hang_up(session)
+    def _give_up(self) -> None:
+        """Closes the waiting clients of a node that is no member. Libraries subscribe again after a lost connection."""
+        for session in list(self._waiting):
+            self._release(session)
+            self.clients.hang_up(session)
 
     # -- delivering
 
@@ -273,8 +269,8 @@ class Feed:
         self.stream.poll()
         if self.stream.wants:
             node.shards.freshness.note_listener(now)
-        if self._waiting:
-            self._give_up(now, is_member=node.is_member())
+        if self._waiting and not node.is_member():
+            self._give_up()
         if not (self.stream.wants and node.is_replicated):
             self._listening_since = now
         elif not node.is_member():

@@ -14,7 +14,7 @@ from makoredis.server.acl.control import AccessControl
 from makoredis.server.config.config import Config
 from makoredis.server.execute.handlers import Handlers
 from makoredis.server.execute.limits import ARGUMENTS_MANY
-from makoredis.server.lookup.keys import is_routed, lacks_leader, names_of
+from makoredis.server.lookup.keys import is_routed, names_of, shards_for
 from makoredis.server.lookup.reach import Reach
 from makoredis.server.lookup.routes import NO_REPLY, Route, Routes
 from makoredis.server.notify.feed import Feed
@@ -115,7 +115,7 @@ class Dispatcher:
         try:
             route = self.routes.find(argv)
             refusal = self._refusal(session, route, argv)
-            if refusal is None and is_overdue and self._lacks_leader(session, route, argv):
+            if refusal is None and is_overdue and self._would_wait_again(session, route, argv):
                 refusal = OVERDUE
         except ClientError as error:
             if argv[0].lower() in _OF_HTTP:
@@ -226,13 +226,17 @@ class Dispatcher:
         allowed = self.config.table[f"enable-{route.name.split('|')[0].lower()}-command"]
         return allowed == "yes" or (allowed == "local" and session.sock is not None and is_local(session.sock))
 
-    def _lacks_leader(self, session: Session, route: Route, argv: list[bytes]) -> bool:
-        """Whether a command would have to wait for a leader that does not answer."""
+    def _would_wait_again(self, session: Session, route: Route, argv: list[bytes]) -> bool:
+        """Returns whether an overdue command needs what the request before it has waited for, or a silent leader."""
         if self.recovery.holds(session, route) or self.admission.holds(session, route, argv):
+            return True
+        if not self.conditions.is_paused() and self.pause.holds(session, route, argv):
             return True
         if not is_routed(route, self.node):
             return False
-        return lacks_leader(self.node.shards, names_of(route, argv, session.database))
+        shards = self.node.shards
+        needed = shards_for(shards.slots, names_of(route, argv, session.database))
+        return any(shard in session.stalled or not shards.leaders.answers(shard) for shard in needed)
 
     def _queue(self, session: Session, route: Route, argv: list[bytes]) -> None:
         assert session.multi is not None
@@ -272,6 +276,8 @@ class Dispatcher:
 def _end_command(session: Session, route: Route | None) -> None:
     """CLIENT CACHING is about the next command or block, even a refused one, unless that is a CLIENT command."""
     session.end_command()
+    if session.blocked is None:
+        session.since = 0.0
     is_client = route is not None and route.name.startswith("CLIENT|")
     if session.tracking is not None and session.multi is None and not is_client:
         session.tracking.is_caching = False

@@ -91,7 +91,7 @@ class Homes:
         """Whether a request needs neither its client's node nor locks, and has not been declined."""
         if session.mode not in (SHARED, HOME) or session.kinds & _NEVER:
             return False
-        if session.before is not None or session.no_touch:
+        if session.before is not None or session.no_touch or len(session.unfenced) > 0:
             return False
         node = self._node
         is_possible = node.levels.active >= HOME_LAST and not node.settings.is_synchronous

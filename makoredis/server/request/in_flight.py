@@ -20,8 +20,9 @@ from makoredis.server.execute.leader import Batch, Leader
 from makoredis.server.execute.limits import REQUEST_BYTES_MAX
 from makoredis.server.execute.operations import WAS_IT_EXECUTED
 from makoredis.server.execute.wire import message_of
-from makoredis.server.lookup.keys import all_led_at, divide, lacks_leader
+from makoredis.server.lookup.keys import Name, shards_for
 from makoredis.server.request.fast_path import FastPath
+from makoredis.server.request.fences import Fences
 from makoredis.server.request.locality import needs_connection
 from makoredis.server.request.stalls import StallLog
 from makoredis.server.sessions.clients import ClientTable
@@ -51,6 +52,7 @@ class Requests:
         self.ended: list[Session] = []
         """Those whose requests have got their result outside a leader and the scheduler. The router takes them."""
         self.forwarded_count = 0
+        self.fences = Fences(leader.handlers.scripting)
         self.stalls = StallLog(node.shards)
         self._leaders_version = -1
         self._may_wait = False
@@ -69,7 +71,7 @@ class Requests:
 
     def is_asking(self) -> bool:
         """Whether a client waits for an answer, other than for keys."""
-        return any(session.state is not State.PARKED for session in self.in_flight())
+        return len(self.fences.open) > 0 or any(session.state is not State.PARKED for session in self.in_flight())
 
     def remote_count(self) -> int:
         """How many requests wait for another node, or for a leader, as of the last tick."""
@@ -77,11 +79,11 @@ class Requests:
 
     # -- beginning
 
-    def begin(self, session: Session, *, is_again: bool = False) -> None:
+    def begin(self, session: Session) -> None:
         """Numbers a session's request, and has the session wait for it."""
         now = self.shards.turn_began
         session.sequence += 1
-        session.attempt, session.since, session.batch = 0, session.since if is_again else now, None
+        session.attempt, session.since, session.batch = 0, session.since or now, None
         self._may_wait = True
         self.clients.hold(session, now)
 
@@ -131,7 +133,7 @@ class Requests:
         shards, requests, after_ts = self.shards, list[Request](), 0
         leader, term = shards.leaders.reachable(shard)
         for session in members:
-            if not leader:
+            if not leader or (len(session.unfenced) > 0 and session.awaits_fence([shard])):
                 session.state = State.UNSENT
             elif session.state is State.QUEUED:
                 session.state, session.leader, session.term = State.SENT, leader, term
@@ -180,13 +182,22 @@ class Requests:
 
     # -- failing
 
+    def is_overdue(self, session: Session, now: float) -> bool:
+        """Returns whether a request's deadline has passed."""
+        return 0 < session.since <= now - self.config.request_timeout_seconds
+
+    def time_out(self, session: Session, may_have_effect: bool) -> None:
+        self.fail(session, timeout_error(may_have_effect=may_have_effect))
+
     def give_up(self, session: Session) -> None:
         """Stops waiting for a session's request, and answers with an error."""
         if session.state is not State.IDLE and session.state is not State.ENDED:
-            self.fail(session, timeout_error(may_have_effect=_may_have_effect(session)))
+            self.time_out(session, _may_have_effect(session))
 
     def fail(self, session: Session, error: Error) -> None:
         """Ends a request with an error. The commands behind it do not wait for a missing leader again."""
+        if session.state is not State.SCHEDULED and session.attempt > 0 and _may_have_effect(session):
+            self.fences.add(session)
         at = _first_closing_step(session)
         if at == 0:
             self.clients.close(session, "no leader answered in time")
@@ -194,7 +205,9 @@ class Requests:
         if at is not None:
             session.hand_back(at)
             self.clients.hang_up(session)
-        session.note_timeout()
+        is_on_keys = session.part is None or session.shard != METADATA
+        needed = shards_for(self.shards.slots, session.names()) if is_on_keys else []
+        session.note_timeout([shard for shard in needed if not self.shards.leaders.answers(shard)] or needed)
         session.part = session.errand = None
         session.fail(encode(error, session.protocol))
         self.end(session)
@@ -220,14 +233,17 @@ class Requests:
         for session in self.in_flight():
             if session.state is not State.SCHEDULED:
                 self._retry_if_moved(session)
-            elif session.has_ended and lacks_leader(self.shards, session.names()):
+            elif session.has_ended and not self.is_led(session.names()):
                 self._drop_if_abandoned(session)
+
+    def is_led(self, names: list[Name]) -> bool:
+        """Returns whether the leaders of some keys are heard. That is a hint, on which no deadline depends."""
+        return all(self.shards.leaders.answers(shard) for shard in shards_for(self.shards.slots, names))
 
     def _is_cut_off(self, session: Session) -> bool:
         """Whether a request needs a leader that cannot be reached. One that is only silent may be running a script."""
         slots, leaders = self.shards.slots, self.shards.leaders
-        needed = list(divide(slots, session.names())) or list(slots.shards)
-        return not all(leaders.reachable(ShardId(shard))[0] for shard in needed)
+        return not all(leaders.reachable(shard)[0] for shard in shards_for(slots, session.names()))
 
     def _retry_if_moved(self, session: Session) -> None:
         state = session.state
@@ -237,7 +253,7 @@ class Requests:
             self.queue(session, session.shard)
 
     def tick(self) -> list[Session]:
-        """Retries what was turned away, and gives up on what no leader answers.
+        """Retries what was turned away.
 
         Returns: the sessions whose shard was removed before their request can have had an effect there.
         """
@@ -245,7 +261,6 @@ class Requests:
         sessions = self.in_flight()
         self._may_wait = bool(sessions)
         self.stalls.look(sessions, now)
-        led_at = all_led_at(self.node, now) if sessions else now
         leaderships = {int(shard): shards.leaders.of(shard) for shard in shards.slots.shards if sessions}
         steady = {shard: each for shard, each in leaderships.items() if shards.leaders.is_there(each[0])}
         self._remote_count = 0
@@ -254,8 +269,8 @@ class Requests:
             if session.leader != shards.node or (state is not State.PARKED and state is not State.SENT):
                 self._remote_count += 1
             if state is State.PARKED and steady.get(session.shard) == (session.leader, session.term):
-                session.since = now  # as below, but thousands of blocked clients are usual
-            elif state is State.SCHEDULED:
+                continue  # thousands of blocked clients are usual
+            if state is State.SCHEDULED:
                 if session.has_ended and self._is_cut_off(session):
                     self._drop_if_abandoned(session)
             elif state is State.QUEUED or state is State.ENDED:
@@ -267,16 +282,14 @@ class Requests:
                     strays.append(session)
             else:
                 is_taken = state is not State.UNSENT and shards.leaders.is_there(session.leader)
-                if is_taken:
-                    session.since = now if state is State.PARKED else max(session.since, led_at)
-                if session.since <= now - self.config.request_timeout_seconds:
-                    self.give_up(session)
-                elif is_taken or not (session.has_ended and self._drop_if_abandoned(session)):
+                if is_taken or not (session.has_ended and self._drop_if_abandoned(session)):
                     self._retry_if_moved(session)
+        self.fences.tick()
         return strays
 
     def peer_connected(self, node: int) -> None:
         """What was said to a node, or by it, may be lost."""
+        self.fences.peer_connected(node)
         for session in self.in_flight():
             if session.state in (State.SENT, State.PARKED) and session.leader == node:
                 session.state = State.UNSENT

@@ -38,7 +38,7 @@ class LongRequests:
         known = self.sessions[session]
         for at, argv in enumerate(requests):
             values = [word for word in argv if len(word) > AHEAD_BYTES]
-            if not values or (known is not None and argv is known[0]):
+            if not values or session.overdue > at or (known is not None and argv is known[0]):
                 continue
             shards, is_divided = self._shards_of(session, argv)
             if not is_divided and not (len(shards) == 1 and self.node.shards.serving(*shards) is not None):
@@ -48,7 +48,7 @@ class LongRequests:
             self._end(session)
             ahead = self.node.long_values.send(values, shards or [METADATA], is_kept=is_divided)
             self.sessions[session] = (argv, ahead)
-            session.block(Wait.LONG_VALUE)
+            self.clients.park(session, Wait.LONG_VALUE)
             return 0
         self._end(session)
         return len(requests)

@@ -90,7 +90,10 @@ class Pause:
 
     def park(self, session: Session, argv: list[bytes]) -> None:
         """Keeps a request, and with it all of the session's that follow."""
-        session.block(Wait.PAUSE if self.conditions.is_paused() else Wait.MEMORY)
+        if self.conditions.is_paused():
+            session.block(Wait.PAUSE)
+        else:
+            self.clients.park(session, Wait.MEMORY)
         session.backlog.appendleft(argv)
         self._parked.append(session)
 

@@ -5,7 +5,6 @@ client would be told that a function or an index does not exist, although the ke
 """
 
 from makoredis.cluster.node import Node
-from makoredis.server.config.config import Config
 from makoredis.server.lookup.reach import Reach
 from makoredis.server.lookup.routes import Route
 from makoredis.server.sessions.clients import ClientTable
@@ -18,13 +17,10 @@ _USERS = ("FCALL", "FT.", "FLUSH")
 class Recovery:
     """The sessions that wait for the definitions."""
 
-    def __init__(self, node: Node, config: Config, clients: ClientTable) -> None:
+    def __init__(self, node: Node, clients: ClientTable) -> None:
         self._node = node
-        self._config = config
         self._clients = clients
         self._is_over = not node.is_replicated
-        self._parked: list[tuple[Session, float]] = []
-        """Each with when it began to wait; monotonic seconds."""
 
     def is_on(self) -> bool:
         """Whether commands have to be checked one by one."""
@@ -44,20 +40,12 @@ class Recovery:
 
     def park(self, session: Session, argv: list[bytes]) -> None:
         """Keeps a command, and with it all of the session's that follow."""
-        session.block(Wait.DEFINITIONS)
+        self._clients.park(session, Wait.DEFINITIONS)
         session.backlog.appendleft(argv)
-        self._parked.append((session, self._node.now()))
 
     def tick(self) -> None:
-        """Resumes the sessions when the node has caught up. After `request-timeout-ms` their commands are overdue."""
-        lasts, parked, self._parked = self._lasts(), self._parked, []
-        for session, since in parked:
-            if session.blocked is not Wait.DEFINITIONS:
-                continue
-            if not lasts:
-                self._clients.release(session)
-            elif self._node.now() - since < self._config.request_timeout_seconds:
-                self._parked.append((session, since))
-            else:
-                session.note_timeout()
-                self._clients.release(session)
+        """Resumes the sessions when the node has caught up."""
+        if not self._lasts():
+            for session in self._clients.parked:
+                if session.blocked is Wait.DEFINITIONS:
+                    self._clients.release(session)

@@ -109,13 +109,9 @@ class Router:
 
     # -- routing
 
-    def start(self, session: Session, *, is_again: bool = False) -> None:
-        """Starts the request that a session has been given. Its reply follows when it is final.
-
-        Args:
-            is_again: whether it has taken another way before. Then its time limit goes on.
-        """
-        self.requests.begin(session, is_again=is_again)
+    def start(self, session: Session) -> None:
+        """Starts the request that a session has been given. Its reply follows when it is final."""
+        self.requests.begin(session)
         is_rare = session.is_special or session.is_cluster_client or self._redirects_all or session.is_interleaved
         kinds = session.kinds
         if (kinds & SCRIPT or len(session.watches) > 0) and not session.mode and not self.slots.table.sole_shard:
@@ -205,7 +201,7 @@ class Router:
         if session.step_end(0) == len(session.routes):
             return False
         session.hand_back(session.step_end(0) if session.mode == FETCHED else self._one_shard_count(session))
-        self.start(session, is_again=True)
+        self.start(session)
         return True
 
     def _one_shard_count(self, request: Request) -> int:
@@ -254,9 +250,12 @@ class Router:
     ) -> None:
         """Has several shards run operations, all or none. For `then` and `again` see `Errand`."""
         self.requests.begin(session)
+        if session.awaits_fence(parts):
+            self.retry_later(session, again)
+            return
         session.state, session.errand = State.SCHEDULED, Errand(then, again)
         ticket = Ticket(self.shards.node, self.shards.incarnation, session.id, session.sequence, 0)
-        self.scheduler.coordinate(ticket, parts, session.id, is_read_only=is_read_only)
+        self.scheduler.coordinate(ticket, parts, session, is_read_only=is_read_only)
 
     # -- the one completion
 
@@ -267,6 +266,7 @@ class Router:
         if is_void and session.part is None:
             self._start_again(session)
             return
+        session.since = 0.0
         self.note_ts(session, ts)
         if session.observe is not None:
             session.observe(self.node.now() - session.waits_since)
@@ -366,7 +366,7 @@ class Router:
     def _start_again(self, session: Session) -> None:
         """Nothing of a request has run."""
         if session.stop == Stop.INDEXING:
-            session.stop = Stop.NONE
+            session.stop, session.since = Stop.NONE, 0.0
             self.retry_later(session, partial(self._start_again, session))
             return
         if session.stop == Stop.ELSEWHERE:
@@ -379,7 +379,7 @@ class Router:
         if session.routes[0].kind == WATCH and not self.slots.table.shard_of_all(session.commands[0][1:]):
             self._watch_again(session)
         elif session.stop != Stop.SPLIT or not self._cut_to_one_shard(session):
-            self.start(session, is_again=True)
+            self.start(session)
 
     def _watch_again(self, session: Session) -> None:
         """The keys of a WATCH have moved apart, so it has to ask shard by shard (`transactions`)."""
@@ -485,7 +485,9 @@ class Router:
                 self._take(result)
         for ticket in shards.take_turned():
             session = self.requests.find(ticket.incarnation, ticket.session, ticket.sequence, ticket.attempt)
-            if session is not None and session.state is not State.QUEUED:
+            if session is None:
+                self.requests.fences.note_response(ticket, is_answered=False)
+            elif session.state is not State.QUEUED:
                 session.state, session.batch = State.UNSENT, None
 
     def _take(self, result: Reply | Finished) -> None:
@@ -494,6 +496,7 @@ class Router:
         assert isinstance(ticket, Ticket)
         session = self.requests.find(ticket.incarnation, ticket.session, ticket.sequence, ticket.attempt)
         if session is None:
+            self.requests.fences.note_response(ticket, is_answered=True)
             return
         errand = session.errand
         if isinstance(result, Finished) and result.verdict is not Verdict.DONE:
@@ -507,7 +510,7 @@ class Router:
         else:
             if isinstance(result, Finished) or session.shard != METADATA:
                 self.note_ts(session, result.ts)
-            session.state, session.errand, session.part = State.IDLE, None, None
+            session.state, session.errand, session.part, session.since = State.IDLE, None, None, 0.0
             errand.then(result)
 
     def _take_member(self, member: Member) -> None:
@@ -554,7 +557,12 @@ class Router:
         later, self._later = self._later, []
         self.requests.stalls.look([session for session, _ in later], self.node.now())
         for session, again in later:
-            if session.closed_reason is None:
+            if session.closed_reason is not None:
+                continue
+            if self.requests.is_overdue(session, self.node.now()):
+                session.attempt = 0  # no leader has it
+                self.requests.time_out(session, session.count > 0)
+            else:
                 again()
         for session in self.requests.tick():
             self._send_on(session, {})

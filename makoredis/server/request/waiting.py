@@ -26,7 +26,7 @@ from makoredis.cluster.net.batch_messages import AwaitKeys, Blocked, ForgetWaite
 from makoredis.server.acl.control import AccessControl
 from makoredis.server.execute.operations import WAS_IT_EXECUTED
 from makoredis.server.execute.waiters import is_exact, queue_of
-from makoredis.server.lookup.keys import Name, divide, lacks_leader
+from makoredis.server.lookup.keys import Name, divide
 from makoredis.server.lookup.routes import Route
 from makoredis.server.request.router import Router
 from makoredis.server.request.waits import UNBLOCKED
@@ -155,7 +155,7 @@ class Waiting:
             return None
         last, protocol = idle
         is_alike = last.route is waiter.route and protocol == session.protocol and last.asked[-1] == argv[-1]
-        if not is_alike or set(last.asked[1:-1]) != set(argv[1:-1]) or lacks_leader(self.shards, waiter.names()):
+        if not is_alike or set(last.asked[1:-1]) != set(argv[1:-1]) or not self.requests.is_led(waiter.names()):
             return None
         return None if last.blocked is None else changed(last.blocked, keys=argv[1:-1])
 

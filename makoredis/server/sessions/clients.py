@@ -22,6 +22,8 @@ class ClientTable:
         self.by_id: dict[int, Session] = {}
         self.read_ahead_bytes = 0
         """While a client's request runs, input beyond this stays in its socket; 0: only commands are counted."""
+        self.parked: dict[Session, Wait] = {}
+        """The sessions that were parked. Some may have been released since the last tick."""
         self.resumed: list[Session] = []
         self.deferred: list[Callable[[], None]] = []
         self.held_replies: list[tuple[Session, bytes, float]] = []
@@ -35,6 +37,11 @@ class ClientTable:
         """Continues with a session's backlog in this turn or the next."""
         self.resumed.append(session)
         self.wake()
+
+    def park(self, session: Session, wait: Wait) -> None:
+        """Has the first command of a session's backlog wait until it is released, or its deadline passes."""
+        session.blocked, session.since = wait, session.since or self._now()
+        self.parked[session] = wait
 
     def release(self, session: Session) -> None:
         """Ends a session's wait and resumes it."""

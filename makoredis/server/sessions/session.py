@@ -6,7 +6,7 @@ does not take stays in `unsent` until it is writable again, bounded by the outpu
 
 import socket
 from collections import deque
-from collections.abc import Callable
+from collections.abc import Callable, Iterable, Sequence
 from enum import Enum, auto
 from itertools import islice
 from typing import Any, Final
@@ -65,7 +65,35 @@ class Wait(Enum):
     FULL_COPY = auto()
 
 
-_ENDS_WITH_INPUT: Final = (Wait.KEYS, Wait.REPLICAS, Wait.PAUSE, Wait.FULL_COPY)
+class Ending(Enum):
+    """Says how a wait ends if what it waits for never comes."""
+
+    ERROR_AT_DEADLINE = auto()
+    """The command gets an error at the request's deadline (`request.deadlines`)."""
+    CLOSED_AT_DEADLINE = auto()
+    """The connection is closed then."""
+    BY_CLIENT = auto()
+    """A client has chosen how long it lasts, so it may last for ever."""
+    WITH_JOB = auto()
+    """A job has begun that cannot be rolled back, and it reports its own success, failure or timeout."""
+
+
+ENDINGS: Final = {
+    Wait.REPLY: Ending.ERROR_AT_DEADLINE,
+    Wait.KEYS: Ending.BY_CLIENT,
+    Wait.REPLICAS: Ending.BY_CLIENT,
+    Wait.PAUSE: Ending.BY_CLIENT,
+    Wait.MEMORY: Ending.ERROR_AT_DEADLINE,
+    Wait.BARRIER: Ending.CLOSED_AT_DEADLINE,
+    Wait.DEFINITIONS: Ending.ERROR_AT_DEADLINE,
+    Wait.SETTINGS: Ending.ERROR_AT_DEADLINE,
+    Wait.LONG_VALUE: Ending.ERROR_AT_DEADLINE,
+    Wait.SAVE: Ending.WITH_JOB,
+    Wait.MIGRATE: Ending.WITH_JOB,
+    Wait.FULL_COPY: Ending.BY_CLIENT,
+}
+_WITHOUT_DEADLINE: Final = [wait for wait, ending in ENDINGS.items() if ending in (Ending.BY_CLIENT, Ending.WITH_JOB)]
+_ENDS_WITH_INPUT: Final = [wait for wait, ending in ENDINGS.items() if ending is Ending.BY_CLIENT]
 """As in Redis, a client that shuts down its side in one of these is closed."""
 
 
@@ -130,7 +158,7 @@ class Session(Request):
         self.leader = self.term = 0
         """The leadership that has the present attempt."""
         self.since = 0.0
-        """When a leader was last there for the request, monotonic seconds."""
+        """The monotonic time from which the request's deadline counts; 0 if that starts at its next wait."""
         self.then: Callable[[], None] | None = None
         """Takes the result in place of the client: that of a blocking command, or of the EXEC of a queued block."""
         self.result_ts = 0
@@ -152,6 +180,8 @@ class Session(Request):
         """Whether the tracking table has been told what it reads."""
         self.is_refused = False
         """Whether its command was refused on the way, and does not count as called."""
+        self.unfenced: dict[int, bool] = {}
+        """The shards at which a request that was given up may still run, and whether it may borrow keys of others."""
         self.redirections = 0
         """How often in a row its keys were in another shard."""
         self.cut_max = 1 << 30
@@ -227,6 +257,8 @@ class Session(Request):
         """About how large that is; counted while the session is blocked."""
         self.overdue = 0
         """How many of its next commands do not wait for a missing leader (`makoredis.server.state.outage`)."""
+        self.stalled: Sequence[int] = ()
+        """The shards that the request before them has waited for."""
         self.is_full = False
         """Whether so many replies wait for the client that its requests have to wait too."""
         self.unparsed: deque[bytes] = deque()
@@ -276,11 +308,16 @@ class Session(Request):
         self.is_special = self.is_occupied() or self.has_modes() or self.is_restricted()
 
     def block(self, wait: Wait) -> None:
-        """Its further commands go to the backlog."""
-        self.blocked = wait
+        """Its further commands go to the backlog. A wait with a deadline begins in `ClientTable` instead."""
+        assert wait in _WITHOUT_DEADLINE, "nothing would end this wait"
+        self.blocked, self.since = wait, 0.0
 
     def unblock(self) -> None:
         self.blocked = None
+
+    def awaits_fence(self, shards: Iterable[int]) -> bool:
+        """Returns whether a request that was given up may still change one of these shards (`request.fences`)."""
+        return any(self.unfenced.values()) or any(shard in self.unfenced for shard in shards)
 
     def has_more(self) -> bool:
         """Whether it has commands that will finish by themselves, so that they outlast the end of its input."""
@@ -305,15 +342,16 @@ class Session(Request):
         self.unparsed.clear()
         self.unparsed_bytes = 0
 
-    def note_timeout(self) -> None:
+    def note_timeout(self, stalled: Sequence[int]) -> None:
         """A request has waited too long for a leader; so have the commands that were sent behind it."""
+        self.stalled = stalled
         self.overdue = len(self.backlog)
         self.refresh_special()
 
     def clear(self) -> None:
         super().clear()
         self.is_interleaved = self.is_shown = self.is_noted = self.is_refused = False
-        self.redirections = 0
+        self.redirections, self.since = 0, 0.0
         self.tally = self.observe = self.script_calls = self.asides = None
 
     def hand_back(self, count: int) -> None:

@@ -8,7 +8,6 @@
 from makoredis.base.config import SECRET_PARAMETERS
 from makoredis.cluster.node import Node
 from makoredis.server.acl.control import AccessControl
-from makoredis.server.config.config import Config
 from makoredis.server.lookup.routes import Route
 from makoredis.server.sessions.clients import ClientTable
 from makoredis.server.sessions.session import Session, Wait, is_local
@@ -34,19 +33,16 @@ _CHANGES_USERS = ("ACL|SETUSER", "ACL|DELUSER", "ACL|LOAD")
 class Admission:
     """The sessions that wait for the leader."""
 
-    def __init__(
-        self, node: Node, config: Config, clients: ClientTable, acl: AccessControl, settings: SharedSettings
-    ) -> None:
+    def __init__(self, node: Node, clients: ClientTable, acl: AccessControl, settings: SharedSettings) -> None:
         self._node = node
-        self._config = config
         self._clients = clients
         self._acl = acl
         self._settings = settings
         self.is_confirmed = not node.is_replicated
         """Whether the users here are as of this process's start or later."""
         acl.early_logins = None if self.is_confirmed else {}
-        self._parked: list[tuple[Session, Route, int, float]] = []
-        """Each with its command's route, the request that it waits for, and since when in monotonic seconds."""
+        self._parked: dict[Session, tuple[Route, int]] = {}
+        """Each with its command's route, and the request that it waits for."""
         self._cleared: dict[int, list[bytes]] = {}
         """By session, the command that has waited."""
 
@@ -101,17 +97,17 @@ class Admission:
 
     def park(self, session: Session, route: Route, argv: list[bytes]) -> None:
         """Keeps a command, and with it all of the session's that follow."""
-        session.block(Wait.SETTINGS)
+        self._clients.park(session, Wait.SETTINGS)
         session.backlog.appendleft(argv)
-        self._parked.append((session, route, self._settings.ask(), self._node.now()))
+        self._parked[session] = (route, self._settings.ask())
 
     def tick(self) -> None:
-        """Resumes the sessions that the leader has answered. After `request-timeout-ms` their commands are overdue."""
-        answered, parked, self._parked = self._settings.answered, self._parked, []
+        """Resumes the sessions that the leader has answered."""
+        answered, parked, self._parked = self._settings.answered, self._parked, {}
         if answered and not self.is_confirmed:
             self.is_confirmed = True
             self._acl.check_early_logins()
-        for session, route, number, since in parked:
+        for session, (route, number) in parked.items():
             if session.blocked is not Wait.SETTINGS or session.closed_reason is not None:
                 continue
             if number <= answered:
@@ -119,11 +115,8 @@ class Admission:
                 self._clients.release(session)
             elif not self.is_confirmed and not self.holds(session, route, session.backlog[0]):
                 self._clients.release(session)  # it has become exempt, for example because the leader is gone
-            elif self._node.now() - since < self._config.request_timeout_seconds:
-                self._parked.append((session, route, number, since))
             else:
-                session.note_timeout()
-                self._clients.release(session)
+                self._parked[session] = (route, number)
 
     def forget(self, session: Session) -> None:
         """Its connection is gone."""

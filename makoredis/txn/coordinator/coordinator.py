@@ -246,6 +246,10 @@ class Coordinator:
         """Returns what the oldest attempt waits for, as a phrase for the log; empty if there is none."""
         return next((attempt.describe() for attempt in self._by_id.values()), "")
 
+    def decided_tickets(self) -> set[Hashable]:
+        """Returns the tickets of the unfinished transactions that may have written."""
+        return {attempt.plan.ticket for attempt in self._by_id.values() if attempt.may_have_written()}
+
     def has_output(self) -> bool:
         """Whether `take_output` would have something."""
         return bool(self._messages or self._finished or self.wanted)

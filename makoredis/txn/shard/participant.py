@@ -462,9 +462,9 @@ class Participant(ShardState):
         return bool(held)
 
     def _is_overtaken(self, submission: Submission) -> bool:
-        """Whether a later attempt has come, which may not have had to wait for the same unnamed keys."""
+        """Returns whether a later attempt or request of its session has come, which may not have had to wait."""
         request = submission.request
-        if request is None or not submission.rerun_count:
+        if request is None:
             return False
         return not self.asked.is_last(request.incarnation, request.session, request.sequence, submission.attempt)
 

@@ -37,10 +37,10 @@ class Case:
         world.ask(1, USER, "MSET secret{a} hidden app:{a} 1 app:{b} 2")
         start, run = Router.start, Execution.run
 
-        def start_in_mode(router, session, *, is_again=False):
-            if session is self.session and not is_again:
+        def start_in_mode(router, session):
+            if session is self.session and not session.since:
                 session.mode = max(session.mode, self.mode)
-            start(router, session, is_again=is_again)
+            start(router, session)
 
         def note_mode(execution, request):
             self.ran.add(request.mode)

@@ -184,7 +184,7 @@ def lose_shard_3(world: SpreadWorld) -> None:
 
 def test_jobs_that_wait_for_a_lost_shard_cost_nothing_and_fail_in_time(world: SpreadWorld) -> None:
     lose_shard_3(world)
-    world.node(1).node.shards.coordinator.timeouts.give_up_after_us = 3_000_000
+    world.ask(1, "CONFIG SET request-timeout-ms 3000")
     clients = [world.send(1, "MSET a 1 b 1 c 1") for _ in range(50)]
     world.run(2900)
     assert last_replies(clients) == []

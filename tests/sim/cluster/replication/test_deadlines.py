@@ -1,0 +1,97 @@
+"""A request ends at its deadline whatever it waits for, and only progress moves that."""
+
+import pytest
+
+from makoredis.cluster.group.replica import ShardReplica
+from makoredis.server.request.pause import Pause
+from makoredis.server.sessions.session import ENDINGS, Ending, Wait
+from tests.sim.cluster.system import System
+from tests.sim.cluster.world import MS, World, replies
+
+TIMEOUT_MS = 1500
+LATE_MS = 300
+
+
+def impatient_world(**settings):
+    world = World(**settings)
+    for process in world.up():
+        process.parameters["request-timeout-ms"] = str(TIMEOUT_MS)
+        world.ask(process.id, f"CONFIG SET request-timeout-ms {TIMEOUT_MS}")
+    return world
+
+
+def lose_the_followers(world, patch):
+    dead, frozen = [each for each in world.up() if each is not world.leader()]
+    world.window_bytes = 100_000
+    dead.crash()
+    frozen.pause()
+
+
+def lack_memory(world, patch):
+    patch.setattr(world.leader().server.dispatcher, "_is_stepwise", lambda: True)
+    world.leader().server.conditions.is_special = True
+    patch.setattr(Pause, "holds", lambda *arguments: True)
+
+
+def lack_definitions(world, patch):
+    server = world.leader().server
+    patch.setattr(server.node, "has_definitions", lambda: False)
+    server.recovery._is_over = server.dispatcher._has_started = False
+
+
+def lose_the_lease(world, patch):
+    lose_the_followers(world, patch)
+    world.run(1000)
+
+
+STUCK = {
+    Wait.REPLY: (lose_the_followers, "SET a 1", "UNKNOWN"),
+    Wait.LONG_VALUE: (lose_the_followers, "SET a " + "x" * 3_000_000, "CLUSTERDOWN"),
+    Wait.MEMORY: (lack_memory, "SET a 1", "CLUSTERDOWN"),
+    Wait.DEFINITIONS: (lack_definitions, "FCALL f 0", "CLUSTERDOWN"),
+    Wait.SETTINGS: (lose_the_lease, "ACL SETUSER u", "CLUSTERDOWN"),
+    Wait.BARRIER: (lose_the_lease, "SUBSCRIBE c", None),
+}
+
+
+def test_every_wait_states_how_it_ends():
+    assert set(ENDINGS) == set(Wait)
+    timed = (Ending.ERROR_AT_DEADLINE, Ending.CLOSED_AT_DEADLINE)
+    assert set(STUCK) == {wait for wait, ending in ENDINGS.items() if ending in timed}
+
+
+@pytest.mark.parametrize("wait", STUCK, ids=lambda wait: wait.name)
+def test_a_wait_ends_at_the_deadline(wait, monkeypatch):
+    world, (fault, command, error) = impatient_world(), STUCK[wait]
+    node = world.leader().id
+    fault(world, monkeypatch)
+    client = world.send(node, command)
+    world.run(TIMEOUT_MS - LATE_MS)
+    assert client.session.blocked is wait
+    world.run(3 * LATE_MS)
+    assert [str(reply).split()[0] for reply in replies(client)] == ([error] if error else [])
+    assert (client.session.closed_reason is not None) == (ENDINGS[wait] is Ending.CLOSED_AT_DEADLINE)
+
+
+@pytest.mark.parametrize("shards", [1, 3])
+def test_a_pipeline_waits_once_for_leaders_that_are_heard_and_commit_nothing(shards, monkeypatch):
+    world = impatient_world(shards=shards)
+    monkeypatch.setattr(ShardReplica, "propose", lambda replica: False)
+    commands = ["INCR a", "MSET a 1 b 1", "SUNIONSTORE c d", "FLUSHALL"]
+    clients = [world.send(node, *[each] * 300) for node in world.members for each in commands]
+    world.run(TIMEOUT_MS + LATE_MS)
+    assert [len(replies(client)) for client in clients] == [300] * len(clients)
+
+
+def test_time_does_not_count_while_the_leader_runs_a_long_script():
+    world = impatient_world()
+    leader, client = world.leader(), world.send(world.follower().id, "INCR a")
+    leader.pause()
+    for _ in range(3 * TIMEOUT_MS // 60):
+        System.current = leader
+        leader.node.keep_alive()
+        world.run_until(world.clock.now + 60 * MS)
+    assert not client.replies
+    leader.resume()
+    world.until(lambda: client.replies)
+    assert replies(client) == [1]
