@@ -60,13 +60,12 @@ HOT = {
     "watermark/announcer",
     "makoredis/server": "server turn/agenda turn/clock turn/timer lookup/routes lookup/keys state/conditions "
     "state/monitors state/oversize stats/counters stats/lookups sessions/clients sessions/request sessions/session "
-    "sessions/backlog "
     "stats/slow_commands sessions/used_shards net/reactor notify/feed notify/source notify/stream scripts/scripting "
-    "sessions/caller "
+    "sessions/backlog sessions/caller "
     "acl/control settings/admission commands/transactions lookup/reach state/topology memory/victims",
     "makoredis/server/execute": "bounds definitions handlers leader loop performing snapshot_reads values waiters "
     "watching wire",
-    "makoredis/server/request": "* -metadata",
+    "makoredis/server/request": "* delays/* -metadata",
     "makoredis/server/crossshard": "* -escalation",
 }
 """What each request or entry goes through; and each byte of a value for RESTORE and DUMP. A folder is one *group*.

@@ -87,15 +87,15 @@ from makoredis.server.request.accounts import Accounts
 from makoredis.server.request.all_keys import AllKeys
 from makoredis.server.request.cutter import Cutter
 from makoredis.server.request.deadlines import Deadlines
+from makoredis.server.request.delays.long_requests import LongRequests
+from makoredis.server.request.delays.recovery import Recovery
 from makoredis.server.request.dispatch import Dispatcher
 from makoredis.server.request.drain import Drain
 from makoredis.server.request.fast_path import FastPath
 from makoredis.server.request.in_flight import Requests
 from makoredis.server.request.long_replies import LongReplies
-from makoredis.server.request.long_requests import LongRequests
 from makoredis.server.request.metadata import Metadata
 from makoredis.server.request.pause import Pause
-from makoredis.server.request.recovery import Recovery
 from makoredis.server.request.router import Router
 from makoredis.server.request.transactions import Transactions
 from makoredis.server.request.waiting import Waiting

@@ -6,7 +6,7 @@ from collections.abc import Callable, Iterator
 from math import ceil
 from typing import Any
 
-from makoredis.admin.ctl.resharding import Caller
+from makoredis.admin.ctl.resharding import Sender
 from makoredis.admin.web.overview import shard_names
 from makoredis.base.ids import ShardId
 from makoredis.placement.model import SETTABLE
@@ -30,7 +30,7 @@ def add_parsers(add: Callable[[str, str], argparse.ArgumentParser]) -> None:
     add("unset", "return a key to the value in the nodes' files").add_argument("key", **key)
 
 
-def run(client: Caller, options: argparse.Namespace) -> Facts:
+def run(client: Sender, options: argparse.Namespace) -> Facts:
     """Does what the command line says. Returns what is to be shown."""
     if options.command == "health":
         health = client.call("MAKO", "HEALTH")
@@ -74,7 +74,7 @@ def outage_lines(plan: Facts) -> Iterator[str]:
     yield from (f"then {step['text']}" for step in later)
 
 
-def _set(client: Caller, options: argparse.Namespace) -> Facts:
+def _set(client: Sender, options: argparse.Namespace) -> Facts:
     """Changes a key, and waits until replicas and leaders have followed."""
     values = [options.value] if options.command == "set" else []
     client.call("MAKO", options.command.upper(), options.key, *values)
@@ -116,7 +116,7 @@ class Progress:
                 print(move_line(move), file=sys.stderr, flush=True)
 
 
-def wait_until_settled(client: Caller, progress: Progress) -> None:
+def wait_until_settled(client: Sender, progress: Progress) -> None:
     """Waits until the planner has nothing left to do."""
 
     def is_settled(plan: Facts) -> bool:

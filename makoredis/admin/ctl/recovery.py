@@ -14,7 +14,7 @@ from typing import Any, Protocol, TypeVar
 import msgspec
 
 from makoredis.admin.common.wire import Address, Failed, Refused, Wire, plain
-from makoredis.admin.ctl.resharding import Caller
+from makoredis.admin.ctl.resharding import Sender
 from makoredis.base.addresses import read_address
 from makoredis.base.console import time_text
 from makoredis.base.errors import ClientError
@@ -40,7 +40,7 @@ Facts = dict[str, Any]
 T = TypeVar("T")
 
 
-class Client(Caller, Protocol):
+class Client(Sender, Protocol):
     """The connection to the node that the command line names."""
 
     address: Address

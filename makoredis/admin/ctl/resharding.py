@@ -26,7 +26,7 @@ Run = tuple[int, int, int]
 """First and last slot, and a shard."""
 
 
-class Caller(Protocol):
+class Sender(Protocol):
     """A connection to a node (`common.client.Client`)."""
 
     def call(self, *words: str) -> Any: ...
@@ -69,7 +69,7 @@ def _slot(text: str) -> int:
     return int(text)
 
 
-def run(client: Caller, options: argparse.Namespace) -> Facts:
+def run(client: Sender, options: argparse.Namespace) -> Facts:
     """Does what the command line says. Returns what is to be shown.
 
     Raises: Failure, Refused.
@@ -102,7 +102,7 @@ def run(client: Caller, options: argparse.Namespace) -> Facts:
     return {**facts, "text": text(facts)}
 
 
-def _add_shard(client: Caller, options: argparse.Namespace) -> Facts:
+def _add_shard(client: Sender, options: argparse.Namespace) -> Facts:
     status = client.call("MAKO", "STATUS")
     # Without a recorded set the cluster refuses, or is about to record the shards that it has.
     shard = status["shard_set"]["next"] if status["shard_set"] else len(status["shards"]) + 1
@@ -113,7 +113,7 @@ def _add_shard(client: Caller, options: argparse.Namespace) -> Facts:
     return {"shard": shard, "text": f"shard {shard} is added; `makoctl rebalance` gives it slots"}
 
 
-def _remove_shard(client: Caller, options: argparse.Namespace) -> Facts:
+def _remove_shard(client: Sender, options: argparse.Namespace) -> Facts:
     shard, known = options.shard, client.call("MAKO", "STATUS")["shard_set"]
     if known and shard != known["removing"]:
         _check_shard(str(shard), known["shards"])
@@ -130,7 +130,7 @@ def _remove_shard(client: Caller, options: argparse.Namespace) -> Facts:
     return {**facts, "shard": shard, "text": f"shard {shard} is removed\n{text(facts)}"}
 
 
-def _wait_for_set(client: Caller, condition: Callable[[Facts], bool], what: str) -> None:
+def _wait_for_set(client: Sender, condition: Callable[[Facts], bool], what: str) -> None:
     """Waits until a shard set that meets a condition is committed."""
 
     def is_done(status: Facts) -> bool:
@@ -157,7 +157,7 @@ def _slots_moving(facts: Facts) -> int | None:
     return sum(move["slots_left"] for move in facts["moves"]) if facts["moves"] else None
 
 
-def _wait(client: Caller, total: int, slots_left: Callable[[Facts], int | None], *, is_shown: bool) -> Facts:
+def _wait(client: Sender, total: int, slots_left: Callable[[Facts], int | None], *, is_shown: bool) -> Facts:
     """Waits until `slots_left` returns None. Only a terminal gets the bar before it is full."""
     progress, began = Progress(sys.stderr, 0), time.monotonic()
 

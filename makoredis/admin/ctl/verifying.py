@@ -15,7 +15,7 @@ POLL_SECONDS = 0.1
 Facts = dict[str, Any]
 
 
-class Caller(Protocol):
+class Sender(Protocol):
     """makoctl's connection."""
 
     deadline: float
@@ -34,7 +34,7 @@ def add_parser(
     parser.add_argument("--trust", type=node, metavar="NODE", help=trust)
 
 
-def run(client: Caller, options: argparse.Namespace) -> Facts:
+def run(client: Sender, options: argparse.Namespace) -> Facts:
     """Compares the shards one after the other. Raises: TimeoutError after `--timeout` without progress."""
     shards = [options.shard]
     if options.shard.lower() == "all":
@@ -53,7 +53,7 @@ def run(client: Caller, options: argparse.Namespace) -> Facts:
     }
 
 
-def _compare(client: Caller, shard: str, name: str, options: argparse.Namespace) -> Facts:
+def _compare(client: Sender, shard: str, name: str, options: argparse.Namespace) -> Facts:
     """Returns one shard's report. A terminal shows how many keys have been compared."""
     key_count, progress = -1, Progress(sys.stderr, 0)
     words = ["STORED"] * options.stored + (["TRUST", str(options.trust)] if options.trust else [])

@@ -29,9 +29,9 @@ from makoredis.server.config.config import Config
 from makoredis.server.execute.handlers import INTERNAL_ERROR
 from makoredis.server.execute.limits import COMMANDS_MAX
 from makoredis.server.net.acceptor import Doors
+from makoredis.server.request.delays.long_requests import LongRequests
 from makoredis.server.request.dispatch import Dispatcher
 from makoredis.server.request.in_flight import PATIENCE_SECONDS
-from makoredis.server.request.long_requests import LongRequests
 from makoredis.server.request.waits import Waits
 from makoredis.server.sessions.caller import ALL_RIGHTS
 from makoredis.server.sessions.clients import ClientTable

@@ -8,8 +8,6 @@
 * `transactions` has the EXEC of a queued block, `waiting` the blocking commands, and `fast_path` the votes of Jetpack
 * `all_keys` and `shares` (a cluster client's part) have the commands on all keys, and `metadata` those for the
   metadata group
-* `deadlines` ends what waits too long, and `fences` keeps a write that was given up from running late
-* delays: `pause`, `long_requests` (large values go to the followers first), `waits` (WAIT), `recovery` (functions
-  and indexes after a restart); `stalls` logs the requests that wait for long
+* `pause`, `waits` (WAIT) and `delays` hold clients; `deadlines` ends what waits too long
 * `drain` finishes the requests before a stop
 """

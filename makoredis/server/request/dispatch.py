@@ -20,8 +20,8 @@ from makoredis.server.lookup.routes import NO_REPLY, Route, Routes
 from makoredis.server.notify.feed import Feed
 from makoredis.server.request.all_keys import AllKeys
 from makoredis.server.request.cutter import Cutter
+from makoredis.server.request.delays.recovery import Recovery
 from makoredis.server.request.pause import Pause
-from makoredis.server.request.recovery import Recovery
 from makoredis.server.request.router import Router
 from makoredis.server.request.transactions import look_for_record
 from makoredis.server.request.waiting import Waiting

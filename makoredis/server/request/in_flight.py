@@ -21,10 +21,10 @@ from makoredis.server.execute.limits import REQUEST_BYTES_MAX
 from makoredis.server.execute.operations import WAS_IT_EXECUTED
 from makoredis.server.execute.wire import message_of
 from makoredis.server.lookup.keys import Name, shards_for
+from makoredis.server.request.delays.fences import Fences
+from makoredis.server.request.delays.stalls import StallLog
 from makoredis.server.request.fast_path import FastPath
-from makoredis.server.request.fences import Fences
 from makoredis.server.request.locality import needs_connection
-from makoredis.server.request.stalls import StallLog
 from makoredis.server.sessions.clients import ClientTable
 from makoredis.server.sessions.request import Request
 from makoredis.server.sessions.session import Errand, Session, State, Wait

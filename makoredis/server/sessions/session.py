@@ -316,7 +316,7 @@ class Session(Request):
         self.blocked = None
 
     def awaits_fence(self, shards: Iterable[int]) -> bool:
-        """Returns whether a request that was given up may still change one of these shards (`request.fences`)."""
+        """Returns whether a request that was given up may still change one of these shards (`delays.fences`)."""
         return any(self.unfenced.values()) or any(shard in self.unfenced for shard in shards)
 
     def has_more(self) -> bool:

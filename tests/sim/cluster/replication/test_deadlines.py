@@ -3,7 +3,6 @@
 import pytest
 
 from makoredis.cluster.group.replica import ShardReplica
-from makoredis.server.request.pause import Pause
 from makoredis.server.sessions.session import ENDINGS, Ending, Wait
 from tests.sim.cluster.system import System
 from tests.sim.cluster.world import MS, World, replies
@@ -24,13 +23,13 @@ def lose_the_followers(world, patch):
     dead, frozen = [each for each in world.up() if each is not world.leader()]
     world.window_bytes = 100_000
     dead.crash()
-    frozen.pause()
+    world.cut((world.leader().id, frozen.id), is_noticed=False)
 
 
 def lack_memory(world, patch):
-    patch.setattr(world.leader().server.dispatcher, "_is_stepwise", lambda: True)
-    world.leader().server.conditions.is_special = True
-    patch.setattr(Pause, "holds", lambda *arguments: True)
+    conditions = world.leader().server.conditions
+    conditions.holds_writes = True
+    conditions.refresh()
 
 
 def lack_definitions(world, patch):
