@@ -143,7 +143,7 @@ class RaftState:
         """Whether it campaigns only after the other voters have had time to: its data is damaged."""
         self.slow: frozenset[NodeId] = frozenset()
         """Set by the driver: the nodes that are much slower than the others. They are reluctant too."""
-        self.promise_ticks = config.election_ticks
+        self.promise_ticks = 1 << 60
         """Set by the driver: the shortest `reads.promise_us` of any peer, in ticks of this node."""
         self.role = Role.FOLLOWER
         self.is_leader = False
