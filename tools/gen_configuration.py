@@ -157,7 +157,7 @@ MEANINGS = {
     "commands.",
     "redis-version": "makoredis only: the Redis version that `INFO`, `HELLO` and scripts report.",
     "verify-period-seconds": "makoredis only: shards that this node leads compare all keys within this time; 0: never.",
-    "request-timeout-ms": "makoredis only: how long a command or pipeline waits when there is no leader.",
+    "request-timeout-ms": "makoredis only: how long a command or pipeline waits without progress.",
     "replica-announce-ip": "Same as `cluster-announce-ip`, which takes precedence.",
     "replica-announce-port": "Same as `cluster-announce-port`, which takes precedence.",
     "requirepass": "Password of the default user.",
