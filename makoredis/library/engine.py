@@ -31,6 +31,7 @@ import trio
 from makoredis.admin.start import member
 from makoredis.admin.start.data_path import directory_in_use, expanded
 from makoredis.admin.start.serving import start
+from makoredis.admin.start.stopping import Stopping
 from makoredis.admin.web.recorder import Recorder
 from makoredis.base.addresses import address_text
 from makoredis.base.config import ConfigError, FileConfig, NodeConfig, load_config
@@ -242,7 +243,7 @@ class Engine(CommandTransport):
         server = self._server
         if server is not None:
             with suppress(trio.RunFinishedError):
-                self._token.result().run_sync_soon(server.stop_event.set)
+                self._token.result().run_sync_soon(Stopping(server, server.stop_event.set).begin)
         self._thread.join()
 
     def _descriptors(self) -> Iterator[int]:
