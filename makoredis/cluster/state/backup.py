@@ -64,6 +64,8 @@ class BackupHead(Wire):
     """The users and parameters that were set at run time (`server.settings.model.Entries`)."""
     level: int = 1
     """The feature level whose forms the rows and entries may have."""
+    file_settings: dict[bytes, list[bytes] | None] = field(default_factory=dict)
+    """The node has these users and parameters from its files and its command line. `settings` has none of them."""
 
 
 class Frozen(Wire, tag=1):
