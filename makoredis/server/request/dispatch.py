@@ -28,7 +28,7 @@ from makoredis.server.request.waiting import Waiting
 from makoredis.server.sessions.session import Session, is_local
 from makoredis.server.settings.admission import Admission
 from makoredis.server.state.conditions import OUT_OF_MEMORY, Conditions
-from makoredis.server.state.outage import OVERDUE
+from makoredis.server.state.outage import OVERDUE, ends_by_close
 from makoredis.server.stats.counters import Stats
 from resp.encode import encode
 from resp.replies import QUEUED
@@ -116,6 +116,9 @@ class Dispatcher:
             route = self.routes.find(argv)
             refusal = self._refusal(session, route, argv)
             if refusal is None and is_overdue and self._would_wait_again(session, route, argv):
+                if session.multi is None and ends_by_close(route.row, argv):
+                    self.router.clients.hang_up(session)
+                    return
                 refusal = OVERDUE
         except ClientError as error:
             if argv[0].lower() in _OF_HTTP:

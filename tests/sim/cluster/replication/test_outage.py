@@ -87,10 +87,12 @@ def test_a_blocking_command_waits_and_is_then_closed(world, command):
     world.isolate(process)
     world.run(1500)
     alone = world.send(process.id, command, "PING")
+    pipelines = [world.send(process.id, first, command, "PING") for first in ("INCR k", "DBSIZE")]
     world.run(2500)
     assert not alone.session.closed_reason
     world.run(1000)
     assert prefixes(alone) == [] and alone.session.closed_reason
+    assert all(prefixes(each) == ["CLUSTERDOWN"] and each.session.closed_reason for each in pipelines)
 
 
 def test_a_job_that_was_popped_at_the_start_of_a_cut_arrives_behind_it(world):
