@@ -64,6 +64,8 @@ class Supervision:
     workers: int
     """How many share the client port; 0: this one does not."""
     is_daemon: bool
+    stop_all: Callable[[], None]
+    """Has the supervisor stop all workers."""
 
 
 def listen_for_clients(config: Config, loading: Loading) -> Listeners:
@@ -251,6 +253,7 @@ def serve(
             if supervision.is_daemon:
                 to_null(1, 2)
             server.reactor.adopt(supervision.channel, 0)
+            server.drain.stop_siblings = supervision.stop_all
         tell_systemd("READY=1")
         is_ready()
 
@@ -322,7 +325,7 @@ async def _run(server: Server, recorder: Recorder, announce: Callable[[], None],
             nursery.start_soon(server.reactor.run)
             nursery.start_soon(server.timer.run)
             nursery.start_soon(recorder.run)
-            nursery.start_soon(_stop_on_signal, server, signals)
+            nursery.start_soon(_stop_on_signal, server, signals, stops_with_stdin)
             if stops_with_stdin:
                 nursery.start_soon(_stop_with_stdin, server)
             await server.stop_event.wait()
@@ -331,11 +334,13 @@ async def _run(server: Server, recorder: Recorder, announce: Callable[[], None],
             nursery.cancel_scope.cancel()
 
 
-async def _stop_on_signal(server: Server, signals: AsyncIterator[int]) -> None:
+async def _stop_on_signal(server: Server, signals: AsyncIterator[int], has_parent: bool) -> None:
+    """A second signal stops at once, unless a parent may have passed on the first: systemd signals both processes."""
     async for number in signals:
         console.log("info", f"{signal.Signals(number).name}: stopping")
-        if server.node.balancer.is_stopping:  # a second signal does not wait
-            server.stop_event.set()
+        if server.node.balancer.is_stopping:
+            if not has_parent:
+                server.stop_event.set()
         elif server.node.durability is Durability.MEMORY and not server.conditions.is_busy:
             server.polls.add(partial(save_and_stop, server, None, []))
         else:
@@ -348,4 +353,4 @@ async def _stop_with_stdin(server: Server) -> None:
     while os.read(STDIN, READ_BYTES):
         await trio.lowlevel.wait_readable(STDIN)
     console.log("info", "standard input closed: stopping")
-    server.stop_event.set()
+    Stopping(server, server.stop_event.set).begin()

@@ -186,10 +186,11 @@ class Workers:
         stdin, writer = os.pipe()
         own, other = socket.socketpair()
         mask = signal.pthread_sigmask(signal.SIG_BLOCK, (signal.SIGINT, signal.SIGTERM))
+        stop_all = partial(_ask_to_stop, os.getpid())
         if not (pid := os.fork()):
             os.close(writer)
             own.close()
-            self._work(number, stdin, other)
+            self._work(number, stdin, other, stop_all)
         self._processes[number] = _Process(pid, writer, own)
         signal.pthread_sigmask(signal.SIG_SETMASK, mask)
         os.close(stdin)
@@ -214,11 +215,11 @@ class Workers:
             raise Fatal(f"{self.directory(number)}: the member file is missing; restore it, or start with --repair")
         return self._settings.id if member is None else NodeId(member.node)
 
-    def _work(self, number: int, stdin: int, channel: socket.socket) -> NoReturn:
+    def _work(self, number: int, stdin: int, channel: socket.socket, stop_all: Callable[[], None]) -> NoReturn:
         status = 1
         try:
             os.setsid()  # Ctrl-C reaches only the supervisor
-            for each in (signal.SIGINT, signal.SIGTERM):
+            for each in (signal.SIGINT, signal.SIGTERM, signal.SIGUSR1):
                 signal.signal(each, signal.SIG_DFL)
             signal.pthread_sigmask(signal.SIG_UNBLOCK, (signal.SIGINT, signal.SIGTERM))
             os.dup2(stdin, STDIN)
@@ -230,7 +231,7 @@ class Workers:
             for name in ("NOTIFY_SOCKET", ADDRESS_FILE):
                 os.environ.pop(name, None)
             Console.label = f"worker {number}: "
-            supervision = Supervision(channel, self.count if number <= self.count else 0, self._is_daemon)
+            supervision = Supervision(channel, self.count if number <= self.count else 0, self._is_daemon, stop_all)
             status = self._serve(number, supervision)
         except Stopped:
             status = 0
@@ -311,6 +312,7 @@ class Workers:
         signal.signal(signal.SIGCHLD, signal.SIG_DFL)
         for each in (signal.SIGINT, signal.SIGTERM):
             signal.signal(each, self._on_signal)
+        signal.signal(signal.SIGUSR1, lambda number, frame: self._stop_all(0))
         self._before_first = before_first
         with pid_file(config.table["pidfile"]):
             try:
@@ -480,6 +482,12 @@ class Workers:
         for process in self._processes.values():
             with suppress(ProcessLookupError):
                 os.kill(process.pid, number)
+
+
+def _ask_to_stop(supervisor: int) -> None:
+    """Has the supervisor stop all workers. SIGTERM would kill them if a stop has begun already."""
+    if os.getppid() == supervisor:
+        os.kill(supervisor, signal.SIGUSR1)
 
 
 def _close(process: _Process) -> None:
