@@ -104,6 +104,8 @@ class ShardState:
         """Whether the program is running a part that is decided, and so cannot vote no."""
         self._when_granted: dict[Hashable, Callable[[], bool]] = {}
         """By waiter for `locks`, what goes on then, and returns whether it is done with them."""
+        self._granted: list[Hashable] | None = None
+        """The waiters that have got their locks, while `unlock` resumes them."""
         self.closed_ts = replica.closed_ts
         """Of the last entry proposed."""
         self.chosen_index = replica.index
@@ -283,9 +285,16 @@ class ShardState:
             return
         self._when_granted.pop(owner, None)
         granted = self._release(owner)
-        for each in granted:  # it may grow meanwhile
-            if self._resume(each):
-                granted.extend(self._release(each))
+        if self._granted is not None:  # a waiter gives its locks up at once, and recursion would limit the queue
+            self._granted.extend(granted)
+            return
+        self._granted = granted
+        try:
+            for each in granted:  # it may grow meanwhile
+                if self._resume(each):
+                    granted.extend(self._release(each))
+        finally:
+            self._granted = None
 
     def _release(self, owner: Hashable) -> list[Hashable]:
         """Returns the next holders."""

@@ -1,0 +1,22 @@
+"""A queue of any length behind one lock is worked off without recursion."""
+
+import pytest
+
+from makoredis.txn.messages import KeyLock, Part, Prepare, Proposed, Refused, Way
+from tests.unit.txn.test_replica import follower, leader
+
+COUNT = 400
+
+
+@pytest.mark.parametrize(("way", "response"), [(Way.QUEUE, Proposed), (Way.LEND, Refused), (Way.SHARD_ORDER, Refused)])
+def test_each_waiter_passes_the_lock_on_at_once(way, response):
+    """A queued transaction does so when it has its place. The others are refused, since the shard set has changed."""
+    participant, part = leader(*follower(shards=2)), Part(b"", [KeyLock(0, None, True)])
+    assert participant.locks.try_lock("holder", part.locks)
+    for number in range(COUNT):
+        participant.step(Prepare((1, number), 1, [(0, participant.epoch)], 1, part, False, True, way=way))
+    participant.take_output()
+    participant.set_version += 1
+    participant.unlock("holder")
+    sent = [(type(message), message.id) for _, message in participant.take_output().to_nodes]
+    assert sent == [(response, (1, number)) for number in range(COUNT)] and participant.locks.is_empty()
