@@ -9,7 +9,7 @@ from makoredis.server.crossshard.home_run import HomeRun
 from makoredis.server.crossshard.loan_exposure import Exposure
 from makoredis.server.crossshard.workspace import Scratch
 from makoredis.server.request import homes
-from makoredis.server.sessions.request import Request
+from makoredis.server.sessions.caller import Caller
 from makoredis.txn.shard.commit.home import Home
 from makoredis.txn.shard.commit.lending import Lending
 from tests.sim.cluster import loans
@@ -182,7 +182,7 @@ def test_a_script_that_waits_for_a_leader_gains_no_rights_when_its_user_is_delet
 
 
 def test_a_home_that_ignores_rights_is_noticed(monkeypatch):
-    monkeypatch.setattr(Request, "restricted_user", lambda request: None)
+    monkeypatch.setattr(Caller, "is_restricted", lambda caller: False)
     with pytest.raises(AssertionError):
         check_denials(THIRD, ("b", "c"))
 
