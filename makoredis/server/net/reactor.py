@@ -33,6 +33,7 @@ from makoredis.server.request.delays.long_requests import LongRequests
 from makoredis.server.request.dispatch import Dispatcher
 from makoredis.server.request.in_flight import PATIENCE_SECONDS
 from makoredis.server.request.waits import Waits
+from makoredis.server.sessions.backlog import WINDOW_BYTES
 from makoredis.server.sessions.caller import ALL_RIGHTS
 from makoredis.server.sessions.clients import ClientTable
 from makoredis.server.sessions.session import INTERNAL, Session, State, Wait
@@ -61,8 +62,8 @@ OUTPUT_BYTES_PAUSE: Final = 256 * 1024 * 1024
 `client-query-buffer-limit`, because many clients send all of a pipeline before they read."""
 STALL_SECONDS: Final = 2.0
 """A client at both limits that takes no replies for this long gets an error in place of its waiting requests."""
-BACKLOG_COMMANDS_MAX: Final = 1024
-"""While more of a client's commands wait behind its request, the rest stays in its socket."""
+UNAUTHENTICATED_BYTES_MAX: Final = 1024 * 1024
+"""Before a login, this replaces both limits."""
 REPLY_BYTES_MAX: Final = 8 * 1024 * 1024
 """A client's commands run in portions whose replies are likely to be shorter than this."""
 EVENTS_MAX: Final = 1024
@@ -72,7 +73,12 @@ _PIPELINE_TOO_LONG: Final = Error(
     b"this command and those after it were not executed"
 )
 _WRITABLE: Final[int] = select.EPOLLOUT
+_HALF_CLOSED: Final[int] = select.EPOLLRDHUP
 _monotonic: Final = time.monotonic
+
+
+def _output_bytes_max(session: Session) -> int:
+    return OUTPUT_BYTES_PAUSE if session.authenticated else UNAUTHENTICATED_BYTES_MAX
 
 
 class Stages:
@@ -126,6 +132,7 @@ class Reactor:
         self._has_input = False
         """Whether a client or a peer has sent anything since the last slice of the jobs."""
         self._turn_seconds = 0.0
+        self._turn_number = 0
         self.turns = Histogram()
         """How long each turn with input took, without the slice behind it."""
         self._watched: dict[int, Callable[[int], None]] = {}
@@ -224,6 +231,7 @@ class Reactor:
         """Reads and runs what is there, proposes and sends what comes of it."""
         sessions, clients = self.sessions, self.clients
         began: float = _monotonic()
+        self._turn_number += 1
         self.stages.begin_turn()
         is_congested = self.node.is_congested()
         self.node.joint_disk.event_count += len(events)
@@ -261,6 +269,7 @@ class Reactor:
 
         Nothing that they may do now changes the state, so there is nothing to propose.
         """
+        self._turn_number += 1
         for fd, event in self.epoll.poll(0):
             session = self.sessions.get(fd)
             if session is None:
@@ -306,12 +315,6 @@ class Reactor:
     def _read(self, session: Session) -> None:
         sock = session.sock
         assert sock is not None
-        is_ahead = session.unparsed_bytes > 0 or len(session.backlog) > BACKLOG_COMMANDS_MAX
-        is_ahead = is_ahead or (0 < self.clients.read_ahead_bytes < session.backlog_bytes and len(session.backlog) > 0)
-        if is_ahead and session.blocked in (Wait.REPLY, Wait.MEMORY) and not session.is_ahead:
-            session.is_ahead = True
-            self._update_events(session)
-            return
         try:
             data = receive(sock, session.bare_fd, READ_BYTES)
         except BlockingIOError:
@@ -327,21 +330,91 @@ class Reactor:
             session.is_discarding = True
             return
         session.last_active = self.clock.steady
-        if session.blocked is not None:
-            session.backlog_bytes += len(data)
-            if session.backlog_bytes > self.config.request_limits.query_buffer_bytes_max:
-                self.close(session, "query buffer limit")
-                return
-        if session.is_full or session.unparsed_bytes:
-            session.unparsed.append(data)
-            session.unparsed_bytes += len(data)
-            if self._has_sent_too_much(session):
-                self._update_events(session)
+        parser, backlog = session.parser, session.backlog
+        if session.blocked is not None or backlog or not parser.at_boundary or session.unsent_bytes > 0:
+            backlog.receive(data)
         else:
-            self._parse(session, data)
+            commands = parser.parse(data)
+            if 0 < len(commands) <= REQUESTS_PER_LOOK and not parser.broken:
+                self.dispatcher.take(session, commands)
+                if len(session.out) > 0 or session.close_after_reply:
+                    session.want_flush()
+                return
+            backlog.add_parsed(commands)
+        self._advance(session)
 
-    def _has_sent_too_much(self, session: Session) -> bool:
-        return session.is_full and session.unparsed_bytes > self.config.request_limits.query_buffer_bytes_max
+    def _advance(self, session: Session) -> None:
+        """Runs a session's backlog as far as it can run now. Then it decides whether the socket is read."""
+        while session.backlog and session.blocked is None:
+            if session.is_full or session.close_after_reply or session.closed_reason is not None:
+                break
+            if not self._run_portion(session):
+                break
+        if session.has_ended and not session.close_after_reply:
+            self._input_ended(session)
+        if session.backlog.unparsed_bytes > 0 or session.is_ahead:
+            self._apply_back_pressure(session)
+
+    def _run_portion(self, session: Session) -> bool:
+        """Hands the next commands to the dispatcher. Returns False if none can run in this turn."""
+        backlog = session.backlog
+        if session.pending_bytes() > _output_bytes_max(session):
+            self._hold_up(session)
+            return False
+        # Each portion may be a transaction that waits for the disks of its shards.
+        count = max(REQUESTS_PER_LOOK, min(COMMANDS_MAX, REPLY_BYTES_MAX // (session.remote_bytes + 1)))
+        while backlog.should_parse(count, self._turn_number):
+            self._parse_chunk(session)
+        if len(backlog) == 0:
+            if session.parser.broken:
+                self._end_with(session, session.parser.error)
+            elif backlog and not session.is_deferred:
+                session.is_deferred = True
+                self.clients.defer(partial(self._resume_deferred, session))
+            return False
+        if self.long_requests.has(session):
+            count = min(count, self.long_requests.hold_back(session, list(backlog)))
+        if count > 0:
+            session.want_flush()
+            self.dispatcher.take(session, backlog.take(count))
+        return count > 0
+
+    def _parse_chunk(self, session: Session) -> None:
+        backlog, held_bytes = session.backlog, session.parser.held_bytes
+        count = len(backlog)
+        if overdue := backlog.parse(self._turn_number):
+            session.overdue += overdue
+            session.refresh_special()
+        if held_bytes > AHEAD_BYTES and len(backlog) > count:
+            self.long_requests.expect(session)
+            if held_bytes > LONG_BYTES:
+                self.node.outbox.begin_long_value(held_bytes)
+
+    def _resume_deferred(self, session: Session) -> None:
+        session.is_deferred = False
+        self.clients.resume(session)
+
+    def _apply_back_pressure(self, session: Session) -> None:
+        """Stops or resumes reading. A blocked client is closed at its limit instead, as in Redis."""
+        is_ahead = session.backlog.unparsed_bytes > self._input_bytes_max(session) and not session.close_after_reply
+        if is_ahead and session.authenticated and session.is_stalled() and not session.is_full:
+            self.close(session, "query buffer limit")
+        elif is_ahead != session.is_ahead:
+            session.is_ahead = is_ahead
+            session.is_discarding = session.close_after_reply and not session.is_at_eof
+            self._update_events(session)
+
+    def _input_bytes_max(self, session: Session) -> int:
+        if not session.authenticated:
+            return UNAUTHENTICATED_BYTES_MAX
+        if session.is_stalled():
+            return self.config.request_limits.query_buffer_bytes_max
+        return self.clients.read_ahead_bytes or WINDOW_BYTES
+
+    def take_over(self, session: Session, data: bytes) -> None:
+        """Gives a new session the input that was read before it began."""
+        session.backlog.receive(data)
+        self.clients.resume(session)
 
     def _reach_eof(self, session: Session) -> None:
         is_ending = not session.is_at_eof and (session.close_after_reply or session.has_ended)
@@ -353,48 +426,11 @@ class Reactor:
         else:
             self._input_ended(session)
 
-    def _parse(self, session: Session, data: bytes) -> None:
-        if not session.authenticated:
-            self._login(session, data)
-            return
-        parser = session.parser
-        held_bytes = 0 if parser.at_boundary else parser.held_bytes
-        requests = parser.parse(data)
-        if requests:
-            long_requests = self.long_requests
-            if held_bytes > AHEAD_BYTES:
-                long_requests.expect(session)
-                if held_bytes > LONG_BYTES:
-                    self.node.outbox.begin_long_value(held_bytes)
-            is_held = session.blocked is not None or session.backlog or long_requests.has(session)
-            if is_held or parser.broken or len(requests) > REQUESTS_PER_LOOK:
-                self._run_parsed(session, requests)
-            else:
-                self.dispatcher.take(session, requests)
-                if len(session.out) > 0 or session.close_after_reply:
-                    session.want_flush()
-        if parser.broken:
-            self._protocol_error(session)
-
-    def _login(self, session: Session, data: bytes) -> None:
-        """Before authentication the parser hands out one request at a time, because AUTH changes its limits."""
-        requests = session.parser.parse(data)
-        while requests:
-            self._run_parsed(session, requests)
-            if session.parser.broken:
-                break
-            requests = session.parser.parse()
-        if session.parser.broken:
-            self._protocol_error(session)
-
     def _input_ended(self, session: Session) -> None:
         """A client that has shut down its side may still read (`socat`, `nc -N`): it gets what waits for the log.
 
         Who waits for keys must not get an element that it may never see.
         """
-        if session.parser.broken and not session.close_after_reply:
-            self._protocol_error(session)
-            return
         if not session.close_after_reply and session.has_more():
             session.has_ended = True
             self._update_events(session)
@@ -417,63 +453,24 @@ class Reactor:
             self.epoll.unregister(session.fd)
             self.clients.resume(session)
 
-    def _run_parsed(self, session: Session, requests: list[list[bytes]]) -> None:
-        if session.backlog or session.blocked is not None:
-            session.backlog.extend(requests)
-        else:
-            self._run(session, requests)
-
-    def _run(self, session: Session, requests: list[list[bytes]]) -> None:
-        """Runs requests as long as nothing keeps the session from it; the rest waits in its backlog."""
-        session.want_flush()
-        count = self.long_requests.hold_back(session, requests) if self.long_requests.has(session) else len(requests)
-        # Each portion may be a transaction that waits for the disks of its shards.
-        step = max(REQUESTS_PER_LOOK, min(COMMANDS_MAX, REPLY_BYTES_MAX // (session.remote_bytes + 1)))
-        for at in range(0, count, step):
-            if session.blocked is not None or session.close_after_reply or session.closed_reason is not None:
-                session.backlog.extend(requests[at:])
-                return
-            if session.pending_bytes() > OUTPUT_BYTES_PAUSE:
-                session.backlog.extend(requests[at:])
-                self._hold_up(session)
-                return
-            self.dispatcher.take(session, requests[at : min(at + step, count)])
-        if count < len(requests):
-            session.backlog.extend(requests[count:])
-            if session.blocked is None:
-                self.clients.resume(session)
-
     def _hold_up(self, session: Session) -> None:
         """Its requests wait until enough of its replies have been sent."""
         session.is_full = True
-        self._update_events(session)
+        session.want_flush()
 
     def _broken(self, session: Session) -> None:
         """A command failed in a way that it should not: says so, and ends the session."""
         console.log("error", f"a command of client {session.address} failed:\n{traceback.format_exc()}")
         self._end_with(session, INTERNAL_ERROR)
 
-    def _end_with(self, session: Session, error: Error) -> None:
+    def _end_with(self, session: Session, error: Error | None) -> None:
         """Answers an error in place of a session's waiting commands, and closes it when that is sent."""
         session.drop_input()
-        session.send_reply(error)
+        if error is not None:
+            session.send_reply(error)
         session.close_after_reply = True
         session.refresh_special()
         session.want_flush()
-
-    def _protocol_error(self, session: Session) -> None:
-        """Answers what came before the error, then says what is wrong, then closes."""
-        session.unparsed.clear()
-        session.unparsed_bytes = 0
-        if session.has_more():
-            session.has_ended = True  # `_input_ended` comes back here
-        else:
-            if session.parser.error is not None:
-                session.send_reply(session.parser.error)
-            session.close_after_reply = True
-            session.refresh_special()
-            session.want_flush()
-        self._update_events(session)
 
     def run_resumed(self) -> None:
         while self.clients.resumed:
@@ -482,33 +479,11 @@ class Reactor:
                 if session.closed_reason is not None or session.is_full:
                     continue  # it goes on, if at all, when that is over
                 try:
-                    self._run_backlog(session)
+                    self._advance(session)
                 except Fatal:
                     raise
                 except Exception:  # noqa: BLE001 - as in `_readable`
                     self._broken(session)
-
-    def _run_backlog(self, session: Session) -> None:
-        if session.is_ahead:
-            session.is_ahead = False
-            self._update_events(session)
-        if session.backlog and session.blocked is None:
-            requests = list(session.backlog)
-            session.backlog.clear()
-            session.backlog_bytes = 0
-            self._run(session, requests)
-        if session.unparsed and session.blocked is None and not (session.backlog or session.close_after_reply):
-            self._parse_more(session)
-        if session.has_ended and not session.close_after_reply:
-            self._input_ended(session)
-
-    def _parse_more(self, session: Session) -> None:
-        """Takes one piece of what was received while a session was held up. Other clients run between the pieces."""
-        data = session.unparsed.popleft()
-        session.unparsed_bytes -= len(data)
-        self._parse(session, data)
-        if session.unparsed and session.blocked is None:
-            self.clients.defer(partial(self.clients.resume, session))
 
     # -- writing
 
@@ -550,6 +525,8 @@ class Reactor:
         except OSError as error:
             self._lose(session, error.strerror or "error")
             return
+        if session.close_after_reply and session.is_ahead:
+            self._apply_back_pressure(session)  # unread input would reset the connection
         if done and session.close_after_reply and session.state is State.IDLE and not session.is_discarding:
             self.close(session, None)
             return
@@ -580,14 +557,15 @@ class Reactor:
         timeout = self.config.timeout_seconds
         for session in list(self.clients.by_id.values()):
             session.last_command = session.last_command[:2]  # its name: values are long
+            if session.is_ahead:  # its wait or its limit may have changed
+                self.clients.resume(session)
             waits = session.blocked is not None or session.subscription_count() or session.is_monitor
             if timeout and not (waits or session.is_internal) and self.clock.steady - session.last_active > timeout:
                 self.close(session, "idle")
             elif session.has_ended and session.blocked in (Wait.SETTINGS, Wait.DEFINITIONS):
                 self._drop_if_abandoned(session)
-            elif self._has_sent_too_much(session) and self.clock.steady - session.last_active > STALL_SECONDS:
+            elif session.is_full and session.is_ahead and self.clock.steady - session.last_active > STALL_SECONDS:
                 self._end_with(session, _PIPELINE_TOO_LONG)
-                self._update_events(session)
             elif session.unsent_bytes:
                 self.check_output_limit(session)
             elif session.is_discarding and self.clock.steady - session.last_active > STALL_SECONDS:
@@ -601,9 +579,8 @@ class Reactor:
 
     def _go_on(self, session: Session) -> None:
         """Ends `_hold_up` if there is room again."""
-        if session.output_bytes() <= OUTPUT_BYTES_PAUSE // 2:
+        if session.output_bytes() <= _output_bytes_max(session) // 2:
             session.is_full = False
-            self._update_events(session)
             self.clients.resume(session)
 
     def _want_writable(self, session: Session, wanted: bool) -> None:
@@ -614,8 +591,8 @@ class Reactor:
         """Tells the inner epoll what this session waits for."""
         if session.closed_reason is not None or session.is_lost:
             return  # its descriptor may be another connection's by now
-        is_paused = session.is_at_eof or session.is_ahead or self._has_sent_too_much(session)
-        reading = 0 if is_paused else select.EPOLLIN
+        # Once a client has shut down its side, the rest fits in the socket's buffer, and is read to find the end.
+        reading = 0 if session.is_at_eof else _HALF_CLOSED if session.is_ahead else select.EPOLLIN
         self.epoll.modify(session.fd, reading | (_WRITABLE if session.writable_wanted else 0))
 
     # -- connections

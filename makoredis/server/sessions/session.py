@@ -18,6 +18,7 @@ from makoredis.cluster.net.batch_messages import Result
 from makoredis.fastpath.quorum import Tally
 from makoredis.server.lookup.reach import EXEC
 from makoredis.server.lookup.routes import Route
+from makoredis.server.sessions.backlog import Backlog
 from makoredis.server.sessions.caching import Tracking
 from makoredis.server.sessions.caller import NO_RIGHTS, SERVER, Caller
 from makoredis.server.sessions.request import NO_WATCHES, Request
@@ -252,25 +253,22 @@ class Session(Request):
         """Whether CLIENT REPLY hides the reply that `Wait.REPLY` is for."""
         self.waits_since = 0.0
         """When that wait began, over all steps of the request; monotonic seconds."""
-        self.backlog: deque[list[bytes]] = deque()
-        self.backlog_bytes = 0
-        """About how large that is; counted while the session is blocked."""
+        self.backlog = Backlog(self.parser)
         self.overdue = 0
         """How many of its next commands do not wait for a missing leader (`makoredis.server.state.outage`)."""
         self.stalled: Sequence[int] = ()
         """The shards that the request before them has waited for."""
         self.is_full = False
         """Whether so many replies wait for the client that its requests have to wait too."""
-        self.unparsed: deque[bytes] = deque()
-        """What was received meanwhile. It goes behind the backlog."""
-        self.unparsed_bytes = 0
+        self.is_deferred = False
+        """Whether its backlog continues in the next turn."""
         self.is_discarding = False
         """Whether it goes on sending after its last command. That is dropped, so that it gets to read its replies, and
         the socket stays open a little longer: closing it with unread input would reset the connection."""
         self.is_at_eof = False
         """Whether its socket has nothing more to read."""
         self.is_ahead = False
-        """Whether so many commands wait behind its request that its socket is not read."""
+        """Whether so much input waits that its socket is not read."""
         self.is_lost = False
         """Whether the connection is gone. The commands that were read still run."""
         self.close_after_reply = False
@@ -322,8 +320,20 @@ class Session(Request):
     def has_more(self) -> bool:
         """Whether it has commands that will finish by themselves, so that they outlast the end of its input."""
         if self.blocked is None:
-            return bool(self.backlog or self.unparsed)
+            return bool(self.backlog)
         return self.blocked not in _ENDS_WITH_INPUT
+
+    def is_stalled(self) -> bool:
+        """Returns whether its input may wait for ever: for another client, or until it reads its replies.
+
+        Such a socket is read on, because the client may close it, or send all of a pipeline before it reads.
+        """
+        return self.is_full or self.blocked in _ENDS_WITH_INPUT
+
+    @property
+    def unparsed_bytes(self) -> int:
+        """Returns the input that Redis would have in the query buffer, without what is only read ahead."""
+        return self.backlog.unparsed_bytes if self.is_stalled() else 0
 
     def leave_transaction(self) -> None:
         """Leaves MULTI and forgets watched keys."""
@@ -339,13 +349,11 @@ class Session(Request):
     def drop_input(self) -> None:
         """Forgets the commands that it has sent behind its request."""
         self.backlog.clear()
-        self.unparsed.clear()
-        self.unparsed_bytes = 0
 
     def note_timeout(self, stalled: Sequence[int]) -> None:
         """A request has waited too long for a leader; so have the commands that were sent behind it."""
         self.stalled = stalled
-        self.overdue = len(self.backlog)
+        self.overdue = self.backlog.mark_overdue()
         self.refresh_special()
 
     def clear(self) -> None:
@@ -361,7 +369,8 @@ class Session(Request):
             for at in range(len(commands) - 1, count - 1, -1):
                 self.backlog.appendleft(commands[at])
                 if self.asides is not None:
-                    self.backlog.extendleft([argv for _, argv in reversed(self.asides.pop(at, []))])
+                    for _, argv in reversed(self.asides.pop(at, [])):
+                        self.backlog.appendleft(argv)
             self.cut_max = max(2 * count, 2)
             self.switches = None if switches is None else {at: each for at, each in switches.items() if at <= count}
             if not any(route.kind == EXEC for route in self.routes[:count]):

@@ -41,8 +41,8 @@ class Admission:
         self.is_confirmed = not node.is_replicated
         """Whether the users here are as of this process's start or later."""
         acl.early_logins = None if self.is_confirmed else {}
-        self._parked: dict[Session, tuple[Route, int]] = {}
-        """Each with its command's route, and the request that it waits for."""
+        self._parked: dict[Session, tuple[Route, list[bytes], int]] = {}
+        """Each with its route and command, and the request that it waits for."""
         self._cleared: dict[int, list[bytes]] = {}
         """By session, the command that has waited."""
 
@@ -99,7 +99,7 @@ class Admission:
         """Keeps a command, and with it all of the session's that follow."""
         self._clients.park(session, Wait.SETTINGS)
         session.backlog.appendleft(argv)
-        self._parked[session] = (route, self._settings.ask())
+        self._parked[session] = (route, argv, self._settings.ask())
 
     def tick(self) -> None:
         """Resumes the sessions that the leader has answered."""
@@ -107,16 +107,16 @@ class Admission:
         if answered and not self.is_confirmed:
             self.is_confirmed = True
             self._acl.check_early_logins()
-        for session, (route, number) in parked.items():
+        for session, (route, argv, number) in parked.items():
             if session.blocked is not Wait.SETTINGS or session.closed_reason is not None:
                 continue
             if number <= answered:
-                self._cleared[session.id] = session.backlog[0]
+                self._cleared[session.id] = argv
                 self._clients.release(session)
-            elif not self.is_confirmed and not self.holds(session, route, session.backlog[0]):
+            elif not self.is_confirmed and not self.holds(session, route, argv):
                 self._clients.release(session)  # it has become exempt, for example because the leader is gone
             else:
-                self._parked[session] = (route, number)
+                self._parked[session] = (route, argv, number)
 
     def forget(self, session: Session) -> None:
         """Its connection is gone."""

@@ -16,6 +16,7 @@ class Defect(Exception):
 
 class DefectiveParser:
     broken = False
+    at_boundary = True
 
     def parse(self, data: bytes = b"") -> list[list[bytes]]:
         raise Defect
@@ -112,7 +113,7 @@ def test_who_has_shut_down_its_side_is_answered_what_had_to_wait(server: Server)
     """Its requests, until it had read enough of what it was answered before."""
     client, session = connect(server)
     server.reactor._hold_up(session)
-    session.backlog.append([b"PING"])
+    session.backlog.receive(b"PING\r\n")
     client.shutdown(socket.SHUT_WR)
     server.reactor._go_on(session)
     while session.id in server.by_id:
@@ -175,7 +176,7 @@ def test_a_defect_while_sending_ends_one_session(server: Server) -> None:
 
 def test_a_defect_in_a_backlog_ends_one_session(server: Server, monkeypatch: pytest.MonkeyPatch) -> None:
     unlucky, session = connect(server)
-    session.backlog.append([b"PING"])
+    session.backlog.receive(b"PING\r\n")
     server.long_requests.sessions[session] = None
     monkeypatch.setattr(server.long_requests, "hold_back", fail)
     monkeypatch.setattr(server.long_requests, "end_turn", lambda: None)
