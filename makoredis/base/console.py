@@ -3,14 +3,15 @@
 `2026-11-22T00:28:44.123Z warning: …`: ISO 8601 with milliseconds, in UTC, so that the lines of several machines can be
 put in order. A traceback follows its line without a time of its own.
 
-A line that cannot be written (the console is a file on a full disk, or a pipe that nobody reads any more) is lost: no
-node stops for it. So it goes past Python's buffer, which would keep it and fail again with every later line.
+No node stops or waits for its log. A line is lost if the disk is full, or if a pipe, socket or terminal has no room for
+it. The next line that is written says how many were lost. Lines go past Python's buffer, which would keep them.
 
 With `logfile` it goes there instead. The file is opened for each line, as Redis does it, so that whoever rotates files
 need not tell anybody.
 """
 
 import os
+import select
 import stat
 import sys
 import time
@@ -21,6 +22,8 @@ from typing import ClassVar
 STDOUT = 1
 STDERR = 2
 """File descriptors."""
+APPEND = os.O_WRONLY | os.O_APPEND | os.O_CLOEXEC | os.O_NONBLOCK | os.O_NOCTTY
+"""These flags open a log so that no write waits for a reader."""
 
 
 class Console:
@@ -36,6 +39,10 @@ class Console:
     """Whether what is only for information is left out."""
     is_silent = False
     """Whether everything is."""
+    lost_count = 0
+    """So many lines in a row could not be written whole."""
+    cut_off: ClassVar[set[int | str]] = set()
+    """The last write to these descriptors or files ended within a line."""
     loggers: ClassVar[list[Callable[[str, str], None]]] = []
     """Where nodes run in another program: the last of these gets every level and text, in place of all the above."""
 
@@ -63,15 +70,60 @@ def announce(text: str) -> None:
 
 def say(text: str) -> None:
     """One line as it is."""
-    data = f"{text}\n".encode(errors="replace")
+    if Console.lost_count and _write(line("warning", f"{Console.lost_count:,} lines of this log could not be written")):
+        Console.lost_count = 0
+    if Console.lost_count or not _write(text):
+        Console.lost_count += 1
+
+
+def _write(text: str) -> bool:
+    """Returns whether the whole line was written."""
+    if not Console.file and sys.__stdout__ is None:  # it was closed at the start, and its number may be another file's
+        return False
     try:
-        if Console.file:
-            with open(Console.file, "ab", buffering=0) as file:
-                file.write(data)
-        elif sys.__stdout__ is not None:  # else it was closed at the start, and its number may be another file's by now
-            os.write(Console.descriptor, data)
+        return write_line(Console.file or Console.descriptor, f"{text}\n".encode(errors="replace"))
     except OSError:
-        return  # there is nowhere else to say it
+        return False  # there is nowhere else to say it
+
+
+def write_line(target: int | str, data: bytes) -> bool:
+    """Writes to a standard stream or a file, on a new line. Returns whether there was room. Raises: OSError."""
+    data = b"\n" * (target in Console.cut_off) + data
+    if isinstance(target, str):
+        count = _write_and_close(os.open(target, APPEND | os.O_CREAT, 0o666), data)
+    else:
+        count = _write_to_stream(target, data)
+    if count == len(data):
+        Console.cut_off.discard(target)
+    elif count:
+        Console.cut_off.add(target)
+    return count == len(data)
+
+
+def _write_to_stream(descriptor: int, data: bytes) -> int:
+    """Writes what a standard stream has room for, and returns how much that is. Raises: OSError.
+
+    The descriptor stays blocking, because other processes share that flag. It is opened again where that is possible:
+    another writer may take the room between a poll and a write.
+    """
+    if stat.S_ISREG(os.fstat(descriptor).st_mode):
+        return os.write(descriptor, data)
+    try:
+        return _write_and_close(os.open(f"/proc/self/fd/{descriptor}", APPEND), data)
+    except BlockingIOError:
+        return 0
+    except OSError:  # it is a socket, or another user's pipe
+        count = 0
+        while count < len(data) and select.select([], [descriptor], [], 0)[1]:
+            count += os.write(descriptor, data[count : count + select.PIPE_BUF])
+        return count
+
+
+def _write_and_close(descriptor: int, data: bytes) -> int:
+    try:
+        return os.write(descriptor, data)
+    finally:
+        os.close(descriptor)
 
 
 def standard_stream(path: str) -> int | None:

@@ -11,7 +11,6 @@ from collections import Counter
 from collections.abc import Callable
 from contextlib import suppress
 from pathlib import Path
-from select import select
 
 from makoredis.base import console
 from makoredis.base.errors import Fatal
@@ -23,7 +22,7 @@ FAILURES_MAX = 1000
 """Per window, of all sources."""
 GAP_SECONDS = 1.0
 """A gap that lasts is reported this often."""
-_FLAGS = os.O_WRONLY | os.O_APPEND | os.O_CREAT | os.O_CLOEXEC | os.O_NONBLOCK
+_FLAGS = console.APPEND | os.O_CREAT
 
 Fields = dict[str, object]
 
@@ -115,8 +114,8 @@ class AuditFile:
         try:
             descriptor = self._open()
             try:
-                if self._stream is not None and not select([], [self._stream], [], 0)[1]:
-                    error = "the reader is too slow"
+                if self._stream is not None:
+                    error = "" if console.write_line(self._stream, line) else "the reader is too slow"
                 elif (written := os.write(descriptor, line)) < len(line):
                     error = "the line did not fit"
                     os.ftruncate(descriptor, os.lseek(descriptor, 0, os.SEEK_CUR) - written)
