@@ -15,7 +15,6 @@ from makoredis.server.net.reactor import READ_BYTES, REQUESTS_PER_LOOK
 from makoredis.server.sessions.backlog import TURN_COMMANDS_MAX, WINDOW_BYTES
 from resp.encode import encode_command
 from resp.parser import INLINE_BYTES_MAX, UNAUTHENTICATED_BULK_BYTES_MAX
-from tests.cluster.processes import Cluster
 from tests.compat.conftest import connect
 from tests.server_process import ServerProcess
 

@@ -116,11 +116,12 @@ def test_every_port_answers_while_the_data_is_loaded(node: HeldNode, authority: 
     with node.connect() as polling, node.connect() as selecting, node.connect() as in_transaction:
         assert ask(polling, b"GET k") == b"-LOADING Redis is loading the dataset in memory\r\n"
         assert b"\r\nloading:1\r\n" in ask(polling, b"info")
-        assert ask(selecting, b"SELECT 3").startswith(b"-LOADING")
+        assert ask(selecting, b"SELECT 3") == b"+OK\r\n"
         assert ask(in_transaction, b"MULTI").startswith(b"-LOADING")
         node.release()
         assert ask(polling, b"GET k") == b"$-1\r\n"
-        assert selecting.recv(1) == in_transaction.recv(1) == b""
+        assert b" db=3 " in ask(selecting, b"CLIENT INFO")
+        assert in_transaction.recv(1) == b""
     assert node.get("/ready") == (200, "ready\n")
     for client in clients:
         with client() as connected:
@@ -136,13 +137,47 @@ def test_a_connection_from_the_time_of_loading_needs_the_password(node: HeldNode
         assert ask(early, b"GET k").startswith(b"-NOAUTH")
 
 
+def test_the_handshake_is_accepted_and_waiters_wait(node: HeldNode) -> None:
+    node.start(SLOW_LOAD, "--requirepass", "secret", "--request-timeout-ms", "600000")
+    node.wait_for_line("4,096 keys")
+    with node.connect() as worker, node.connect() as listener, node.connect() as wrong, node.connect() as gone:
+        wrong.sendall(b"AUTH wrong\r\n")
+        assert ask(gone, b"AUTH secret\r\nBLPOP q 0") == b"+OK\r\n"
+        gone.close()
+        for line in (b"AUTH secret", b"CLIENT SETINFO lib-name x", b"CLIENT SETNAME w\r\nBLPOP q 0"):
+            assert ask(worker, line) == b"+OK\r\n"
+        assert ask(listener, b"HELLO 3 AUTH default secret\r\nSUBSCRIBE c").startswith(b"%7\r\n")
+        node.release()
+        assert wrong.recv(100).startswith(b"-WRONGPASS")
+        assert listener.recv(100) == b">3\r\n$9\r\nsubscribe\r\n$1\r\nc\r\n:1\r\n"
+        assert ask(listener, b"RPUSH q job") == b":1\r\n"
+        assert worker.recv(100).endswith(b"job\r\n") and ask(worker, b"CLIENT GETNAME") == b"$1\r\nw\r\n"
+
+
+def test_a_stored_user_logs_in_and_no_wait_lasts_for_ever(node: HeldNode) -> None:
+    node.start("")
+    node.release()
+    with node.connect() as admin:
+        assert ask(admin, b"ACL SETUSER u on >p +get") == b"+OK\r\n"
+    node.process.kill()
+    node.process.wait()
+    node.start(SLOW_LOAD, "--request-timeout-ms", "200")
+    node.wait_for_line("4,096 keys")
+    with node.connect() as denied, node.connect() as worker:
+        assert ask(denied, b"AUTH u p") == ask(denied, b"SELECT 1") == b"+OK\r\n"
+        assert ask(worker, b"XREAD STREAMS s 0").startswith(b"-LOADING")
+        assert ask(worker, b"XREAD BLOCK 0 STREAMS s 0") == b""
+        node.release()
+        assert denied.recv(1) == b"", "it may not select a database"
+
+
 def test_makoctl_waits_for_a_node_that_loads(node: HeldNode, monkeypatch: pytest.MonkeyPatch) -> None:
     node.start(SLOW_LOAD)
     node.wait_for_line("4,096 keys")
     reasons = []
     monkeypatch.setattr(makoctl.Client, "_tell", lambda _, reason: (reasons.append(reason), node.release()))
     assert makoctl.main(["--port", str(node.port), "--timeout", "60", "status"]) == 0
-    assert reasons[0] == "the node is loading its data"
+    assert "is loading" in reasons[0]
 
 
 @pytest.mark.parametrize("action", ["backup", "export"])
@@ -162,7 +197,7 @@ def test_a_backup_waits_for_a_node_that_restarts(
     monkeypatch.setattr(makoctl.Client, "_tell", advance)
     main = makoctl.main if action == "backup" else rdb_tool.main
     assert main([action, str(tmp_path / "file"), "-p", str(node.port), "--timeout", "60"]) == 0
-    assert reasons[0] == "Connection refused" and "the node is loading its data" in reasons
+    assert reasons[0] == "Connection refused" and any("is loading" in reason for reason in reasons)
     assert (tmp_path / "file").stat().st_size
 
 

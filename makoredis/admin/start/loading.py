@@ -3,23 +3,28 @@
 Loading blocks the main thread, so a second thread serves the listeners. It touches nothing of the node, and has ended
 before the server takes the listeners over.
 
-There are no sessions yet, so AUTH, SELECT, MULTI and SUBSCRIBE are refused too, although Redis takes them while it
-loads. A client might ignore that error and go on in the wrong database or outside its transaction, so such a
-connection is closed when loading ends. Every other connection is handed to the server.
+There are no sessions yet. `handshake` answers AUTH, SELECT and the like. A blocking or subscribing command waits for
+the server, because libraries take its error for fatal. A client might ignore the refusal of a command such as MULTI,
+so that connection is closed when loading ends. Every other connection is handed to the server.
 """
 
 import socket
 import time
 from contextlib import suppress
+from functools import cache, partial
 from threading import Thread
 
 import trio
 
+from makoredis.admin.start.handshake import Handshake, UnknownLogin
 from makoredis.base import console
 from makoredis.base.tls import HANDSHAKE_SECONDS, READABLE, RECORD_BYTES_MAX, TlsSocket
 from makoredis.commands.table import TABLE
 from makoredis.server.config.config import Config
 from makoredis.server.net.acceptor import Doors, tune
+from makoredis.server.settings.local import last_known_users
+from makoredis.server.state.outage import blocking_seconds
+from resp.encode import encode_command
 from resp.parser import RequestParser
 
 LOADING = b"-LOADING Redis is loading the dataset in memory\r\n"
@@ -27,7 +32,21 @@ GRACE_SECONDS = 0.25
 """Clients wait this long in the listen backlog, so that a node with little data starts without an error reply."""
 ACCEPT_RETRY_SECONDS = 0.1
 REQUEST_BYTES_MAX = 1024 * 1024
-"""No client is authenticated yet; one that sends a longer request is disconnected."""
+"""A client is disconnected if an unfinished request is longer, or all its commands that wait."""
+_SUBSCRIBES = ("SUBSCRIBE", "PSUBSCRIBE", "SSUBSCRIBE")
+
+
+class _Client:
+    """One connection during loading."""
+
+    def __init__(self, sock: socket.socket, address: object, handshake: Handshake) -> None:
+        self.sock = sock
+        self.address = address
+        self.handshake = handshake
+        self.waiting = bytearray()
+        """The server will run these commands."""
+        self.is_in_step = True
+        """Whether no refusal has left the connection in another state than its client may believe."""
 
 
 class Loading:
@@ -42,8 +61,9 @@ class Loading:
         self._listeners: dict[socket.socket, bool] = {}
         """With whether clients speak TLS there."""
         self._connections = 0
-        self._kept: list[tuple[socket.socket, object]] = []
-        """Connections for the server, each with its client's address."""
+        self._users = cache(partial(last_known_users, config))
+        self._kept: list[_Client] = []
+        """The server gets these connections."""
 
     def add(self, listener: socket.socket, *, has_tls: bool) -> None:
         """Takes a listener, before the block begins."""
@@ -75,12 +95,19 @@ class Loading:
     def hand_over(self, doors: Doors) -> None:
         """Gives the server the connections that outlast the block."""
         while self._kept:
-            doors.admit(*self._kept.pop(0))
+            client = self._kept.pop(0)
+            session = doors.admit(client.sock, client.address)
+            if session is None:
+                continue
+            if not client.handshake.repeat(doors.reactor, session):
+                doors.reactor.close(session, "its handshake during loading is not valid")
+            elif client.waiting:
+                doors.reactor.take_over(session, bytes(client.waiting))
 
     def hang_up(self) -> None:
         """Closes them instead."""
         while self._kept:
-            self._kept.pop()[0].close()
+            self._kept.pop().sock.close()
 
     async def _run(self) -> None:
         async with trio.open_nursery() as nursery:
@@ -110,33 +137,56 @@ class Loading:
 
     async def _serve(self, sock: socket.socket, address: object) -> None:
         parser = RequestParser(self._config.request_limits)
-        is_stateless, is_kept = True, False
+        client, is_kept = _Client(sock, address, Handshake(self._config, self._users)), False
         try:
-            with suppress(OSError, trio.TooSlowError):
+            with suppress(OSError, trio.TooSlowError), trio.CancelScope() as patience:
                 if isinstance(sock, TlsSocket):
                     await _handshake(sock)
-                while not parser.broken:
-                    is_kept = is_stateless and parser.at_boundary
+                while not parser.broken and len(client.waiting) <= REQUEST_BYTES_MAX:
+                    is_kept = client.is_in_step and parser.at_boundary
                     await trio.lowlevel.wait_readable(sock)
                     is_kept = False
                     with suppress(BlockingIOError):
                         if not (data := sock.recv(RECORD_BYTES_MAX)) or parser.held_bytes > REQUEST_BYTES_MAX:
                             return
-                        names = [request[0].decode("latin-1").upper() for request in parser.parse(data) if request]
-                        is_stateless = is_stateless and all(map(_is_stateless, names))
-                        await _send(sock, b"".join(self._info() if name == "INFO" else LOADING for name in names))
+                        replies = b"".join([self._answer(client, argv) for argv in parser.parse(data)])
+                        if client.waiting:
+                            deadline = trio.current_time() + self._config.request_timeout_seconds
+                            patience.deadline = min(patience.deadline, deadline)
+                        await _send(sock, replies)
+            is_kept = False  # the end of loading cancels this task instead
         finally:
             self._connections -= 1
             if is_kept:
-                self._kept.append((sock, address))
+                self._kept.append(client)
             else:
                 sock.close()
+
+    def _answer(self, client: _Client, argv: list[bytes]) -> bytes:
+        """Returns a command's reply, or nothing if it waits for the server."""
+        name = argv[0].decode("latin-1").upper()
+        if not client.waiting and not _waits(name, argv):
+            with suppress(UnknownLogin):
+                if (reply := client.handshake.answer(argv)) is not None:
+                    return reply
+                client.is_in_step = client.is_in_step and _is_stateless(name)
+                return self._info() if name == "INFO" else LOADING
+        client.waiting += encode_command(argv)
+        return b""
 
     def _info(self) -> bytes:
         """What clients look for that wait until a server is ready, such as ioredis."""
         text = b"# Persistence\r\nloading:1\r\nasync_loading:0\r\nloading_start_time:%d\r\n" % self._started
         text += self.info.encode()
         return b"$%d\r\n%b\r\n" % (len(text), text)
+
+
+def _waits(name: str, argv: list[bytes]) -> bool:
+    """Returns whether a command blocks or subscribes."""
+    row = TABLE.get(name)
+    if row is None or not row.accepts(len(argv)):
+        return False
+    return name in _SUBSCRIBES or (bool(row.key_specs) and blocking_seconds(row, argv) is not None)
 
 
 def _is_stateless(name: str) -> bool:

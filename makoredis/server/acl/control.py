@@ -309,14 +309,18 @@ class AccessControl:
         return not self.default.needs_no_password
 
 
-def check_users(config: Config) -> None:
-    """Reads the configured users as a start does. Raises: Fatal."""
+def check_users(config: Config) -> dict[bytes, User]:
+    """Returns the configured users, as a start reads them. Raises: Fatal."""
     try:
-        users = {} if _file(config) is None else _read_users(config)
+        if _file(config) is None:
+            users = {DEFAULT: _changed(_default_user(), DEFAULT, password_rules(config.requirepass), config)}
+        else:
+            users = {DEFAULT: _default_user()} | _read_users(config)
         for name, *rules in config.users:
             users[name] = _changed(users.get(name), name, rules, config)
     except ClientError as error:
         raise Fatal(error.text.removeprefix("ERR ")) from None
+    return users
 
 
 def _allows_all_channels(config: Config) -> bool:

@@ -6,6 +6,7 @@ from makoredis.base.errors import ClientError, printable
 from makoredis.commands.arguments import SYNTAX_ERROR, database_number, each_option, int64
 from makoredis.commands.table import TABLE
 from makoredis.server.commands.modules import built_in
+from makoredis.server.config.config import Config
 from makoredis.server.info.cluster import is_slave
 from makoredis.server.lookup.routes import session_command
 from makoredis.server.sessions.session import Session
@@ -99,14 +100,23 @@ def hello(server: "Server", session: Session, *arguments: bytes) -> Reply:
     session.protocol = protocol
     session.refresh_special()
     zone = server.node.zone_of(server.node.settings.id).encode()
+    mode = b"cluster" if shows_cluster(server.node) else b"standalone"
+    role = b"replica" if is_slave(server, session) else b"master"
+    return greeting(server.config, protocol, session.id, mode, role, zone)
+
+
+def greeting(
+    config: Config, protocol: int, id: int = 0, mode: bytes = b"standalone", role: bytes = b"master", zone: bytes = b""
+) -> Map:
+    """Returns the reply to HELLO. The defaults are those of a node that is loading."""
     return Map(
         [
             (b"server", b"redis"),
-            (b"version", server.config.redis_version.encode()),
+            (b"version", config.redis_version.encode()),
             (b"proto", protocol),
-            (b"id", session.id),
-            (b"mode", b"cluster" if shows_cluster(server.node) else b"standalone"),
-            (b"role", b"replica" if is_slave(server, session) else b"master"),
+            (b"id", id),
+            (b"mode", mode),
+            (b"role", role),
             (b"modules", built_in()),
             *([(b"availability_zone", zone)] if zone else []),
         ]

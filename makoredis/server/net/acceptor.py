@@ -13,6 +13,7 @@ from makoredis.base.tls import Greetings
 from makoredis.server.acl.control import AccessControl
 from makoredis.server.config.config import Config
 from makoredis.server.net.admission import refuse_connection
+from makoredis.server.sessions.session import Session
 from makoredis.server.stats.counters import Stats
 
 if TYPE_CHECKING:
@@ -29,14 +30,14 @@ class Doors:
     """The listeners of a reactor."""
 
     def __init__(self, reactor: "Reactor", config: Config, stats: Stats, acl: AccessControl) -> None:
-        self._reactor = reactor
+        self.reactor = reactor
         self.config = config
         self.stats = stats
         self.acl = acl
         self._listeners: dict[int, socket.socket] = {}
         """By file descriptor."""
         self._with_tls: set[int] = set()
-        self.greetings = Greetings(reactor, self._reactor.node.now)
+        self.greetings = Greetings(reactor, self.reactor.node.now)
         self._said_at = 0.0
 
     def add(self, listener: socket.socket, *, has_tls: bool) -> None:
@@ -46,14 +47,14 @@ class Doors:
         self._listeners[fd] = listener
         if has_tls:
             self._with_tls.add(fd)
-        self._reactor.watch(fd, select.EPOLLIN, lambda event: self._accept(listener))
+        self.reactor.watch(fd, select.EPOLLIN, lambda event: self._accept(listener))
 
     def remove(self, listener: socket.socket) -> None:
         """Stops listening; connections that were taken go on."""
         fd = listener.fileno()
         del self._listeners[fd]
         self._with_tls.discard(fd)
-        self._reactor.unwatch(fd)
+        self.reactor.unwatch(fd)
         listener.close()
 
     def close(self) -> None:
@@ -85,7 +86,7 @@ class Doors:
 
     def _greet(self, sock: socket.socket, address: object) -> None:
         """A client begins to speak TLS. Until it has done so it can't be told why it is refused."""
-        if len(self._reactor.sessions) + len(self.greetings) >= self.config.maxclients:
+        if len(self.reactor.sessions) + len(self.greetings) >= self.config.maxclients:
             self.stats.rejected_connections += 1
             sock.close()
             return
@@ -100,30 +101,33 @@ class Doors:
             if why:  # else it only wanted to know whether somebody is here
                 self._say("info", f"TLS handshake failed with client {_address_text(client.family, address)}: {why}")
 
-        self.greetings.begin(client, lambda: self.admit(client, address), failed)
+        def done() -> None:
+            self.admit(client, address)
+
+        self.greetings.begin(client, done, failed)
 
     def _say(self, level: str, text: str) -> None:
-        now = self._reactor.node.now()
+        now = self.reactor.node.now()
         if now - self._said_at >= LINE_SECONDS:
             self._said_at = now
             console.log(level, text)
 
-    def admit(self, sock: socket.socket, address: object) -> None:
+    def admit(self, sock: socket.socket, address: object) -> Session | None:
         """Makes a client of whoever has got so far, or says why not."""
         try:
             own = _address_text(sock.family, sock.getsockname())
-            refusal = refuse_connection(self.config, self.stats, self.acl, sock, len(self._reactor.sessions))
+            refusal = refuse_connection(self.config, self.stats, self.acl, sock, len(self.reactor.sessions))
         except OSError:
             sock.close()  # it has gone
-            return
+            return None
         if refusal is not None:
             with suppress(OSError):  # it is refused, whether it hears why or not
                 sock.send(refusal)
             sock.close()
-            return
-        self._reactor.begin(
-            self._reactor.stages.new_session(sock, _address_text(sock.family, address) if address else own, own)
-        )
+            return None
+        session = self.reactor.stages.new_session(sock, _address_text(sock.family, address) if address else own, own)
+        self.reactor.begin(session)
+        return session
 
 
 def tune(sock: socket.socket, keepalive_seconds: int) -> None:

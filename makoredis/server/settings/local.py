@@ -11,12 +11,12 @@ from pathlib import Path
 from zlib import crc32
 
 from makoredis.base import console
-from makoredis.base.errors import printable
+from makoredis.base.errors import Fatal, printable
 from makoredis.base.files import replace_file
 from makoredis.base.levels import CLIENT_MEMORY, LEFT_OUT
 from makoredis.base.record import Wire, changed, field, wire_decoder, wire_encode
 from makoredis.cluster.node import Node
-from makoredis.server.acl.control import AccessControl
+from makoredis.server.acl.control import AccessControl, check_users
 from makoredis.server.config.config import Config
 from makoredis.server.config.parameters import ALIASES
 from makoredis.server.settings.model import (
@@ -37,7 +37,7 @@ from makoredis.server.settings.model import (
 )
 from makoredis.server.state.standby import STANDBY
 from makoredis.server.state.takeovers import TAKEOVERS
-from makoredis.server.users.user import DEFAULT
+from makoredis.server.users.user import DEFAULT, User, user_from
 from makoredis.storage.bad_sectors import read_with_zeros
 from makoredis.storage.errors import Damaged
 
@@ -311,12 +311,28 @@ def has_stored_takeover(directory: Path) -> bool:
     return bool(_stored_entries(directory).get(TAKEOVERS))
 
 
+def last_known_users(config: Config) -> dict[bytes, User]:
+    """Returns the users in a node's configuration and data directory, before its server exists."""
+    try:
+        users = check_users(config)
+    except Fatal:
+        return {}  # the start reports it
+    for key, rules in _stored_entries(Path(config.directory)).items():
+        if key.startswith(USER):
+            users[key.removeprefix(USER)] = user_from(key.removeprefix(USER), rules or [])
+    return users
+
+
 def _stored_entries(directory: Path) -> Entries:
     try:
         stored = _read(directory / FILE)
     except (Damaged, OSError):
         return {}  # the start reports it
-    return {} if stored is None else stored.settings.entries | {edit.key: edit.value for edit in stored.pending}
+    if stored is None:
+        return {}
+    entries = stored.settings.entries | {edit.key: edit.value for edit in stored.pending}
+    with_rules = edited(stored.settings, 0, stored.pending).entries
+    return entries | {key: value for key, value in with_rules.items() if key.startswith(USER)}
 
 
 def _checksum(content: bytes) -> bytes:
