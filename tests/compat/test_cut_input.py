@@ -3,6 +3,7 @@
 import socket
 import time
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from itertools import pairwise
 from pathlib import Path
@@ -15,6 +16,7 @@ from makoredis.server.net.reactor import READ_BYTES, REQUESTS_PER_LOOK
 from makoredis.server.sessions.backlog import TURN_COMMANDS_MAX, WINDOW_BYTES
 from resp.encode import encode_command
 from resp.parser import INLINE_BYTES_MAX, UNAUTHENTICATED_BULK_BYTES_MAX
+from tests.cluster.processes import Cluster, wait_for
 from tests.compat.conftest import connect
 from tests.server_process import ServerProcess
 
@@ -107,3 +109,29 @@ def test_around_a_login_and_in_a_pause(theirs: Path, tmp_path: Path, seed: int) 
                 admin.client_pause(20, all=rng.random() < 0.5)
             send_cut(rng, sock, data)
             assert read_all(sock) == expected(theirs, data), number
+
+
+@pytest.mark.parametrize("seed", SEEDS)
+def test_while_a_restarted_node_awaits_its_majority(theirs: Path, tmp_path: Path, seed: int) -> None:
+    parameters = {"requirepass": PASSWORD, "proto-max-bulk-len": BULK_BYTES_MAX, "request-timeout-ms": 120_000}
+    with Cluster(tmp_path, durability="interval", parameters=parameters) as cluster, ThreadPoolExecutor(16) as pool:
+        for node in cluster.nodes:
+            node.start()
+        for node in cluster.nodes:
+            wait_for(lambda node=node: node.client(password=PASSWORD).set("k", "v"), "the node serves")
+        for node in cluster.nodes:
+            node.kill()
+        admin = cluster[1].start().client(password=PASSWORD)
+        wait_for(admin.ping, "the node has loaded its data")
+
+        def exchange(database: int) -> tuple[bytes, bytes]:
+            rng = Random(f"{seed} {database}")
+            data, sock = draw(rng, database), socket.create_connection((cluster[1].host, cluster[1].port), 120)
+            send_cut(rng, sock, data)
+            return data, read_all(sock)
+
+        results = pool.map(exchange, range(16))
+        wait_for(lambda: admin.info("stats")["total_connections_received"] > 16, "all clients have connected")
+        cluster[2].start()
+        for data, replies in results:
+            assert replies == expected(theirs, data)
