@@ -177,7 +177,7 @@ def test_makoctl_waits_for_a_node_that_loads(node: HeldNode, monkeypatch: pytest
     reasons = []
     monkeypatch.setattr(makoctl.Client, "_tell", lambda _, reason: (reasons.append(reason), node.release()))
     assert makoctl.main(["--port", str(node.port), "--timeout", "60", "status"]) == 0
-    assert "is loading" in reasons[0]
+    assert reasons[0] == "the node is loading its data"
 
 
 @pytest.mark.parametrize("action", ["backup", "export"])
@@ -197,7 +197,7 @@ def test_a_backup_waits_for_a_node_that_restarts(
     monkeypatch.setattr(makoctl.Client, "_tell", advance)
     main = makoctl.main if action == "backup" else rdb_tool.main
     assert main([action, str(tmp_path / "file"), "-p", str(node.port), "--timeout", "60"]) == 0
-    assert reasons[0] == "Connection refused" and any("is loading" in reason for reason in reasons)
+    assert reasons[0] == "Connection refused" and "the node is loading its data" in reasons
     assert (tmp_path / "file").stat().st_size
 
 

@@ -121,6 +121,8 @@ class Client:
             raise self._explained(error) from None
         if isinstance(reply, Error):
             text = error_text(reply)
+            if text.startswith("LOADING Redis"):
+                raise Refused("the node is loading its data")
             raise Refused(text) if text.startswith(TRANSIENT) else Failure(text.removeprefix("ERR "))
         return plain(reply)
 

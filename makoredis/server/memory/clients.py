@@ -16,7 +16,7 @@ from makoredis.base import console
 from makoredis.server.config.config import Config
 from makoredis.server.memory.meter import TimeShare
 from makoredis.server.sessions.clients import ClientTable
-from makoredis.server.sessions.session import Session, Wait
+from makoredis.server.sessions.session import Session
 from makoredis.server.state.reply_limit import ReplyLimit
 from resp.parser import ARGUMENT_OVERHEAD_BYTES
 
@@ -57,14 +57,14 @@ def output_bytes(session: Session) -> int:
 
 def session_bytes(session: Session) -> int:
     """CLIENT LIST's `tot-mem`."""
-    size = _bytes_beside_commands(session)
+    size = _bytes_beside_commands(session) + session.backlog.unparsed_bytes
     if session.commands or session.backlog or session.multi:
         size += commands_bytes([*session.commands, *session.backlog]) + multi_bytes(session)
     return size
 
 
 def _bytes_beside_commands(session: Session) -> int:
-    size = SESSION_BYTES + session.parser.held_bytes + session.unparsed_bytes + output_bytes(session)
+    size = SESSION_BYTES + session.parser.held_bytes + output_bytes(session)
     if session.subscription_count() or session.watch_marks or session.tracking is not None:
         prefixes = () if session.tracking is None else session.tracking.prefixes
         watched = map(itemgetter(1), session.watch_marks)
@@ -78,10 +78,12 @@ def charged_bytes(session: Session) -> int:
     if not (session.multi or session.backlog):
         return _bytes_beside_commands(session)
     queued = [argv for _, argv in session.multi or ()]
-    if session.blocked not in (None, Wait.REPLY, Wait.MEMORY) or session.is_full:
+    size = _bytes_beside_commands(session)
+    if session.is_stalled():
+        size += session.backlog.unparsed_bytes
         queued += session.backlog
     words = [*chain.from_iterable(queued)]
-    return _bytes_beside_commands(session) + 32 * len(queued) + 8 * len(words) + sum(map(len, words))
+    return size + 32 * len(queued) + 8 * len(words) + sum(map(len, words))
 
 
 def held_bytes(sessions: Iterable[Session]) -> int:

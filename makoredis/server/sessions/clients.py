@@ -76,7 +76,7 @@ class ClientTable:
             session.want_flush()
         if session.late_pushes is not None:
             session.flush_late()
-        if session.has_ended or session.backlog or session.unparsed_bytes:
+        if session.has_ended or session.backlog:
             self.resume(session)
 
     def hang_up(self, session: Session) -> None:

@@ -330,11 +330,6 @@ class Session(Request):
         """
         return self.is_full or self.blocked in _ENDS_WITH_INPUT
 
-    @property
-    def unparsed_bytes(self) -> int:
-        """Returns the input that Redis would have in the query buffer, without what is only read ahead."""
-        return self.backlog.unparsed_bytes if self.is_stalled() else 0
-
     def leave_transaction(self) -> None:
         """Leaves MULTI and forgets watched keys."""
         self.multi = self.multi_refusal = None

@@ -7,6 +7,7 @@ A node that has started cannot know how old its replicas are until it has caught
 read that was sent before then may be refused as STALE. No other may: the faults are shorter than `max_staleness_ms`.
 """
 
+from collections import deque
 from functools import partial
 from random import Random
 from typing import Any
@@ -112,10 +113,12 @@ class Client:
 
         session, dropped = connection.session, []
 
-        def drop_input() -> None:
-            """After CLIENT REPLY OFF, no error says that a request was dropped."""
-            dropped.extend([session] * (session.blocked is Wait.REPLY))
-            type(session).drop_input(session)
+        class Chunks(deque):
+            """It is cleared during a request only if that is dropped. After CLIENT REPLY OFF, no error says so."""
+
+            def clear(self) -> None:
+                dropped.extend([session] * (session.blocked is Wait.REPLY))
+                super().clear()
 
         def closed() -> None:
             if self.connection is connection and dropped:
@@ -128,7 +131,7 @@ class Client:
                 self._give_up()
                 self.connect()
 
-        session.drop_input = drop_input
+        session.backlog._chunks = Chunks(session.backlog._chunks)
         connection.socket.on_close, self.is_shut_down = closed, True
         connection.say()
 
