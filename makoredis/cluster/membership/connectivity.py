@@ -12,6 +12,7 @@ node's *reach* is the number of its links. A leader hands over when another node
 * A node with a lesser reach is not given a leadership for being the preferred leader, until its links have been whole
   for `AVOID_SECONDS`. So a link that flaps does not move leaders back and forth.
 * A slow node (`slowness`) hands over in the same way, to any node with at least its reach. A transfer writes nothing.
+* A node's own stall, such as a long script, cuts no link: it has neither read nor sent reports in that time.
 
 Reports only decide who should lead; no safety property depends on them. Left out: relaying. If the only node that
 reaches both ends cannot lead (a witness, a full disk), the leaders stay where they are.
@@ -43,6 +44,8 @@ before its next report is silent for 1.7 s. If that counted, it would wake its g
 CONFIRM_SECONDS = 1.5
 """A lesser reach that lasts so long is a cut link. Nodes notice at different times that a peer has gone or is back: a
 connection is dialled again after up to a second."""
+STALL_SECONDS = 1.1
+"""A longer time between two ticks is a stall of this node. An idle node ticks once a second."""
 AVOID_SECONDS = 10.0
 """So long after a cut link was last seen, the nodes at its ends are not preferred leaders."""
 AVOID_SLOW_SECONDS = 30.0
@@ -73,6 +76,8 @@ class Connectivity:
         self._own_report: tuple[NodeId | None, NodeReport | None] = (None, None)
         """The metadata leader, and what this node has reported to it last."""
         self._report_due = 0.0
+        self._ticked_at = inf
+        self._stall_ended_at = -inf
         self._lesser_since: dict[NodeId, float] = {}
         """The nodes that have a lesser reach than another one."""
         self._avoided_until: dict[NodeId, float] = {}
@@ -103,11 +108,13 @@ class Connectivity:
         Args:
             own: goes to the metadata leader with the report on the links.
         """
-        peers = self._peers = membership.statuses[METADATA].configuration.members() - {self.node}
-        heard = sorted(peer for peer in peers if peer in self._reports and not self._is_silent(peer, now))
-        self._report(peers, heard, now, membership.metadata.leader, own)
-        reports = {self.node: self._own, **{peer: self._reports[peer] for peer in heard}}
-        self._compare({node: len(report.linked) for node, report in reports.items()}, now)
+        self._peers = membership.statuses[METADATA].configuration.members() - {self.node}
+        own_links = self._find_links(now, can_lead=not own.is_full)
+        heard = [*map(NodeId, own_links.heard)]
+        self._report(own_links, now, membership.metadata.leader, own)
+        reports = {self.node: own_links, **{peer: self._reports[peer] for peer in heard}}
+        reaches = {node: len({*report.linked, *self._excused(node, now)}) for node, report in reports.items()}
+        self._compare(reaches, now)
         slow = self._note_delays(heard, now)
         for group in membership.shards.groups.values():
             group.core.state.slow = slow
@@ -122,10 +129,12 @@ class Connectivity:
             self._successors.clear()
             return
         reach_min = len(self._own.linked) + (not is_slow)
+        # Under equal CPU limits, the load would make each new leader slow in turn.
+        unfit = self.avoided() if self.slowness.cause == "cpu" else slow
         better = {
-            peer: len(reports[peer].linked)
+            peer: reaches[peer]
             for peer in heard
-            if reports[peer].can_lead and peer not in slow and len(reports[peer].linked) >= reach_min
+            if reports[peer].can_lead and peer not in unfit and reaches[peer] >= reach_min
         }
         for group in led:
             self._hand_over(group, better, now)
@@ -175,14 +184,23 @@ class Connectivity:
         """Returns the nodes that are slow or at the ends of a cut link, or were so lately."""
         return self._avoided_until.keys()
 
-    def _is_silent(self, peer: NodeId, now: float) -> bool:
-        return now - self._heard_at[peer] > self._silent_seconds
+    def _find_links(self, now: float, *, can_lead: bool) -> Links:
+        """Returns this node's links. Reports that arrived during a stall may be unread, so that time is no silence."""
+        listened_at = now
+        if now - self._ticked_at > STALL_SECONDS:
+            listened_at, self._stall_ended_at = self._ticked_at, now
+        self._ticked_at = now
+        oldest = listened_at - self._silent_seconds
+        heard = sorted(peer for peer in self._peers if self._heard_at.get(peer, -inf) >= oldest)
+        hearing = [peer for peer in heard if self.node in (*self._reports[peer].heard, *self._excused(peer, now))]
+        linked = filter(self._is_connected, hearing)
+        return Links([*heard], [*linked], can_lead=can_lead, shortage=self.shortage)
 
-    def _report(
-        self, peers: Iterable[NodeId], heard: Collection[NodeId], now: float, leader: NodeId | None, report: NodeReport
-    ) -> None:
-        linked = [peer for peer in heard if self.node in self._reports[peer].heard and self._is_connected(peer)]
-        own = Links([*heard], [*linked], can_lead=not report.is_full, shortage=self.shortage)
+    def _excused(self, peer: NodeId, now: float) -> list[NodeId]:
+        """Returns this node if a linked peer's report may lack it only because of its recent stall."""
+        return [self.node] if now - self._stall_ended_at < CONFIRM_SECONDS and peer in self._own.linked else []
+
+    def _report(self, own: Links, now: float, leader: NodeId | None, report: NodeReport) -> None:
         is_due, is_news = own != self._own or now >= self._report_due, (leader, report) != self._own_report
         self._own, self._own_report = own, (leader, report)
         if self.reports_delay:
@@ -190,7 +208,7 @@ class Connectivity:
             own, is_due = changed(own, delay=delay), is_due or delay.is_suspect or self.is_measuring
         if is_due:
             self._report_due = now + REPORT_SECONDS
-        for peer in sorted(peers) if is_due or is_news else ():
+        for peer in sorted(self._peers) if is_due or is_news else ():
             if peer == leader:
                 self._send(peer, changed(own, report=report))
             elif is_due:

@@ -12,11 +12,16 @@ from collections.abc import Sequence
 from makoredis.cluster.net.messages import Delay
 
 DELAY_SECONDS_MIN = 0.1
-"""A shorter delay is not worth a leadership transfer."""
+"""A shorter delay of the disk is not worth a leadership transfer."""
+LATE_SECONDS_MIN = 0.03
+"""A tick that is less late is on time. A CPU limit stops a process for a part of every 100 ms, and ticks are 50 ms
+apart, so even the tightest limit makes them only 50 ms late."""
+CPU_SHARE_MIN = 1 / 6
+"""A process is starved if its tick is late although it has used less than this share of a core."""
 PEER_FACTOR = 4
 """A node lags behind a peer whose delay is this many times shorter."""
 WORK_FACTOR = 8
-"""Own CPU time explains this many times as much delay: cores may be shared, and the disk thread waits for the GIL."""
+"""Own CPU time explains this many times as much delay of the disk, because the disk thread waits for the GIL."""
 CONFIRM_SECONDS = 2.5
 """The full score. If all nodes become slow together, their reports show it sooner."""
 TICK_SECONDS_MAX = 0.5
@@ -53,7 +58,7 @@ class Slowness:
         self._delay += (delay - self._delay) * weight
         self._work = max(min(late, cpu), self._work / 2)
         self._stuck = min(wait, self._stuck + weight)
-        is_starved = late > max(DELAY_SECONDS_MIN, WORK_FACTOR * cpu)
+        is_starved = late > max(LATE_SECONDS_MIN, cpu) and cpu < CPU_SHARE_MIN * elapsed
         is_unexplained = is_starved or disk > max(DELAY_SECONDS_MIN, WORK_FACTOR * self._work)
         lags = is_unexplained and 2 * sum(PEER_FACTOR * each < delay for each in peers) > len(peers)
         self.score = min(CONFIRM_SECONDS, self.score + weight) if lags else max(0.0, self.score - weight)

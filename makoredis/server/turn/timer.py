@@ -11,6 +11,8 @@ from makoredis.cluster.node import Node
 from makoredis.server.turn.clock import TurnClock
 
 TICK_SECONDS = 0.1
+MEMBER_TICK_SECONDS = 0.05
+"""A node with peers ticks at least this often. Ticks with the period of a CPU limit would never be late."""
 IDLE_TICK_SECONDS = 1.0
 """The same while the groups of this node are quiesced and nothing waits here."""
 
@@ -92,7 +94,7 @@ class Timer:
         is_tick = now >= self._next_tick
         if is_tick:
             self.node.measure_delay(now - self._next_tick)
-            self._next_tick = now + min(TICK_SECONDS, self.node.settings.tick_seconds)
+            self._next_tick = now + self._tick_seconds()
         self.schedule.timer_turn(is_tick=is_tick)
         if is_tick and self.schedule.is_idle():
             self.is_idle = True
@@ -100,12 +102,14 @@ class Timer:
         elif self.is_idle:
             self.look_again()
 
+    def _tick_seconds(self) -> float:
+        return min(MEMBER_TICK_SECONDS if self.node.is_replicated else TICK_SECONDS, self.node.settings.tick_seconds)
+
     def look_again(self) -> None:
         """After a turn while `is_idle`: something may have come that must not wait."""
         self.is_idle = self.schedule.is_idle()
         if not self.is_idle:
-            tick_seconds = min(TICK_SECONDS, self.node.settings.tick_seconds)
-            self._next_tick = min(self._next_tick, trio.current_time() + tick_seconds)
+            self._next_tick = min(self._next_tick, trio.current_time() + self._tick_seconds())
         self.rearm()
 
     def rearm(self) -> None:

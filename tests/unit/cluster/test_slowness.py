@@ -15,6 +15,8 @@ CASES = {
     "a slow disk": (ticks(60, write=0.3), "disk"),
     "a slow disk under full load": (ticks(60, cpu=0.055, late=0.005, write=0.3), "disk"),
     "20 ms of every 300": (ticks(10, cpu=0.02, late=0.25), "cpu"),
+    "10 ms of every 100": (ticks(30, cpu=0.011, late=0.045), "cpu"),
+    "long turns on half a core": (ticks(200, cpu=0.05, late=0.05), ""),
     "100 ms of every 1000": ((ticks(1, cpu=0.05, late=0.9) + ticks(1, cpu=0.05)) * 7, "cpu"),
     "one of four peers is dead": (ticks(60, write=0.3, peers=(0.01, 0.01, 0.01, inf)), "disk"),
     "one of two peers is dead": (ticks(200, write=0.3, peers=(0.01, inf)), ""),
