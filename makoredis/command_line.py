@@ -4,7 +4,7 @@ import argparse
 import os
 import signal
 import sys
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager, nullcontext
 from dataclasses import replace
 from functools import partial
@@ -33,6 +33,7 @@ from makoredis.base.config import OWN_KEYS, ConfigError, FileConfig, NodeConfig,
 from makoredis.base.errors import Fatal
 from makoredis.base.ids import NodeId
 from makoredis.base.levels import LEVEL_MAX
+from makoredis.base.record import record
 from makoredis.cluster.net.messages import PROTOCOL_VERSION
 from makoredis.cluster.settings import NodeSettings
 from makoredis.server.config.config import Config
@@ -49,6 +50,29 @@ _VERSIONS = (
     f"makoredis {VERSION} (peer protocol {PROTOCOL_VERSION}, disk format {FORMAT_VERSION}, feature level {LEVEL_MAX})"
 )
 _NODE_KEYS = ("zone", "region", "machine", "announce-host", "peer-port")
+
+_Prepared = tuple[Config, NodeSettings, Member | None]
+"""What a node runs with, and the member that a standalone node becomes for its workers."""
+
+
+@record
+class _Start:
+    """The inputs of one node's start."""
+
+    options: argparse.Namespace
+    file: FileConfig
+    node: NodeConfig
+    directory: Path
+
+    @property
+    def peers(self) -> Peers:
+        if self.options.join:
+            return Peers.JOIN
+        return Peers.LISTED if describes_cluster(self.file, self.node) else Peers.NONE
+
+    def joiner(self) -> Joiner:
+        """Raises: ConfigError."""
+        return Joiner(self.options, self.file, self.node)
 
 
 def main(arguments: list[str] | None = None) -> int:
@@ -109,10 +133,11 @@ def _run_node(words: list[str], options: argparse.Namespace, file: FileConfig) -
     count = options.workers = workers.worker_count(directory, options.workers)  # before a repair moves them
     with keeping_owner(directory):
         with _stopped_by_sigterm():
-            outcome = _decide(options, file, node, directory, damage)
+            start = _Start(options, file, node, directory)
+            outcome = _decide(start, damage)
             is_new_repair = options.repair and not damage and read_intent(directory) is not Intent.REPAIR
             with recorded(directory) if is_new_repair else nullcontext():
-                config, settings, first = _prepare(outcome, options, file, node, directory)
+                config, settings, first = _PREPARATIONS[outcome](start)
         if describes_cluster(file, node):
             settings = replace(settings, first_labels=in_file)
         # With more members the file has all addresses, and no node can found a cluster alone.
@@ -128,15 +153,13 @@ def _run_node(words: list[str], options: argparse.Namespace, file: FileConfig) -
         return status
 
 
-def _decide(options: argparse.Namespace, file: FileConfig, node: NodeConfig, directory: Path, damage: str) -> Outcome:
+def _decide(start: _Start, damage: str) -> Outcome:
     """Gathers the facts for `decide`, and changes nothing. Raises: ConfigError, Fatal, OSError."""
+    options, directory, peers = start.options, start.directory, start.peers
     typed = Request.ALONE if options.alone else Request.REPAIR if options.repair else Request.NONE
     request = Request.DAMAGE if damage else typed  # the previous process has carried the options out
-    peers = Peers.JOIN if options.join else Peers.LISTED if describes_cluster(file, node) else Peers.NONE
-    joiner, intent = Joiner(options, file, node) if options.join else None, read_intent(directory)
+    joiner, intent = start.joiner() if options.join else None, read_intent(directory)
     outcome = decide(intent, request, peers, content_of(directory))
-    if joiner and outcome is Outcome.REPLACE:
-        check_room(directory)
     if joiner and outcome in (Outcome.RESUME, Outcome.REPORT) and joiner.was_removed():
         outcome = decide(intent, request, peers, Content.REMOVED)
     if isinstance(outcome, Refusal):
@@ -146,23 +169,40 @@ def _decide(options: argparse.Namespace, file: FileConfig, node: NodeConfig, dir
     return outcome
 
 
-def _prepare(
-    outcome: Outcome, options: argparse.Namespace, file: FileConfig, node: NodeConfig, directory: Path
-) -> tuple[Config, NodeSettings, Member | None]:
-    """Carries an outcome out, up to the opening of the store. Raises: ConfigError, Fatal, OSError.
+def _continue_alone(start: _Start) -> _Prepared:
+    console.log("info", carry_on(start.file, start.node, start.directory))
+    return _use_directory(start)
 
-    Returns: what the node runs with, and the member that a standalone node becomes for its workers.
-    """
-    joined = None
-    if outcome is Outcome.REPAIR and not _is_repaired_by_planner(options, file, node, directory):
-        check_room(directory)
-        outcome = Outcome.REPLACE
-    if outcome is Outcome.ALONE:
-        console.log("info", carry_on(file, node, directory))
-    elif outcome in (Outcome.JOIN, Outcome.REPLACE) and options.join:
-        if outcome is Outcome.REPLACE:
-            inherit(options, file, node, directory)
-        joined = Joiner(options, file, node).join(sets_aside=outcome is Outcome.REPLACE)
+
+def _join(start: _Start) -> _Prepared:
+    return _use_directory(start, start.joiner().join(sets_aside=False))
+
+
+def _repair(start: _Start) -> _Prepared:
+    """Asks the planner. If none knows the directory, that is a new fact for the decision."""
+    if _is_repaired_by_planner(start.options, start.file, start.node, start.directory):
+        return _use_directory(start)
+    outcome = decide(Intent.REPAIR, Request.REPAIR, start.peers, Content.OTHER)
+    assert isinstance(outcome, Outcome)
+    return _PREPARATIONS[outcome](start)
+
+
+def _replace(start: _Start) -> _Prepared:
+    """Moves the whole directory aside. With a file and with `--join`, that happens in `repair.give_up`."""
+    if start.peers is Peers.JOIN:
+        if read_intent(start.directory) is Intent.REPAIR:  # a removed node may get less data than it had
+            check_room(start.directory)
+        inherit(start.options, start.file, start.node, start.directory)
+        return _use_directory(start, start.joiner().join(sets_aside=True))
+    config, settings, first = _use_directory(start)
+    with holding_ports(config):
+        Repair(start.file, start.node, config.tls.of_tools()).replace(start.directory)
+    return config, settings, first
+
+
+def _use_directory(start: _Start, joined: Member | None = None) -> _Prepared:
+    """Derives the settings from the directory as it is, and changes nothing."""
+    options, file, node, directory = start.options, start.file, start.node, start.directory
     has_workers = options.workers > 1 or worker_directories(directory)
     first = workers.prepare_first_worker(options, file, node) if has_workers and joined is None else None
     config, settings = configured(options, file, node, joined or first)
@@ -170,10 +210,20 @@ def _prepare(
         raise ConfigError(NEEDS_FACTOR)
     if options.observer and settings.members:
         raise ConfigError("--observer is for a node that joins; add --join HOST:PORT")
-    if outcome is Outcome.REPLACE and not options.join:
-        with holding_ports(config):
-            Repair(file, node, config.tls.of_tools()).replace(directory)
     return config, settings, first
+
+
+_PREPARATIONS: dict[Outcome, Callable[[_Start], _Prepared]] = {
+    Outcome.FOUND: _use_directory,
+    Outcome.JOIN: _join,
+    Outcome.RESUME: _use_directory,
+    Outcome.REJOIN: _use_directory,
+    Outcome.REPORT: _use_directory,
+    Outcome.REPAIR: _repair,
+    Outcome.REPLACE: _replace,
+    Outcome.ALONE: _continue_alone,
+}
+"""Each function carries its outcome out, up to the opening of the store. Raises: ConfigError, Fatal, OSError."""
 
 
 @contextmanager

@@ -6,6 +6,7 @@ every group has a majority and an undamaged copy without the node, and no other 
 
 from collections.abc import Collection
 
+from makoredis.placement.copies import why_needed
 from makoredis.placement.spread import METADATA, Domains, voter_count
 from makoredis.placement.steps import Cluster, group_name
 
@@ -28,19 +29,10 @@ def repair_obstacle(cluster: Cluster, node: int, damaged: Collection[int]) -> st
 
 
 def _group_obstacle(cluster: Cluster, shard: int, node: int, damaged: Collection[int]) -> str:
-    name, group = group_name(shard), cluster.groups.get(shard)
-    if group is None:
-        return f"{name} has no leader"
-    if group.is_joint or group.voters.symmetric_difference(cluster.wanted(shard)) - {node}:
-        return f"the replicas of {name} are changing"
-    others = (group.voters | group.witnesses) - {node}
-    able = (others & group.caught_up) - cluster.down - cluster.full.difference(damaged)
-    if node in group.voters and not (able & group.voters).difference(damaged):
-        return f"no undamaged node that is up has all of {name}"
-    if 2 * len(able) <= len(others):
-        unable = ", ".join(map(str, sorted(others - able)))
-        return f"{name} would have no majority, because these nodes are down, behind or full: {unable}"
-    return ""
+    group = cluster.groups.get(shard)
+    if group is not None and group.voters.symmetric_difference(cluster.wanted(shard)) - {node}:
+        return f"the replicas of {group_name(shard)} are changing"
+    return why_needed(shard, group, [node], cluster.down | cluster.full.difference(damaged), damaged)
 
 
 def is_rebuilt(cluster: Cluster, node: int) -> bool:

@@ -13,7 +13,7 @@ import msgspec
 from makoredis import command_line
 from makoredis.admin.damage.self_repair import DAMAGE_VARIABLE
 from makoredis.admin.damage.waiting import Waiting
-from makoredis.admin.start import joining, serving, survivor
+from makoredis.admin.start import joining, repair, serving, survivor
 from makoredis.admin.start.repair import Repair
 from makoredis.cluster.balancer.damage import NO_MEMBER
 from makoredis.cluster.membership.joining import Offer, Roster
@@ -69,6 +69,9 @@ def start(told: Path, cluster_id: str, damage: str, *words: str) -> Loaded | Non
         (survivor, "_is_running", lambda _: False),
         (DiskSpace, "place_ballast", lambda _: None),  # each recorded moment would hold a copy
         (Waiting, "run", lambda *_, **__: told.touch() or verdict),
+        (joining, "ask_facts", lambda *_: {}),
+        (Repair, "_status", lambda *_: {}),
+        (repair, "obstacle_in", lambda *_: ""),
         (Repair, "is_member", lambda _: told.touch() or True),
     ]
     with ExitStack() as stack, patch.dict(os.environ, {DAMAGE_VARIABLE: damage}):

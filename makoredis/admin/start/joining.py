@@ -38,20 +38,21 @@ from makoredis.admin.start.member import (
     record_founder,
     record_join,
 )
-from makoredis.admin.start.repair import put_aside
+from makoredis.admin.start.repair import ask_facts, give_up
 from makoredis.admin.start.serving import holding_ports
 from makoredis.admin.start.settings import configure, labels_of
 from makoredis.base import console
 from makoredis.base.addresses import Address, address_text, is_loopback, locate_all, read_address
 from makoredis.base.config import PEER_PORT_OFFSET, ConfigError, FileConfig, NodeConfig
-from makoredis.base.errors import Fatal
+from makoredis.base.errors import Fatal, StorageError
 from makoredis.base.levels import LEVEL_MAX
 from makoredis.cluster.membership.joining import Offer, Request, Roster, proof
 from makoredis.cluster.net.messages import PROTOCOL_VERSION
 from makoredis.cluster.net.names import wait_for_own_name
 from makoredis.placement.model import Labels
 from makoredis.server.config.config import Config
-from makoredis.storage.directory import DataDirectory, worker_directories
+from makoredis.storage.directory import DataDirectory, read_identity, worker_directories
+from makoredis.storage.errors import Damaged
 from makoredis.storage.layout import FORMAT_VERSION
 
 UNREACHABLE_SECONDS = 5.0
@@ -220,12 +221,26 @@ class Joiner:
             member = self._member(offer, roster, wire.local_host(), address[0])
             self._check_peer_port(member)
             if self._sets_aside:
-                put_aside(self._directory)
+                status = partial(ask_facts, wire, b"MAKO", b"STATUS")
+                give_up(self._directory, self._former_nodes(member, roster), status)
                 self._sets_aside = False
             add = partial(ask_to_add, wire, config, request, member.node, (member.host, member.peer_port))
             record_join(self._directory, member, add)
         console.log("info", f"joined cluster '{offer.keys['cluster']}' as node {member.node}")
         return member
+
+    def _former_nodes(self, new: Member, roster: Roster) -> list[int]:
+        """Returns the members whose data the directory may hold: by its files, and by the address that it had."""
+        if not roster.cluster_id:  # a standalone node has had no other members
+            return []
+        nodes = [node for node, address in roster.addresses.items() if address == (new.host, new.peer_port)]
+        with suppress(Damaged):
+            if (member := read_member(self._directory)) is not None and member.cluster_id == roster.cluster_id:
+                nodes.append(member.node)
+        with suppress(StorageError):
+            if (identity := read_identity(self._directory)) is not None and identity.cluster_id == roster.cluster_id:
+                nodes.append(identity.node_id)
+        return nodes
 
     def _member(self, offer: Offer, roster: Roster, local_host: str, remote_host: str) -> Member:
         """Raises: ConfigError."""

@@ -2,26 +2,31 @@
 
 A member's directory goes to the planner (`admin.damage.self_repair`). Any other is put aside, and the node starts like
 one that has lost its disk: the leader removes its replicas and adds it again (docs/adr/0110). A node that has been
-removed asks to be added. Nothing is deleted, and nothing is changed unless the other nodes have a leader.
+removed asks to be added. Nothing is deleted, and nothing is changed while a shard needs the directory
+(`placement.copies`).
 """
 
 import os
 import shlex
 import ssl
 import time
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Collection, Iterator, Sequence
 from contextlib import closing, contextmanager, suppress
 from pathlib import Path
+from typing import Any
 
 from makoredis.admin.common.cluster import RETRY_SECONDS
-from makoredis.admin.common.wire import Address, Refused, Wire
+from makoredis.admin.common.wire import Address, Refused, Wire, plain
 from makoredis.admin.start.decision import Refusal
+from makoredis.admin.start.member import read_member
 from makoredis.base import console
 from makoredis.base.addresses import address_text
 from makoredis.base.config import ConfigError, FileConfig, NodeConfig
 from makoredis.base.errors import Fatal
 from makoredis.base.ids import NodeId
 from makoredis.cluster.balancer.damage import repair_bytes
+from makoredis.placement.copies import why_needed
+from makoredis.placement.steps import Group
 from makoredis.storage.directory import (
     DataDirectory,
     Intent,
@@ -32,12 +37,11 @@ from makoredis.storage.directory import (
 )
 from makoredis.storage.errors import SALVAGE_ADVICE, Damaged
 from makoredis.storage.space import DiskSpace
-from resp.replies import Reply
 
 WAIT_SECONDS = 60.0
 """For the others to have a leader and to make a change."""
 
-Facts = dict[bytes, Reply]
+Facts = dict[str, Any]
 
 
 class Repair:
@@ -68,10 +72,10 @@ class Repair:
         while True:
             status = self._status(deadline)
             member = self._member(status)
-            if member is not None and member[b"live"]:
-                self._pause(deadline, f"node {self.node.id} appears to be running; stop it first")
-            elif not status[b"is_committed"] or (member is not None and member[b"leaving"]):
-                self._pause(deadline, "a membership change is in progress")
+            if member is not None and member["live"]:
+                _pause(deadline, f"node {self.node.id} appears to be running; stop it first")
+            elif not status["is_committed"] or (member is not None and member["leaving"]):
+                _pause(deadline, "a membership change is in progress")
             else:
                 return member is not None
 
@@ -91,7 +95,7 @@ class Repair:
         """Puts the directory aside, and leaves one that can only rejoin. Raises: Fatal, OSError."""
         self.check(path)
         is_member = self.is_member()
-        put_aside(path)
+        give_up(path, [self.node.id], lambda: self._status(time.monotonic() + WAIT_SECONDS))
         with closing(DataDirectory(path)) as new:
             if not is_member:
                 address = address_text(*self.node.peer_address).encode()
@@ -103,32 +107,30 @@ class Repair:
     def _status(self, deadline: float) -> Facts:
         """The status as a leader sees it."""
         while True:
-            status = _facts(self._ask((b"MAKO", b"STATUS"), deadline))
-            cluster = status[b"cluster"]
-            if cluster != self.cluster.encode():
+            status: Facts = self._ask((b"MAKO", b"STATUS"), deadline)
+            cluster = status["cluster"]
+            if cluster != self.cluster:
                 raise Fatal(f"--repair: the other nodes belong to cluster {cluster!r}, not to '{self.cluster}'")
-            if status[b"leader"] == status[b"answered_by"]:
+            if status["leader"] == status["answered_by"]:
                 return status
-            self._pause(deadline, "the others have no leader; a majority must be running without this node")
+            _pause(deadline, "the others have no leader; a majority must be running without this node")
 
     def _member(self, status: Facts) -> Facts | None:
-        nodes = status[b"nodes"]
-        assert isinstance(nodes, list)
-        return next((facts for facts in map(_facts, nodes) if facts[b"id"] == self.node.id), None)
+        return next((facts for facts in status["nodes"] if facts["id"] == self.node.id), None)
 
-    def _ask(self, words: Sequence[bytes], deadline: float) -> Reply:
+    def _ask(self, words: Sequence[bytes], deadline: float) -> Any:
         """The first answer of any other node. Raises: Fatal when the time is over, or for an error."""
         while True:
             reason = ""
             for each in self.others:
                 try:
                     with closing(Wire(self._address(each), 10.0)) as wire:
-                        return wire.ask(*words)
+                        return ask_facts(wire, *words)
                 except Refused as error:
                     reason = str(error)
                     if reason.startswith(("ERR", "NOAUTH", "NOPERM", "WRONGPASS")):
                         raise Fatal(f"--repair: node {each.name} refuses {words[1].decode()}: {reason}") from None
-            self._pause(deadline, f"the other nodes do not respond ({reason})")
+            _pause(deadline, f"the other nodes do not respond ({reason})")
 
     def _address(self, node: NodeConfig) -> Address:
         """The announced one, unless nodes reach each other where they listen and only clients come through NAT."""
@@ -140,10 +142,11 @@ class Repair:
             return Address(host, tls_port, self.user, self.password, self.tls)
         return Address(host, port, self.user, self.password)
 
-    def _pause(self, deadline: float, why: str) -> None:
-        if time.monotonic() > deadline:
-            raise Fatal(f"--repair: {why}; nothing was changed here")
-        time.sleep(RETRY_SECONDS)
+
+def _pause(deadline: float, why: str) -> None:
+    if time.monotonic() > deadline:
+        raise Fatal(f"--repair: {why}; nothing was changed here")
+    time.sleep(RETRY_SECONDS)
 
 
 def check_room(path: Path) -> None:
@@ -173,6 +176,48 @@ def recorded(path: Path) -> Iterator[None]:
         raise
 
 
+def give_up(path: Path, nodes: Collection[int], status: Callable[[], Facts]) -> None:
+    """Puts a directory aside as soon as no shard needs it. Raises: Fatal, OSError, and what `status` raises.
+
+    Args:
+        nodes: the members whose data it may hold, apart from its further workers.
+        status: returns `MAKO STATUS` of another node.
+    """
+    given_up, deadline, logged = {*nodes}, time.monotonic() + WAIT_SECONDS, set()
+    for each in worker_directories(path).values():
+        with suppress(Damaged):  # such a worker counts as down
+            given_up.update(member.node for member in [read_member(each)] if member)
+    while given_up and not is_empty(path) and (obstacle := obstacle_in(status(), given_up)):
+        if obstacle not in logged:
+            logged.add(obstacle)
+            console.log("warning", f"the repair of this node waits: {obstacle}")
+        _pause(deadline, obstacle)
+    put_aside(path)
+
+
+def obstacle_in(status: Facts, given_up: Collection[int]) -> str:
+    """Returns why the cluster with this `MAKO STATUS` needs some stopped nodes' data; empty if it does not."""
+    if not any(node["id"] in given_up for node in status["nodes"]):
+        return ""
+    down = {node["id"] for node in status["nodes"] if node["live"] == 0 or node["id"] in given_up}
+    damaged = status["placement"].get("damaged", ())  # 0.7.0 and earlier do not name them
+    obstacles = (why_needed(each["id"], _group_of(each, down), given_up, down, damaged) for each in status["shards"])
+    return next(filter(None, obstacles), "")
+
+
+def _group_of(shard: Facts, down: Collection[int]) -> Group | None:
+    """Only a shard's leader knows who is behind. For another node, a leader that is up proves a copy and a majority."""
+    if not shard["leader"] or shard["leader"] in down:
+        return None
+    replicas = shard["replicas"]
+    return Group(
+        voters=frozenset(each["node"] for each in replicas if each["role"] in ("leader", "voter")),
+        is_joint=bool(shard["is_changing"]),
+        witnesses=frozenset(each["node"] for each in replicas if each["role"] == "witness"),
+        caught_up=frozenset(each["node"] for each in replicas if each["state"] not in ("probe", "snapshot")),
+    )
+
+
 def put_aside(path: Path) -> None:
     """Moves a directory's data away, if it has any. Raises: Fatal, OSError."""
     if not is_empty(path):
@@ -180,10 +225,10 @@ def put_aside(path: Path) -> None:
             console.log("info", f"the old data is in {directory.put_aside()} now; keep it until the cluster is healthy")
 
 
-def _facts(reply: Reply) -> Facts:
-    """A map, which RESP2 says as a list."""
-    assert isinstance(reply, list)
-    return {bytes(key): value for key, value in zip(reply[::2], reply[1::2]) if isinstance(key, bytes)}
+def ask_facts(wire: Wire, *words: bytes) -> Any:
+    """Returns a reply with its maps as dictionaries. Raises: Refused."""
+    wire.ask(b"HELLO", b"3")
+    return plain(wire.ask(*words))
 
 
 def advice(file: FileConfig, node: str | None, is_member: bool = False, directory: str | None = None) -> str:

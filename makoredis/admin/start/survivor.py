@@ -52,6 +52,7 @@ from makoredis.consensus.types import (
 )
 from makoredis.data.config import DataConfig
 from makoredis.data.keyspace import Keyspace
+from makoredis.placement.copies import lost_groups
 from makoredis.placement.model import Placement
 from makoredis.storage.directory import Identity, Intent, read_identity, worker_directories
 from makoredis.storage.engine import Ops, Reader
@@ -228,7 +229,7 @@ def _sole_member(store: Store, groups: dict[ShardId, Configuration], address: Ad
         return alone
     newest = max(sets, key=lambda each: each.version)
     missing = [int(shard) for shard in newest.replicated() if shard not in groups]
-    if gone := sorted({*missing} - {*newest.founding}):
+    if gone := lost_groups(newest.replicated(), groups.keys(), newest.founding):
         raise Fatal(f"--alone: node {name} has no replica of shard {', '.join(map(str, gone))}; {_ADVICE}")
     # A shard follows only what is newer than its own log, which may be ahead of the metadata group's.
     newest = changed(newest, version=max(newest.version, *map(set_version_of, groups.values())))

@@ -11,10 +11,11 @@ from functools import partial
 from pathlib import Path
 from typing import Any, Protocol
 
-from makoredis.admin.common.wire import Refused, Wire, plain
+from makoredis.admin.common.wire import Refused, Wire
 from makoredis.admin.ctl import resharding
 from makoredis.admin.start.joining import NEEDS_FACTOR, ask_roster, ask_to_add, request_of
 from makoredis.admin.start.member import Member, read_member, record_join
+from makoredis.admin.start.repair import ask_facts
 from makoredis.base import console
 from makoredis.base.errors import Fatal
 from makoredis.base.ids import NodeId
@@ -126,7 +127,7 @@ class WorkerSetup:
             if not known["adding"]:
                 wire.ask(b"MAKO", b"ADDSHARD", b"%d" % known["next"])
             return "adding shards"
-        slots = _facts(wire, b"SLOTS")
+        slots = ask_facts(wire, b"MAKO", b"SLOTS")
         runs = resharding.runs(slots)
         if len({shard for *_, shard in runs}) < count or (self._is_new and slots["moves"]):
             shards = [shard for shard in known["shards"] if shard != known["removing"]]
@@ -146,12 +147,7 @@ class WorkerSetup:
 
 def _status(wire: Wire) -> Any:
     """Returns the status. Raises: Refused while a worker with an emptied directory lacks the cluster's metadata."""
-    status = _facts(wire, b"STATUS")
+    status = ask_facts(wire, b"MAKO", b"STATUS")
     if status["shard_set"] is None:
         raise Refused("the first worker does not know the shards yet")
     return status
-
-
-def _facts(wire: Wire, subcommand: bytes) -> Any:
-    wire.ask(b"HELLO", b"3")
-    return plain(wire.ask(b"MAKO", subcommand))

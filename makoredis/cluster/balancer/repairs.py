@@ -93,7 +93,8 @@ class Repairs:
         for group in self._membership.shards.groups.values():
             group.core.state.is_reluctant = damage is not None
 
-    def _damaged(self) -> set[NodeId]:
+    def damaged_nodes(self) -> set[NodeId]:
+        """Returns the nodes that report damage."""
         return {node for node, (report, _, _) in self._reports.items() if not report.is_withdrawn}
 
     @property
@@ -106,7 +107,7 @@ class Repairs:
         found = {}
         if self.damage is not None:
             found[self._node] = f"node {self._node} is damaged ({self.damage.reason})"
-        for node in self._damaged():
+        for node in self.damaged_nodes():
             report = self._reports[node][0]
             waits = f"; its repair waits: {report.obstacle}" if report.obstacle else ""
             found[node] = f"node {node} is damaged ({report.reason}){waits}"
@@ -158,7 +159,7 @@ class Repairs:
             if group.is_leader and not group.core.is_transferring():
                 is_connected = self._membership.shards.leaders.is_connected
                 able = [node for node in successors(group) if is_connected(node)]
-                fit = [node for node in able if node not in self._membership.avoided and node not in self._damaged()]
+                fit = [node for node in able if node not in self._membership.avoided | self.damaged_nodes()]
                 if (node := self._successors.setdefault(shard, Successors()).next(fit, now)) is not None:
                     try_transfer(group, node)
 
@@ -258,7 +259,7 @@ class Repairs:
             return "its disk has no room for a new copy beside the damaged one"
         if leavers := sorted(current.members() - wanted_members(current)):
             return f"node {leavers[0]} is being removed"
-        return repair_obstacle(self._balancer.cluster(current), node, self._damaged())
+        return repair_obstacle(self._balancer.cluster(current), node, self.damaged_nodes())
 
     def _outcome(self, current: Configuration, node: NodeId, repair: Repair) -> str:
         """Returns how a repair has ended; empty while it goes on."""

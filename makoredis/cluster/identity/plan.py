@@ -14,6 +14,7 @@ from makoredis.cluster.directory.shard_set import METADATA, ShardSet
 from makoredis.cluster.reports import group_name
 from makoredis.consensus.quorum import has_quorum
 from makoredis.consensus.types import Configuration
+from makoredis.placement.copies import lost_groups
 from makoredis.txn.entries import ClosedEpochs
 
 TERMS_AHEAD = 1000
@@ -111,20 +112,18 @@ def plan(survivors: Collection[Survivor]) -> list[Order]:
     Raises: ClientError if no survivor has a group's data.
     """
     newest = max((each.shard_set for each in survivors), key=lambda each: each.version)
-    orders, gone = [], []
-    for shard in (METADATA, *newest.replicated()):
+    groups, orders = (METADATA, *newest.replicated()), []
+    kept = {shard for each in survivors for shard, replica in each.replicas.items() if replica.has_data}
+    # A running node can continue a new shard only from a replica that it has created.
+    founding = [shard for shard in newest.founding if _replicas_of(ShardId(shard), survivors)]
+    if gone := [group_name(ShardId(shard)) for shard in lost_groups(groups, kept, founding)]:
+        raise ClientError(f"no survivor has a copy of {', '.join(gone)}; start a node with one, or restore a backup")
+    for shard in groups:
         replicas = _replicas_of(shard, survivors)
-        copies = {node: each for node, each in replicas.items() if each.has_data}
-        if not copies and shard in newest.founding:
-            copies = replicas  # it has no keys yet
-        if not copies:
-            gone.append(group_name(shard))
-            continue
+        copies = {node: each for node, each in replicas.items() if each.has_data} or replicas
         node = max(copies, key=lambda each: (_completeness(copies[each]), copies[each].is_leading, -each))
         if not _can_elect(replicas):
             orders.append(order_for(shard, node, survivors, newest))
-    if gone:
-        raise ClientError(f"no survivor has a copy of {', '.join(gone)}; start a node with one, or restore a backup")
     return orders
 
 

@@ -29,6 +29,7 @@ class PlacementView:
         node = server.node
         configuration = node.metadata.core.status().configuration
         self.cluster: Cluster = node.balancer.cluster(configuration)
+        self._damaged = node.repairs.damaged_nodes()
         self._leavers = leavers(configuration)
         self._dead_after_ms = round(1000 * node.balancer.dead_after_seconds(self.cluster.placement))
         self._silent_seconds = node.balancer.silence.seconds
@@ -80,6 +81,7 @@ class PlacementView:
                 (b"shards", shards),
                 (b"moves", self._moves()),
                 (b"repairs", [*placement.repairs]),
+                (b"damaged", sorted(self._damaged)),
             ]
         )
 

@@ -73,6 +73,6 @@ def test_the_old_data_of_a_finished_repair_does_not_stop_a_new_server(tmp_path):
 
 @pytest.mark.parametrize("step", ["_advise", "_divide"])
 def test_a_supervisor_waits_until_its_emptied_worker_knows_the_shards(monkeypatch, step):
-    monkeypatch.setattr(worker_setup, "_facts", lambda *_: {"shard_set": None, "shards": []})
+    monkeypatch.setattr(worker_setup, "ask_facts", lambda *_: {"shard_set": None, "shards": []})
     with pytest.raises(Refused, match="shards"):
         getattr(worker_setup.WorkerSetup, step)(Mock(), Mock())

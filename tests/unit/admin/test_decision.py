@@ -13,7 +13,7 @@ from makoredis.admin.start.decision import Content, Outcome, Peers, Refusal, Req
 from makoredis.admin.start.member import Member, read_member, record_founder
 from makoredis.base.config import DEFAULT_DIRECTORY, FileConfig
 from makoredis.base.errors import Fatal
-from makoredis.command_line import main
+from makoredis.command_line import _PREPARATIONS, main
 from makoredis.storage.directory import Intent, read_intent
 from makoredis.storage.store import open_store
 from tests.crash.starting import start
@@ -47,6 +47,32 @@ def test_the_documented_table_gives_every_outcome():
         assert documented(*facts) == ("REFUSE" if isinstance(outcome, Refusal) else outcome.name), facts
     assert len(used) == len(rows)
     assert {decide(*facts) for facts in INPUTS} == {*Outcome, *Refusal}
+
+
+def test_every_outcome_has_a_function():
+    assert _PREPARATIONS.keys() == {*Outcome}
+
+
+@pytest.mark.parametrize(
+    ("leader", "down", "damaged", "obstacle"),
+    [
+        (1, [], [1], ""),
+        (None, [], [], "shard 1 has no leader"),
+        (3, [], [], "shard 1 has no leader"),
+        (1, [1], [], "shard 1 has no leader"),
+        (1, [2], [], "shard 1 would have no majority"),
+        (1, [], [1, 2], "no undamaged node that is up has all of shard 1"),
+    ],
+)
+def test_a_replacement_has_the_checks_of_the_planner(leader, down, damaged, obstacle):
+    replicas = [{"node": node, "role": "voter", "state": "unknown"} for node in (1, 2, 3)]
+    status = {
+        "nodes": [{"id": node, "live": int(node not in down)} for node in (1, 2, 3)],
+        "shards": [{"id": 1, "leader": leader, "is_changing": 0, "replicas": replicas}],
+        "placement": {"damaged": damaged},
+    }
+    assert repair.obstacle_in(status, [3]).partition(",")[0] == obstacle
+    assert not repair.obstacle_in(status, [4])
 
 
 def test_no_store_is_opened_with_an_unfinished_intent():

@@ -48,6 +48,20 @@ def test_a_node_is_started_for_a_repair(level, outcome, is_interrupted):
     assert start.outcome is outcome and process.node.identity.directory_id != before
 
 
+def test_a_replacement_without_the_planner_keeps_the_only_copy():
+    world = World(shards=3, replication_factor=1, level_max=REPAIR - 1)
+    write_keys(world, 1)
+    process = world.follower(0)
+    before = process.node.identity.directory_id
+    process.crash()
+    start = Start(process, "--repair")
+    world.until(lambda: not start.is_running, 120_000)
+    assert "has no leader; nothing was changed here" in str(start.refusal)
+    process.start()
+    assert process.node.identity.directory_id == before
+    write_keys(world, 1)
+
+
 def test_a_repair_without_a_majority_is_refused_and_changes_nothing():
     world = World()
     write_keys(world, 1)
