@@ -83,11 +83,8 @@ WARNINGS = ("-Wno-all", "-Wno-unknown-attributes", "-Werror=implicit-function-de
 """-Wall takes gcc a third of its time in files this long, and clang lacks the attribute for cold functions."""
 DIRECT_CALLS = ("-fno-plt", "-fno-semantic-interposition")
 """Calls within an extension, and to Python, go through no stub."""
-COLD_FUNCTION = re.compile(
-    r"^(?=(?:char CPyDef_\w+___top_level__|(?:static )?int CPyExec_\w+|PyObject \*CPyInit\w+|\w+_trait_vtable_setup"
-    r"|\w+_set_\w+(?=\(\w+Object \*self, PyObject \*value, void \*closure))\([^;\n]*$)",
-    re.MULTILINE,
-)
+COLD_IN_MODULES = (r"char CPyDef_\w+___top_level__", r"(?:static )?int CPyExec_\w+", r"PyObject \*CPyInit\w+")
+COLD_IN_CLASSES = (r"\w+_trait_vtable_setup", r"\w+_set_\w+(?=\(\w+Object \*self, PyObject \*value, void \*closure)")
 """Definitions in mypyc's C of what runs once, at import, and of the setters that only uncompiled code calls."""
 ACYCLIC_TRASHCAN = re.compile(r"(?<=\{\n)    CPy_TRASHCAN_BEGIN\(.*\n((?:.*\n)*?)    CPy_TRASHCAN_END\(self\)\n")
 """mypyc also defers the deallocation of acyclic objects, which overwrites the memory where their GC header would be."""
@@ -116,6 +113,10 @@ def hot_files() -> list[Path]:
     return [ROOT / file for files in hot_groups().values() for file in files]
 
 
+def group_sources(group: str) -> str:
+    return "".join((ROOT / file).read_text(encoding="utf-8") for file in hot_groups()[group])
+
+
 def report(text: str) -> None:
     print(PROGRESS + text, file=sys.stderr, flush=True)
 
@@ -125,6 +126,23 @@ def fall_back(reason: str, consequence: str = "the hot modules stay uncompiled")
     if os.environ.get("MAKOREDIS_REQUIRE_COMPILED"):
         raise SystemExit(f"{reason}, and MAKOREDIS_REQUIRE_COMPILED is set")
     report(f"{reason}: {consequence}")
+
+
+class UnknownOutput(Exception):
+    """mypyc's C no longer has the form that a correction expects."""
+
+
+def corrected(code: str, sources: str) -> str:
+    """Returns the C of a group, given its Python sources, as it is to be compiled. Raises: UnknownOutput."""
+    code, count = ACYCLIC_TRASHCAN.subn(r"\1", code)
+    if count != (expected := len(re.findall(r"(?m)^@mypyc_attr\(.*\bacyclic=True", sources))):
+        raise UnknownOutput(f"ACYCLIC_TRASHCAN matches {count} times for {expected} acyclic classes")
+    has_classes = "def __init__(" in sources
+    for pattern in COLD_IN_MODULES + COLD_IN_CLASSES:
+        code, count = re.subn(rf"\n(?={pattern}\([^;\n]*\n)", '\n__attribute__((optimize("O0"))) ', code)
+        if not count and (has_classes or pattern in COLD_IN_MODULES):
+            raise UnknownOutput(f"no function matches {pattern}")
+    return code
 
 
 def can_compile() -> bool:
@@ -197,6 +215,10 @@ class BuildExtensions(build_ext):
         self._used: set[Path] = set()
         try:
             libraries = self._link_all(self._compile_all())
+        except UnknownOutput as error:
+            fall_back(f"setup.py cannot correct the output of mypyc {version('mypy')}: {error}")
+            self.extensions = []
+            return
         except (OSError, subprocess.CalledProcessError) as error:
             print(error, file=sys.stderr)
             fall_back("the C compiler failed")
@@ -233,7 +255,7 @@ class BuildExtensions(build_ext):
             group = str(path.parent.relative_to(GENERATED))
             level = "-O2" if group in FULLY_OPTIMISED.split() else "-O1"
             command = self._command(extension, level, "-iquote", str(path.parent))
-            code = COLD_FUNCTION.sub('__attribute__((optimize("O0"))) ', ACYCLIC_TRASHCAN.sub(r"\1", code))
+            code = corrected(code, group_sources(group))
             # The runtime's headers are listed only from the second build on. mypy's version stands for them.
             headers = [Path(each).read_text(encoding="utf-8") for each in extension.depends if "__native" in each]
         elif is_shim(extension):
