@@ -7,7 +7,7 @@ import json
 import re
 import shutil
 import urllib.request
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
@@ -19,6 +19,7 @@ from makoredis.storage.layout import FORMAT_VERSION
 from tests.cluster.every_type import READS, differences, read_all, write_round
 from tests.cluster.processes import ROOT, WAIT_SECONDS, Cluster, Node, wait_for
 from tests.cluster.release import (
+    EIGHTH_RELEASE,
     FIFTH_RELEASE,
     FOURTH_RELEASE,
     RELEASE,
@@ -45,9 +46,12 @@ DEPLOYMENTS = {
     "level4-three-shards": (FIFTH_RELEASE, 3, 3),
     "level5-three-shards": (SIXTH_RELEASE, 3, 3),
     "level6-three-shards": (SEVENTH_RELEASE, 3, 3),
+    "level7-three-shards": (EIGHTH_RELEASE, 3, 3),
 }
 """The commit, nodes and shards."""
 RELEASES = {name.partition("-")[0]: commit for name, (commit, _, _) in DEPLOYMENTS.items()}
+LONG = ("level3", "level3-three-shards")
+"""Only the release check runs these, so that a new release does not make CI longer."""
 ROUNDS = 4
 HISTORY_FIELDS = ("cmdstat_", "errorstat_", "latency_percentiles_")
 """INFO has these for the commands that a process happens to have run."""
@@ -94,12 +98,16 @@ def sources_of(commit: str, tmp_path_factory: pytest.TempPathFactory) -> Path:
     return extract_release(tmp_path_factory.getbasetemp() / f"release-{commit[:8]}", commit)
 
 
-@pytest.fixture(scope="module", params=RELEASES)
+def cases(names: Iterable[str]) -> list[Any]:
+    return [pytest.param(name, marks=[pytest.mark.long] * (name in LONG)) for name in names]
+
+
+@pytest.fixture(scope="module", params=cases(RELEASES))
 def release(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> Path:
     return sources_of(RELEASES[request.param], tmp_path_factory)
 
 
-@pytest.fixture(scope="module", params=DEPLOYMENTS)
+@pytest.fixture(scope="module", params=cases(DEPLOYMENTS))
 def released(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> Released:
     """Two rounds of writes are in checkpoints and two in the log; one replica missed the last. All nodes are killed."""
     commit, nodes, shards = DEPLOYMENTS[request.param]

@@ -20,6 +20,7 @@ from tests.cluster.every_type import differences, read_all, write_round
 from tests.cluster.operations.test_operator import with_http
 from tests.cluster.processes import WAIT_SECONDS, Node, wait_for
 from tests.cluster.release import (
+    EIGHTH_RELEASE,
     FIFTH_RELEASE,
     FOURTH_RELEASE,
     ROLLING_FROM,
@@ -242,8 +243,14 @@ def home_last_requests(cluster: UpgradableCluster) -> int:
 
 @pytest.mark.parametrize(
     ("commit", "level"),
-    [(THIRD_RELEASE, 2), (FOURTH_RELEASE, 3), (FIFTH_RELEASE, 4), (SIXTH_RELEASE, 5), (SEVENTH_RELEASE, 6)],
-    ids=["0.2.0", "0.3.0", "0.4.0", "0.5.0", "0.6.0"],
+    [
+        pytest.param(THIRD_RELEASE, 2, id="0.2.0"),
+        pytest.param(FOURTH_RELEASE, 3, id="0.3.0"),
+        pytest.param(FIFTH_RELEASE, 4, id="0.4.0"),
+        pytest.param(SIXTH_RELEASE, 5, id="0.5.0", marks=pytest.mark.long),
+        pytest.param(SEVENTH_RELEASE, 6, id="0.6.0"),
+        pytest.param(EIGHTH_RELEASE, 7, id="0.7.0"),
+    ],
 )
 def test_the_commit_protocol_of_a_release_is_upgraded_under_cross_shard_load(
     commit: str,
