@@ -1,10 +1,12 @@
 """Addresses: how they are written with a port, and where the host behind a name is."""
 
+import re
 import socket
 from ipaddress import ip_address
 
 DEFAULT_PORT = 6380
 PORT_MAX = 65_535
+HOST_LENGTH_MAX = 255
 Address = tuple[str, int]
 """Host and port."""
 
@@ -21,6 +23,15 @@ def read_address(text: str) -> Address:
     if not host or not (port.isascii() and port.isdigit()) or not 1 <= int(port) <= PORT_MAX:
         raise ValueError(f"'{text}' is not host:port")
     return host, int(port)
+
+
+def is_host(text: str) -> bool:
+    """Returns whether a text has the form of an IP address or a host name."""
+    try:
+        ip_address(text)
+    except ValueError:
+        return len(text) <= HOST_LENGTH_MAX and re.fullmatch(r"[\w.-]+", text) is not None
+    return True
 
 
 def locate(host: str) -> str:

@@ -12,7 +12,7 @@ from makoredis.base.console import Console, standard_stream
 from makoredis.base.errors import Fatal
 from makoredis.server.config.config import Config, set_log_level
 
-_PROCESSORS = re.compile(r"(\d+)(?:-(\d+)(?::(\d+))?)?")
+_PROCESSORS = re.compile(r"(\d{1,5})(?:-(\d{1,5})(?::(\d{1,5}))?)?")
 
 
 class BadProcessors(Fatal):
@@ -24,7 +24,7 @@ def processors(text: str) -> set[int]:
     found: set[int] = set()
     for word in text.split(","):
         match = _PROCESSORS.fullmatch(word.strip())
-        if match is None or match[3] == "0":
+        if match is None or not int(match[3] or 1):
             raise BadProcessors(f"server_cpulist: '{text}' is not a CPU list such as 0,2 or 4-7 or 0-7:2")
         found.update(range(int(match[1]), int(match[2] or match[1]) + 1, int(match[3] or 1)))
     return found

@@ -29,7 +29,7 @@ class Damage:
     """
 
     def __init__(self, reason: str, directory: Path, settings: NodeSettings, now: float) -> None:
-        self.reason = reason
+        self.reason = reason.encode(errors="replace").decode()  # it has a path, and messages need UTF-8
         self.verdict = RepairVerdict()
         self._directory = directory
         self._space = DiskSpace(

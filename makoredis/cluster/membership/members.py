@@ -17,6 +17,7 @@ from bisect import bisect_left
 from collections.abc import Collection, Mapping
 from functools import lru_cache
 
+from makoredis.base.addresses import is_host
 from makoredis.base.errors import ClientError
 from makoredis.base.ids import NodeId
 from makoredis.base.record import Wire, changed, field, wire_decoder, wire_encode
@@ -464,6 +465,9 @@ def _with_learners(
     current: Configuration, notes: Notes, new: Mapping[NodeId, Address], goal: Collection[int]
 ) -> Configuration:
     """With a goal and the addresses of these nodes; those of them that have no vote are learners."""
+    for host, _ in new.values():
+        if not is_host(host):
+            raise ClientError(f"ERR {host[:128]!a} is not a host name or an IP address; write host:peer-port")
     learners = tuple(sorted({*current.learners, *(node for node in new if not current.votes(node))}))
     addresses = {**notes.addresses, **{int(node): at for node, at in new.items()}}
     return _checked(current, current.voters, learners, changed(notes, addresses=addresses, goal=sorted(goal)))

@@ -5,6 +5,7 @@ import errno
 import socket
 import time
 from collections.abc import Callable
+from ipaddress import ip_address
 from threading import Thread
 
 from makoredis.base.addresses import family_of, locate
@@ -45,7 +46,7 @@ def wait_for_own_name(host: str, report: Callable[[str], None]) -> None:
     After the time limit the caller's attempt to listen gives the error. Addresses, wildcards and optional hosts (`-`)
     do not wait.
     """
-    if _is_address(host) or host.startswith(("*", "-")):
+    if _is_address(host) or ":" in host or host.startswith(("*", "-")):
         return
     deadline = time.monotonic() + OWN_NAME_SECONDS
     reported = ""
@@ -73,7 +74,7 @@ def _why_not_own(host: str) -> str:
 
 def _is_address(host: str) -> bool:
     try:
-        socket.inet_aton(host)
-    except OSError:
-        return ":" in host
+        ip_address(host)
+    except ValueError:
+        return False
     return True

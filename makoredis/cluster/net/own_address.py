@@ -6,6 +6,7 @@ run time. The other nodes learn it from the hello of each connection.
 
 from collections.abc import Mapping
 
+from makoredis.base.addresses import HOST_LENGTH_MAX
 from makoredis.base.record import changed
 from makoredis.cluster.node import Node
 from makoredis.cluster.settings import Announced, NodeSettings
@@ -18,7 +19,9 @@ def announced(settings: NodeSettings, table: Mapping[str, str]) -> Announced:
     tls_port = int(table["cluster-announce-tls-port"]) or in_file.tls_port
     if table["port"] == "0" and table["tls-port"] != "0":  # only TLS: as in Redis, the announced port is that one
         port, tls_port = 0, tls_port or port
-    return Announced(table["cluster-announce-ip"] or table["replica-announce-ip"] or in_file.host, port, tls_port)
+    host = table["cluster-announce-ip"] or table["replica-announce-ip"] or in_file.host
+    # As in Redis, the parameters take any bytes. A hello has to be short, and its texts have to be UTF-8.
+    return Announced(host.encode(errors="replace").decode()[:HOST_LENGTH_MAX], port, tls_port)
 
 
 class OwnAddress:

@@ -538,7 +538,11 @@ class Transport:
         sock.setblocking(False)
         sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         link.sock, link.bare_fd = sock, bare_fd(sock)
-        code = sock.connect_ex((host, port))
+        try:
+            code = sock.connect_ex((host, port))
+        except (OSError, OverflowError, TypeError, ValueError) as error:  # such as the zone of a missing interface
+            self.say(f"cannot dial node {link.node} at {address_text(host, port)}: {error}")
+            code = errno.EINVAL
         if code not in (0, errno.EINPROGRESS):
             self._down(link, errno.errorcode.get(code, str(code)))
             return
