@@ -42,7 +42,7 @@ _EVENTS = {
     **dict.fromkeys(("FUNCTION|LOAD", "FUNCTION|DELETE", "FUNCTION|FLUSH", "FUNCTION|RESTORE"), "functions"),
     **dict.fromkeys(("MAKO|ADD", "MAKO|JOIN", "MAKO|REMOVE", "MAKO|REPLACE", "MAKO|PROMOTE"), "members"),
     **dict.fromkeys(("MAKO|RECOVER", "MAKO|ADDSHARD", "MAKO|REMOVESHARD"), "members"),
-    **dict.fromkeys(("FLUSHALL", "FLUSHDB", "SWAPDB", "SCRIPT|FLUSH"), "flush"),
+    **dict.fromkeys(("FLUSHALL", "FLUSHDB", "SFLUSH", "SWAPDB", "SCRIPT|FLUSH"), "flush"),
     **dict.fromkeys(("MAKO|BACKUP", "MAKO|SNAPSHOT", "SAVE", "BGSAVE", "SYNC", "PSYNC"), "backup"),
     **dict.fromkeys(("MAKO|RESTORE", "MAKO|DEFINE"), "restore"),
     **dict.fromkeys(("MIGRATE", "FUNCTION|DUMP"), "export"),

@@ -83,7 +83,7 @@ class AccessControl:
             self.default.apply(rule, allows_all_channels=False)
         try:
             named = [] if self.file() is None else self.load(None)
-            for name, *rules in self.config.users:
+            for name, *rules in _user_lines(self.config):
                 self.set_user(name, rules)
         except ClientError as error:
             raise Fatal(error.text.removeprefix("ERR ")) from None
@@ -316,11 +316,30 @@ def check_users(config: Config) -> dict[bytes, User]:
             users = {DEFAULT: _changed(_default_user(), DEFAULT, password_rules(config.requirepass), config)}
         else:
             users = {DEFAULT: _default_user()} | _read_users(config)
-        for name, *rules in config.users:
+        for name, *rules in _user_lines(config):
             users[name] = _changed(users.get(name), name, rules, config)
     except ClientError as error:
         raise Fatal(error.text.removeprefix("ERR ")) from None
     return users
+
+
+def _user_lines(config: Config) -> list[list[bytes]]:
+    """Returns the `user` directives. The default user's first one replaces the keys, channels or commands that it
+    grants. Otherwise it would add them to all rights, and restrict nothing."""
+    lines = list(config.users)
+    names = [line[0] for line in lines]
+    if DEFAULT in names and _file(config) is None:
+        at = names.index(DEFAULT)
+        rules, resets = lines[at][1:], list[bytes]()
+        signs = b"".join([rule[:1] for rule in rules])
+        if b"~" in signs or b"%" in signs:
+            resets.append(b"resetkeys")
+        if b"&" in signs:
+            resets.append(b"resetchannels")
+        if b"(" in signs or b"+" in signs.partition(b"-")[0]:
+            resets.append(b"-@all")
+        lines[at] = [DEFAULT, *resets, *rules]
+    return lines
 
 
 def _allows_all_channels(config: Config) -> bool:

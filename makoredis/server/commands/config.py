@@ -28,6 +28,8 @@ def config_set(server: "Server", session: Session, *pairs: bytes) -> Reply:
     if len(pairs) % 2:
         raise wrong_arity("CONFIG|SET")
     changes = [(printable(name), _text(value)) for name, value in zip(pairs[::2], pairs[1::2])]
+    if not _is_local(session):
+        server.config.table.check_remote([name for name, _ in changes])
     server.set_parameters(changes)
     local = server.settings.local
     return server.settings.replicate(session, local.edits(local.parameters(name for name, _ in changes)), OK)
@@ -58,6 +60,11 @@ def config_rewrite(server: "Server", session: Session) -> Reply:
         raise ClientError(f"ERR Rewriting config file: {reason}") from None
     server.settings.saved(written)
     return OK
+
+
+def _is_local(session: Session) -> bool:
+    """Judges by the address, which outlasts the connection. That of a Unix socket ends with `:0`."""
+    return session.address.startswith(("127.", "[::1]:", "[::ffff:127.")) or session.address.endswith(":0")
 
 
 def _text(value: bytes) -> str:

@@ -259,7 +259,7 @@ class ParameterTable:
             given = word
             if parameter.access == "immutable":
                 raise _failed(given, "can't set immutable config")
-            if parameter.access == "protected" and self.values["enable-protected-configs"] == "no":
+            if parameter.access == "protected" and not self._allows_protected(is_local=True):
                 raise _failed(given, "can't set protected config")
             if name in changes:
                 raise _failed(given, "duplicate parameter")
@@ -270,6 +270,17 @@ class ParameterTable:
             if parameter.access == "fixed" and changes[name][1] != self.values[name]:
                 raise _failed(given, "it can only change at start")
         self._apply(changes, hooks)
+
+    def _allows_protected(self, *, is_local: bool) -> bool:
+        allowed = self.values["enable-protected-configs"].lower()
+        return allowed == "yes" or (allowed == "local" and is_local)
+
+    def check_remote(self, names: list[str]) -> None:
+        """Raises: ClientError if a client on another machine may not set one of these parameters."""
+        for name in map(str.lower, names):
+            is_protected = name in PARAMETERS and PARAMETERS[name].access == "protected"
+            if is_protected and not self._allows_protected(is_local=False):
+                raise _failed(name, "can't set protected config")
 
     def _apply(self, changes: dict[str, tuple[str, str]], hooks: Hooks) -> None:
         before = {name: self.values[name] for name in changes}

@@ -1,5 +1,6 @@
 """redis.conf, and the same parameters on the command line, as redis-server takes them."""
 
+import os
 import re
 import sys
 from glob import glob
@@ -51,10 +52,15 @@ class RedisConf:
         self.passed_over: list[str] = []
         """Directives that are no parameters here, and have no effect."""
         self.has_file = False
+        self._reading: list[str] = []
+        """These files are being read; each includes the next."""
 
     def read(self, name: str) -> None:
         """A file, or standard input (`-`). Raises: ConfigError."""
         self.has_file = True
+        if os.path.realpath(name) in self._reading:
+            raise ConfigError(f"{name}: the file includes itself")
+        self._reading.append(os.path.realpath(name))
         try:
             text = sys.stdin.buffer.read() if name == STDIN else Path(name).read_bytes()
         except OSError as error:
@@ -65,6 +71,7 @@ class RedisConf:
                 raise ConfigError(f"{name}: line {number}: unbalanced quotes")
             if words:
                 self.take(words, f"{name}: line {number}")
+        self._reading.pop()
 
     def take(self, words: list[bytes], place: str) -> None:
         """One line. Raises: ConfigError.
@@ -138,16 +145,38 @@ def rewrite(name: str, table: ParameterTable, users: list[bytes]) -> None:
     }
     rest = dict(changed)
     lines: list[bytes] = []
-    for line in as_utf8(Path(name).read_bytes()).splitlines():
+    old = as_utf8(Path(name).read_bytes()).splitlines()
+    last_include = max((at for at, line in enumerate(old) if _directive(line) == "include"), default=-1)
+    included = [each[0] for each in there.users]
+    for at, line in enumerate(old):
         directive = _directive(line)
         if directive in changed:
-            lines += [rest.pop(directive)] if directive in rest else []
-        elif directive != "user":
+            lines += [rest.pop(directive)] if directive in rest and at > last_include else []
+        elif directive == "user":
+            included.remove((_words(line) or [])[1])
+        else:
             lines.append(line)
-    added = [*rest.values(), *users]
+    added = [*rest.values(), *(_user_lines(users, included) if users else ())]
     if added and MARK not in lines:
         lines.append(MARK)
     replace_file(Path(name), b"".join(line + b"\n" for line in (*lines, *added)))
+
+
+def _user_lines(users: list[bytes], included: list[bytes]) -> list[bytes]:
+    """Returns lines that give exactly these users' rights, whatever an included file or the defaults have granted.
+
+    A deleted user of an included file cannot be removed, so it is disabled.
+    """
+    rules = {words[1]: words[2:] for words in (line.split(b" ") for line in users)}
+    lines = []
+    for name in dict.fromkeys([*rules, *included]):
+        has_other_rights = name in included or (name == b"default" and b"~*" not in rules[name])
+        lines.append(_line_of([b"user", name, *[b"reset"] * has_other_rights, *rules.get(name, ())]))
+    return lines
+
+
+def _line_of(words: list[bytes]) -> bytes:
+    return b" ".join(word if split_words(word) == [word] else quote_word(word) for word in words)
 
 
 def _words(line: bytes) -> list[bytes] | None:
@@ -165,8 +194,9 @@ def _directive(line: bytes) -> str:
 def directive_line(name: str, value: str) -> bytes:
     """A parameter as a line of a file."""
     said = value.encode("utf-8", "surrogateescape")
-    is_plain = _PLAIN.fullmatch(said) if name not in _LISTS else said
-    return name.encode() + b" " + (said if is_plain else quote_word(said))
+    if name in _LISTS and said.split():
+        return _line_of([name.encode(), *said.split()])
+    return name.encode() + b" " + (said if _PLAIN.fullmatch(said) else quote_word(said))
 
 
 def split_command_line(words: list[str]) -> tuple[list[str], list[list[bytes]]]:

@@ -133,7 +133,7 @@ class Selector:
                 raise BadRule(UNKNOWN_NAME)
             if "|" in parent:
                 raise BadRule(SUBCOMMAND_ARGUMENT)
-            if not argument:
+            if not argument or has_spaces(argument.encode("latin-1")):  # stored, it would be several rules
                 raise BadRule(SYNTAX)
             if parent not in CONTAINERS:
                 self.first_arguments.setdefault(parent, set()).add(argument.lower())
