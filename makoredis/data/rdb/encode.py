@@ -53,8 +53,8 @@ def write_value(writer: Writer, type: int, value: Value, config: DataConfig) -> 
 def _write_list(writer: Writer, value: List, config: DataConfig) -> None:
     nodes = listpack.encode_nodes(value, config.list_max_listpack_size)
     writer.length(len(nodes))
-    for node in nodes:
-        writer.length(types.QUICKLIST_PACKED)
+    for kind, node in nodes:
+        writer.length(kind)
         writer.string(node)
 
 

@@ -65,6 +65,7 @@ class FileFacts:
     """What `read_file` learns about the file itself."""
 
     def __init__(self) -> None:
+        self.version = 0
         self.aux: dict[bytes, bytes] = {}
         """Auxiliary fields, such as `redis-ver` and `repl-stream-db`."""
         self.end = 0
@@ -94,7 +95,7 @@ def read_file(
     Raises: BadFormat with the position, when it is not a whole RDB file of a version that we read.
     """
     reader, facts = Reader(source), facts or FileFacts()
-    version = _read_version(reader)
+    version = facts.version = _read_version(reader)
     db = deadline_ms = 0
     while True:
         opcode = reader.byte()

@@ -13,6 +13,7 @@ from typing import Final
 
 from makoredis.data.listpack import exceeds_limit, trailer_bytes
 from makoredis.data.rdb.errors import BadFormat
+from makoredis.data.rdb.types import QUICKLIST_PACKED, QUICKLIST_PLAIN
 from makoredis.data.values.packed import BYTE, integer_of
 from resp.numbers import integer_text
 
@@ -22,6 +23,9 @@ COUNT_UNKNOWN: Final = 0xFFFF
 """In the header when there are as many elements or more; then they have to be counted."""
 _SIZE_ESTIMATE_OVERHEAD: Final = 8
 """What Redis reckons an element to take besides its data when it asks whether a list's node is full."""
+_DISPUTED_MIN: Final = 16_378
+_DISPUTED_LENGTHS: Final = (_DISPUTED_MIN, 2_097_146, 268_435_450)
+"""Redis 7.0 gives such a string a longer trailer than Redis 8.8 and Valkey 9.1 do, which refuse that one."""
 
 _HEADER: Final = Struct("<IH")
 _NINE: Final = ord("9")
@@ -32,19 +36,24 @@ def encode(elements: Iterable[bytes | int]) -> bytes:
     return _finished([_entry(element) for element in elements])
 
 
-def encode_nodes(elements: Iterable[bytes], list_max_listpack_size: int) -> list[bytes]:
-    """The elements of a list in listpacks that are as full as Redis makes them."""
-    nodes: list[bytes] = []
+def encode_nodes(elements: Iterable[bytes], list_max_listpack_size: int) -> list[tuple[int, bytes]]:
+    """Returns the nodes of a list, each with its kind. Listpacks are as full as Redis makes them."""
+    nodes: list[tuple[int, bytes]] = []
     entries: list[bytes] = []
     size = HEADER_BYTES
     for element in elements:
         needed = size + 1 + len(element) + _SIZE_ESTIMATE_OVERHEAD
-        if len(entries) > 0 and exceeds_limit(list_max_listpack_size, needed, len(entries) + 1):
-            nodes.append(_finished(entries))
+        is_plain = len(element) >= _DISPUTED_MIN and len(element) in _DISPUTED_LENGTHS
+        if len(entries) > 0 and (is_plain or exceeds_limit(list_max_listpack_size, needed, len(entries) + 1)):
+            nodes.append((QUICKLIST_PACKED, _finished(entries)))
             entries, size = [], HEADER_BYTES
+        if is_plain:
+            nodes.append((QUICKLIST_PLAIN, element))
+            continue
         entries.append(entry := _entry(element))
         size += len(entry)
-    nodes.append(_finished(entries))
+    if len(entries) > 0 or len(nodes) == 0:
+        nodes.append((QUICKLIST_PACKED, _finished(entries)))
     return nodes
 
 
@@ -121,8 +130,11 @@ def decode(pack: bytes) -> list[bytes | int]:
             elements.append(element)
             at += size + 1
             continue
-        after = at + size + trailer_bytes(size)
-        if after > end or pack[at + size : after] != _trailer(size):
+        trailer = _trailer(size)
+        if trailer[0] == 0 and pack[at + size] != 0:
+            trailer = BYTE[127] + trailer[2:]  # the shorter form for `_DISPUTED_LENGTHS`
+        after = at + size + len(trailer)
+        if after > end or pack[at + size : after] != trailer:
             raise BadFormat("listpack element that does not end where it says")
         elements.append(element)
         at = after
