@@ -159,13 +159,17 @@ def told(file: Path, writes: str, refusals: Sequence[bytes] = ()) -> Iterator[in
                     elif name == b"INFO":
                         text = b"master_repl_offset:%d\r\n" % len(stream)
                         self.request.sendall(b"$%d\r\n%b\r\n" % (len(text), text))
+                    elif name == b"MAKO":
+                        self.request.sendall(b"-ERR unknown command\r\n")
 
     with socketserver.ThreadingTCPServer(("127.0.0.1", 0), Connection) as server:
         thread = Thread(target=server.serve_forever, args=(0.01,))
         thread.start()
-        yield server.server_address[1]
-        server.shutdown()
-        thread.join()
+        try:
+            yield server.server_address[1]
+        finally:
+            server.shutdown()
+            thread.join()
 
 
 def test_indexes_are_taken_over(makoredis_server: ServerProcess, client: redis.Redis, tmp_path: Path) -> None:

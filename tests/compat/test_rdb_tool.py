@@ -23,12 +23,12 @@ SEARCH = Path(__file__).parents[1] / "data" / "search.rdb"
 
 
 @contextmanager
-def real_server(folder: Path, **parameters: str) -> Iterator[redis.Redis]:
+def real_server(folder: Path, name: str = "redis-server", **parameters: str) -> Iterator[redis.Redis]:
     """A real redis-server that loads, and saves into, `folder/dump.rdb`."""
-    program = shutil.which("redis-server")
+    program = shutil.which(name)
     if program is None:
         pytest.skip("no redis-server on the PATH")
-    [port] = free_ports(1)
+    port = int(parameters.pop("port", 0)) or free_ports(1)[0]
     words = [word for name, value in parameters.items() for word in (f"--{name.replace('_', '-')}", value)]
     process = subprocess.Popen(
         [program, "--port", str(port), "--dir", str(folder), "--save", "3600 1", *words], stdout=subprocess.DEVNULL

@@ -2,8 +2,9 @@
 
 * `rdb_tool`, `rdb_import`, `export`, `definitions`: import and export of RDB files, with search indexes
 * `follow`, `replica_feed`, `verify`: take over a running Redis as its replica, and compare the copy
-* `append_only`: reads append-only files
+* `takeover`, `scope`, `evictions`: the record in the target, which of its keys are the source's, and whether they stay
+* `append_only`, `aof_import`: read and import append-only files
 * `replay`, `logged_forms`, `held_deadlines`: apply a Redis's history to a server
 * `key_tools`: what these commands share
-* `private_server`: where a first start replays them
+* `private_server`: where a first start or an import replays them
 """

@@ -16,16 +16,31 @@ from typing import IO
 
 from makoredis.admin.common.new_file import written_beside
 from makoredis.admin.common.progress import Progress
-from makoredis.admin.common.wire import BATCH_KEYS, Address, Failed, Refused, Wire, database_sizes, error_text, shown
+from makoredis.admin.common.wire import (
+    BATCH_KEYS,
+    Address,
+    Failed,
+    Refused,
+    Wire,
+    database_sizes,
+    error_text,
+    plain,
+    shown,
+)
 from makoredis.admin.ctl.backup_tool import begin_backup, download
 from makoredis.admin.from_redis.definitions import catalog_of
+from makoredis.admin.from_redis.held_deadlines import field_deadlines
 from makoredis.admin.loader.backup_file import BackupFile, NotABackup
+from makoredis.admin.loader.target import as_dict
 from makoredis.admin.loader.to_rdb import begin_file, convert
 from makoredis.base.files import open_large
 from makoredis.data.keyspace import Keyspace
 from makoredis.data.rdb.file import FileWriter
+from makoredis.data.rdb.payload import restore
+from makoredis.data.rdb.types import HASH_DEADLINES
 from makoredis.search.catalog import definitions as indexes_of
 from makoredis.search.catalog import dictionaries
+from makoredis.server.state.takeovers import released
 from resp.replies import Error, Reply
 
 PAUSE_SECONDS = 60.0
@@ -204,10 +219,24 @@ def _entries(wire: Wire, db: int) -> Iterator[tuple[bytes, bytes, int]]:
     wire.ask(b"SELECT", b"%d" % db)
     for keys in _scan(wire):
         for key, payload, deadline in dumps(wire.ask_all, keys):
-            if isinstance(payload, Error):
-                raise Refused(f"{shown(key)} in database {db}: {error_text(payload)}")
+            for reply in (payload, deadline):
+                if isinstance(reply, Error):
+                    raise Refused(f"{shown(key)} in database {db}: {error_text(reply)}")
             if isinstance(payload, bytes) and isinstance(deadline, int):
+                fields = field_deadlines(restore(payload)).values() if payload[0] == HASH_DEADLINES else ()
+                if any(released(each) != each for each in (deadline, *fields)):
+                    _check_no_takeover(wire, key)
                 yield key, payload, max(0, deadline)
+
+
+def _check_no_takeover(wire: Wire, key: bytes) -> None:
+    """Raises Failed if a key's deadline may be one that a takeover holds. Only a backup corrects those."""
+    (reply,) = wire.ask_all([(b"MAKO", b"STATUS", b"LOCAL")])
+    late = f"{shown(key)} expires in about 1,584 years, as keys do during `makoredis follow`"
+    if isinstance(reply, Error):
+        raise Failed(f"{late}; the user needs +mako|status to rule that out")
+    if as_dict(plain(reply)).get("takeovers"):
+        raise Failed(f"{late}; export when the takeover has ended, or as a user who may take a backup")
 
 
 def _scan(wire: Wire) -> Iterator[list[bytes]]:

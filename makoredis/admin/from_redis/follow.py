@@ -10,20 +10,23 @@ import os
 import signal
 import sys
 import tempfile
-from contextlib import closing
+from contextlib import closing, suppress
 from dataclasses import replace
 from pathlib import Path
 from types import FrameType
 
 from makoredis.admin.common.arguments import directory, server, size
-from makoredis.admin.common.progress import Progress
+from makoredis.admin.common.progress import Progress, write_quietly
 from makoredis.admin.common.tls_options import add_options, tls_of
-from makoredis.admin.common.wire import READ_BYTES, TIMEOUT_SECONDS, Address, Failed, Refused, Wire, database_sizes
+from makoredis.admin.common.wire import READ_BYTES, Address, Failed, Refused, Wire
 from makoredis.admin.from_redis.key_tools import add_server_options, address_of, carry_out
 from makoredis.admin.from_redis.replay import Replay, history_parser
 from makoredis.admin.from_redis.replica_feed import ReplicaFeed, ReplicaLink, info_of
+from makoredis.admin.from_redis.scope import only_keys
+from makoredis.admin.from_redis.takeover import Claim, Superseded, abandon
 from makoredis.admin.from_redis.verify import verify
-from makoredis.admin.loader.target import connect
+from makoredis.admin.loader.load import ending_with
+from makoredis.admin.loader.target import Target
 from makoredis.admin.standby import following
 from makoredis.base.addresses import address_text
 
@@ -38,12 +41,16 @@ def main(arguments: list[str]) -> int:
         source, target = Address(host, port, options.source_user, password, tls), address_of(options)
         if options.users and not target.logs_in and source.user == target.user:  # it is about to get that password
             target = replace(target, password=source.password)
+        if options.abandon:
+            with closing(Target(target)) as client:
+                return abandon(client, source.place)
         replaces, verifies = options.replace, options.verify
         with tempfile.TemporaryDirectory(prefix="makoredis-", dir=options.folder) as folder:
             if not (options.resume_only or following.is_meant(source, target)):
                 if options.users:
                     raise Failed(f"--users needs a makoredis as the source, and {source.place} does not respond as one")
-                return Follower(source, target, Path(folder)).run(replaces=replaces, verifies=verifies)
+                follower = Follower(source, target, Path(folder), options.timeout or 0.0)
+                return follower.run(replaces=replaces, verifies=verifies)
             tempfile.tempdir = options.folder
             copy = following.Following(source, target, Path(folder), options.node_log_max, copies_users=options.users)
             with closing(copy):
@@ -63,10 +70,15 @@ def _parser() -> argparse.ArgumentParser:
     folder = "directory for the temporary copy of the data (default: the system's)"
     parser.add_argument("--folder", type=directory, help=folder)
     start = parser.add_mutually_exclusive_group()
-    overwrite = "overwrite existing keys; from a makoredis, delete all data first unless the standby can resume"
+    overwrite = (
+        "overwrite existing keys, and delete the stale keys of an unfinished takeover; "
+        "from a makoredis, delete all data first unless the standby can resume"
+    )
     start.add_argument("--replace", action="store_true", help=overwrite)
     resume = "never begin a copy, but wait until the target is a standby; for a service that is always restarted"
     start.add_argument("--resume-only", action="store_true", help=resume)
+    give_up = "end an unfinished takeover from this Redis: keep what was copied, and let it expire"
+    start.add_argument("--abandon", action="store_true", help=give_up)
     users = "give the standby a makoredis source's users and passwords, and delete its others"
     parser.add_argument("--users", action="store_true", help=users)
     bound = "how much log each node of a makoredis source keeps for the standby (default: 1gb)"
@@ -86,17 +98,18 @@ def _place(text: str) -> tuple[str, int]:
 class Follower:
     """From one Redis to one server."""
 
-    def __init__(self, source: Address, target: Address, folder: Path) -> None:
+    def __init__(self, source: Address, target: Address, folder: Path, restart_seconds: float) -> None:
         """
         Args:
             folder: for the file of all keys, and for writes that wait.
+            restart_seconds: how long to wait for a target that restarts.
         """
         self._name = source.place
         self._source = source
-        self._target = target
         self._keys = folder / "keys.rdb"
         self._feed = ReplicaFeed(source, folder)
         self._replay = Replay(target, self._name)
+        self._claim = self._replay.claim = Claim(self._replay.target, source, restart_seconds)
         self._parser = history_parser()
         self._progress = Progress(sys.stderr, 0)
         self._is_following = False
@@ -109,46 +122,57 @@ class Follower:
         if signal.getsignal(signal.SIGHUP) is not signal.SIG_IGN:
             signal.signal(signal.SIGHUP, self._on_signal)
         try:
-            return self._take_over(replaces=replaces, verifies=verifies)
-        except KeyboardInterrupt:
-            raise Failed(f"interrupted; the copy of {self._name} may be incomplete") from None
+            text = self._take_over(replaces=replaces, verifies=verifies)
+            self._replay.finish()
+            self._claim.end(is_whole=True)
+            return text
+        except Superseded:
+            raise
+        except BaseException:
+            if not self._claim.is_begun:
+                raise
+            consequence = self._give_up()
+            with ending_with(consequence):
+                raise
         finally:
             self._progress.end()
-            self._finish()
+            self._replay.target.close()
+
+    def _give_up(self) -> str:
+        """Lets the copied keys expire, and records the failure. Returns what the operator has to know."""
+        self._is_following = False
+        state = "the copy may be incomplete, and its keys would never expire"
+        with suppress(Failed, Refused, KeyboardInterrupt):
+            self._replay.finish()
+            state = "the copy may be incomplete"
+            self._claim.end(is_whole=False)
+        return f"{state}: {self._claim.advice()}"
 
     def _on_signal(self, number: int, frame: FrameType | None) -> None:
+        signal.signal(signal.SIGHUP, signal.SIG_IGN)  # the shell and the kernel each send one
         if not self._is_following:
             raise KeyboardInterrupt
         self._is_following = False
 
     def _take_over(self, *, replaces: bool, verifies: bool) -> str:
-        evicted = self._evicted()
-        with closing(connect(self._target)) as wire:
-            had_keys = verifies and bool(database_sizes(wire))
+        self._claim.prepare(replaces=replaces)
         self._feed.start(self._keys, self._progress)
         contents = self._replay.load(self._keys, replaces=replaces)
         self._keys.unlink()
         # A replica passes its master's stream on as it is, so no SELECT comes first.
         self._replay.select(max(0, int(contents.facts.aux.get(b"repl-stream-db", b"0"))))
         self._is_following = True
-        print(f"copied the keys of {self._name}; replicating its writes until Ctrl-C", flush=True)
+        write_quietly(sys.stdout, f"copied the keys of {self._name}; replicating its writes until Ctrl-C\n")
         while self._is_following:
             self._apply_some(READ_BYTES)
-        info = self._catch_up()
-        verified = self._verify(allows_other_keys=had_keys or info.get("cluster_enabled") == "1") if verifies else ""
+        self._catch_up()
+        verified = self._verify() if verifies else ""
+        self._claim.check_whole()
         if contents.left_out:
             raise Failed(f"{contents.left_out:,} indexes or dictionaries of {self._name} were left out (see above)")
-        if (lost := self._evicted() - evicted) > 0:
-            advice = "raise its maxmemory, and follow again with --replace"
-            raise Failed(f"{self._target.place} evicted {lost:,} keys during the copy; {advice}")
+        kept = f"; {count:,} other keys were kept" if (count := len(only_keys(self._claim.kept))) else ""
         writes = self._replay.writes
-        return f"{writes:,} writes of {self._name} replicated; every acknowledged write was copied{verified}"
-
-    def _evicted(self) -> int:
-        info = info_of(self._target, TIMEOUT_SECONDS)
-        if "evicted_keys" not in info:
-            raise Refused(f"LOADING {self._target.place} is loading its data; run this again when it is ready")
-        return int(info["evicted_keys"])
+        return f"{writes:,} writes of {self._name} replicated; every acknowledged write was copied{verified}{kept}"
 
     def _apply_some(self, bytes_max: int) -> None:
         feed = self._feed
@@ -169,8 +193,8 @@ class Follower:
     def _incomplete(self, reason: str) -> Failed:
         return Failed(f"{reason}; its first {self._replay.writes:,} writes were copied, later ones may be missing")
 
-    def _catch_up(self) -> dict[str, str]:
-        """Applies everything that the Redis has written by now. Returns its INFO."""
+    def _catch_up(self) -> None:
+        """Applies everything that the Redis has written by now."""
         try:
             info = info_of(self._source)
             if "serve_replicas" in info:  # it has an offset for each replica
@@ -188,9 +212,8 @@ class Follower:
         self._apply_up_to(int(info["master_repl_offset"]))
         if info.get("master_link_status") == "down":
             raise self._incomplete(f"{self._name} is a replica that has lost its master")
-        return info
 
-    def _verify(self, *, allows_other_keys: bool) -> str:
+    def _verify(self) -> str:
         """Fetches a second snapshot, applies the writes up to exactly its offset, and compares."""
         offset = -1
         if "serve_replicas" in info_of(self._source):
@@ -200,16 +223,8 @@ class Follower:
                 _, offset = link.fetch_snapshot(self._keys, self._progress)
         self._apply_up_to(offset)
         is_exact = self._replay.held.are_exact
-        with closing(connect(self._target)) as wire:
-            count = verify(wire, self._keys, has_exact_deadlines=is_exact, allows_other_keys=allows_other_keys)
+        self._claim.check_whole()  # it names the cause of a difference
+        wire, has_others = self._replay.target.wire(), not self._claim.is_exclusive
+        count = verify(wire, self._keys, has_exact_deadlines=is_exact, allows_other_keys=has_others)
+        self._claim.check_no_other_keys(self._keys)
         return f"; {count:,} keys verified"
-
-    def _finish(self) -> None:
-        try:
-            self._replay.finish()
-        except (Refused, KeyboardInterrupt) as error:
-            raise Failed(
-                f"{str(error) or 'interrupted'}; the TTLs of the copied keys were not restored, so they would never "
-                "expire: follow again with --replace; keys that the source has dropped by then stay, so run FLUSHALL "
-                "on makoredis first if it has no other data"
-            ) from None

@@ -14,8 +14,12 @@ import time
 from collections import defaultdict
 from collections.abc import Iterator
 from dataclasses import replace
+from itertools import islice
+from math import inf
+from operator import gt, lt
 
-from makoredis.admin.common.wire import BATCH_KEYS, Failed, Refused, Wire, Words, ask_in_databases, error_text
+from makoredis.admin.common.wire import BATCH_KEYS, Failed, Words, plain
+from makoredis.admin.loader.target import Target
 from makoredis.data.config import DataConfig
 from makoredis.data.rdb.errors import BadFormat
 from makoredis.data.rdb.file import Entry
@@ -24,7 +28,7 @@ from makoredis.data.rdb.types import HASH_DEADLINES, HASH_LISTPACK_DEADLINES, VA
 from makoredis.data.values import Hash, Value
 from makoredis.server.state.takeovers import HELD_BEFORE_MS, SHIFT_MS, released
 from resp.parser import Request
-from resp.replies import Error, Reply
+from resp.replies import Reply
 
 _UNITS = {b"EX": (1000, True), b"PX": (1, True), b"EXAT": (1000, False), b"PXAT": (1, False)}
 """Milliseconds per unit, and whether the time is relative."""
@@ -44,9 +48,8 @@ class HeldDeadlines:
         """By database and key: whether fields of it may have held deadlines."""
         self.are_exact = True
         """False once a deadline was relative (Redis before 7.0): it then counts from the replay, so it is later."""
-
-    def __len__(self) -> int:
-        return sum(map(len, self._keys.values()))
+        self.are_fields_in_order = True
+        """This is False once a field had a deadline that is truly later than held ones, but has a lower number."""
 
     def hold_entry(self, entry: Entry) -> Entry:
         """A key of an RDB file as it is to be written. Raises: Failed."""
@@ -79,17 +82,16 @@ class HeldDeadlines:
         self._track(db, request)
         return request
 
-    def release(self, wire: Wire) -> None:
+    def release(self, target: Target) -> None:
         """Gives all keys and fields their true deadlines. Those that have passed are deleted. Raises: Refused."""
-        for db, keys in self._keys.items():
-            while keys:
-                batch = [keys.popitem() for _ in range(min(BATCH_KEYS, len(keys)))]
-                _ask(wire, db, list(_releases(wire, db, batch)))
+        release_keys(target, (((db, key), flag) for db, keys in self._keys.items() for key, flag in keys.items()))
+        self._keys.clear()
 
     def _hold(self, db: int, keys: list[bytes], deadline_ms: int, *, of_fields: bool = False) -> int:
         if released(deadline_ms) != deadline_ms:
             raise Failed(f"{keys[0]!r} expires between the years 3554 and 3712, which is not supported; change its TTL")
         if deadline_ms >= HELD_BEFORE_MS:
+            self.are_fields_in_order &= not of_fields or deadline_ms > SHIFT_MS
             return deadline_ms
         for key in keys:
             self._note(db, key, of_fields=of_fields)
@@ -164,25 +166,33 @@ def field_deadlines(value: Value) -> dict[bytes, int]:
     return dict(value.deadlines.by_name) if isinstance(value, Hash) and value.deadlines is not None else {}
 
 
-def _releases(wire: Wire, db: int, batch: list[tuple[bytes, bool]]) -> Iterator[Words]:
-    """The commands that move the held deadlines of these keys back."""
-    for (key, _), deadline_ms in zip(batch, _ask(wire, db, [(b"PEXPIRETIME", key) for key, _ in batch])):
+def without_comparison(target: Target, db: int, request: Request) -> list[Request]:
+    """Returns a held `HPEXPIREAT … GT` or `LT` as a command on the fields that truly meet its condition, if any do."""
+    name, key, held_ms, condition, *rest = request
+    (present,) = target.ask_all([(db, (b"HPEXPIRETIME", key, *rest))])
+    meets = gt if condition.upper() == b"GT" else lt
+    deadlines = [inf if each < 0 else released(each) for each in plain(present)]
+    fields = [field for field, each in zip(rest[2:], deadlines) if meets(released(int(held_ms)), each)]
+    return [[name, key, held_ms, b"FIELDS", b"%d" % len(fields), *fields]] if fields else []
+
+
+def release_keys(target: Target, keys: Iterator[tuple[tuple[int, bytes], bool]]) -> None:
+    """Moves held deadlines back. Each key has its database, and whether its fields may have some. Raises: Refused."""
+    while batch := dict(islice(keys, BATCH_KEYS)):
+        target.ask_all(list(_releases(target, batch)))
+
+
+def _releases(target: Target, batch: dict[tuple[int, bytes], bool]) -> Iterator[tuple[int, Words]]:
+    def ask(command: bytes, names: list[tuple[int, bytes]]) -> Iterator[tuple[tuple[int, bytes], Reply]]:
+        return zip(names, target.ask_all([(db, (command, key)) for db, key in names]))
+
+    for (db, key), deadline_ms in ask(b"PEXPIRETIME", list(batch)):
         assert isinstance(deadline_ms, int)
         if released(deadline_ms) != deadline_ms:
-            yield b"PEXPIREAT", key, b"%d" % released(deadline_ms)
-    hashes = [key for key, of_fields in batch if of_fields]
-    for key, payload in zip(hashes, _ask(wire, db, [(b"DUMP", key) for key in hashes])):
-        for field, held_ms in field_deadlines(restore(payload)).items() if isinstance(payload, bytes) else ():
-            if released(held_ms) != held_ms:
-                yield b"HPEXPIREAT", key, b"%d" % released(held_ms), b"FIELDS", b"1", field
-
-
-def _ask(wire: Wire, db: int, requests: list[Words]) -> list[Reply]:
-    """Raises: Refused with the first error."""
-    replies: list[Reply] = []
-    for at in range(0, len(requests), BATCH_KEYS):
-        replies += ask_in_databases(wire, [(db, request) for request in requests[at : at + BATCH_KEYS]])
-    for reply in replies:
-        if isinstance(reply, Error):
-            raise Refused(error_text(reply))
-    return replies
+            yield db, (b"PEXPIREAT", key, b"%d" % released(deadline_ms))
+    types = ask(b"TYPE", [name for name, of_fields in batch.items() if of_fields])
+    for (db, key), payload in ask(b"DUMP", [name for name, kind in types if plain(kind) == "hash"]):
+        if isinstance(payload, bytes) and payload[0] in _HAS_FIELD_DEADLINES:
+            for field, held_ms in field_deadlines(restore(payload)).items():
+                if released(held_ms) != held_ms:
+                    yield db, (b"HPEXPIREAT", key, b"%d" % released(held_ms), b"FIELDS", b"1", field)

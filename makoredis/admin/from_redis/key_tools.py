@@ -6,6 +6,7 @@ from collections.abc import Callable
 
 from makoredis.admin.common import connection_options
 from makoredis.admin.common.client import await_node
+from makoredis.admin.common.progress import write_quietly
 from makoredis.admin.common.wire import Address, Failed, Refused
 
 
@@ -40,5 +41,5 @@ def carry_out(work: Callable[[], str], place: str) -> int:
     except OSError as error:
         print(f"makoredis: {error.filename or place}: {error.strerror or error}", file=sys.stderr)
         return 1
-    print(text)
+    write_quietly(sys.stdout, f"{text}\n")
     return 0

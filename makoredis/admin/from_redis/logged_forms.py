@@ -2,6 +2,7 @@
 
 * An approximate trim is logged as an exact one, and keeps its LIMIT. A Redis that replays it ignores the limit.
 * Redis 8.8 takes options behind the fields of a hash, and logs them there.
+* Each master of a Redis Cluster loads the same function libraries.
 """
 
 from typing import Final
@@ -24,6 +25,8 @@ def client_form(request: Request) -> Request:
         return _without_limit(request)
     if request[0] in _WORDS_PER_FIELD:
         return _with_fields_last(request)
+    if request[0] == b"FUNCTION" and request[1].upper() == b"LOAD":
+        return [*request[:2], b"REPLACE", request[-1]]
     return request
 
 

@@ -32,8 +32,10 @@ Running = tuple[Address, Callable[[bool], None]]
 
 
 @contextmanager
-def private_server(start: Start, like: Config, directory: Path, limit: int) -> Iterator[Address]:
-    """It has saved its data when the block ends normally.
+def private_server(
+    start: Start, like: Config, directory: Path, limit: int, *, is_kept: bool = True
+) -> Iterator[Address]:
+    """It has saved its data when the block ends normally, if that `is_kept`.
 
     Args:
         limit: its `maxmemory`, with cold values; 0: it keeps all values in memory, and needs no log.
@@ -47,7 +49,7 @@ def private_server(start: Start, like: Config, directory: Path, limit: int) -> I
             wait(either, return_when=FIRST_COMPLETED)
             if running.done():
                 yield running.result()[0]
-                saves = True
+                saves = is_kept
         finally:
             wait(either, return_when=FIRST_COMPLETED)
             if running.done():

@@ -7,7 +7,7 @@ checked as for a restore, before anything is written.
 import re
 import sys
 import time
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import closing
 from pathlib import Path
 
@@ -15,13 +15,14 @@ from makoredis.admin.common.progress import Progress
 from makoredis.admin.common.wire import (
     BATCH_BYTES,
     BATCH_KEYS,
+    READ_BYTES,
     Address,
     Failed,
-    Words,
+    Refused,
     shown,
 )
 from makoredis.admin.from_redis.definitions import define, taken_entries, usable_entries
-from makoredis.admin.from_redis.held_deadlines import HeldDeadlines
+from makoredis.admin.from_redis.export import libraries_of
 from makoredis.admin.loader.load import Existing, Load, ending_with
 from makoredis.admin.loader.target import Target, as_dict
 from makoredis.base.record import record
@@ -31,6 +32,8 @@ from makoredis.search.rdb.decode import read_section
 from makoredis.server.transfer.standby_position import POSITION_KEY
 
 _LIBRARY_NAME = re.compile(rb"#![^\n]*\sname=[\"']?(\w+)", re.IGNORECASE)
+_PADDING = re.compile(rb"([0-9a-f]{40})?[\s\0]*").fullmatch
+"""This may follow an RDB file. `redis-cli --rdb -` leaves the mark that ends a diskless transfer."""
 
 _Item = Entry | Library | Section
 
@@ -49,30 +52,63 @@ class Contents:
     facts: FileFacts
 
 
-def import_contents(address: Address, path: Path, *, replaces: bool, held: HeldDeadlines | None = None) -> Contents:
-    """Writes a file to a server, and returns what the file held.
+class CommandsFollow(Failed):
+    """The file goes on behind its RDB part, as an append-only file does."""
 
-    Args:
-        held: for a file that is followed by later writes. No key expires then until `held` is released.
-    Raises: Failed, Refused, OSError.
-    """
-    now_ms = int(time.time() * 1000) if held is None else 0
+
+def import_contents(address: Address, path: Path, *, replaces: bool) -> Contents:
+    """Writes a file to a server, and returns what the file held. Raises: Failed, Refused, OSError."""
     with closing(Target(address)) as target:
-        path.open("rb").close()  # a file that cannot be opened gets the system's plain error
-        load = Load(target, Existing.OVERWRITTEN if replaces else Existing.REFUSED)
-        with ending_with("nothing was imported"):
-            checked, libraries = _check(load, path, now_ms, replaces=replaces)
+        checked = Import(target, path, int(time.time() * 1000), replaces=replaces, is_whole=True)
         overwrites = "which also overwrites what clients have written to these keys since"
         with ending_with(f"the import is partial: run it again with --replace, {overwrites}"):
-            target.repeatable(lambda wire: define(wire, checked.catalog))
-            for words in libraries:
-                target.ask(*words)
-            load.write(load.requests(load.gathered(_entries_again(path, now_ms, held))))
-    return checked
+            checked.write()
+    return checked.contents
 
 
-def _check(load: Load, path: Path, now_ms: int, *, replaces: bool) -> tuple[Contents, list[Words]]:
-    """Reads the file to its checksum, and checks the target. Also returns the commands that load the libraries."""
+class Import:
+    """An import has read its file and checked its target. Methods raise Failed, Refused and OSError."""
+
+    def __init__(self, target: Target, path: Path, now_ms: int, *, replaces: bool, is_whole: bool) -> None:
+        """Keys that have expired at `now_ms` are left out. If the file `is_whole`, no commands may follow in it."""
+        self._path, self._now_ms = path, now_ms
+        self._load = load = Load(target, Existing.OVERWRITTEN if replaces else Existing.REFUSED)
+        with path.open("rb") as file:  # a file that cannot be opened gets the system's plain error
+            with ending_with("nothing was imported"):
+                self.contents, sources = _inspect(load, path, now_ms)
+            file.seek(self.contents.facts.end)
+            if is_whole and not all(map(_PADDING, iter(lambda: file.read(READ_BYTES), b""))):
+                raise CommandsFollow(f"{path} has more data behind its keys, as an append-only file has")
+        catalog = self.contents.catalog
+        with ending_with("nothing was imported"):
+            if not replaces:
+                # Each master of a Redis Cluster is followed on its own, and all have the same libraries.
+                same = set(libraries_of(target.wire())) if sources and not is_whole else set()
+                sources = [source for source in sources if source not in same]
+                _check_free(load, catalog, sources)
+            self._libraries = [(b"FUNCTION", b"LOAD", *[b"REPLACE"] * replaces, source) for source in sources]
+            load.check([*self._libraries, *((b"MAKO", b"DEFINE", *each) for each in catalog.items())])
+
+    def write(self, prepare: Callable[[Entry], Entry] = lambda entry: entry) -> None:
+        """Writes the definitions, and each key as `prepare` returns it."""
+        load = self._load
+        load.target.repeatable(lambda wire: define(wire, self.contents.catalog))
+        for words in self._libraries:
+            try:
+                load.target.ask(*words)
+            except Refused:  # an earlier attempt, or the import of another master, may have loaded it
+                if words[-1] not in libraries_of(load.target.wire()):
+                    raise
+        load.write(load.requests(load.gathered(map(prepare, _entries_again(self._path, self._now_ms)))))
+
+
+def library_name(source: bytes) -> bytes:
+    """Returns the name in a function library's first line."""
+    return found[1] if (found := _LIBRARY_NAME.match(source)) else b""
+
+
+def _inspect(load: Load, path: Path, now_ms: int) -> tuple[Contents, list[bytes]]:
+    """Reads the file to its checksum. Also returns the sources of its libraries."""
     expired = left_out = 0
     facts = FileFacts()
     catalog: dict[bytes, bytes] = {}
@@ -95,11 +131,7 @@ def _check(load: Load, path: Path, now_ms: int, *, replaces: bool) -> tuple[Cont
         raise Failed(f"{path}: {error}") from None
     finally:
         progress.end()
-    if not replaces:
-        _check_free(load, catalog, sources)
-    libraries = [(b"FUNCTION", b"LOAD", *[b"REPLACE"] * replaces, source) for source in sources]
-    load.check([*libraries, *((b"MAKO", b"DEFINE", *each) for each in catalog.items())])
-    return Contents(load.total, expired, len(sources), catalog, left_out, facts), libraries
+    return Contents(load.total, expired, len(sources), catalog, left_out, facts), sources
 
 
 def _check_free(load: Load, catalog: dict[bytes, bytes], sources: list[bytes]) -> None:
@@ -112,17 +144,17 @@ def _check_free(load: Load, catalog: dict[bytes, bytes], sources: list[bytes]) -
         differing = f"{len(defined):,} indexes or dictionaries exist already and are different"
         raise Failed(f"{differing}, the first is {shown(defined[0])} {remedy}")
     rows = load.target.look(b"FUNCTION", b"LIST") if sources else None
-    names = {found[1].decode(errors="replace") for source in sources if (found := _LIBRARY_NAME.match(source))}
-    if taken := sorted(names.intersection(as_dict(row)["library_name"] for row in rows or ())):
-        raise Failed(f"{len(taken):,} function libraries exist already, the first is '{taken[0]}' {remedy}")
+    names = {as_dict(row)["library_name"].encode() for row in rows or ()}
+    if taken := sorted(names.intersection(map(library_name, sources))):
+        raise Failed(f"{len(taken):,} function libraries exist already, the first is {shown(taken[0])} {remedy}")
 
 
-def _entries_again(path: Path, now_ms: int, held: HeldDeadlines | None) -> Iterator[Entry]:
+def _entries_again(path: Path, now_ms: int) -> Iterator[Entry]:
     try:
         for batch in batches_of(path):
             for item in batch:
                 if isinstance(item, Entry) and not _is_expired(item, now_ms):
-                    yield item if held is None else held.hold_entry(item)
+                    yield item
     except BadFormat as error:
         raise Failed(f"{path} has changed: {error}") from None
 

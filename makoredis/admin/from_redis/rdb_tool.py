@@ -8,12 +8,11 @@ import argparse
 from pathlib import Path
 
 from makoredis.admin.common.arguments import file as local_file
-from makoredis.admin.common.wire import (
-    Address,
-)
+from makoredis.admin.common.wire import Address
+from makoredis.admin.from_redis.aof_import import import_parts, parts_at
 from makoredis.admin.from_redis.export import BACKUP_SECONDS, counts_text, export_file
 from makoredis.admin.from_redis.key_tools import add_server_options, address_of, carry_out
-from makoredis.admin.from_redis.rdb_import import import_contents
+from makoredis.admin.from_redis.rdb_import import CommandsFollow, import_contents
 
 
 def main(arguments: list[str]) -> int:
@@ -34,7 +33,7 @@ def _parser() -> argparse.ArgumentParser:
     parser = argparse.ArgumentParser(prog="makoredis", description="Import and export Redis RDB files.")
     actions = parser.add_subparsers(dest="action", required=True)
     texts = {
-        "import": "load the keys of an RDB file into a running server",
+        "import": "load the keys of an RDB file or an append-only file into a running server",
         "export": "write all keys of a running server to an RDB file",
     }
     for name, text in texts.items():
@@ -53,6 +52,12 @@ def import_file(address: Address, path: Path, *, replaces: bool) -> str:
 
     Raises: Failed, Refused, OSError.
     """
-    imported = import_contents(address, path, replaces=replaces)
+    if parts := parts_at(path):
+        imported = import_parts(address, parts, replaces=replaces)
+    else:
+        try:
+            imported = import_contents(address, path, replaces=replaces)
+        except CommandsFollow:
+            imported = import_parts(address, [path], replaces=replaces)
     expired = f"; {imported.expired:,} had expired" if imported.expired else ""
     return f"{counts_text(imported.keys, imported.libraries, imported.catalog)} imported from {path}{expired}"

@@ -5,15 +5,19 @@ They are sent as ordinary commands. A transaction is sent only when its EXEC has
 """
 
 import re
+import sys
 from collections.abc import Iterable, Iterator
 from pathlib import Path
 
-from makoredis.admin.common.wire import BATCH_BYTES, BATCH_KEYS, Address, Failed, Wire, error_text
-from makoredis.admin.from_redis.held_deadlines import HeldDeadlines
+from makoredis.admin.common.progress import write_quietly
+from makoredis.admin.common.wire import BATCH_BYTES, BATCH_KEYS, Address, Failed, error_text
+from makoredis.admin.from_redis.held_deadlines import HeldDeadlines, without_comparison
 from makoredis.admin.from_redis.logged_forms import client_form
-from makoredis.admin.from_redis.rdb_import import Contents, import_contents
-from makoredis.admin.loader.target import connect
+from makoredis.admin.from_redis.rdb_import import Contents, Import
+from makoredis.admin.from_redis.takeover import Claim
+from makoredis.admin.loader.target import Target
 from makoredis.base.errors import printable
+from makoredis.data.rdb.file import Entry
 from resp.parser import Request, RequestLimits, RequestParser
 from resp.replies import Error, Reply
 
@@ -21,6 +25,10 @@ _OF_REPLICATION = (b"PING", b"REPLCONF")
 """Commands about the replication link itself."""
 _OF_INDEXES = re.compile(rb"_?(FT\.(?!SUG).*)").fullmatch
 """Names of commands about indexes and dictionaries. Newer Redis put an underscore in front."""
+_WITHOUT_DATA = (b"PUBLISH", b"SPUBLISH", b"SCRIPT")
+"""These commands change no data, so they are left out if the target refuses them."""
+_ON_DATABASES = (b"FLUSHALL", b"FLUSHDB", b"SWAPDB")
+_NO_LIBRARY = Error(b"ERR Library not found")
 UNLIMITED = 1 << 62
 
 
@@ -36,89 +44,133 @@ class Replay:
         self.held = HeldDeadlines()
         self.writes = 0
         """Commands that were applied."""
-        self._target = target
+        self.target = Target(target)
+        self.claim: Claim | None = None
+        """A private server needs none."""
         self._source_name = source_name
-        self._wire: Wire | None = None
-        self._db = 0
+        self._db = self._batch_db = 0
+        """These are the databases behind the last command of the batch, and before its first."""
+        self._batch: list[Request] = []
+        self._batch_bytes = 0
         self._transaction: list[Request] = []
+        self._databases = {0}
+        self._permitted: dict[bytes, bool] = {}
 
     def load(self, path: Path, *, replaces: bool) -> Contents:
         """Imports an RDB file. Raises: Failed, Refused, OSError."""
-        return import_contents(self._target, path, replaces=replaces, held=self.held)
+        checked = Import(self.target, path, 0, replaces=replaces, is_whole=False)
+        if self.claim is not None:
+            self.claim.begin(path, replaces=replaces)
+        checked.write(self._prepared)
+        return checked.contents
+
+    def _prepared(self, entry: Entry) -> Entry:
+        if self.claim is not None:
+            self.claim.check()
+        return self.held.hold_entry(entry)
 
     def select(self, db: int) -> None:
-        """Sets the database of writes that come before the next SELECT. Raises: Refused."""
-        self._connection().ask(b"SELECT", b"%d" % db)
-        self._db = db
+        """Sets the database of writes that come before the next SELECT."""
+        self._db = self._batch_db = db
 
     def apply(self, requests: Iterable[Request]) -> None:
         """Raises: Failed if the server refuses one, Refused."""
-        for batch in _batches(map(self._translate, self._complete(requests))):
-            for request, reply in zip(batch, self._connection().ask_all(batch)):
-                if (error := _error_in(reply)) is not None:
-                    raise self._failure(request, error_text(error))
-            self.writes += len(batch)
+        self.target.obey_maxmemory()
+        for step in self._steps(requests):
+            for request in step:
+                try:
+                    self._add(request, is_in_transaction=len(step) > 1)
+                except (ValueError, IndexError):
+                    raise self._failure(request, "its arguments cannot be read") from None
+            if len(self._batch) >= BATCH_KEYS or self._batch_bytes >= BATCH_BYTES:
+                self._send()
+        self._send()
 
     def finish(self) -> None:
-        """Lets keys expire from now on. Also to be called after a failure. Raises: Refused."""
-        self._disconnect()  # after a failure it may be inside a transaction, or have unread replies
+        """Lets keys expire from now on. Also to be called after a failure. Raises: Failed, Refused."""
+        self.target.close()  # after an interrupt it may be inside a transaction, or have unread replies
         try:
-            if self.held:
-                self.held.release(self._connection())
+            if self.claim is not None:
+                self.claim.check_record()
+            self.held.release(self.target)
         finally:
-            self._disconnect()
+            self.target.close()
 
-    def _connection(self) -> Wire:
-        if self._wire is None:
-            self._wire = connect(self._target)
-        return self._wire
-
-    def _disconnect(self) -> None:
-        if self._wire is not None:
-            self._wire.close()
-            self._wire = None
-
-    def _complete(self, requests: Iterable[Request]) -> Iterator[Request]:
-        """Writes and whole transactions. Changes of indexes follow their transaction, as several shards require."""
+    def _steps(self, requests: Iterable[Request]) -> Iterator[list[Request]]:
+        """Yields writes and whole transactions. Definitions follow their transaction, as several shards require."""
         for request in requests:
             name = request[0].upper()
             request[0] = found[1] if (found := _OF_INDEXES(name)) else name
-            if name in _OF_REPLICATION:
+            if name in _OF_REPLICATION or (name in _WITHOUT_DATA and not self._permits(request)):
                 continue
             if name != b"MULTI" and not self._transaction:
-                yield request
+                yield [request]
                 continue
             self._transaction.append(request)
             if name == b"EXEC":
                 whole, self._transaction = self._transaction, []
-                yield from sorted(whole, key=lambda each: _OF_INDEXES(each[0]) is not None)
+                yield [each for each in whole if not _is_definition(each)]
+                yield from ([each] for each in whole if _is_definition(each))
 
-    def _translate(self, request: Request) -> Request:
-        try:
-            if request[0] == b"SELECT":
-                self._db = int(request[1])
-            elif request[0] == b"XCLAIM" and request[-2:] == [b"LASTID", request[5]]:
-                return [*request, b"COUNTREAD"]
-            return self.held.hold_command(self._db, client_form(request))
-        except (ValueError, IndexError):
-            raise self._failure(request, "its arguments cannot be read") from None
+    def _permits(self, request: Request) -> bool:
+        """A refused command would abort the transaction around it, so the first of each name is tried beforehand."""
+        name = b" ".join(request[:2]).upper() if request[0] == b"SCRIPT" else request[0]
+        if name not in self._permitted:
+            try:
+                self.target.rehearse([tuple(request)])
+                self._permitted[name] = True
+            except Failed as error:
+                self._permitted[name] = False
+                write_quietly(sys.stderr, f"makoredis: warning: {printable(name)} is not repeated: {error}\n")
+        return self._permitted[name]
+
+    def _add(self, request: Request, *, is_in_transaction: bool) -> None:
+        """Appends a write to the batch, in the form that the server takes. Raises: ValueError, IndexError."""
+        name, claim = request[0], self.claim
+        if name == b"SELECT":
+            self._db = int(request[1])
+            if self._db not in self._databases:
+                self.target.check_database(self._db)
+                self._databases.add(self._db)
+        elif name == b"XCLAIM" and request[-2:] == [b"LASTID", request[5]]:
+            request = [*request, b"COUNTREAD"]
+        elif claim is not None and name.startswith(b"RESTORE"):
+            claim.check_restore(request)
+        elif claim is not None and name in _ON_DATABASES and not claim.may_repeat(self._db, request):
+            self._send_so_far(is_in_transaction=is_in_transaction)
+            claim.flush(self._db if name == b"FLUSHDB" else None)
+            return
+        request = self.held.hold_command(self._db, client_form(request))
+        if request[0] == b"HPEXPIREAT" and request[3].upper() in (b"GT", b"LT") and not self.held.are_fields_in_order:
+            self._send_so_far(is_in_transaction=is_in_transaction)
+            self._batch += without_comparison(self.target, self._db, request)
+        else:
+            self._batch.append(request)
+        self._batch_bytes += sum(map(len, request))
+
+    def _send_so_far(self, *, is_in_transaction: bool) -> None:
+        """Applies all earlier writes, because the next one has to read the target. A transaction is divided."""
+        self._batch += [[b"EXEC"]] * is_in_transaction
+        self._send()
+        self._batch += [[b"MULTI"]] * is_in_transaction
+
+    def _send(self) -> None:
+        if self.claim is not None:
+            self.claim.check()
+        batch, db = self._batch, self._batch_db
+        self._batch, self._batch_bytes, self._batch_db = [], 0, self._db
+        for request, reply in zip(batch, self.target.send_in_order(db, batch) if batch else ()):
+            # Each master of a Redis Cluster deletes the same library.
+            if (error := _error_in(reply)) is not None and (request[0], error) != (b"FUNCTION", _NO_LIBRARY):
+                raise self._failure(request, self.target.explained(error_text(error)))
+        self.writes += len(batch)
 
     def _failure(self, request: Request, reason: str) -> Failed:
         return Failed(f"{printable(request[0])} succeeded on {self._source_name} but failed here: {reason}")
 
 
-def _batches(requests: Iterator[Request]) -> Iterator[list[Request]]:
-    """Commands for the server, as many as may go together by number and size."""
-    batch: list[Request] = []
-    size = 0
-    for request in requests:
-        batch.append(request)
-        size += sum(map(len, request))
-        if len(batch) >= BATCH_KEYS or size >= BATCH_BYTES:
-            yield batch
-            batch, size = [], 0
-    if batch:
-        yield batch
+def _is_definition(request: Request) -> bool:
+    return request[0] == b"FUNCTION" or _OF_INDEXES(request[0]) is not None
 
 
 def _error_in(reply: Reply) -> Error | None:

@@ -8,11 +8,13 @@ import os
 import socket
 import sys
 import time
+from collections.abc import Callable
 from contextlib import closing
 from pathlib import Path
 from threading import Condition, Thread
+from typing import TypeVar
 
-from makoredis.admin.common.progress import Progress
+from makoredis.admin.common.progress import Progress, write_quietly
 from makoredis.admin.common.wire import READ_BYTES, TIMEOUT_SECONDS, Address, Failed, Refused, Wire
 from resp.encode import encode_command
 
@@ -27,6 +29,7 @@ VALKEY_VERSION = b"9.0.0"
 """Valkey sends deadlines of hash fields only to a replica that announces this version or a later one."""
 _TEMPORARY = ("-LOADING", "-NOMASTERLINK", "-BUSY", "-MASTERDOWN")
 """Refusals that end by themselves."""
+T = TypeVar("T")
 
 
 class _NotYet(Failed):
@@ -36,10 +39,32 @@ class _NotYet(Failed):
 def info_of(address: Address, timeout_seconds: float = INFO_SECONDS) -> dict[str, str]:
     """The fields of a server's INFO. Raises: Refused."""
     with closing(Wire(address, timeout_seconds)) as wire:
-        text = wire.ask(b"INFO")
+        return info_fields(wire.ask(b"INFO"))
+
+
+def info_fields(text: object) -> dict[str, str]:
+    """Returns the fields in a reply to INFO."""
     assert isinstance(text, bytes)
     fields = (line.partition(":") for line in text.decode(errors="replace").splitlines())
     return {name: value for name, _, value in fields}
+
+
+def when_ready(name: str, attempt: Callable[[], T]) -> T:
+    """Repeats an attempt for as long as the Redis with this name is loading or busy."""
+    reported = ""
+    while True:
+        try:
+            return attempt()
+        except _NotYet as error:
+            reason = str(error)
+        except Refused as error:
+            reason = str(error) if name in str(error) else f"{name}: {error}"
+            if not f"-{error}".startswith(_TEMPORARY):
+                raise Refused(reason) from None
+        if reason != reported:
+            reported = reason
+            write_quietly(sys.stderr, f"makoredis: waiting for {reason}\n")
+        time.sleep(POLL_SECONDS)
 
 
 class ReplicaLink:
@@ -59,7 +84,7 @@ class ReplicaLink:
 
         Raises: Failed, Refused, OSError.
         """
-        answer = self._full_resync()
+        answer = when_ready(self._name, lambda: self.psync("?", -1))
         if answer[0] != "+FULLRESYNC":
             raise Failed(f"{self._name} does not accept replicas: {' '.join(answer)}")
         while not (line := self._line()).startswith("$"):  # empty ones say that it is busy with the file
@@ -74,18 +99,6 @@ class ReplicaLink:
                 progress.show(size - left, f"{size - left:,} bytes fetched")
         return answer[1], int(answer[2])
 
-    def _full_resync(self) -> list[str]:
-        """Retries for as long as the Redis is loading or busy."""
-        reported = ""
-        while True:
-            try:
-                return self.psync("?", -1)
-            except _NotYet as error:
-                if str(error) != reported:
-                    reported = str(error)
-                    print(f"makoredis: waiting for {reported}", file=sys.stderr, flush=True)
-                time.sleep(POLL_SECONDS)
-
     def psync(self, history: str, offset: int) -> list[str]:
         """Connects and asks for the writes from an offset on. Returns the words of the answer.
 
@@ -97,11 +110,7 @@ class ReplicaLink:
         except Refused as error:
             self._check_temporary(f"-{error}")
             raise Refused(f"{self._name}: {error}") from None
-        self._socket = self._source.connect(TIMEOUT_SECONDS)
-        if self._source.logs_in:
-            answer = self._ask(b"AUTH", self._source.user.encode(), self._source.password.encode())
-            if answer != "+OK":
-                raise Failed(f"{self._name}: {answer[1:]}")
+        self._socket = Wire(self._source).socket
         if "master_replid" in info:
             self._ask(b"REPLCONF", b"capa", b"psync2")  # so that +CONTINUE names the new id after a failover
         if "valkey_version" in info:

@@ -17,7 +17,7 @@ from makoredis.admin.from_redis.held_deadlines import field_deadlines
 from makoredis.admin.from_redis.rdb_import import batches_of
 from makoredis.data.config import DataConfig
 from makoredis.data.rdb.errors import BadFormat
-from makoredis.data.rdb.file import Entry, Library
+from makoredis.data.rdb.file import Entry, FileFacts, Library
 from makoredis.data.rdb.payload import dump, restore
 from makoredis.data.values import Hash, List, Set, SortedSet, Stream, Value
 from makoredis.server.state.takeovers import released
@@ -26,6 +26,8 @@ from resp.replies import Error, Reply
 DIFFERENCES_SHOWN = 20
 _HYPERLOGLOG = b"HYLL"
 _CACHED_COUNT = slice(8, 16)
+_REDIS_7 = 10
+"""Before this RDB version, a group has no `entries-read`, and XCLAIM keeps a pending entry that the stream has lost."""
 
 
 def verify(wire: Wire, path: Path, *, has_exact_deadlines: bool, allows_other_keys: bool) -> int:
@@ -58,10 +60,10 @@ def _differences(wire: Wire, path: Path, found: Counter[int], compared: Callable
         found: counts the file's keys that the server has, by database.
         compared: what is compared of a deadline.
     """
-    libraries = set(libraries_of(wire))
+    libraries, facts = set(libraries_of(wire)), FileFacts()
     progress = Progress(sys.stderr, path.stat().st_size)
     try:
-        for batch in batches_of(path):
+        for batch in batches_of(path, facts):
             for item in batch:
                 if isinstance(item, Library) and item.source not in libraries:
                     yield f"function library {shown(item.source.splitlines()[0])}: missing or different"
@@ -71,7 +73,7 @@ def _differences(wire: Wire, path: Path, found: Counter[int], compared: Callable
             )
             for entry, payload, deadline_ms in zip(entries, replies[::2], replies[1::2]):
                 found[entry.db] += payload is not None
-                if difference := _difference(entry, payload, deadline_ms, compared):
+                if difference := _difference(entry, payload, deadline_ms, compared, facts.version):
                     yield f"{shown(entry.key)} in database {entry.db}: {difference}"
             progress.show(batch[-1].position, f"{found.total():,} keys compared")
     except BadFormat as error:
@@ -80,7 +82,7 @@ def _differences(wire: Wire, path: Path, found: Counter[int], compared: Callable
         progress.end()
 
 
-def _difference(entry: Entry, payload: Reply, deadline_ms: Reply, compared: Callable[[int], int]) -> str:
+def _difference(entry: Entry, payload: Reply, deadline_ms: Reply, compared: Callable[[int], int], version: int) -> str:
     for reply in (payload, deadline_ms):
         if isinstance(reply, Error):
             raise Refused(error_text(reply))
@@ -88,7 +90,7 @@ def _difference(entry: Entry, payload: Reply, deadline_ms: Reply, compared: Call
     if not isinstance(payload, bytes) or not isinstance(deadline_ms, int):
         return "" if _has_expired(entry, now_ms) else "missing"
     value, original = (_without_expired_fields(each, now_ms) for each in (restore(payload), entry.value))
-    if _content(value) != _content(original):
+    if _content(value, version) != _content(original, version):
         return "different value"
     if compared(max(0, deadline_ms)) != compared(entry.deadline_ms):
         return "different expiry time"
@@ -108,7 +110,7 @@ def _without_expired_fields(value: Value, now_ms: int) -> Value:
     return value.without(expired) if expired and isinstance(value, Hash) else value
 
 
-def _content(value: Value) -> tuple[str, object]:
+def _content(value: Value, version: int = _REDIS_7) -> tuple[str, object]:
     if isinstance(value, bytes | bytearray):
         text = bytearray(value)
         if text.startswith(_HYPERLOGLOG):
@@ -123,9 +125,10 @@ def _content(value: Value) -> tuple[str, object]:
     if isinstance(value, SortedSet):
         return "zset", value.to_dict()
     if isinstance(value, Stream):
-        groups = {
-            name: (group.last_id, group.entries_read, {id: each.consumer for id, each in group.pending.entries.items()})
-            for name, group in value.groups.items()
-        }
-        return "stream", (value.range(0, value.last_id), value.last_id, groups)
+        entries, is_old = value.range(0, value.last_id), version < _REDIS_7
+        ids, groups = {id for id, _ in entries if is_old}, {}
+        for name, group in value.groups.items():
+            pending = {id: each.consumer for id, each in group.pending.entries.items() if not is_old or id in ids}
+            groups[name] = group.last_id, None if is_old else group.entries_read, pending
+        return "stream", (entries, value.last_id, groups)
     return "module", dump(value, DataConfig())

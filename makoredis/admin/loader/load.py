@@ -12,6 +12,7 @@ from typing import cast
 
 from makoredis.admin.common.progress import Progress
 from makoredis.admin.common.wire import BATCH_KEYS, Failed, Refused, Words, error_text, shown
+from makoredis.admin.from_redis.evictions import Evictions
 from makoredis.admin.loader.bulk import Item, entries_of, gathered
 from makoredis.admin.loader.capacity import Capacity
 from makoredis.admin.loader.requests import LENGTHS, content_bytes, requests_of
@@ -78,6 +79,10 @@ class Load:
         """Keys that the target lacked. If one exists when its RESTORE is repeated, the first attempt has created it."""
         self._skipped: tuple[int, bytes] | None = None
         """The last key that was kept, whose pieces must not be added to it."""
+        self._evictions: Evictions | None = None
+        """These are watched if keys of a cache are overwritten, because their growth is not known beforehand."""
+        self._watched: list[Request] = []
+        """These commands then count the written keys."""
         self.unfinished = ""
         """The key whose pieces are being written, if another attempt would keep it as it is."""
 
@@ -172,9 +177,7 @@ class Load:
         return []
 
     def _check_database(self, db: int) -> None:
-        (reply,) = self.target.wire().ask_all([(b"SELECT", b"%d" % db)])
-        if isinstance(reply, Error):
-            raise Failed(f"there are keys in database {db}, so `databases` must be above that: {error_text(reply)}")
+        self.target.check_database(db)
         self._databases.add(db)
 
     def _rehearsal(self, entry: Entry) -> list[Words]:
@@ -219,6 +222,9 @@ class Load:
                 raise Failed(shortage)
             self.eviction_warning = shortage
         self._probe_leaders(capacity)
+        keeps_all = capacity.has({"maxmemory": "0"}) or capacity.has({"maxmemory_policy": "noeviction"})
+        if self._existing is Existing.OVERWRITTEN and self.present and capacity.is_known and not keeps_all:
+            self._evictions = Evictions(target)
         return capacity
 
     def _probe_leaders(self, capacity: Capacity) -> None:
@@ -251,8 +257,17 @@ class Load:
                         self._check_reply(request, reply)
                 progress.show(self.written, f"{self.written:,} keys written")
             self._note_unfinished(None)
+            self._check_not_evicted()
         finally:
             progress.end()
+
+    def _watch(self, db: int, keys: Words) -> None:
+        if self._evictions is not None:
+            self._watched.append((db, (b"EXISTS", *keys)))
+
+    def _check_not_evicted(self) -> None:
+        if self._evictions is not None and sum(cast(list[int], self.target.ask_all(self._watched))) < self.written:
+            self._evictions.check(everywhere=True)  # otherwise they have expired, or a client has deleted them
 
     def _check_length(self, db: int, name: bytes, key: bytes, length: bytes) -> None:
         """Later pieces recreate a key that has vanished. A user who may not ask goes without this check."""
@@ -267,6 +282,7 @@ class Load:
         self._note_unfinished(None)
         for (db, words), reply in zip(batch, self.target.send(batch)):
             keys = words[3:]
+            self._watch(db, keys)
             self._check_reply((db, (LOAD, keys[0])), reply)
             kept = cast(list[int], reply)
             if kept and self._existing is Existing.REFUSED and self.target.retries == retries:
@@ -287,6 +303,7 @@ class Load:
                 continue
             if not is_own:
                 self._check_reply((db, words), reply)
+            self._watch(db, words[1:2])
             self.written += 1
 
     def _note_unfinished(self, name: tuple[int, bytes] | None) -> None:

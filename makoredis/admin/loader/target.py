@@ -9,8 +9,19 @@ from collections.abc import Callable, Sequence
 from contextlib import suppress
 from typing import Any, TypeVar, cast
 
-from makoredis.admin.common.cluster import TRANSIENT_IF_REPEATABLE, ClusterClient, attempts, retried
-from makoredis.admin.common.wire import Address, Failed, Refused, Wire, Words, ask_in_databases, error_text, plain
+from makoredis.admin.common.cluster import REFUSALS, TRANSIENT_IF_REPEATABLE, ClusterClient, attempts, retried
+from makoredis.admin.common.wire import (
+    BATCH_BYTES,
+    BATCH_KEYS,
+    Address,
+    Failed,
+    Refused,
+    Wire,
+    Words,
+    ask_in_databases,
+    error_text,
+    plain,
+)
 from resp.replies import Error, Reply
 
 PATIENCE_SECONDS = 30.0
@@ -21,13 +32,6 @@ ORDINARY_REMEDY = "use a user with +mako|restore on a current makoredis"
 Request = tuple[int, Words]
 """A command with the number of its database."""
 T = TypeVar("T")
-
-
-def connect(address: Address) -> Wire:
-    """A connection that reaches all keys, if the server allows it. Raises: Refused."""
-    wire = Wire(address)
-    wire.ask_all([(b"MAKO", b"RESTORE")])
-    return wire
 
 
 class Target:
@@ -42,16 +46,30 @@ class Target:
         """It rises with each repeated batch, and with each connection but the first."""
         self._patience_seconds = patience_seconds
         self._loads = loads
+        self._greeting: Words = (b"MAKO", b"RESTORE", b"OVERCOMMIT")
         self._client = ClusterClient(address, greet=self._greet)
         self._client.wire()
 
     def _greet(self, wire: Wire) -> None:
         self.retries += 1
         if self._loads:
-            reply = wire.ask_all([(b"MAKO", b"RESTORE", b"OVERCOMMIT")])[0]
-            before, self.facts = self.facts, {} if isinstance(reply, Error) else as_dict(plain(reply))
-            if before.get("unlogged_process") not in (None, 0, self.facts.get("unlogged_process")):
-                raise Failed(f"{self.address.place} has restarted, and keeps no log (durability memory)")
+            reply = wire.ask_all([self._greeting])[0]
+            if self.facts and isinstance(reply, Error):  # it is loading; later requests would meet a client's limits
+                raise Refused(error_text(reply))
+            facts = {} if isinstance(reply, Error) else as_dict(plain(reply))
+            if self.facts.get("unlogged_process") not in (None, 0, facts.get("unlogged_process")):
+                raise Failed(f"{self.address.place} has restarted, and its durability may have cost it writes")
+            self.facts = facts
+
+    def obey_maxmemory(self) -> None:
+        """Ends the exemption from `maxmemory`, before writes whose size was not checked. Raises: Refused."""
+        if self.facts and self._greeting[2:]:
+            self._greeting = self._greeting[:2]
+            self.ask(*self._greeting)
+
+    def await_server(self, seconds: float) -> None:
+        """Waits so long for a server that restarts. Raises: Refused."""
+        retried(self.wire, seconds, lambda error: not str(error).startswith(REFUSALS))
 
     def close(self) -> None:
         self._client.close()
@@ -81,6 +99,25 @@ class Target:
             if not (due := [at for at, each in enumerate(replies) if _is_transient(each)]):
                 break
         return replies
+
+    def send_in_order(self, db: int, commands: Sequence[Sequence[bytes]]) -> list[Reply]:
+        """Sends commands that must not be repeated, on one connection. They may have transactions and SELECT.
+
+        Raises: Refused if the outcome is unknown.
+        """
+
+        def send(wire: Wire) -> list[Reply]:
+            replies: list[Reply] = []
+            size = 0
+            for end, words in enumerate(commands, 1):
+                size += sum(map(len, words))
+                if end == len(commands) or end - len(replies) >= BATCH_KEYS or size >= BATCH_BYTES:
+                    replies += wire.ask_all(commands[len(replies) : end])
+                    size = 0
+            return replies
+
+        self._exchange([(db, (b"PING",))])
+        return self._client.once(send)
 
     def repeatable(self, work: Callable[[Wire], T]) -> T:
         """Does some work on the connection, and repeats all of it if it meets a failover. Raises: Refused."""
@@ -125,10 +162,23 @@ class Target:
 
     def ask(self, *words: bytes) -> Reply:
         """One command that may be repeated. Raises: Refused, also for an error reply."""
-        (reply,) = self.send([(0, words)])
+        return self.ask_all([(0, words)])[0]
+
+    def ask_all(self, requests: list[Request]) -> list[Reply]:
+        """Sends any number of small commands that may be repeated. Raises: Refused, also for an error reply."""
+        replies: list[Reply] = []
+        for at in range(0, len(requests), BATCH_KEYS):
+            for reply in self.send(requests[at : at + BATCH_KEYS]):
+                if isinstance(reply, Error):
+                    raise Refused(self.explained(error_text(reply)))
+                replies.append(reply)
+        return replies
+
+    def check_database(self, db: int) -> None:
+        """Raises Failed unless it exists. Commands behind a refused SELECT would run in another database."""
+        (reply,) = self.wire().ask_all([(b"SELECT", b"%d" % db)])
         if isinstance(reply, Error):
-            raise Refused(self.explained(error_text(reply)))
-        return reply
+            raise Failed(f"there are keys in database {db}, so `databases` must be above that: {error_text(reply)}")
 
     def look(self, *words: bytes) -> Any:
         """A reply as `plain` gives it, or None for an error: the user need not have the right. Raises: Refused."""

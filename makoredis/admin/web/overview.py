@@ -79,6 +79,8 @@ class Layout:
     standby_problem: str = ""
     clocks_behind: list[int] = field(default_factory=list)
     """The nodes whose clocks look too far behind this one's. A delayed message looks the same."""
+    takeovers: list[str] = field(default_factory=list)
+    """Each unfinished takeover from Redis has a sentence here."""
 
     def voters_wanted(self, shard: int) -> int:
         if shard and self.replication_factor and not self.is_standalone:
@@ -270,6 +272,7 @@ def _defects(layout: Layout, nodes: list[Facts], shards: list[Facts], states: St
         yield f"the disk is full on {_names('node', ids)}"
     if layout.standby_problem:
         yield layout.standby_problem
+    yield from layout.takeovers
     if layout.out_of_memory and not layout.standby_of:
         yield f"writes are refused, because the data is at maxmemory on {_names('node', layout.out_of_memory)}"
     yield from _wrong_clocks(layout, states)

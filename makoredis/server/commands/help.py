@@ -207,6 +207,8 @@ _TEXTS = {
         "    Exempt this connection from redirects and request limits, and with OVERCOMMIT from maxmemory.",
         "STANDBY GET | SET <token> <mark> | ATTACH <token> | FORGET <token>",
         "    Make this cluster a standby, or promote it; `makoredis follow` and `makoctl promote-standby` send it.",
+        "STANDBY TAKEOVERS | SETTAKEOVERS <expected> <records>",
+        "    Return or replace the records of unfinished takeovers from Redis; `makoredis follow` sends it.",
         "ARCHIVE HOLD|READ <request>",
         "    Keep and return this node's committed log; `makoctl archive` sends it.",
         "ARCHIVE FORGET <id>|<place>|<consumer>",

@@ -47,6 +47,7 @@ from makoredis.server.info.shards import member_status, shards_status
 from makoredis.server.info.versions import Versions
 from makoredis.server.lookup.routes import NO_REPLY, session_command
 from makoredis.server.sessions.session import Session
+from makoredis.server.state.takeovers import takeovers_of
 from makoredis.storage.disk import Durability
 from resp.encode import encode
 from resp.replies import OK, Map, Reply
@@ -105,6 +106,7 @@ def local_status(server: "Server") -> Map:
             *versions.cluster_status(),
             *server.archives.status(),
             (b"standby", server.standby.status()),
+            (b"takeovers", [each.source.encode() for each in takeovers_of(server.settings.local.takeovers())]),
         ]
     )
 

@@ -6,7 +6,7 @@ import msgspec
 
 from makoredis.base.errors import ClientError, printable
 from makoredis.base.ids import DATABASES_MAX, ShardId
-from makoredis.base.levels import MARKS, READ_FLOOR, SWITCHOVER, VERIFY
+from makoredis.base.levels import MARKS, READ_FLOOR, SWITCHOVER, TAKEOVER, VERIFY
 from makoredis.base.levels import STANDBY as STANDBY_LEVEL
 from makoredis.base.record import changed, wire_encode
 from makoredis.cluster.net.verify_messages import Name
@@ -22,6 +22,7 @@ from makoredis.server.lookup.routes import NO_REPLY, session_command
 from makoredis.server.request.waits import Waiting
 from makoredis.server.sessions.session import Session, Wait
 from makoredis.server.state.standby import NOT_PROMOTED, STANDBY
+from makoredis.server.state.takeovers import TAKEOVERS, takeovers_of
 from makoredis.server.transfer.full_copy import COPIES_MAX, FullCopies, FullCopy
 from makoredis.server.transfer.standby import FENCED, Role, consumer_of, decode_mark
 from makoredis.storage.disk import Durability
@@ -151,6 +152,9 @@ def mako_standby(server: "Server", session: Session, action: bytes, *words: byte
         return int(server.archives.forget(consumer_of(server.standby.checked_mark(words[0]).history)))
     if form == (b"SET", 2):
         return _set_mark(server, session, *words)
+    if form in ((b"TAKEOVERS", 0), (b"SETTAKEOVERS", 2)):
+        server.node.levels.require(TAKEOVER, "MAKO STANDBY TAKEOVERS")
+        return _set_takeovers(server, session, *words) if words else server.settings.local.takeovers()
     raise ClientError("ERR syntax error: MAKO STANDBY GET | SET token mark | ATTACH token | FORGET token")
 
 
@@ -168,9 +172,25 @@ def _set_mark(server: "Server", session: Session, token: bytes, encoded: bytes) 
         raise ClientError("ERR invalid standby mark") from None
     if token != (b"" if present is None else present.token) and encoded != local.standby_mark():
         raise ClientError(FENCED)
-    if server.node.is_replicated and server.node.full_disk.refusal is not None and encoded != local.standby_mark():
+    return _compare_and_set(server, session, STANDBY, local.standby_mark(), encoded)
+
+
+def _set_takeovers(server: "Server", session: Session, expected: bytes, encoded: bytes) -> Reply:
+    """Replaces the records of `follow` from a Redis, unless they have changed. The tool reads them back."""
+    try:
+        encoded = encoded if takeovers_of(encoded) else b""
+    except (msgspec.DecodeError, UnicodeDecodeError):
+        raise ClientError("ERR invalid takeover records") from None
+    if expected != server.settings.local.takeovers():
+        return None
+    return _compare_and_set(server, session, TAKEOVERS, expected, encoded)
+
+
+def _compare_and_set(server: "Server", session: Session, key: bytes, present: bytes, encoded: bytes) -> Reply:
+    local = server.settings.local
+    if server.node.is_replicated and server.node.full_disk.refusal is not None and encoded != present:
         raise ClientError(server.node.full_disk.refusal)
-    edits = local.edits({STANDBY: [encoded] if encoded else None})
+    edits = local.edits({key: [encoded] if encoded else None})
     if server.node.is_replicated and server.node.levels.active >= SWITCHOVER:
         edits = [changed(edit, seen_version=local.committed.version) for edit in edits]
     return server.settings.replicate(session, edits, OK)

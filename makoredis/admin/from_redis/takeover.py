@@ -1,0 +1,283 @@
+"""Keeps a takeover's record in its target, and the source's writes away from other keys (docs/adr/0220).
+
+The record is written before the first key, and removed when the copy is whole and its deadlines are true. It lists
+what the target had beside the source's data. So the next run knows that any other key which the source lacks is stale.
+"""
+
+import secrets
+import sys
+import time
+from collections.abc import Callable
+from itertools import islice
+from pathlib import Path
+from typing import cast
+
+from makoredis.admin.common.cluster import attempts
+from makoredis.admin.common.progress import write_quietly
+from makoredis.admin.common.wire import Address, Failed, Refused, shown
+from makoredis.admin.from_redis import scope
+from makoredis.admin.from_redis.evictions import Evictions
+from makoredis.admin.from_redis.held_deadlines import release_keys
+from makoredis.admin.from_redis.replica_feed import info_of, when_ready
+from makoredis.admin.from_redis.scope import ALL_SLOTS, Name, mask_of, only_keys
+from makoredis.admin.loader.target import PATIENCE_SECONDS, Target
+from makoredis.base.record import changed, wire_encode
+from makoredis.server.state.takeovers import Takeover, takeovers_of
+from resp.parser import Request
+
+CHECK_SECONDS = 1.0
+"""A process sends no write later than this after it has read its record."""
+FENCE_SECONDS = 2 * CHECK_SECONDS
+"""A process that takes a record away waits so long for the previous one to stop."""
+KEPT_MAX = 1000
+"""A record lists at most so many names. With more, the next run refuses instead of deleting."""
+_BEGIN_AGAIN = "stop every follow, run FLUSHALL on the target if it has no other data, and begin again"
+
+
+class Superseded(Failed):
+    """The target no longer has this process's record, so this process must not write to it any more."""
+
+
+class Records:
+    """This is the target's list of unfinished takeovers. Methods raise Refused."""
+
+    def __init__(self, target: Target) -> None:
+        self._target = target
+        self.refusal = ""
+        """This says why the target keeps no records. The list is then in this process alone."""
+        self._unstored: list[Takeover] = []
+        try:
+            self.read()
+        except Refused as error:
+            if not str(error).startswith(("ERR", "NOPERM")):
+                raise
+            is_denied = str(error).startswith("NOPERM")
+            self.refusal = "the user lacks +mako|standby" if is_denied else "it is below feature level 8"
+
+    def read(self) -> list[Takeover]:
+        return self._unstored if self.refusal else takeovers_of(self._ask(b"TAKEOVERS"))
+
+    def update(self, change: Callable[[list[Takeover]], list[Takeover]]) -> None:
+        """Applies a change until the list has it. An attempt is dropped if it overlaps with another process's."""
+        if self.refusal:
+            self._unstored = change(self._unstored)
+            return
+        stored = self._ask(b"TAKEOVERS")
+        for _ in attempts(PATIENCE_SECONDS):
+            new = change(takeovers_of(stored))
+            self._ask(b"SETTAKEOVERS", stored, wire_encode(new) if new else b"")
+            stored = self._ask(b"TAKEOVERS")
+            if change(takeovers_of(stored)) == takeovers_of(stored):
+                return
+        raise Refused(f"{self._target.address.place} has not stored the record of the takeover")
+
+    def _ask(self, *words: bytes) -> bytes:
+        return cast(bytes, self._target.ask(b"MAKO", b"STANDBY", *words))
+
+
+class Claim:
+    """A claim is one process's takeover: `prepare`, `begin`, then `end`. Methods raise Failed and Refused."""
+
+    def __init__(self, target: Target, source: Address, restart_seconds: float) -> None:
+        self.is_begun = False
+        self.kept: set[Name] = set()
+        """The target had these in the scope, and the source did not."""
+        self._target = target
+        self._source = source
+        self._restart_seconds = restart_seconds
+        self._evictions = Evictions(target)
+        self._records = Records(target)
+        self._own = Takeover(secrets.token_bytes(8), source.place, "", ALL_SLOTS, None)
+        self._histories: set[str] = set()
+        self._is_cluster = self._has_migration = False
+        self._check_due, self._connections = 0.0, 0
+
+    @property
+    def is_exclusive(self) -> bool:
+        """Returns whether all keys of the target are the source's."""
+        return not (self._own.slots or self._own.is_shared or only_keys(self.kept))
+
+    def advice(self) -> str:
+        """Returns how to get a whole copy after a failure."""
+        knows_stale = self._own.kept is not None and not (self._records.refusal or self._has_migration)
+        return "follow again with --replace, or with --abandon to keep it" if knows_stale else _BEGIN_AGAIN
+
+    # -- the beginning
+
+    def prepare(self, *, replaces: bool) -> None:
+        """Refuses what does not depend on the source's keys. It changes nothing."""
+        source = self._source
+        info = when_ready(source.place, lambda: info_of(source))
+        self._is_cluster = info.get("cluster_enabled") == "1"
+        slots = when_ready(source.place, lambda: scope.slots_of_node(source)) if self._is_cluster else ALL_SLOTS
+        if slots is None:
+            raise Failed(f"{self._own.source} is migrating a slot; follow it when the resharding has ended")
+        self._histories = {info[name] for name in ("master_replid", "master_replid2") if name in info}
+        history, is_shared = info.get("master_replid", ""), self._is_cluster and not slots
+        self._own = changed(self._own, history=history, slots=slots, is_shared=is_shared)
+        for earlier in filter(self._is_earlier, self._records.read()):
+            unfinished = f"{self._target.address.place} has keys of an unfinished takeover from {earlier.source}"
+            if earlier.slots != slots and any(scope.keys_in(self._target, slots)):
+                raise Failed(f"{unfinished}, which had other slots then; {_BEGIN_AGAIN}")
+            if not replaces and any(scope.keys_in(self._target, slots)):
+                raise Failed(f"{unfinished}; --replace overwrites or deletes all keys that were written since it began")
+        if self._records.refusal:
+            consequence = "so its health and its backups will not know of it"
+            _warn(f"the target does not record this takeover, because {self._records.refusal}, {consequence}")
+
+    def _is_earlier(self, other: Takeover) -> bool:
+        """Tools that run beside their sources may all have the same address for them."""
+        return other.history in self._histories or (other.source == self._own.source and self._overlaps(other))
+
+    def _overlaps(self, other: Takeover) -> bool:
+        return bool(mask_of(other.slots) & mask_of(self._own.slots))
+
+    def begin(self, snapshot: Path, *, replaces: bool) -> None:
+        """Writes the record, and deletes what an earlier run has copied and the source has deleted since."""
+        _fence(self._records, self._is_earlier)
+        extra = self.kept = scope.names_beside(self._target, self._own.slots, snapshot)
+        for other in self._records.read():
+            if self._is_earlier(other) and other.kept is not None and replaces:
+                digests = set(other.kept)
+                self.kept = {name for name in self.kept if scope.digest(name) in digests}
+            elif other.has_failed and self._overlaps(other) and (keys := only_keys(extra)):
+                raise Failed(
+                    f"{self._described(keys)}, and the failed takeover from {other.source} may have left them; "
+                    f"{_BEGIN_AGAIN}, or keep them with `makoredis follow {other.source} --abandon`"
+                )
+        is_listed = len(self.kept) <= KEPT_MAX and not self._own.is_shared
+        self._own = changed(self._own, kept=sorted(map(scope.digest, self.kept)) if is_listed else None)
+        self._records.update(self._with_own)
+        self.is_begun = True
+        self.check()
+        if stale := sorted(extra - self.kept):
+            _warn(f"deleting {len(stale):,} keys, functions or indexes that {self._own.source} no longer has")
+            self._target.ask_all([*map(scope.deletion, stale)])
+        if keys := only_keys(self.kept):
+            _warn(f"{self._described(keys)}; they stay")
+
+    def _with_own(self, records: list[Takeover]) -> list[Takeover]:
+        """Failed takeovers within this scope go too: `begin` has found that nothing is left of them."""
+        if any(each.token == self._own.token for each in records):
+            return records
+        outside = ~mask_of(self._own.slots)
+        others = [each for each in records if not self._is_earlier(each)]
+        others = [each for each in others if not each.has_failed or mask_of(each.slots) & outside]
+        if not any(self._overlaps(each) and not each.has_failed for each in others):
+            return [*others, self._own]
+        return [changed(r, is_shared=True, kept=None) if self._overlaps(r) else r for r in (*others, self._own)]
+
+    def _described(self, keys: list[Name]) -> str:
+        db, key = min(keys)
+        return f"the target has {len(keys):,} keys that {self._own.source} lacks, such as {shown(key)} in database {db}"
+
+    # -- while writes are copied
+
+    def check(self, *, at_once: bool = False) -> None:
+        """Checks, if that is due, that the target still has this takeover and all of its keys."""
+        now = time.monotonic()
+        if at_once or now >= self._check_due or self._connections != self._target.retries:
+            self.check_record()
+            self._evictions.check(everywhere=False)
+            self._check_due, self._connections = now + CHECK_SECONDS, self._target.retries
+            if self._records.refusal and self._evictions.has_restarted():
+                raise Failed(f"{self._target.address.place} has restarted, and may have lost keys")
+
+    def check_record(self) -> None:
+        """Raises Superseded if the record is gone."""
+        self._target.await_server(self._restart_seconds)
+        own = next((each for each in self._records.read() if each.token == self._own.token), None)
+        if own is None:
+            causes = "another process has repeated or abandoned it, or the target has lost its data"
+            raise Superseded(f"{self._target.address.place} no longer has this takeover: {causes}")
+        self._own = own
+
+    def check_restore(self, request: Request) -> None:
+        """Raises Failed if the key may come from another source, whose DEL would remove it here."""
+        replaces = any(word.upper() == b"REPLACE" for word in request[4:])
+        if request[0] == b"RESTORE-ASKING" if self._is_cluster else self._own.is_shared and replaces:
+            raise self._migration(f"{shown(request[1])} was migrated to {self._own.source}")
+
+    def may_repeat(self, db: int, request: Request) -> bool:
+        """Returns whether a flush or a SWAPDB reaches only the source's keys. Otherwise `flush` stands for it.
+
+        Raises: Failed if the source's keys cannot be told from the others.
+        """
+        self.check(at_once=True)
+        name, source = request[0], self._own.source
+        databases = None if name == b"FLUSHALL" else [db] if name == b"FLUSHDB" else [*map(int, request[1:3])]
+        has_others = any(databases is None or each in databases for each, _ in only_keys(self.kept))
+        if has_others or self._own.is_shared or (self._own.slots and name == b"SWAPDB"):
+            raise Failed(f"{name.decode()} on {source} was not repeated, because the target has other keys as well")
+        return not self._own.slots
+
+    def flush(self, db: int | None) -> None:
+        """Deletes the keys in the source's slots, in one database or in all."""
+        self._check_slots()
+        keys = scope.keys_in(self._target, self._own.slots, None if db is None else [db])
+        while batch := [*map(scope.deletion, islice(keys, scope.SCAN_KEYS))]:
+            self.check()
+            self._target.ask_all(batch)
+
+    def _check_slots(self) -> None:
+        if self._own.slots and scope.slots_of_node(self._source) != self._own.slots:
+            raise self._migration(f"the slots of {self._own.source} have changed")
+
+    def _migration(self, event: str) -> Failed:
+        self._has_migration = True
+        return Failed(f"{event}, and the writes of two servers to one key cannot be ordered; let the migration end")
+
+    # -- the end
+
+    def check_no_other_keys(self, snapshot: Path) -> None:
+        """Raises Failed if the scope has keys that are neither kept nor in a snapshot of this moment."""
+        if self._own.is_shared or self.is_exclusive:  # `verify` counts the keys of an exclusive target
+            return
+        if keys := only_keys(scope.names_beside(self._target, self._own.slots, snapshot) - self.kept):
+            raise Failed(f"the copy differs from the source: {self._described(keys)}")
+
+    def check_whole(self) -> None:
+        """Makes the checks that are too slow to be repeated."""
+        self.check(at_once=True)
+        self._check_slots()
+        self._evictions.check(everywhere=True)
+
+    def end(self, *, is_whole: bool) -> None:
+        """Removes the record, or notes the failure in it."""
+        token = self._own.token
+        if is_whole:
+            self._records.update(lambda records: [each for each in records if each.token != token])
+        else:
+            self._records.update(lambda all: [changed(r, has_failed=True) if r.token == token else r for r in all])
+
+
+def abandon(target: Target, source: str) -> str:
+    """Keeps what an unfinished takeover has copied, and lets it expire. Raises: Failed, Refused."""
+    records = Records(target)
+    if records.refusal:
+        raise Failed(f"{target.address.place} has no record of takeovers, because {records.refusal}")
+    listed = records.read()
+    if not (meant := [each for each in listed if each.source == source]):
+        others = "".join(f"; it has one from {each.source}" for each in listed)
+        raise Failed(f"{target.address.place} has no unfinished takeover from {source}{others}")
+
+    def is_affected(other: Takeover) -> bool:
+        """Deadlines are released by slot, so another source in these slots cannot go on either."""
+        return other.source == source or any(mask_of(other.slots) & mask_of(each.slots) for each in meant)
+
+    _fence(records, is_affected)
+    for each in meant:
+        release_keys(target, ((name, True) for name in scope.keys_in(target, each.slots)))
+    records.update(lambda present: [each for each in present if each.source != source])
+    return f"the takeover from {source} is abandoned; its keys stay and expire, and the copy may be incomplete"
+
+
+def _fence(records: Records, is_meant: Callable[[Takeover], bool]) -> None:
+    """Ends the processes that may still run some takeovers."""
+    if any(is_meant(each) and not each.has_failed for each in records.read()):
+        records.update(lambda all: [changed(r, token=b"", has_failed=True) if is_meant(r) else r for r in all])
+        time.sleep(FENCE_SECONDS)
+
+
+def _warn(text: str) -> None:
+    write_quietly(sys.stderr, f"makoredis: warning: {text}\n")
