@@ -89,8 +89,11 @@ def _rename(access: Access, source: bytes, destination: bytes, overwrites: bool)
 def _move(access: Access, source: bytes, value: Value, target: Access, destination: bytes, *, is_taken: bool) -> None:
     """Moves a value and its deadline to a key of the target's database. A large one is not copied within a shard."""
     db, use_count = access.database.id, access.use_count(source)
-    is_heavy = isinstance(value, Stream) or weight(value) >= _MOVED_FROM or sizes.is_large(value)
-    if is_heavy and _is_local(access, source, destination):
+    if access.space.config.is_followed:  # a consumer may resume with a pattern that only the destination matches
+        is_heavy = weight(value) >= sizes.LARGE_LENGTH
+    else:
+        is_heavy = isinstance(value, Stream) or weight(value) >= _MOVED_FROM
+    if (is_heavy or sizes.is_large(value)) and _is_local(access, source, destination):
         target.apply(MoveValue(target.database.id, destination, db, source))
         target.database.note_use(destination, access.now_ms, 0, use_count)
         target.notify(events.NEW, b"new", destination)
