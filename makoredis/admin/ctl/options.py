@@ -64,7 +64,7 @@ def _parser() -> argparse.ArgumentParser:
     _add_recover(commands.add)
     verifying.add_parser(commands.add, _shard, _node)
     commands.add("finalize", "end a rolling upgrade: enable the new features, and give up the way back")
-    commands.add("snapshot", "write a checkpoint on the node at --host and --port")
+    commands.add("snapshot", "write a checkpoint on the node at --host and --port, and its dump.rdb if it keeps one")
     each = commands.add("each", "run a Redis command on every node, to change per-node settings such as loglevel")
     each.add_argument("words", nargs=argparse.REMAINDER, metavar="COMMAND", help="for example: CONFIG SET timeout 60")
     backup = commands.add("backup", "write a consistent backup to a file")

@@ -170,7 +170,11 @@ class Saves:
     def is_due_at_stop(self) -> bool:
         """Returns whether a stop has to dump: a save was requested, or there are `save` points and changes."""
         is_wanted = self._is_requested or self._writer or (self.config.table["save"] and self._count_changes())
-        return bool(is_wanted) and self._dump() is not None and self._has_all_keys()
+        return bool(is_wanted) and self.keeps_dump()
+
+    def keeps_dump(self) -> bool:
+        """Returns whether this node has a place for a dump, and all the keys that belong into it."""
+        return self._dump() is not None and self._has_all_keys()
 
     def finish(self, *, dumps: bool) -> None:
         """Abandons the dump under way, and waits for a last one if `dumps`. Raises: StorageError."""
