@@ -46,6 +46,8 @@ def full_backup(address: Address, name: str, seconds: float, *, waits: bool) -> 
         for _ in attempts(deadline - time.monotonic()):
             archives = plain(wire.ask(b"MAKO", b"STATUS", b"LOCAL"))["archives"]
             meant = [each for each in archives if each["id"] in ids]
+            if retired := sorted({*ids} - {each["id"] for each in meant}):
+                raise Failed(f"the archive {retired[0]} was retired before its full backup was complete")
             late = [each for each in meant if not wanted_ts <= each["full_backup_ts"] <= each["restorable_ts"]]
             if not late:
                 lines = [f"{each['place']}: full backup as of {moment_text(each['full_backup_ts'])}" for each in meant]

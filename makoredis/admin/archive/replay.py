@@ -26,6 +26,7 @@ from makoredis.server.settings.model import REQUIREPASS, Entries, decode_setting
 from makoredis.server.settings.replication import KEY as SETTINGS_KEY
 from makoredis.server.state.standby import STANDBY
 from makoredis.storage.state import decode_row
+from makoredis.txn.entries import decode_payload
 from makoredis.txn.watermark.tracker import Knowledge
 
 __all__ = ["Replay", "Spool", "apply_again"]
@@ -129,7 +130,9 @@ class Replay:
             if kind == FrameKind.ROW:
                 self._spool.add(("rows", shard), body)
             elif kind == FrameKind.ENTRY:
-                self._spool.add(("log", shard), body[NUMBER.size :])
+                payload = body[NUMBER.size :]
+                self._knowledge.learn(decode_payload(payload).facts)  # the node may have forgotten an old epoch's end
+                self._spool.add(("log", shard), payload)
             elif kind == FrameKind.SHARD:
                 (shard,) = NUMBER.unpack(body)
 
@@ -151,16 +154,20 @@ class Replay:
         replay = ShardReplay(shard, blob, self.head.databases, self._knowledge, self._ts, after_ts)
         return read(replay, map(decode_row, self._items(("rows", shard))), lambda: self._items(("log", shard)))
 
-    def definitions(self) -> tuple[Keyspace, Entries]:
-        """The function libraries and the catalog, and the users and parameters."""
-        space = Keyspace(1)
+    def definitions(self) -> tuple[Keyspace, Entries, Entries]:
+        """Returns the function libraries and the catalog, the cluster's settings, and those of the node's files.
+
+        A file's value ends with the first version of the settings that has its key. Later ones may omit a deleted user.
+        """
+        space, entries, of_files = Keyspace(1), self.head.settings, self.head.file_settings
         space.libraries.update(self.head.libraries)
         space.catalog.update(self.head.catalog)
         for record in valid_records([], self._items(("log", METADATA)), self._ts, self._knowledge):
             apply_again(space, record.effects)
-        logged = space.by_id[0].get(SETTINGS_KEY)
-        entries = decode_settings(logged).entries if isinstance(logged, bytes) else self.head.settings
-        return space, {key: value for key, value in entries.items() if key not in (REQUIREPASS, STANDBY)}
+            if isinstance(logged := space.by_id[0].get(SETTINGS_KEY), bytes):
+                entries = decode_settings(logged).entries
+                of_files = {key: value for key, value in of_files.items() if key not in entries}
+        return space, {key: value for key, value in entries.items() if key not in (REQUIREPASS, STANDBY)}, of_files
 
     def _items(self, section: Section) -> Iterator[bytes]:
         for block in self._spool.blocks(section):

@@ -100,7 +100,7 @@ def _prepare(
             for piece in replay.items(shard):
                 for request in restoring.requests(restoring.select(piece, moment_us // 1000, settings)):
                     spool.add(("requests", 0), wire_encode(request))
-        definitions, settings = replay.definitions()  # this reads the spool, so all of that is written by now
+        definitions = replay.definitions()  # this reads the spool, so all of that is written by now
     except Damaged as damage:
         advice = "`makoctl archive-status --verify` lists all damage and what can still be restored"
         raise Failed(f"{damage}; {advice}") from None
@@ -108,7 +108,7 @@ def _prepare(
         raise Failed(f"{tempfile.gettempdir()}: {error.strerror}; set TMPDIR to a place with more room") from None
     finally:
         phases.end()
-    restoring.check(definitions, settings)
+    restoring.check(*definitions)
     return backup
 
 

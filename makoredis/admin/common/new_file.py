@@ -2,6 +2,7 @@
 
 import fcntl
 import os
+import stat
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
@@ -13,6 +14,19 @@ PRIVATE = 0o600
 """Backups and exports have all the data."""
 
 
+def replaceable(path: Path) -> Path:
+    """Returns the file that a name leads to. A rename would destroy a link, a pipe or a device of that name.
+
+    Raises: Failed unless it is a regular file or missing, OSError.
+    """
+    with suppress(FileNotFoundError):
+        mode = path.stat().st_mode
+        if not stat.S_ISREG(mode):
+            kind = "a directory" if stat.S_ISDIR(mode) else "a pipe, a socket or a device"
+            raise Failed(f"{path}: is {kind}; name a file")
+    return path.resolve() if path.is_symlink() else path
+
+
 @contextmanager
 def written_beside(path: Path) -> Iterator[Path]:
     """Gives the name to write to; that file is renamed when all went well, else deleted.
@@ -21,8 +35,9 @@ def written_beside(path: Path) -> Iterator[Path]:
 
     Raises: Failed, OSError.
     """
+    path = replaceable(path)
     temporary = path.with_name(path.name + ".new")
-    descriptor = os.open(temporary, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, PRIVATE)
+    descriptor = os.open(temporary, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC | os.O_NOFOLLOW, PRIVATE)
     try:
         if not _is_ours(descriptor, temporary):
             raise Failed(f"{path}: another process is writing it; wait for it to finish, or name another file")

@@ -42,8 +42,6 @@ def save(address: Address, path: Path, seconds: float, *, awaits_node: bool = Fa
         awaits_node: whether the node may be down, or restart, until the backup has begun.
     Raises: Failed, Refused, OSError.
     """
-    if path.is_dir():
-        raise Failed(f"{path}: is a directory; name a file")
     deadline = time.monotonic() + seconds
     client = ClusterClient(address)
 
@@ -150,11 +148,12 @@ def restore(address: Address, path: Path, wanted: Wanted) -> Outcome:
             head, restoring = backup.head, stack.enter_context(closing(Restore(address, wanted)))
             for piece in backup.items():
                 restoring.select(piece, _moment_ms(head), head.settings)
-            restoring.check(backup.definitions(), head.settings)
+            restoring.check(backup.definitions(), head.settings, head.file_settings)
         restoring.write(_requests(path, backup, restoring))
     counts = restoring.outcome()
     text = f"{counts['keys']:,} keys and {counts['libraries']:,} function libraries restored: {_described(head)}"
-    text += f", with {counts['users']:,} users and {counts['parameters']:,} parameters" if head.settings else ""
+    if head.settings or counts["users"] or counts["parameters"]:
+        text += f", with {counts['users']:,} users and {counts['parameters']:,} parameters"
     return {"file": str(path), **counts, **_facts(head), "text": outcome_text(counts, text)}
 
 

@@ -21,6 +21,7 @@ import msgspec
 
 from makoredis.admin.archive.archive import Stopped, report
 from makoredis.admin.archive.moments import moment_text
+from makoredis.admin.common.new_file import replaceable
 from makoredis.admin.common.wire import Address, Failed
 from makoredis.admin.feed.feed import Change, Feed, Lost, Subscription
 from makoredis.admin.feed.position import parse_position
@@ -49,7 +50,7 @@ def run(address: Address, options: argparse.Namespace) -> None:
 
 def _print_changes(feed: Feed, options: argparse.Namespace) -> None:
     """The position file follows the output, so a kill loses no line. An output file tells which ones not to repeat."""
-    path = None if options.position_file is None else Path(options.position_file)
+    path = None if options.position_file is None else replaceable(Path(options.position_file))
     after = options.after if path is None else _stored(path)
     is_file = path is not None and _appends_to_file()
 

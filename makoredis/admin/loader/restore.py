@@ -112,7 +112,7 @@ class Restore:
     def requests(self, items: Iterable[Item]) -> Iterator[Request]:
         return self._load.requests(items)
 
-    def check(self, definitions: Keyspace, entries: Entries) -> None:
+    def check(self, definitions: Keyspace, entries: Entries, of_files: Entries) -> None:
         """Takes the backup's libraries, indexes, users and parameters, and checks all that remains."""
         if self._is_whole:
             self._libraries = len(definitions.libraries)
@@ -128,6 +128,7 @@ class Restore:
             self._before = self._missing_definitions(definitions.catalog)
         for each in takeovers_of(b"".join(entries.get(TAKEOVERS) or ())):
             self._warnings.append(f"the backup is from an unfinished takeover, so it may lack keys of {each.source}")
+        entries = self._settable(of_files) | entries
         self._settings = self._wanted_settings({key: value for key, value in entries.items() if key != TAKEOVERS})
         commands = settings.commands_of(self._settings, self._target)
         capacity = self._load.check([*self._before, *commands])
@@ -156,7 +157,7 @@ class Restore:
         clashing = {index_entry(each.name) for each in indexes_of(missing) if taken & {each.name, *each.aliases}}
         if wanted.patterns and b"*" not in wanted.patterns:
             reason, left_out = "only --match '*' restores them", set(missing)
-        elif not isinstance(words, list) or (missing and not self._may_define(*next(iter(missing.items())))):
+        elif not isinstance(words, list) or (missing and not self._may_send(b"MAKO", b"DEFINE", *min(missing.items()))):
             reason, left_out = "the user needs +mako|definitions +mako|define", set(missing)
         else:
             reason, left_out = "another index has the name or an alias", clashing
@@ -165,17 +166,34 @@ class Restore:
             self._warnings.append(f"the backup's search indexes or dictionaries {names} are left out: {reason}")
         return [(b"MAKO", b"DEFINE", name, content) for name, content in missing.items() if name not in left_out]
 
-    def _may_define(self, name: bytes, content: bytes) -> bool:
+    def _may_send(self, *words: bytes) -> bool:
         try:
-            self._target.rehearse([(b"MAKO", b"DEFINE", name, content)])
+            self._target.rehearse([words])
         except Failed:
             return False
         return True
+
+    def _settable(self, of_files: Entries) -> Entries:
+        """Leaves out the parameters of the source's files that the target has already, or takes only from a file."""
+        entries = dict(of_files)
+        for key, value in of_files.items() if self._is_whole else ():
+            if key.startswith(USER) or value is None:
+                continue
+            if self._target.send([(0, (b"CONFIG", b"GET", key))]) == [[key, *value]]:
+                del entries[key]
+            elif not self._may_send(b"CONFIG", b"SET", key, *value):
+                del entries[key]
+                remedy = f"make sure that the target's configuration sets it to {shown(value[0])}"
+                self._warnings.append(f"the backup's {key.decode()} is left out: CONFIG SET is refused; {remedy}")
+        return entries
 
     def _wanted_settings(self, entries: Entries) -> Entries:
         users = {key: value for key, value in entries.items() if settings.is_of_users(key)}
         if is_open(users.get(DEFAULT_USER)):
             del users[DEFAULT_USER]
+        if self._wanted.users and DEFAULT_USER not in users and not settings.has_users(self._target):
+            cause = "a backup of version 0.7.0 or earlier lacks the users and passwords of configuration files"
+            self._warnings.append(f"the backup has no password for the default user, so the target stays open; {cause}")
         if users and not self._wanted.users and (not self._is_whole or settings.has_users(self._target)):
             if self._is_whole:
                 self._warnings.append("the target keeps its users and passwords; --users restores the backup's")

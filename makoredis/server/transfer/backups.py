@@ -38,6 +38,7 @@ from makoredis.server.config.config import Config
 from makoredis.server.sessions.clients import ClientTable
 from makoredis.server.sessions.session import Session
 from makoredis.server.settings.local import LocalSettings
+from makoredis.server.settings.model import REQUIREPASS
 from makoredis.server.state.takeovers import TAKEOVERS
 from makoredis.server.stats.counters import Stats
 from makoredis.server.transfer.memory_copy import MemoryCopy
@@ -259,6 +260,7 @@ class Backups:
             return
         parts = [part for each in covered for part in each.parts]
         space, is_sole = node.definitions(), len(parts) == 1
+        shared, stated = self._settings.for_backup(), self._settings.stated
         head = BackupHead(
             version=FORMAT_VERSION,
             software=VERSION,
@@ -274,8 +276,9 @@ class Backups:
             facts=[fact for each in covered for fact in each.facts],
             libraries=dict(space.libraries),
             catalog=dict(space.catalog),
-            settings=self._settings.for_backup() | ({TAKEOVERS: [backup.takeovers]} if backup.takeovers else {}),
+            settings=shared | ({TAKEOVERS: [backup.takeovers]} if backup.takeovers else {}),
             level=node.levels.active,
+            file_settings={key: stated[key] for key in stated if key not in shared and key != REQUIREPASS},
         )
         backup.is_begun, backup.unread = True, beginning(head)
         backup.crc = crc32(backup.unread)
