@@ -17,7 +17,7 @@ from math import inf
 from threading import Thread
 
 from makoredis.admin.archive.archive import REPORT_SECONDS, Archive, Stopped, report
-from makoredis.admin.archive.clock import Reading, elapsed_us, moment_of, with_reading
+from makoredis.admin.archive.clock import Reading, elapsed_us, is_credible, moment_of, with_reading
 from makoredis.admin.archive.follower import Fetched, Follower, Gap, first_cursor, hold_at
 from makoredis.admin.archive.format import (
     FLUSHES_MAX,
@@ -32,7 +32,7 @@ from makoredis.admin.archive.format import (
 )
 from makoredis.admin.archive.full_backups import Upload
 from makoredis.admin.archive.moments import moment_text
-from makoredis.admin.archive.nodes import Answers, Nodes
+from makoredis.admin.archive.nodes import Answers, Nodes, committed_ts
 from makoredis.admin.archive.pruning import last_run, pruned, sweep
 from makoredis.admin.archive.stores import Conflict, Full
 from makoredis.admin.common.cluster import DENIALS, REFUSALS, first_of, retried
@@ -202,7 +202,7 @@ class Archiver:
         stop, newest_ts = self._archive.stop, self.manifest.restorable_ts()
         is_wrong = self.manifest.has_open_lead() or any(newest_ts < ts + AFTER_JUMP_US for _, ts in self.manifest.jumps)
         while is_wrong and time.monotonic() < until and not stop.wait(READING_SECONDS):
-            self._place_holds(closes_logs=False)
+            self._place_holds(closes_logs=self.manifest.has_open_lead())  # that moves all shards' clocks up
         stop.wait(until - time.monotonic())
 
     def _place_holds(self, *, closes_logs: bool = True) -> Answers:
@@ -212,11 +212,12 @@ class Archiver:
         sent_us, answers, last = _uptime_us(), self._nodes.hold(request), self._reading
         leaders = [each for each in answers.values() if each.led] or list(answers.values())
         if leaders and all(each.wall_us for each in leaders):
-            wall_us, ts = max(each.wall_us for each in leaders), max(each.clock_ts for each in leaders)
-            cursor, led = self.manifest.cursor, {shard for each in leaders for shard in each.led}
-            ahead_ts, is_complete = max(each.ahead_ts for each in leaders), bool(cursor and led >= {*cursor.positions})
-            self._reading = Reading(wall_us, ts, sent_us, _uptime_us(), ahead_ts, is_complete)
-            self.manifest = with_reading(self.manifest, last, self._reading)
+            wall_us, logged_ts = max(each.wall_us for each in leaders), committed_ts(answers)
+            ts, ahead_ts = max(wall_us, logged_ts), max(each.ahead_ts for each in leaders)
+            is_shared = closes_logs and all(each.clock_ts >= ts for each in leaders)
+            reading = Reading(wall_us, ts, sent_us, _uptime_us(), ahead_ts, is_shared)
+            if logged_ts and is_credible(last, reading, logged_ts):
+                self.manifest, self._reading = with_reading(self.manifest, last, reading), reading
         return answers
 
     def _round(self) -> bool:
@@ -230,7 +231,7 @@ class Archiver:
             raise self._denied(denial)
         self.manifest = self._with_finished_job(self.manifest)
         manifest, has_more = self.manifest, False
-        if self._job is None:  # before the fetch, which may bring a jump that no reading has seen
+        if answers and self._job is None:  # before the fetch, which may bring a jump that no reading has seen
             manifest = pruned(manifest, self._policy.keep_us)
             self._has_garbage |= manifest is not self.manifest
         if answers:

@@ -7,7 +7,6 @@ and the archiver's readings say which belongs to which moment (docs/adr/0180).
 
 from bisect import bisect_left
 from collections.abc import Iterator
-from dataclasses import replace
 
 from makoredis.admin.archive.format import Lead, Manifest
 from makoredis.admin.archive.moments import moment_text
@@ -21,26 +20,26 @@ READINGS_MAX = 1000
 
 @record
 class Reading:
-    """The cluster's wall clock and its highest timestamp, between two readings of the archiver's monotonic clock."""
+    """The cluster's wall clock and its timestamp, between two readings of the archiver's monotonic clock."""
 
     wall_us: int
     ts: int
+    """The wall clock, or the highest committed timestamp if that is later."""
     sent_us: int
     received_us: int
     ahead_ts: int = 0
     """As in `Description`."""
-    is_complete: bool = False
-    """Whether every group's leader has answered, so that no log has a higher timestamp."""
+    is_shared: bool = True
+    """Whether every leader's clock has reached `ts`. Until then, a later write may get a lower timestamp."""
+
+
+def is_credible(last: Reading | None, now: Reading, committed_ts: int) -> bool:
+    """Returns False for a wall clock that has jumped ahead of the logs. It may die before it commits anything."""
+    return last is None or now.ts <= max(last.ts, committed_ts) + now.received_us - last.sent_us + STEP_US_MIN
 
 
 def with_reading(manifest: Manifest, last: Reading | None, now: Reading) -> Manifest:
     """Records what the clock has done since this process's last reading."""
-    if now.is_complete and manifest.restorable_ts() <= (bound_ts := now.ts + STEP_US_MIN):
-        # Higher timestamps have died with a leader that could not commit them.
-        jumps = [(first, end if end <= bound_ts else now.ts) for first, end in manifest.jumps if first <= bound_ts]
-        leads = [each for each in manifest.leads if each.readings[0][1] <= bound_ts]
-        manifest = changed(manifest, jumps=jumps, leads=leads)
-        now = now if now.ahead_ts <= bound_ts else replace(now, ahead_ts=0)
     leads, is_ahead = list(manifest.leads), now.ts - now.wall_us > STEP_US_MIN
     readings = leads.pop().readings if manifest.has_open_lead() else []
     if last is None:
@@ -51,6 +50,8 @@ def with_reading(manifest: Manifest, last: Reading | None, now: Reading) -> Mani
         last_ts, has_jumped = last.ts, now.ts - last.ts > most_us
         has_stepped = not least_us <= now.wall_us - last.wall_us <= most_us
     if readings:
+        if last is not None and not last.is_shared and len(readings) > 1 and readings[-1][1] == now.ts:
+            readings = readings[:-1]
         leads.append(Lead(readings, False) if has_stepped else _continued(readings, now, is_ahead=is_ahead))
     if is_ahead and (has_stepped or not readings):
         leads.append(Lead([(now.wall_us, now.ts)], True))

@@ -11,7 +11,7 @@ from collections.abc import Callable
 from functools import partial
 
 from makoredis.admin.archive.format import Cursor, Flush, Position, Segment
-from makoredis.admin.archive.nodes import Answers, Link, is_complete
+from makoredis.admin.archive.nodes import Answers, Link, is_complete, newest_set
 from makoredis.admin.common.wire import Refused
 from makoredis.base.record import record
 from makoredis.cluster.directory.shard_set import METADATA, ShardSet
@@ -42,10 +42,6 @@ class Fetched:
     cursor: Cursor
     flushes: list[Flush]
     has_more: bool
-
-
-def newest_set(answers: Answers) -> ShardSet:
-    return max((each.shard_set for each in answers.values()), key=lambda known: known.version)
 
 
 def first_cursor(answers: Answers) -> Cursor | None:

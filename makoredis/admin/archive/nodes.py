@@ -12,6 +12,7 @@ from makoredis.admin.common.cluster import ClusterClient, member_addresses
 from makoredis.admin.common.wire import Address, Refused, Wire
 from makoredis.base.levels import LEVEL_MAX
 from makoredis.base.record import changed, wire_decoder, wire_encode
+from makoredis.cluster.directory.shard_set import METADATA, ShardSet
 from makoredis.server.transfer.archives import Description, Entries, HoldRequest, ReadRequest
 
 REPLY_SECONDS = 2.0
@@ -142,8 +143,7 @@ class Nodes:
         done, late = wait(sent.values(), None if is_patient else GRACE_SECONDS)
         while True:
             answers = {link: reply for link, each in sent.items() if each in done and (reply := each.result())}
-            led = {shard for each in answers.values() for shard in each.led}
-            if not late or (0 in led and all(led.issuperset(each.shard_set.replicated()) for each in answers.values())):
+            if not late or has_all_leaders(answers):
                 return answers
             more, late = wait(late, return_when=FIRST_COMPLETED)
             done |= more
@@ -167,12 +167,31 @@ class Nodes:
 
 def describe(wire: Wire, history: str) -> Description:
     """Of the node at the end of this very connection, which an address may not determine. Raises: Refused."""
-    request = HoldRequest(history, "", None, level_max=LEVEL_MAX)
+    request = HoldRequest(history, "", None, closes_logs=False, level_max=LEVEL_MAX)
     return _decode_description(_request(wire, b"HOLD", wire_encode(request)))
 
 
 def _request(wire: Wire, action: bytes, argument: bytes) -> bytes:
     return b"".join(cast(list[bytes], wire.ask(b"MAKO", b"ARCHIVE", action, argument)))
+
+
+def has_all_leaders(answers: Answers) -> bool:
+    """Returns whether the leader of every group has responded."""
+    led = {shard for each in answers.values() for shard in each.led}
+    return METADATA in led and led.issuperset(newest_set(answers).replicated())
+
+
+def newest_set(answers: Answers) -> ShardSet:
+    return max((each.shard_set for each in answers.values()), key=lambda known: known.version)
+
+
+def committed_ts(answers: Answers) -> int:
+    """Returns the highest committed timestamp, which all logs will reach. A clock's may die with its node.
+
+    A node of 0.7.0 or earlier does not report it. If that node leads, its clock has to do.
+    """
+    clocks = [each.clock_ts for each in answers.values() if each.committed_ts is None and each.led]
+    return max([0, *clocks, *(each.committed_ts or 0 for each in answers.values())])
 
 
 def is_complete(answers: Answers) -> bool:

@@ -23,7 +23,16 @@ from makoredis.admin.archive.archive import Stopped
 from makoredis.admin.archive.follower import Follower, Gap, first_cursor, hold_at
 from makoredis.admin.archive.format import Cursor
 from makoredis.admin.archive.full_backups import begin_behind
-from makoredis.admin.archive.nodes import REPLY_SECONDS, Answers, Nodes, Report, is_complete
+from makoredis.admin.archive.nodes import (
+    REPLY_SECONDS,
+    Answers,
+    Nodes,
+    Report,
+    committed_ts,
+    describe,
+    has_all_leaders,
+    is_complete,
+)
 from makoredis.admin.archive.replay import Replay, Spool, apply_again
 from makoredis.admin.common.cluster import REFUSALS, first_of
 from makoredis.admin.common.wire import Address, Failed, Refused, Wire
@@ -38,7 +47,7 @@ from makoredis.base.record import changed, record
 from makoredis.cluster.directory.shard_set import METADATA
 from makoredis.commands.glob import matcher
 from makoredis.data.keyspace import Keyspace
-from makoredis.server.transfer.archives import OTHER_HISTORY, STEP_US_MIN, HoldRequest
+from makoredis.server.transfer.archives import OTHER_HISTORY, HoldRequest
 
 ROUND_SECONDS = 0.04
 """A round costs a node about a millisecond, however little it fetches."""
@@ -154,7 +163,9 @@ class Feed:
         self._history = "" if logs is None else logs.history
         self.check_cluster()
         self._read_ts = time.time_ns() // 1000
-        ts, cursor = self._present(holds=True) if logs is None else (ts, logs.cursor)
+        began = time.monotonic()
+        cursor = self._hold_ends() if logs is None else logs.cursor
+        ts = self._present(began) if logs is None else ts
         self._timeline = Timeline(ts, cursor, has_messages=self._subscription.has_messages)
         self._follower = Follower(ROUND_BYTES, self._timeline.take)
         self._follower.seen = {} if logs is None else logs.seen
@@ -165,10 +176,6 @@ class Feed:
         while after is None and min(each.closed_ts for each in self._timeline.fetched.positions.values()) < ts:
             if time.monotonic() > began + self.patience_seconds:
                 raise Unreachable("the feed cannot start while a shard has no leader; see `makoctl status`")
-            if time.monotonic() > began + PROGRESS_SECONDS and self.present_ts() < ts - STEP_US_MIN:
-                self._unread, self._needs_facts = deque(), True  # the timestamp has died with a clock that was ahead
-                self.start(None)
-                return
             self._close_due = 0.0
             self._round()
         self._move_to(ts, cursor)
@@ -232,25 +239,51 @@ class Feed:
 
     def check_cluster(self) -> str:
         """Returns its history. A node of an earlier release would take the hold for an archive's."""
-        while not (answers := self._ask(HoldRequest(self._history, "", None))):
+        while not (answers := self._ask(HoldRequest(self._history, "", None, closes_logs=False))):
             self._pause(IDLE_ROUND_SECONDS)
+        if self._nodes.seed.failure.startswith(OTHER_HISTORY):  # only the members of an earlier run have responded
+            raise _other_cluster(self._nodes.seed.failure)
         if max(each.level for each in answers.values()) < CHANGE_FEED:
             raise Failed("the change feed needs feature level 3: upgrade all nodes, and run `makoctl finalize`")
         self._history = next(iter(answers.values())).history
         return self._history
 
-    def present_ts(self) -> int:
-        """No transaction that was acknowledged before the call is later. It needs no `start`."""
-        return self._present(holds=False)[0]
+    def check_member(self, wire: Wire) -> None:
+        """Raises Refused if a connection leads to another cluster than the feed's. Any thread may call it."""
+        if self._history:
+            describe(wire, self._history)
 
-    def _present(self, *, holds: bool) -> tuple[int, Cursor]:
-        """A timestamp, and the ends of the logs, which have nothing later."""
+    def present_ts(self) -> int:
+        """Returns a committed timestamp. No transaction that a leader had executed before the call is later.
+
+        It needs no `start`.
+        """
+        return self._present(time.monotonic())
+
+    def _present(self, began: float) -> int:
+        """Has the leaders log their clocks until one round's are committed (docs/adr/0225).
+
+        Every round bounds what was executed before the first, so a leader that is deposed meanwhile is not waited for.
+        """
+        ts, bound_ts = 0, inf
+        while True:
+            answers = self._ask(HoldRequest(self._history, "", None, closes_logs=True))
+            ts, waited = max(ts, committed_ts(answers)), time.monotonic() - began
+            if has_all_leaders(answers) and (is_complete(answers) or waited >= MEMBERS_SECONDS):
+                bound_ts = min(bound_ts, max(each.clock_ts for each in answers.values() if each.led))
+            if ts >= bound_ts:
+                return ts
+            if waited >= self.patience_seconds + MEMBERS_SECONDS:
+                raise Unreachable("some shard has no majority, or its leader does not respond; see `makoctl status`")
+            self._pause(ROUND_SECONDS)
+
+    def _hold_ends(self) -> Cursor:
+        """Has the nodes keep their logs, and returns where those end."""
         began = time.monotonic()
         while True:
-            answers = self._hold(closes_logs=False) if holds else self._ask(HoldRequest(self._history, "", None))
-            waited = time.monotonic() - began
+            answers, waited = self._hold(closes_logs=False), time.monotonic() - began
             if answers and (is_complete(answers) or waited >= MEMBERS_SECONDS) and (cursor := first_cursor(answers)):
-                return max(each.clock_ts for each in answers.values()), cursor
+                return cursor
             if waited >= max(self.patience_seconds, MEMBERS_SECONDS):
                 raise Unreachable("no replica of some shard responds; see `makoctl status`")
             self._pause(IDLE_ROUND_SECONDS)
@@ -329,7 +362,7 @@ class Feed:
             return answers
         failures = [link.failure for link in self._nodes.links.values()]
         if all(text.startswith(OTHER_HISTORY) for text in failures):
-            raise Lost(f"the position is of another cluster: this one is{failures[0].removeprefix(OTHER_HISTORY)[1:]}")
+            raise _other_cluster(failures[0])
         if refusal := first_of(REFUSALS, failures):
             raise Refused(refusal)
         self._failing_since = min(self._failing_since, time.monotonic())
@@ -403,6 +436,10 @@ class Feed:
             self._close_due = 0.0
             self._round()
         self._move_to(ts, self._cursor)
+
+
+def _other_cluster(refusal: str) -> Lost:
+    return Lost(f"the position is of another cluster: this one is{refusal.removeprefix(OTHER_HISTORY)[1:]}")
 
 
 def _matcher(patterns: tuple[bytes, ...]) -> Wanted | None:

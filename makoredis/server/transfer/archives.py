@@ -69,7 +69,7 @@ class HoldRequest(Wire):
     """As in `Description`; empty before the archive has one."""
     location: str
     hold: Hold | None
-    """None only asks for the description."""
+    """None leaves the holds as they are."""
     id: str = ""
     """Of the archive. An archiver of level 2 sends none."""
     closes_logs: bool = True
@@ -103,7 +103,9 @@ class Description(Wire):
     """If they were asked for: all epoch ends that this node knows."""
     wall_us: int = 0
     ahead_ts: int = 0
-    """The last `clock_ts` that was far ahead of the wall clock. An archiver may have been away at that time."""
+    """The last `committed_ts` that was far ahead of the wall clock. An archiver may have been away at that time."""
+    committed_ts: int | None = None
+    """The highest timestamp that this node knows to be in a committed log. Version 0.7.0 and earlier send none."""
 
 
 class ReadRequest(Wire):
@@ -337,8 +339,8 @@ class Archives:
         led = [int(shard) for shard, group in node.shards.groups.items() if group.is_settled()]
         if request.hold is not None:
             self._place(session, request, changed(request.hold, user=user_name(session)))
-            if request.closes_logs:
-                self._close_logs(led)
+        if request.closes_logs:
+            self._close_logs(led)
         logs = {shard: log for shard in (*node.shards.groups, *self._retention.orphans) if (log := self._log(shard))}
         if request.hold is not None and request.hold.fetched:
             for shard in {file[0] for file in self._files.sizes}:
@@ -349,14 +351,19 @@ class Archives:
         wanted_ts = min(self._backup_wanted_ts.get(request.id, 0), self._clock_ts())
         for_feeds = (node.levels.active, self._clock_ts(), known_facts(node.shards.knowledge) * request.wants_facts)
         known = node.shards.slots.set
-        later = (wanted_ts, *for_feeds, node.shards.wall_us, self._ahead_ts)
+        later = (wanted_ts, *for_feeds, node.shards.wall_us, self._ahead_ts, self._committed_ts())
         return Description(history, node.settings.id, members, known, logs, led, recoveries, *later)
 
     def _clock_ts(self) -> int:
         shards = self._node.shards
         groups = (*shards.definitions.local.values(), *shards.snapshot.local.values())
         clocks = [each.clock_ts if isinstance(each, Replica) else each.clock.last for each in groups]
-        return max([shards.wall_us, *clocks])
+        return max(shards.wall_us, self._committed_ts(), *clocks)
+
+    def _committed_ts(self) -> int:
+        shards = self._node.shards
+        groups = (*shards.definitions.local.values(), *shards.snapshot.local.values())
+        return max(shards.knowledge.highest_ts, shards.knowledge.logged_ts, *(each.complete_to for each in groups))
 
     def _place(self, session: Session, request: HoldRequest, hold: Hold) -> None:
         holds = self._retention.holds
@@ -540,8 +547,9 @@ class Archives:
         if now < self._look_due or not (retention.holds or self._saved.holds or self._files.sizes):
             return
         self._look_due = now + LOOK_SECONDS
-        if self._clock_ts() - self._node.shards.wall_us > STEP_US_MIN + 1000 * self._node.settings.max_clock_offset_ms:
-            self._ahead_ts = self._clock_ts()
+        committed_ts = self._committed_ts()
+        if committed_ts - self._node.shards.wall_us > STEP_US_MIN + 1000 * self._node.settings.max_clock_offset_ms:
+            self._ahead_ts = committed_ts
         retention.holds = {name: hold for name, hold in retention.holds.items() if not self._has_expired(hold)}
         self._note_holds()
         self._release()

@@ -8,7 +8,7 @@ import socket
 from collections.abc import Callable
 from contextlib import suppress
 
-from makoredis.base.errors import ClientError
+from makoredis.base.errors import ClientError, Unreadable
 from makoredis.base.record import Wire, field, wire_decoder
 from makoredis.cluster.node import Node
 from makoredis.server.net.reactor import Reactor
@@ -76,7 +76,9 @@ class Standby:
         self._clients = clients
         self._reactor = reactor
         self._poll_due = 0.0
-        self._polled_ts = 0
+        self._polled: Reply = None
+        self._seen: tuple[object, float] = (None, node.now())
+        """The last position that was read, and the monotonic time since which it is unchanged."""
         self._poll: tuple[socket.socket, ReplyParser] | None = None
         """A read of the position that is under way."""
 
@@ -127,15 +129,14 @@ class Standby:
         """Fields of INFO. Without a complete copy, the lag counts from 1970."""
         if self.mark is None:
             return {"standby": 0, "standby_complete_ms": 0, "standby_lag_ms": 0}
-        complete_ms = self._complete_ts(self.mark) // 1000
-        lag_ms = max(0, self._node.shards.wall_us // 1000 - complete_ms)
-        return {"standby": 1, "standby_complete_ms": complete_ms, "standby_lag_ms": lag_ms}
+        ts, lag_ms = self._progress(self.mark)
+        return {"standby": 1, "standby_complete_ms": ts // 1000, "standby_lag_ms": lag_ms}
 
     def status(self) -> Reply:
         """For MAKO STATUS."""
         if self.mark is None:
             return None
-        ts = self._complete_ts(self.mark)
+        ts, lag_ms = self._progress(self.mark)
         return Map(
             [
                 (b"source", self.mark.source.encode()),
@@ -144,19 +145,29 @@ class Standby:
                 (b"is_switching", int(self.mark.is_switching)),
                 (b"user_differences", self.mark.user_differences.encode() or None),
                 (b"complete_ts", ts or None),
-                (b"lag_ms", max(0, self._node.shards.wall_us - ts) // 1000 if ts else None),
+                (b"lag_ms", lag_ms if ts else None),
             ]
         )
 
-    def _complete_ts(self, mark: Mark) -> int:
+    def _progress(self, mark: Mark) -> tuple[int, int]:
+        """Returns the position's timestamp and the lag. While timestamps are ahead, only a standstill shows a lag."""
+        position, now = self._position(mark), self._node.now()
+        if position != self._seen[0]:
+            self._seen = position, now
+        ts = ts_of(position)
+        return ts, max(self._node.shards.wall_us // 1000 - ts // 1000, int(1000 * (now - self._seen[1])))
+
+    def _position(self, mark: Mark) -> object:
         shards = self._node.shards
         shard = shards.slots.shard_of(POSITION_KEY)
         if mark.is_copying or mark.is_switching:
-            return 0
+            return None
         if not shards.holds(shard):
-            return self._polled_ts
+            return self._polled
         databases = shards.snapshot.local[shard].space.databases
-        return ts_of(databases[mark.database].get(POSITION_KEY)) if mark.database < len(databases) else 0
+        with suppress(IndexError, Unreadable):
+            return databases[mark.database].get(POSITION_KEY)
+        return None
 
     def tick(self) -> None:
         """A node without a replica of the position's shard reads it as a client does."""
@@ -165,6 +176,7 @@ class Standby:
         if self.mark is None or self._poll is not None or self._node.now() < self._poll_due:
             return
         shards, self._poll_due = self._node.shards, self._node.now() + POLL_SECONDS
+        self._progress(self.mark)
         if not shards.holds(shards.slots.shard_of(POSITION_KEY)):
             with suppress(OSError):  # no descriptor is free
                 own, other = socket.socketpair()
@@ -182,7 +194,7 @@ class Standby:
             data = b""
         replies = parser.parse(data)
         if replies and (replies[0] is None or isinstance(replies[0], bytes)):
-            self._polled_ts = ts_of(replies[0])
+            self._polled = replies[0]
         if replies or not data:
             sock.close()
             self._poll = None

@@ -72,21 +72,6 @@ def db(node):
         yield db
 
 
-def test_a_start_does_not_wait_for_a_timestamp_that_died_with_a_wrong_clock(node, client, monkeypatch):
-    present, offsets = Feed._present, [3600 * 10**6]
-
-    def ahead_once(feed, *, holds):
-        ts, cursor = present(feed, holds=holds)
-        return ts + (offsets.pop() if offsets else 0), cursor
-
-    monkeypatch.setattr(Feed, "_present", ahead_once)
-    with closing(Feed(Address(node.host, node.port, "default", ""), Subscription("ahead"), 15, print)) as feed:
-        feed.start(None)
-        client.set("key", 1)
-        wait_for(lambda: [("SET", b"key", b"1")] in [each.commands for each in feed.poll()], "the write")
-        feed.retire()
-
-
 def test_transactions_are_whole_and_depend_on_neither_time_nor_chance(db, client):
     client.set("before", 1)
     with db.changes() as feed:

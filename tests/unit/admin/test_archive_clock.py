@@ -63,22 +63,21 @@ def test_a_moment_is_exact_or_refused(offsets, down, refused_max):
     assert len(refused) <= refused_max
 
 
-@pytest.mark.parametrize("has_lead", [False, True])
-@pytest.mark.parametrize("is_complete", [False, True])
-def test_timestamps_that_died_with_their_leader_leave_no_step(has_lead, is_complete):
-    """A leader's clock is 100 s ahead at second 10, but it commits nothing. From second 13 another node leads."""
-    manifest, last = EMPTY, None
+@pytest.mark.parametrize("is_committed", [False, True])
+def test_a_clock_that_is_ahead_leaves_a_step_only_if_a_log_has_it(is_committed):
+    """A leader's clock is 100 s ahead from second 10. From second 13 another node leads."""
+    manifest, last, committed_ts = EMPTY, None, START
     for second in range(200):
         now = START + second * SECOND
-        ts = START + 110 * SECOND if second == 10 or (has_lead and 10 < second < 13) else now
-        ahead_ts = (START + 110 * SECOND) * (has_lead and second > 10)
-        reading = Reading(ts if second == 10 else now, ts, now, now, ahead_ts, is_complete)
-        manifest, last = changed(with_reading(manifest, last, reading), chains=[Chain(1, 1, now)]), reading
+        wall_us = now + 100 * SECOND * (10 <= second < 13)
+        reading = Reading(wall_us, max(wall_us, committed_ts), now, now)
+        if clock.is_credible(last, reading, committed_ts):
+            manifest, last = with_reading(manifest, last, reading), reading
+        committed_ts = reading.ts if is_committed or wall_us == now else committed_ts
+        manifest = changed(manifest, chains=[Chain(1, 1, committed_ts)])
     moment = START + 50 * SECOND + 1
-    if is_complete:
-        assert timestamp_of(manifest, moment) == moment
-    else:  # the shard that has not answered may be ahead still
-        assert any(first < moment < last for first, last in manifest.jumps)
+    assert timestamp_of(manifest, moment) == (START + 112 * SECOND if is_committed else moment)
+    assert bool(manifest.jumps) == bool(manifest.leads) == is_committed
 
 
 def test_a_long_lead_keeps_the_manifest_small_and_its_time_counts(monkeypatch):
