@@ -62,7 +62,7 @@ class ClusterClient:
         """Learns the members from the first one that responds, which also gets the next connection."""
         for address in self.members:
             with suppress(Refused):
-                found = member_addresses(address)
+                found = member_addresses(address, greet=self._greet)
                 known = [address, self.seed, *(found if len(found) > 1 else ())]  # a lone node may announce `localhost`
                 self._members = deque({each.place: each for each in known}.values())
                 return
@@ -121,9 +121,12 @@ class ClusterClient:
             raise
 
 
-def member_addresses(address: Address, but: int | None = None) -> list[Address]:
+def member_addresses(
+    address: Address, but: int | None = None, greet: Callable[[Wire], object] = lambda wire: None
+) -> list[Address]:
     """Returns a login for each member that a node knows, except for the one with this id. Raises: Refused."""
     with closing(Wire(address, LIST_SECONDS)) as wire:
+        greet(wire)
         wire.ask(b"HELLO", b"3")
         nodes = [node for node in plain(wire.ask(b"MAKO", b"STATUS", b"LOCAL"))["nodes"] if node["id"] != but]
     places = [(address.tls and node["client_tls_address"]) or node["client_address"] for node in nodes]

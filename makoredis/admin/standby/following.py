@@ -78,7 +78,7 @@ class Following:
         self._standby = standby = Standby(target, PATIENCE_SECONDS)
         mark = standby.role.mark
         self._consumer = consumer_of(standby.role.ids[0]) if mark is None else mark.consumer
-        self._users = Users(source, standby, follows=copies_users)
+        self._users = Users(source, standby, lambda wire: self._feed.check_member(wire), follows=copies_users)
         self._feed = self._new_feed()
         self._progress = Progress(sys.stderr, 0)
         self._is_following = False
@@ -109,7 +109,8 @@ class Following:
                 raise Failed(f"interrupted; {text}") from None
             return f"stopped; {text}"
         except Lost as lost:
-            raise Failed(f"{lost.reason}; --replace deletes the standby's data and copies the source again") from None
+            remedy = "--replace deletes the standby's data and copies the source again"
+            raise Failed(f"{lost.reason}; {remedy}, and `makoctl promote-standby` keeps that data") from None
         except Fenced:
             self._retire_if_promoted()
             raise

@@ -126,8 +126,9 @@ class Switchover:
         if old.role.mark is None:
             promotion.rehearse_position(old)
         with ExitStack() as stack:
-            users = stack.enter_context(closing(Users(old.seed, new, follows=self._options.copies_users)))
-            users.check()
+            feed = stack.enter_context(closing(self._open_feed()))
+            users = Users(old.seed, new, feed.check_member, follows=self._options.copies_users)
+            stack.enter_context(closing(users)).check()
             back = open_feed(new.seed, consumer_of(old.role.ids[0]), self._options.log_bytes, patience, keeps_user=True)
             stack.enter_context(closing(back)).add_members(new.cluster.members)
             history = back.check_cluster()
@@ -137,7 +138,6 @@ class Switchover:
             new.set_mark(new.mark)
             writer = stack.enter_context(closing(Writer(new, patience)))
             writer.take_over()
-            feed = stack.enter_context(closing(self._open_feed()))
             resume(feed, old.seed, writer)
             users.copy()
             users.update()

@@ -5,7 +5,7 @@ only for a login that may run ACL LIST. A login other than `default` at the stan
 would lock itself out.
 """
 
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import closing, contextmanager, suppress
 from threading import Event, Thread
 from typing import Any, cast
@@ -56,12 +56,13 @@ def _read(wire: Wire) -> _Listing:
 class Users:
     """The users of a source and of its standby. Methods raise Failed and Refused."""
 
-    def __init__(self, source: Address, standby: Standby, *, follows: bool) -> None:
+    def __init__(self, source: Address, standby: Standby, check: Callable[[Wire], object], *, follows: bool) -> None:
+        """`check` refuses a connection to a server that has merely taken over an address of the source."""
         self.differences = ""
         """The result of the last comparison; empty if there are none."""
         self._standby = standby
         self._follows = follows
-        self._sides = ClusterClient(source, REPLY_SECONDS), ClusterClient(standby.seed, REPLY_SECONDS)
+        self._sides = ClusterClient(source, REPLY_SECONDS, check), ClusterClient(standby.seed, REPLY_SECONDS)
         self._failure = ""
 
     def close(self) -> None:

@@ -16,7 +16,7 @@ MEMBERS = [Address("127.0.0.1", port, "default", "") for port in (1, 2, 3)]
 def client(monkeypatch):
     wires = []
     monkeypatch.setattr(cluster, "Wire", lambda address, seconds: Mock(port=address.port))
-    monkeypatch.setattr(cluster, "member_addresses", lambda address: MEMBERS)
+    monkeypatch.setattr(cluster, "member_addresses", lambda address, greet: MEMBERS)
     with closing(ClusterClient(MEMBERS[0], greet=wires.append)) as found:
         yield found
     assert wires and all(wire.close.called for wire in wires)

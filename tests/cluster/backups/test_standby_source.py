@@ -1,0 +1,43 @@
+"""A standby takes data and users only from the cluster that it follows."""
+
+import signal
+
+import pytest
+
+from tests.cluster.backups.test_standby import catch_up, following, stop
+from tests.cluster.processes import WAIT_SECONDS, Cluster, wait_for
+
+
+@pytest.fixture
+def cluster(tmp_path):
+    with Cluster(tmp_path, disk_ballast_bytes=0).start() as cluster:
+        yield cluster
+
+
+@pytest.mark.long
+def test_an_empty_server_at_the_source_address_deletes_no_user(tmp_path, cluster, new_server):
+    seed, standby = cluster.leader(), new_server().start()
+    other = cluster.followers(seed)[0]
+    assert seed.client().acl_setuser("app")
+    with following(tmp_path, seed, standby, "--users") as follow:
+        catch_up(seed, standby)
+        follow.send_signal(signal.SIGSTOP)
+        seed.kill()
+        new_server(port=seed.port).start()
+        follow.send_signal(signal.SIGCONT)
+        assert cluster.leader() and other.client().acl_setuser("new")
+        wait_for(lambda: standby.client().acl_users() != ["app", "default"], "the users change")
+        assert standby.client().acl_users() == ["app", "default", "new"]
+
+
+def test_another_source_is_noticed_while_the_first_is_running(tmp_path, cluster, new_server):
+    first, second, standby = cluster.leader(), new_server().start(), new_server().start()
+    assert first.client().acl_setuser("app") and second.client().set("second", 1)
+    with following(tmp_path, first, standby, "--users"):
+        catch_up(first, standby)
+    with following(tmp_path, second, standby, "--users") as follow:
+        assert "resumed" not in follow.output() and follow.wait(WAIT_SECONDS) == 1
+        assert "another cluster" in follow.output() and "app" in standby.client().acl_users()
+    with following(tmp_path, second, standby, "--replace") as follow:
+        assert stop(follow, signal.SIGINT) == 0
+    assert standby.client().keys() == [b"second"]
