@@ -25,7 +25,7 @@ from makoredis.cluster.settings import NodeSettings
 from makoredis.server.config.config import Config
 from makoredis.server.config.redis_conf import RedisConf
 from makoredis.server.transfer.redis_files import KNOWN_FILE, RedisFiles, is_known, load_advice, marks_of, write_known
-from makoredis.storage.directory import DataDirectory, Identity, has_data
+from makoredis.storage.directory import DataDirectory, Identity, has_data, worker_directories
 from makoredis.storage.layout import FORMAT_VERSION
 
 REDIS_SAVE_POINTS = "3600 1 300 100 60 10000"
@@ -39,15 +39,16 @@ class NotLoaded(Fatal):
     """Redis's files cannot be loaded, so the server does not start."""
 
 
-def take_place_of_redis(config: Config, conf: RedisConf) -> None:
+def take_place_of_redis(config: Config, conf: RedisConf, workers: int | None = None) -> None:
     """Sets `config.redis_directory`: with a redis.conf, with options that name Redis's files, or if there are such
-    files where redis-server would find them.
+    files where redis-server would find them. `save` points ask for a dump too, unless workers share the keys.
 
     Raises: OSError.
     """
     data = Path(config.directory)
     is_data = has_data(data) or (data / "db").exists()
-    is_configured = conf.has_file or not _NAMING_FILES.isdisjoint(conf.parameters)
+    has_points = bool(conf.parameters.get("save")) and (workers or max(worker_directories(data), default=1)) == 1
+    is_configured = conf.has_file or has_points or not _NAMING_FILES.isdisjoint(conf.parameters)
     is_beside = data == Path(DEFAULT_DIRECTORY) and (
         (data / KNOWN_FILE).exists() if is_data else RedisFiles(data.parent, config.table).exist()
     )

@@ -53,7 +53,7 @@ def configure(options: argparse.Namespace, file: FileConfig, node: NodeConfig) -
     config.users, config.renamed = options.redis_conf.users, options.redis_conf.renamed
     config.stated = [*file.parameters, *options.redis_conf.passed_over]
     if file.path is None:
-        first_start.take_place_of_redis(config, options.redis_conf)
+        first_start.take_place_of_redis(config, options.redis_conf, options.workers)
     return config
 
 

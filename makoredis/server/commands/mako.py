@@ -548,7 +548,7 @@ def mako_finalize(server: "Server", session: Session) -> Reply:
 
 @session_command("MAKO|SNAPSHOT", "Writes a checkpoint of this node now, and replies when it is on disk.")
 def mako_snapshot(server: "Server", session: Session) -> Reply:
-    server.save(session, has_dump=False)
+    server.save(session, has_dump=server.saves.keeps_dump())
     return NO_REPLY
 
 
