@@ -275,9 +275,11 @@ local function reset()
   is_changed = false
   set_protocol(2)
   reset_cjson()
+  core.switch(function_environment, run_view)
 end
 
 local function finish(name, succeeded, value)
+  script_globals.KEYS, script_globals.ARGV = false, false -- They would count against the memory of later functions.
   if succeeded then
     return send(value)
   end
@@ -323,9 +325,9 @@ end
 -- Runs a library so that it registers its functions. Returns nil, or why it failed.
 function core.load_library(binary)
   local chunk = setfenv(loadstring(binary), function_environment)
+  is_changed = true -- The next run switches back, because a timeout skips the rest of this function.
   core.switch(function_environment, load_view)
   local succeeded, failure = pcall(chunk)
-  core.switch(function_environment, run_view)
   if succeeded then
     return nil
   elseif type(failure) == "table" then

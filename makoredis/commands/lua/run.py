@@ -284,7 +284,7 @@ class ScriptRun:
             return self._error(error)
 
     def _call_checked(self, command: ScriptCommand | None, argv: tuple[bytes, ...], protocol: int) -> Reply:
-        if command is None or command.is_container:
+        if command is None or command.is_container or command.skip > 1:
             command = self._find(argv)
             if command is None:
                 return self._error(_UNKNOWN)
@@ -313,7 +313,7 @@ class ScriptRun:
         if b"|" in name:
             return None
         if command is not None and command.is_container and len(argv) > 1:
-            return self._commands.get(name + b"|" + argv[1].upper())
+            return self._commands.get(command.name.encode() + b"|" + argv[1].upper())
         return command
 
     def _reject(self, command: ScriptCommand, error: ClientError) -> Error:

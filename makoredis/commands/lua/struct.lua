@@ -191,11 +191,10 @@ local function read_integer(text, is_signed)
     low = low % 16777216 * 256 + code
   end
   if is_signed and size > 0 then
-    if size < 8 then
-      local value = high * 4294967296 + low
-      return value >= 2 ^ (size * 8 - 1) and value - 2 ^ (size * 8) or value
-    elseif high >= 2147483648 then
-      high = high - 4294967296
+    if size <= 4 then
+      return low >= 2 ^ (size * 8 - 1) and low - 2 ^ (size * 8) or low
+    elseif byte(text, first) >= 128 then
+      high = high - 256 ^ (size - first - 3) -- The sum below rounds, so the sign comes first.
     end
   end
   return high * 4294967296 + low

@@ -21,6 +21,8 @@ from makoredis.base.record import record
 _HEADER = b"\x1bLuaQ\x00\x01\x04\x08\x04\x08\x00"
 
 _MOVE, _GETUPVAL, _GETGLOBAL, _GETTABLE, _SELF, _CALL, _TAILCALL, _CLOSURE = 0, 4, 5, 6, 11, 28, 29, 36
+_SETLIST = 34
+"""If its operand C is 0, the next word is a number and no instruction."""
 _CONSTANT_BIT = 256
 """Set in an operand that means a constant instead of a register."""
 _IS_TAILCALL: Final = re.compile(b"[%b]" % re.escape(bytes(_TAILCALL | high << 6 for high in range(4))))
@@ -79,7 +81,9 @@ def _replace_tail_calls(binary: bytes, is_chosen: Callable[["_Prototype", int], 
 def _tail_calls(binary: bytes, prototype: _Prototype) -> Iterator[int]:
     lowest_bytes = binary[prototype.code_at : prototype.code_at + 4 * len(prototype.code) : 4]
     for match in _IS_TAILCALL.finditer(lowest_bytes):
-        yield match.start()
+        previous = prototype.code[match.start() - 1]
+        if previous & 63 != _SETLIST or _c(previous) != 0:
+            yield match.start()
 
 
 def _is_library_call(prototype: _Prototype, index: int) -> bool:
@@ -105,13 +109,15 @@ def _loads_library(prototype: _Prototype, instruction: int) -> bool:
 
 
 def _holds_library(prototype: _Prototype, register: int) -> bool:
-    """Whether a local variable is ever assigned a library function."""
+    """Whether a local variable is ever assigned a library function, and never a function of the script.
+
+    Registers are reused. In doubt the tail call stays: that costs an error its line, but cannot overflow the stack.
+    """
     found = prototype.held.get(register)
     if found is None:
-        found = prototype.held[register] = any(
-            _a(instruction) == register and instruction & 63 != _MOVE and _loads_library(prototype, instruction)
-            for instruction in prototype.code
-        )
+        loads = [each for each in prototype.code if _a(each) == register and each & 63 != _MOVE]
+        is_own = any(each & 63 == _CLOSURE for each in loads)
+        found = prototype.held[register] = not is_own and any(_loads_library(prototype, each) for each in loads)
     return found
 
 
