@@ -23,8 +23,8 @@ _COMPILED_LENGTH_MAX = 512
 """Longer patterns are matched step by step: compiling takes some 3 µs per byte."""
 _CACHE_SIZE = 256
 
-_ANY = frozenset(range(256))
-_Token = frozenset[int] | None
+_ANY = bytes(range(256))
+_Token = bytes | None
 """The bytes that one place in the text may have; None is a star."""
 
 _STAR, _QUESTION, _OPEN, _CLOSE, _ESCAPE, _CARET, _DASH = b"*?[]\\^-"
@@ -85,9 +85,9 @@ def _compile(pattern: bytes) -> re.Pattern[bytes]:
     return re.compile(expression + rb"\Z", re.DOTALL)
 
 
-def _expression(token: frozenset[int]) -> bytes:
+def _expression(token: bytes) -> bytes:
     if len(token) == 1:
-        return b"\\x%02x" % next(iter(token))
+        return b"\\x%02x" % token[0]
     if token == _ANY:
         return b"."
     return b"[%b]" % b"".join(b"\\x%02x" % byte for byte in sorted(token)) if token else b"(?!)"
@@ -114,11 +114,11 @@ def _tokens(pattern: bytes) -> Iterator[_Token]:
         else:
             if byte == _ESCAPE and at + 1 < len(pattern):
                 at += 1
-            yield frozenset((pattern[at],))
+            yield pattern[at : at + 1]
         at += 1
 
 
-def _class(pattern: bytes, at: int) -> tuple[frozenset[int], int]:
+def _class(pattern: bytes, at: int) -> tuple[bytes, int]:
     """The bytes of a class whose content starts at a position, and the position of its closing bracket."""
     length = len(pattern)
     is_negated = at < length and pattern[at] == _CARET
@@ -136,7 +136,7 @@ def _class(pattern: bytes, at: int) -> tuple[frozenset[int], int]:
         else:
             members.add(byte)
         at += 1
-    return (_ANY - members if is_negated else frozenset(members)), at
+    return (_ANY.translate(None, bytes(members)) if is_negated else bytes(members)), at
 
 
 def _signed(byte: int) -> int:
@@ -150,7 +150,7 @@ def _matches_stepwise(tokens: list[_Token], text: bytes) -> bool:
     at_token = at_text = 0
     star, resume = -1, 0
     while at_text < len(text):
-        token = tokens[at_token] if at_token < len(tokens) else frozenset[int]()
+        token = tokens[at_token] if at_token < len(tokens) else b""
         if token is None:
             star, resume = at_token, at_text
             at_token += 1

@@ -1,6 +1,7 @@
 """Glob patterns: the cases in which Redis's matching is peculiar, and patterns made to hurt."""
 
 import time
+import tracemalloc
 
 import pytest
 from hypothesis import given
@@ -85,3 +86,14 @@ def test_slot_of_pattern(pattern: bytes, key: bytes) -> None:
 @pytest.mark.parametrize("pattern", [b"*", b"{us*}r", b"{}a*", b"?{t}", b"{t\\}"])
 def test_patterns_without_a_slot(pattern: bytes) -> None:
     assert glob.slot_of_pattern(pattern) is None
+
+
+@pytest.mark.parametrize("piece", [b"a", b"[^a]"])
+def test_a_long_pattern_takes_little_memory(piece: bytes) -> None:
+    pattern = piece * 2000
+    tracemalloc.start()
+    try:
+        glob.matcher(pattern)
+        assert tracemalloc.get_traced_memory()[1] < 100 * len(pattern)
+    finally:
+        tracemalloc.stop()
