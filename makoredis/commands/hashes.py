@@ -221,6 +221,7 @@ def hrandfield(access: Access, key: bytes, *options: bytes) -> Reply:
     value = access.stored_hash(key)
     if value is None or count == 0:
         return []
+    access.space.begins_long(-count if count < 0 else min(count, len(value)))
     fields = _pick(access, value, count)
     if not with_values:
         return fields

@@ -128,6 +128,7 @@ def srandmember(access: Access, key: bytes, *counts: bytes) -> Reply:
     value = access.set(key)
     if value is None or count == 0:
         return []
+    access.space.begins_long(-count if count < 0 else min(count, len(value)))
     return _pick(access, value, count)
 
 

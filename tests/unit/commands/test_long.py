@@ -11,7 +11,7 @@ from makoredis.data.config import DataConfig
 from makoredis.data.effects import PutValue
 from makoredis.data.keyspace import Keyspace
 from makoredis.data.rdb.payload import dump
-from makoredis.data.values import List, Set, SortedSet, Stream
+from makoredis.data.values import Hash, List, Set, SortedSet, Stream
 from makoredis.data.values.module import BYTES_PER_ELEMENT
 from makoredis.data.values.stream_group import Consumer, Group, Pending
 
@@ -30,6 +30,7 @@ COUNT = 1_000
         (b"SINTERCARD 1 missing", 0),
         (b"BITCOUNT string", COUNT),
         (b"BITOP NOT to string", COUNT),
+        (b"LCS missing string", 32 * COUNT),
         (b"GET long", 8 * COUNT),
         (b"GETRANGE long 0 -1", 8 * COUNT),
         (b"SETBIT string 0 1", COUNT),
@@ -69,6 +70,8 @@ def test_who_is_told(request_: bytes, elements: int) -> None:
         (b"ZPOPMIN zset 600", 600),
         (b"ZMPOP 1 zset MAX COUNT 5000", COUNT),
         (b"SPOP set 600", 600),
+        (b"SRANDMEMBER set -5000", 5000),
+        (b"HRANDFIELD hash -5000", 5000),
         (b"GEOSEARCH points FROMLONLAT 13 38 BYRADIUS 1 km ASC", COUNT),
     ],
 )
@@ -84,6 +87,7 @@ def test_who_goes_over_a_part_says_how_much(request_: bytes, elements: int) -> N
     space.databases[0].put(b"stream", stream)
     space.databases[0].put(b"zset", SortedSet(dict.fromkeys(members, 1.0)))
     space.databases[0].put(b"set", Set(members))
+    space.databases[0].put(b"hash", Hash({b"field": b"value"}))
     point = float(encode(13.0, 38.0).bits)
     space.databases[0].put(b"points", SortedSet(dict.fromkeys(members, point)))
     told: list[int] = []
