@@ -8,7 +8,7 @@ import signal
 import socket
 import time
 from collections.abc import AsyncIterator, Callable, Iterator
-from contextlib import ExitStack, contextmanager
+from contextlib import ExitStack, contextmanager, suppress
 from copy import copy
 from dataclasses import replace
 from functools import partial
@@ -349,8 +349,9 @@ async def _stop_on_signal(server: Server, signals: AsyncIterator[int], has_paren
 
 async def _stop_with_stdin(server: Server) -> None:
     """Whoever started this node has its standard input, and is gone when that ends: killed, for example."""
-    await trio.lowlevel.wait_readable(STDIN)
-    while os.read(STDIN, READ_BYTES):
+    with suppress(PermissionError):  # epoll refuses a file and /dev/null, whose end is there at once
         await trio.lowlevel.wait_readable(STDIN)
+        while os.read(STDIN, READ_BYTES):
+            await trio.lowlevel.wait_readable(STDIN)
     console.log("info", "standard input closed: stopping")
     Stopping(server, server.stop_event.set).begin()

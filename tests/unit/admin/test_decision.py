@@ -1,5 +1,7 @@
 """What a start decides, and the records that it decides by."""
 
+import subprocess
+import sys
 from itertools import product
 from pathlib import Path
 from unittest.mock import Mock
@@ -127,6 +129,18 @@ def test_a_container_does_not_start_empty_beside_an_unfinished_intent(data, tmp_
     else:
         Path("volume/member.json").touch()
     assert volume_or(DEFAULT_DIRECTORY, FileConfig()) == (DEFAULT_DIRECTORY if left == "repair" else "volume")
+
+
+def test_a_start_whose_standard_input_is_no_pipe_stops_in_order(data):
+    words = [sys.executable, "-m", "makoredis", "--dir", data, "--port", str(*free_ports(1)), "--stop-with-stdin"]
+    done = subprocess.run(words, stdin=subprocess.DEVNULL, capture_output=True, text=True, timeout=60, cwd=ROOT)
+    assert done.returncode == 0 and "standard input closed" in done.stdout, done.stderr
+
+
+@pytest.mark.parametrize("text", ["0-7:00", "0-99999999999"])
+def test_an_impossible_list_of_cpus_is_refused(data, text, capsys):
+    assert main(["--dir", str(data), "--check-config", "--server_cpulist", text]) == 1
+    assert "is not a CPU list" in capsys.readouterr().err
 
 
 def test_the_library_opens_the_directory_of_a_sole_member(data):
