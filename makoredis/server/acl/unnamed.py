@@ -28,9 +28,7 @@ _NO_INDEX: Final = ClientError("NOPERM User does not have the required permissio
 _NO_RANGE: Final = ClientError("NOPERM this user has no permissions to read all keys in this range")
 
 
-def refusal(
-    user: "User", row: CommandRow, argv: list[bytes], catalog: Mapping[bytes, bytes]
-) -> ClientError | None:
+def refusal(user: "User", row: CommandRow, argv: list[bytes], catalog: Mapping[bytes, bytes]) -> ClientError | None:
     """Why a user may not run a command that names no forbidden key.
 
     Args:
