@@ -32,8 +32,8 @@ from makoredis.storage.state import CheckpointWriter
 
 PLANNED_KEYS = 512
 """One step assigns this many changed keys to their runs."""
-PARTNERS_MAX = 1024
-"""Each block looks through the keys of moves. Above this number they get their rows first."""
+PARTNERS_MAX = 128
+"""A block's step may capture all keys of moves. Above this number they get their rows first."""
 
 Keys = dict[bytes, None]
 Ranges = list[tuple[int, int]]

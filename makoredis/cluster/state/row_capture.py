@@ -10,7 +10,7 @@ from makoredis.data.cold import summary_of
 from makoredis.data.encoding import encode_apart, weight
 from makoredis.data.keyspace import Cold, Content, Database, Keyspace
 from makoredis.data.markers import Marked
-from makoredis.data.moves import Name
+from makoredis.data.moves import Group, Name
 from makoredis.data.rdb.steps import value_pieces
 from makoredis.data.slot_table import SLOT_TABLE_DB, SLOT_TABLE_KEY
 from makoredis.data.slots import slot_of
@@ -50,16 +50,15 @@ class RowCapture:
         self._space = space
         self._journals = journals
         self._writer = writer
-        self.groups: list[list[Name]] = []
+        self.groups: list[Group] = []
         """Taken from the keyspace's moves."""
         self._grouped: set[Name] = set()
         self._journaled: list[Name] = []
 
     def abandon(self) -> None:
         """Not all rows are written: the next checkpoint ties the same keys together, and extends none of these."""
-        for first, *others in self.groups:
-            for other in others:
-                self._space.moves.note(first, other)
+        for group in self.groups:
+            self._space.moves.put_back(group)
         for stored, key in self._journaled:
             self._journals.drop(self._space.stored_ids.holder(stored), key)
 
@@ -85,6 +84,14 @@ class RowCapture:
                 yield from self._write(name)
 
     def _write(self, name: Name) -> Iterator[None]:
+        return self._write_moved(name) if name in self._space.moves.partners else self._write_now(name)
+
+    def _write_moved(self, name: Name) -> Iterator[None]:
+        for destination in self._space.moves.ahead_of(name):
+            yield from [None] if destination is None else self._write_now(destination)
+        yield from self._write_now(name)
+
+    def _write_now(self, name: Name) -> Iterator[None]:
         if self._pages is not None:
             yield from self._page_out(self._pages, self._space.stored_ids.holder(name[0]), name[1])
         if name in self._space.moves.partners:
@@ -96,7 +103,7 @@ class RowCapture:
         yield
 
     def together(self, names: list[Name]) -> list[Iterable[Row] | LongRow]:
-        """Captures some keys at this moment, and all that moves connect to them."""
+        """Captures some keys at this moment, and all that their values have moved to."""
         moves, found = self._space.moves, dict.fromkeys(names)
         for name in names:
             if name in moves.partners:
