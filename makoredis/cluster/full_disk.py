@@ -17,6 +17,7 @@ from makoredis.commands.table import CommandRow
 from makoredis.consensus.types import Role
 from makoredis.storage.disk import DiskState, DiskThread, Durability
 from makoredis.storage.engine import WRITE_BUFFER_BYTES_MAX
+from makoredis.storage.errors import Damaged, FilesDeleted
 from makoredis.storage.store import Store
 
 DISK_FULL_TEXT = (
@@ -27,6 +28,11 @@ DISK_LOW_TEXT = (
     "MISCONF Errors writing to the log: too little space left on the disk. Commands that may add data are refused "
     "until there is space again; reads and deletions go on."
 )
+SAVE_ADVICE = (
+    "Unless other replicas have the data, do not stop this node: save its keys with `makoredis export FILE.rdb`, and "
+    "import that file into a server with an empty directory."
+)
+FILES_DELETED_TEXT = f"MISCONF Errors writing to the log: files of the data directory were deleted. {SAVE_ADVICE}"
 DELETING = frozenset(
     {"DEL", "UNLINK", "GETDEL", "DELEX", "DELIFEQ", "FLUSHDB", "FLUSHALL", "HDEL", "HGETDEL", "LREM", "LTRIM", "SREM"}
     | {"ZREM", "ZREMRANGEBYLEX", "ZREMRANGEBYRANK", "ZREMRANGEBYSCORE", "XDEL", "XDELEX", "XTRIM"}
@@ -133,6 +139,12 @@ class FullDisk:
     def look(self, now: float) -> None:
         """Refuses writes while the disk is full or nearly so, and tries to go on when there is space again."""
         is_full, space = self._disk.state is DiskState.FULL, self._space
+        if self.has_lost_files():
+            if self.refusal != FILES_DELETED_TEXT:
+                self.refusal = FILES_DELETED_TEXT
+                self._store.note_damage(Damaged(self._store.engine.place, "another program has deleted files"))
+                self._log("error", f"{self._disk.failure}, so writes are refused. {SAVE_ADVICE}")
+            return
         is_low = self._needs_ballast_space(now) or space.is_low()
         releases = space.reserve_bytes() > 0 and (is_full or (is_low and space.free_bytes() < DELETING_FREE_BYTES_MIN))
         if releases:
@@ -166,6 +178,10 @@ class FullDisk:
         if self._worked_at is None or not self._store.is_open or self._store.engine.is_writing_table():
             self._worked_at = now
         return now < self._worked_at + QUIET_SECONDS
+
+    def has_lost_files(self) -> bool:
+        """Returns whether only the memory has this node's data."""
+        return isinstance(self._disk.failure, FilesDeleted)
 
     def takes_deletions(self) -> bool:
         return self.refusal in (None, DISK_LOW_TEXT)

@@ -64,7 +64,7 @@ from makoredis.fastpath.pool import Record
 from makoredis.placement.model import Labels
 from makoredis.storage.directory import IDENTITY_FILE, MEMBER_STANDING
 from makoredis.storage.disk import DiskState, DiskThread, Durability
-from makoredis.storage.errors import Damaged, DiskFull
+from makoredis.storage.errors import Damaged, DiskFull, FilesDeleted
 from makoredis.storage.layout import FORMAT_VERSION
 from makoredis.storage.store import Store, open_leveldb, open_store
 from makoredis.txn.shard.participant import Participant
@@ -571,6 +571,8 @@ class Node(Host):
         self.keepers.request()
         try:
             self._write_checkpoint()
+        except FilesDeleted:
+            raise
         except DiskFull as error:
             self.disk.recover()
             while self.disk.failure is error:  # every outcome replaces it

@@ -13,7 +13,8 @@ lock, and clients come back in small groups. Any sync may be the one that hangs,
 * `memory`: as `sync`. There is no log then, but checkpoints are to last.
 
 States: RUNNING; FULL when the disk is full, where all that was not written is kept in order until `recover` succeeds;
-FAILED after any other error, for good.
+FAILED after any other error, for good. A store whose files were deleted stays FULL, because opening it again would
+end the node, whose memory may be the only copy.
 
 Python's lock: `submit` makes the engine's batch in the loop's thread, and the disk thread only joins batches, because
 each call into plyvel that gives up the interpreter's lock can cost the disk thread a switch interval to get it back.
@@ -33,13 +34,16 @@ from mypy_extensions import mypyc_attr
 from makoredis.base.errors import StorageError
 from makoredis.base.latencies import Histogram
 from makoredis.storage.engine import Batch, Ops, ops_size
-from makoredis.storage.errors import DiskFull
+from makoredis.storage.errors import DiskFull, FilesDeleted
 from makoredis.storage.store import Store
 
 WRITE_BYTES_MAX = 2 << 20
 """One write takes no more than this from the queue (but at least one submission), which bounds its latency and the
 memory for its copies."""
 SYNC_INTERVAL_SECONDS = 1.0
+CHECK_SECONDS = 1.0
+CHECK_SHARE = 2000
+"""The store's files are checked this often, but in at most one part in so many of the time."""
 DIRECT_SECONDS_MAX: Final = 0.005
 """The loop waits for a write for so long, and not at all while writes take longer (a moving average). All clients wait
 meanwhile, also those who only read, as they do in redis-server with `appendfsync always`."""
@@ -151,6 +155,7 @@ class DiskThread(Generic[T]):
         self.delay_seconds = 0.0
         """How long the last write took, beyond what its size and the pace explain."""
         self._waits_since = self._excused_until = 0.0
+        self._check_at = time.monotonic() + CHECK_SECONDS
         self._worker = threading.Thread(target=self._run, name="disk", daemon=True)
         self._worker.start()
 
@@ -216,6 +221,7 @@ class DiskThread(Generic[T]):
             or self.state is not DiskState.RUNNING
             or size > DIRECT_BYTES_MAX
             or _seconds() > self._sync_overdue_at
+            or (len(self._store.compactions) > 0 and not self._is_synced)
         ):
             self.submit(ops, token)
             return False
@@ -232,24 +238,31 @@ class DiskThread(Generic[T]):
                 started = _seconds()
                 self._store.write_numbered(ops, number, sync=False)
                 self._note_write(started)
-            except DiskFull as error:
-                self.failure = error
-                self.state = DiskState.FULL
+            except StorageError as error:
+                if not self._stop_writing(error):
+                    raise
                 self._submitted_count += 1  # the thread keeps it until there is space
                 self._submitted_bytes += size
                 self._queue.put(_Submission(number, ops, None, size, token))
-                self._wake()
                 return False
-            except StorageError as error:
-                self.failure = error
-                self.state = DiskState.FAILED
-                raise
             self._direct_bytes += size
             self.delay_seconds = self.last_write_seconds
             if self._unsynced_since is None:
                 self._unsynced_since = time.monotonic()
                 self._queue.put(_Command.SYNC)
         return True
+
+    def _stop_writing(self, error: StorageError) -> bool:
+        """Enters the state that an error leads to, in either thread. Returns whether the node can go on."""
+        try:
+            if not isinstance(error, FilesDeleted):
+                self._store.engine.check_files()
+        except FilesDeleted as cause:
+            error = cause
+        self.failure = error
+        self.state = DiskState.FULL if isinstance(error, DiskFull) else DiskState.FAILED
+        self._wake()
+        return isinstance(error, DiskFull)
 
     def _wait(self) -> None:
         try:
@@ -297,18 +310,29 @@ class DiskThread(Generic[T]):
         try:
             while self.state is not DiskState.CLOSED:
                 self._turn(self._next())
+                if time.monotonic() >= self._check_at:
+                    self._check_files()
         except StorageError as error:
             self._fail(error)
         except Exception as error:  # noqa: BLE001 -- the thread ends here; the loop has to hear of it
             self._fail(StorageError(f"the disk thread broke: {error!r}"))
 
-    def _next(self) -> _Submission[T] | _Command | None:
-        """What comes next from the queue; None when it is time for a sync."""
-        if self._unsynced_since is None or self.state is DiskState.FULL:
-            return self._queue.get()
-        due = self._unsynced_since + self._sync_interval_seconds - time.monotonic()
+    def _check_files(self) -> None:
+        started = time.thread_time()
         try:
-            return self._queue.get(timeout=max(0.0, due))
+            if self.state is DiskState.RUNNING:
+                self._store.engine.check_files()
+        except DiskFull as error:
+            self._stop_writing(error)
+        self._check_at = time.monotonic() + max(CHECK_SECONDS, CHECK_SHARE * (time.thread_time() - started))
+
+    def _next(self) -> _Submission[T] | _Command | None:
+        """What comes next from the queue; None when it is time for a sync or a check."""
+        due, since = self._check_at, self._unsynced_since
+        if since is not None and self.state is not DiskState.FULL:
+            due = min(due, since + self._sync_interval_seconds)
+        try:
+            return self._queue.get(timeout=max(0.0, due - time.monotonic()))
         except Empty:
             return None
 
@@ -326,11 +350,11 @@ class DiskThread(Generic[T]):
             if self.state is DiskState.RUNNING:
                 self._write_all()
                 self._sync_if_due(now=command is _Command.CLOSE or command is _Command.SYNC_NOW)
-        except DiskFull as error:
-            self.failure = error
-            self.state = DiskState.FULL
-            self._wake()
+        except StorageError as error:
+            if not self._stop_writing(error):
+                raise
         if command is _Command.CLOSE:
+            self._check_files()
             self.state = DiskState.CLOSED
 
     def _poll(self) -> _Submission[T] | _Command | None:

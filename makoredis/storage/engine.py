@@ -16,6 +16,8 @@ What LevelDB and plyvel need to be trusted (each point is held by a test):
 * A synced write does not cover the previous log file or a new file's directory entry; `wal.py` syncs those.
 * LevelDB up to 1.23 can resurrect a deleted row if a compaction ran while one of its snapshots was held. None is ever
   taken: a frozen view is an iterator (docs/adr/0076).
+* A disk that fails during a manual compaction can crash LevelDB; `compaction_guard.py` prevents that.
+* LevelDB does not notice that its files are deleted; `check_files` does.
 
 Left out: merge operators, column families, per-range options. Nobody here needs them.
 """
@@ -31,14 +33,16 @@ from itertools import islice, pairwise
 from pathlib import Path
 from typing import TYPE_CHECKING, Final, Protocol, cast
 
+from makoredis.base import console
 from makoredis.base.errors import StorageError
 from makoredis.storage.bad_sectors import BAD_PAGES
-from makoredis.storage.errors import Damaged, DirectoryRefused, DiskFull
+from makoredis.storage.compaction_guard import CompactionGuard
+from makoredis.storage.errors import Damaged, DirectoryRefused, DiskFull, FilesDeleted
 from makoredis.storage.leveldb import binding
 from makoredis.storage.pins import Pins
 from makoredis.storage.replaced_tables import release_tables
 from makoredis.storage.searches import Searcher
-from makoredis.storage.wal import WriteAheadLog
+from makoredis.storage.wal import WriteAheadLog, names_in
 
 if TYPE_CHECKING:
     import plyvel
@@ -132,6 +136,9 @@ class Engine(Reader, Protocol):
 
     def sync(self) -> None:
         """Brings everything written so far to the disk."""
+
+    def check_files(self) -> None:
+        """Replaces a write-ahead log that another program has deleted. Raises: FilesDeleted for any other file."""
 
     def snapshot(self) -> Snapshot:
         """Freezes what is there now for reading."""
@@ -365,6 +372,8 @@ class LevelDbEngine:
         self._errors = _MappedErrors(place)
         self._wal = WriteAheadLog(path)
         self._pins = Pins(self._wal)
+        self._buffer_bytes = write_buffer_bytes
+        self._guard = CompactionGuard(self._is_buffer_full)
         self._views: list[_LevelDbView] = []
         self._calls = threading.Condition()
         self._call_count = 0
@@ -400,7 +409,7 @@ class LevelDbEngine:
         keys = _split_keys(self._db.get_property(b"leveldb.sstables") or b"")
         deletions: Ops = [(key, None) for key in keys if self.get(key) is None]
         if deletions:
-            self._write(self._batch(deletions, sync=True), sync=True)
+            self._write(deletions, (), sync=True)
 
     def get(self, key: bytes) -> bytes | None:
         known_pages = len(BAD_PAGES)
@@ -481,25 +490,66 @@ class LevelDbEngine:
         return batch
 
     def write(self, batches: Sequence[Batch], *, sync: bool) -> None:
-        with self._errors:
-            whole = self._db.write_batch(sync=sync)
-            for batch in batches:
-                whole.append(cast("plyvel.WriteBatch", batch))
-            self._write(whole, sync=sync)
+        self._write((), batches, sync=sync)
 
     def write_ops(self, ops: Iterable[Op], *, sync: bool) -> None:
-        with self._errors:
-            self._write(self._batch(ops, sync=sync), sync=sync)
+        self._write(ops, (), sync=sync)
 
-    def _write(self, batch: "plyvel.WriteBatch", *, sync: bool) -> None:
-        batch.write()
-        self._wal.written(is_synced=sync)
+    def _write(self, ops: Iterable[Op], batches: Sequence[Batch], *, sync: bool) -> None:
+        guard, is_compacting = self._guard, False
+        with self._errors, guard.write_lock:
+            if guard.is_compacting:
+                guard.wait_for_buffer()
+                is_compacting = True
+            whole = self._batch(ops, sync=sync and not is_compacting)
+            for batch in batches:
+                whole.append(cast("plyvel.WriteBatch", batch))
+            whole.write()
+        try:
+            self._wal.written(is_synced=sync, syncs_file=is_compacting)
+        except FilesDeleted:
+            self._replace_log()
+
+    def _is_buffer_full(self) -> bool:
+        """Returns whether the next write may begin a flush. The figure includes a buffer that is being flushed."""
+        return int(self._db.get_property(b"leveldb.approximate-memory-usage") or 0) > self._buffer_bytes
 
     def sync(self) -> None:
         """LevelDB hands every record to the kernel before a write returns, so syncing its files is enough."""
         if self._is_closing:
             raise StorageError(f"{self.place}: it was closed, probably after an earlier failure")
-        self._wal.sync()
+        try:
+            self._wal.sync()
+        except FilesDeleted:
+            self._replace_log()
+
+    def _replace_log(self) -> None:
+        """Makes all writes durable without their log: the write buffer still has them. Raises: FilesDeleted."""
+        self.flush()
+        try:
+            with self._errors:
+                self._db.write_batch(sync=False).write()  # only a write shows that the flush has failed
+            self._wal.sync()
+        except StorageError as error:
+            raise FilesDeleted(self.place, "the write-ahead log") from error
+        advice = "keep clean-up jobs away from the data directory"
+        console.log("warning", f"{self.place}: the write-ahead log was deleted, and is restored from memory; {advice}")
+
+    def check_files(self) -> None:
+        if self._is_closing:
+            return
+        tables = self._table_numbers()
+        try:
+            names = set(names_in(Path(self.place)))
+        except OSError:
+            return  # for example, no descriptor is free
+        if "CURRENT" not in names or not any(name.startswith("MANIFEST-") for name in names):
+            raise FilesDeleted(self.place, "the manifest")
+        missing = {number for number in tables if f"{number:06}.ldb" not in names}
+        if missing and (missing := missing & self._table_numbers()):  # a compaction may have replaced them
+            raise FilesDeleted(self.place, f"the table {min(missing):06}.ldb")
+        if not any(name.endswith(".log") for name in names):
+            self.sync()
 
     def snapshot(self) -> _LevelDbView:
         with self._errors:
@@ -550,7 +600,7 @@ class LevelDbEngine:
         return any(view.keeps_tables for view in self._views)
 
     def flush(self) -> None:
-        self._compact_range(_LAST_KEY, _LAST_KEY)  # no table is in this range
+        self._guard.flush(partial(self._compact_range, _LAST_KEY, _LAST_KEY))  # no table is in this range
 
     def compact(self, start: bytes = b"", stop: bytes = _LAST_KEY) -> None:
         if stop == _LAST_KEY or self.buffered_bytes() > TABLE_BYTES // 2:
@@ -559,7 +609,7 @@ class LevelDbEngine:
             size = self.approximate_size(start, stop)
             end = min(stop, self._step_end(start)) if size > COMPACTION_STEP_BYTES else stop
             if size or stop == _LAST_KEY:
-                self._compact_range(start, end)
+                self._guard.compact(partial(self._compact_range, start, end))
             start = end
 
     def _step_end(self, start: bytes) -> bytes:

@@ -15,6 +15,13 @@ class DiskFull(StorageError):
     """A write found no space. What was queued is kept and can be written once there is space again."""
 
 
+class FilesDeleted(DiskFull):
+    """Another program has deleted files of the open store. Writes stop as on a full disk, but for good."""
+
+    def __init__(self, place: str, what: str) -> None:
+        super().__init__(f"{place}: {what} was deleted while the node was running")
+
+
 def failure(error: OSError, text: str) -> StorageError:
     """For a write that the system has refused."""
     return DiskFull(text) if error.errno in (errno.ENOSPC, errno.EDQUOT) else StorageError(text)

@@ -4,6 +4,8 @@ import os
 from contextlib import suppress
 from pathlib import Path
 
+from makoredis.storage.wal import names_in
+
 RECENT_FILES = 128
 """A table is complete once this many files have been created after it. LevelDB writes one table at a time, and
 interrupts that only for flushes, which stop at twelve."""
@@ -18,7 +20,7 @@ class FileSizes:
 
     def measure(self) -> tuple[int, int]:
         """Returns the bytes of all files, and of the write-ahead logs among them."""
-        names, sizes = set(os.listdir(self._directory)), dict[str, int]()
+        names, sizes = set(names_in(self._directory)), dict[str, int]()
         for name in self._complete.keys() - names:
             del self._complete[name]
         for name in names.difference(self._complete):

@@ -37,6 +37,8 @@ class DiskSpace:
         """What the file system would still give to this user. Costs one system call (1 µs)."""
         try:
             status = os.statvfs(self._directory)
+        except FileNotFoundError:
+            return 0  # the disk thread reports a deleted directory
         except OSError as error:
             raise StorageError(f"{self._directory}: {error.strerror}; check the disk") from error
         return status.f_bavail * status.f_frsize

@@ -57,6 +57,8 @@ class Store:
         self.is_open = True
         """Not while it is opened anew, which may take until there is space on the disk. Nobody may read then."""
         self._damage = ""
+        self.compactions: list[None] = []
+        """It has an item for each manual compaction under way. A write may have to wait for those."""
         self._file_sizes = FileSizes(directory.database_path)
 
     @property
@@ -106,6 +108,14 @@ class Store:
         number = self._written_number
         self.engine.sync()
         self._mark.store(number)
+
+    def compact(self, *span: bytes) -> None:
+        """Compacts a range, or the whole store. It blocks."""
+        self.compactions.append(None)
+        try:
+            self.engine.compact(*span)
+        finally:
+            self.compactions.pop()
 
     def reopen(self) -> None:
         """Opens the store anew after a failed write; whether the failed batch is in it is not known, and no matter.

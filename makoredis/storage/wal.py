@@ -8,10 +8,9 @@ writes, or the whole new file.
 import os
 from pathlib import Path
 
-from makoredis.base.errors import StorageError
 from makoredis.base.files import sync_directory
 from makoredis.storage.buffer_flush import BufferFlush
-from makoredis.storage.errors import failure
+from makoredis.storage.errors import FilesDeleted, failure
 
 
 class WriteAheadLog:
@@ -33,7 +32,7 @@ class WriteAheadLog:
 
     def files(self) -> list[Path]:
         """Oldest first: one for each write buffer that is not a table yet."""
-        names = [name for name in os.listdir(self._directory) if name.endswith(".log") and name[:-4].isdigit()]
+        names = [name for name in names_in(self._directory) if name.endswith(".log") and name[:-4].isdigit()]
         return [self._directory / name for name in sorted(names, key=lambda name: int(name[:-4]))]
 
     def newest_bytes(self) -> int:
@@ -50,11 +49,13 @@ class WriteAheadLog:
         """
         self._sync(includes_newest=True)
 
-    def written(self, *, is_synced: bool) -> None:
+    def written(self, *, is_synced: bool, syncs_file: bool) -> None:
         """Reports a write. After a synced one, everything up to it is durable when this returns.
 
         The usual case costs one `stat`: the file of the previous synced write has grown, so this write is in it too.
 
+        Args:
+            syncs_file: LevelDB has not synced the file that a synced write went into.
         Raises: StorageError.
         """
         tail, self._tail = self._tail, ""
@@ -62,8 +63,13 @@ class WriteAheadLog:
             return
         size = _size(tail) if tail else 0
         if size <= self._tail_bytes:
-            tail = self._sync(includes_newest=False)
+            tail = self._sync(includes_newest=syncs_file)
             size = _size(tail)
+        elif syncs_file:
+            try:
+                _sync_file(Path(tail))
+            except OSError as error:
+                raise self._failure(error) from error
         self._tail, self._tail_bytes = tail, size
 
     def _sync(self, *, includes_newest: bool) -> str:
@@ -71,7 +77,7 @@ class WriteAheadLog:
         try:
             files = self.files()
             if not files:
-                raise StorageError(f"{self._directory}: the write-ahead log has been deleted; restore the directory")
+                raise FilesDeleted(str(self._directory), "the write-ahead log")
             for file in files if includes_newest else files[:-1]:
                 _sync_file(file)
             if files[-1].name != self._durable_name:
@@ -80,8 +86,19 @@ class WriteAheadLog:
                 if len(files) > 1:
                     self._flush = BufferFlush(files[-2], files[-1])
         except OSError as error:
-            raise failure(error, f"{self._directory}: cannot sync: {error.strerror}; check the disk") from error
+            raise self._failure(error) from error
         return str(files[-1])
+
+    def _failure(self, error: OSError) -> Exception:
+        return failure(error, f"{self._directory}: cannot sync: {error.strerror}; check the disk")
+
+
+def names_in(directory: Path) -> list[str]:
+    """Lists a database's files. A directory that was deleted has none."""
+    try:
+        return os.listdir(directory)
+    except FileNotFoundError:
+        return []
 
 
 def _size(path: str) -> int:

@@ -161,7 +161,7 @@ class Reclaimer:
         engine = self.node.store.engine
         ranges = [span for each in self.node.keepers.checkpointers() for span in each.take_dead_ranges()]
         if ranges and not engine.damage():  # a compaction that meets damage stops all writes
-            self._compaction = _start(*(partial(engine.compact, *span) for span in ranges))
+            self._compaction = _start(*(partial(self.node.store.compact, *span) for span in ranges))
 
     def _stop_checkpoints(self) -> None:
         """The ballast's space is for deletions. One that is under way might take all of it."""
@@ -321,7 +321,7 @@ class Reclaimer:
             return False
         # LevelDB rewrites a table of its last level only if a newer one overlaps it. Every write has the batch number.
         yield from self._write()
-        yield from _run(node.store.engine.compact)
+        yield from _run(node.store.compact)
         yield from self._write()  # only a write shows that the compaction has failed
         return True
 
