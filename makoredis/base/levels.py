@@ -97,6 +97,10 @@ CLIENT_LEASES: Final = 8
 """What a node holds for the clients of another node is a lease."""
 TAKEOVER: Final = 8
 """A cluster records that it is taking over from a Redis."""
+DISK_ROOM: Final = 8
+"""Nodes report a shortage of disk space, so that a leader refuses the writes for which no majority has room."""
+REPLAY_MARKS: Final = 8
+"""A node stores how far the logs of the shards that it lacks are committed."""
 
 LEVEL_MAX: Final = 8
 """CONTRIBUTING.md says how to add a level."""

@@ -2,8 +2,10 @@
 
 Below `disk_free_bytes_min`, commands that only delete still run. The ballast is released to make room for them.
 
-Whether the others' disks are full too nobody tells it. So it asks those first whom it has not asked yet, and ever more
-rarely: while a leadership is being handed over nobody is served, and with all disks full that must not be all the time.
+A leader with room refuses the same commands when no majority has room, before the followers use up their ballasts.
+
+A node asks first those successors that it has not asked yet, and ever more rarely: nobody is served during a
+leadership transfer, and with all disks full that must not be all the time.
 """
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
@@ -14,7 +16,9 @@ from makoredis.cluster.group.log_owner import Written, nothing
 from makoredis.cluster.group.replica import ShardReplica
 from makoredis.cluster.reports import group_name
 from makoredis.commands.table import CommandRow
+from makoredis.consensus.quorum import has_quorum
 from makoredis.consensus.types import Role
+from makoredis.data.keyspace import Keyspace
 from makoredis.storage.disk import DiskState, DiskThread, Durability
 from makoredis.storage.engine import WRITE_BUFFER_BYTES_MAX
 from makoredis.storage.errors import Damaged, FilesDeleted
@@ -28,6 +32,8 @@ DISK_LOW_TEXT = (
     "MISCONF Errors writing to the log: too little space left on the disk. Commands that may add data are refused "
     "until there is space again; reads and deletions go on."
 )
+SHORTAGES = (None, DISK_LOW_TEXT, DISK_FULL_TEXT)
+"""The refusals in rising order. Nodes report an index to each other."""
 SAVE_ADVICE = (
     "Unless other replicas have the data, do not stop this node: save its keys with `makoredis export FILE.rdb`, and "
     "import that file into a server with an empty directory."
@@ -123,6 +129,8 @@ class FullDisk:
         """
         self.refusal: str | None = None
         """The error for writes while space is short. `refusal_for` says which are exempt."""
+        self._of_majorities: list[tuple[ShardReplica, int]] = []
+        """The groups in which no majority has room, each with an index into `SHORTAGES`."""
         self._disk = disk
         self._store = store
         self._space = store.space
@@ -178,6 +186,30 @@ class FullDisk:
         if self._worked_at is None or not self._store.is_open or self._store.engine.is_writing_table():
             self._worked_at = now
         return now < self._worked_at + QUIET_SECONDS
+
+    def shortage(self) -> int:
+        """Returns this node's index into `SHORTAGES`."""
+        return int(self.refusal is not None) + int(not self.takes_deletions())
+
+    def note_peers(self, groups: Mapping[ShardId, ShardReplica], shortages: dict[NodeId, int]) -> None:
+        """Takes the shortages of the peers that are heard. A group without a live majority has another problem."""
+        self._of_majorities = []
+        if not any(shortages.values()):
+            return
+        for group in groups.values():
+            state = group.core.state
+            for shortage in range(len(SHORTAGES)):
+                able = {state.node, *[peer for peer, reported in shortages.items() if reported <= shortage]}
+                if has_quorum(state.configuration, able):
+                    self._of_majorities += [(group, shortage)] if shortage else []
+                    break
+
+    def leader_refusal(self, space: Keyspace) -> str | None:
+        """Returns the error for writes to the group that is led here on a keyspace."""
+        for group, shortage in self._of_majorities:
+            if group.participant is not None and group.participant.space is space and shortage > self.shortage():
+                return SHORTAGES[shortage]
+        return self.refusal
 
     def has_lost_files(self) -> bool:
         """Returns whether only the memory has this node's data."""

@@ -10,7 +10,7 @@ from typing import Final, Protocol
 
 from makoredis.base import console
 from makoredis.base.ids import NodeId, ShardId
-from makoredis.base.levels import AGREED_ORDER, ARCHIVE, DELAYS, FIELD_COUNTS, INTEREST, UNLOGGED_RESULTS
+from makoredis.base.levels import AGREED_ORDER, ARCHIVE, DELAYS, DISK_ROOM, FIELD_COUNTS, INTEREST, UNLOGGED_RESULTS
 from makoredis.base.record import changed
 from makoredis.base.tls import Poller
 from makoredis.base.uptime import uptime_seconds
@@ -28,6 +28,7 @@ from makoredis.cluster.group.local_replicas import LocalReplicas
 from makoredis.cluster.group.log_owner import Host, Written, nothing
 from makoredis.cluster.group.quiescence import Quiescence
 from makoredis.cluster.group.replay import replay
+from makoredis.cluster.group.replay_marks import UNSYNCED_SECONDS, ReplayMarks, load_decided
 from makoredis.cluster.group.replica import ShardReplica
 from makoredis.cluster.identity.addresses import AddressBook
 from makoredis.cluster.identity.driver import NodeIdentity
@@ -142,6 +143,7 @@ class Node(Host):
         self.rng = Random(SystemRandom().getrandbits(64))
         self.jobs = Jobs()
         self.keepers = Keepers(LogFiles(store.directory.path), self.jobs)
+        self._marks = ReplayMarks(store, self.joint_disk, settings.log_bytes_keep)
         self._databases = databases
         self._records_databases: ShardCheckpointer | None = None
         self._config = config
@@ -192,6 +194,7 @@ class Node(Host):
         self.identity = NodeIdentity(self.store, self.membership, self.resizer.hosting, self.outbox, self.rng)
         self.levels = self.identity.levels
         self._follow_level()
+        load_decided(self.store, shards.knowledge)
         replay([each for each in self.keepers.checkpointers() if each is not checkpointer], progress)
         if not self.is_replicated:
             if not self.identity.is_admitted:  # it would wait for its own vote
@@ -459,6 +462,8 @@ class Node(Host):
                     core.note_alive(peer, int(seconds / self.settings.tick_seconds))
                 self.shards.note_alive(peer)
                 self.inbox.note_working(peer, 0)
+        if self.is_replicated and self.disk.state is DiskState.RUNNING:
+            self._marks.tick(self.shards, self.now(), self._mark_age_seconds())
         self.account_time()
         if self.durability is Durability.INTERVAL:
             # Other nodes build on what a group commits. No majority could return it to a group's only voter.
@@ -485,6 +490,11 @@ class Node(Host):
             self._look_around()
         is_refusing = self.full_disk.refusal is not None
         self.keepers.tick(self.settings.log_bytes_per_checkpoint, self.disk.state, is_refusing=is_refusing)
+
+    def _mark_age_seconds(self) -> float:
+        groups = self.shards.replicas.values()
+        is_synced = self.durability is Durability.SYNC or all(group.core.state.is_only_voter for group in groups)
+        return 0.0 if is_synced else UNSYNCED_SECONDS
 
     def measure_delay(self, late_seconds: float) -> None:
         """Gives `slowness` its measurements, before a tick that was due so long ago."""
@@ -524,8 +534,11 @@ class Node(Host):
         self._record_databases()
         self.repairs.tick()
         self.verifier.tick()
+        self.full_disk.look(self.now())
+        self.connectivity.shortage = self.full_disk.shortage() if self.levels.active >= DISK_ROOM else 0
         if self.transport is not None:
             self.balancer.tick(self.now(), is_full=self.full_disk.refusal is not None)
+            self.full_disk.note_peers(self.shards.groups, self.connectivity.peer_shortages())
             self._probe_disk()
             for core in self.cores().values():
                 if core.needs_reelection() and self.connectivity.can_elect(core.status().configuration):
@@ -533,7 +546,6 @@ class Node(Host):
             connected, empty = self.transport.connected(), self.identity.empty_nodes()
             for level, text in self.reports.look(self.membership.statuses, connected, self.now(), empty):
                 console.log(level, text)
-        self.full_disk.look(self.now())
         if self.full_disk.refusal is not None and self.is_replicated:
             self.full_disk.hand_over(self.shards.groups, self.now())
 

@@ -5,5 +5,5 @@ rows to write) → `disk` (the thread that writes them) → `directory`, `synced
 refusing what is damaged) → `space`, `file_sizes` (a full disk), `bad_sectors`, `tables` and `salvage*` (a damaged one).
 `without_ranges` spares a running node the scans that it does not need, and `searches` runs the long ones in a thread.
 `buffer_flush` and `replaced_tables` shorten the pauses of writes while LevelDB syncs and deletes its files.
-`compaction_guard` keeps a full disk from crashing LevelDB.
+`compaction_guard` keeps a full disk from crashing LevelDB. Workers reserve space in a `shared_account`.
 """

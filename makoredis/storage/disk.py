@@ -34,8 +34,9 @@ from mypy_extensions import mypyc_attr
 from makoredis.base.errors import StorageError
 from makoredis.base.latencies import Histogram
 from makoredis.storage.engine import Batch, Ops, ops_size
-from makoredis.storage.errors import DiskFull, FilesDeleted
+from makoredis.storage.errors import Damaged, DiskFull, FilesDeleted
 from makoredis.storage.store import Store
+from makoredis.storage.wal import names_in
 
 WRITE_BYTES_MAX = 2 << 20
 """One write takes no more than this from the queue (but at least one submission), which bounds its latency and the
@@ -460,8 +461,14 @@ class DiskThread(Generic[T]):
             self._store.is_open = True  # as it was: it had recovered by itself, or was never full
             return
         self._store.space.release_ballast()
+        path = self._store.directory.database_path
+        has_log = any(name.endswith(".log") for name in names_in(path))  # somebody may have freed space that way
         try:
             self._store.reopen()
+        except Damaged as error:
+            if has_log:
+                raise
+            raise FilesDeleted(str(path), "the write-ahead log") from error
         except DiskFull as error:
             self.failure = error
             self._wake()

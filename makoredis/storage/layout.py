@@ -15,6 +15,7 @@ Keys start with one letter for the table, then the shard. Integers are of 4 byte
 unsigned, so byte order is number order:
 
     b                                                    number of the last batch
+    d                                                    how far all shards' logs are committed (level 8)
     v 0                                                  the newest shard set that this node has used
     h shard                                              hard state of the consensus core
     t shard                                              log base: index and term of the last entry truncated away
@@ -48,6 +49,7 @@ FORMAT_VERSION = 4
 
 BATCH_NUMBER_KEY: Final = b"b"
 SHARD_SET_KEY = b"v" + bytes(4)
+DECIDED_KEY = b"d"
 
 _SHARD_KEY = struct.Struct(">cI")
 _NUMBERED_KEY = struct.Struct(">cIQ")
@@ -129,6 +131,7 @@ def unseal(key: bytes, value: bytes, place: str) -> bytes:
 
 _TABLE_NAMES = {
     b"b": "batch number",
+    b"d": "replay mark",
     b"v": "shard set",
     b"h": "hard state",
     b"t": "log base",

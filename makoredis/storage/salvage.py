@@ -20,6 +20,7 @@ from makoredis.storage.engine import Engine, Op, Ops, Reader
 from makoredis.storage.errors import Damaged
 from makoredis.storage.layout import (
     BATCH_NUMBER_KEY,
+    DECIDED_KEY,
     checkpoint_key,
     log_key,
     log_key_index,
@@ -100,6 +101,7 @@ class SoundCopy:
             self._write(batch_ops(write))
         self.is_cut = self._misses_synced(mark) or writes.is_damaged
         self.is_damaged |= self.is_cut
+        new.write_ops([(DECIDED_KEY, None)], sync=False)  # it may be ahead of the logs that are left
         if self._gaps:  # a start must know every page, or it would use a number again
             notes = (b"r" + key[1:] for key, _ in new.scan(*table_range(b"q")))
             new.write_ops([(note, seal(note, b"")) for note in notes], sync=False)

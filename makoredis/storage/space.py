@@ -1,4 +1,4 @@
-"""Watching free space, and a ballast to throw overboard.
+"""The account of a disk: its free space, what jobs have reserved of it, and a ballast.
 
 A full disk is sticky in LevelDB: after one failed write the handle must be opened anew, and opening writes a table from
 the log before it does anything else. The ballast is the space for that, so it must be larger than two write buffers
@@ -9,9 +9,12 @@ import os
 from pathlib import Path
 
 from makoredis.base.errors import StorageError
+from makoredis.storage.shared_account import SharedAccount
 
 BALLAST_BYTES = 128 << 20
 DISK_FREE_BYTES_MIN = 256 << 20
+MARGIN_BYTES = 64 << 20
+"""Clients leave so much free beside the jobs' reservations, but no more than `disk_free_bytes_min`."""
 
 BALLAST_FILE = "ballast"
 
@@ -31,6 +34,9 @@ class DiskSpace:
         self._ballast = directory / BALLAST_FILE
         self._free_bytes_min = free_bytes_min
         self._ballast_bytes = ballast_bytes
+        self.margin_bytes = min(MARGIN_BYTES, free_bytes_min)
+        self._reserved: dict[object, int] = {}
+        self._shared = SharedAccount(directory)
         self._ballast_in_place = self.has_ballast()
 
     def free_bytes(self) -> int:
@@ -43,9 +49,22 @@ class DiskSpace:
             raise StorageError(f"{self._directory}: {error.strerror}; check the disk") from error
         return status.f_bavail * status.f_frsize
 
+    def reserve(self, job: object, size: int) -> None:
+        """Notes what a job has yet to write; 0 ends its reservation. `available_bytes` says whether that fits."""
+        if self._reserved.pop(job, 0) or size:
+            self._reserved |= {job: size} if size else {}
+            self._shared.publish(sum(self._reserved.values()))
+
+    def _reserved_bytes(self) -> int:
+        return sum(self._reserved.values()) + self._shared.others_bytes()
+
+    def available_bytes(self, job: object = None) -> int:
+        """Returns the free space that no other job of any worker has reserved."""
+        return self.free_bytes() - self._reserved_bytes() + self._reserved.get(job, 0)
+
     def is_low(self) -> bool:
-        """Returns whether new writes must be refused. It puts the ballast back if that fits, and takes 2 µs."""
-        return self.free_bytes() < self._free_bytes_min if self._ballast_in_place else not self.place_ballast()
+        """Returns whether new writes must be refused. It puts the ballast back if that fits."""
+        return self.spare_bytes() < 0 if self._ballast_in_place else not self.place_ballast()
 
     def shortage(self) -> str:
         """How much there is, and how much there would have to be, for people."""
@@ -55,8 +74,13 @@ class DiskSpace:
         """How much may be written before space is low; negative if it is."""
         return self.free_bytes() - self._wanted_bytes()
 
+    def spare_share(self) -> int:
+        """Returns this worker's part of `spare_bytes`."""
+        return self.spare_bytes() // self._shared.worker_count()
+
     def _wanted_bytes(self) -> int:
-        return self._free_bytes_min + self._ballast_bytes - self.reserve_bytes()
+        kept_free = max(self._free_bytes_min, self._reserved_bytes() + self.margin_bytes)
+        return kept_free + self._ballast_bytes - self.reserve_bytes()
 
     def reserve_bytes(self) -> int:
         """What releasing the ballast would free."""
@@ -65,12 +89,12 @@ class DiskSpace:
     def has_used_ballast(self) -> bool:
         return not self._ballast_in_place
 
-    def make_room(self, size: int) -> bool:
-        """Whether so many bytes are free. Releases the ballast if that makes the difference."""
+    def make_room(self, size: int, job: object = None) -> bool:
+        """Whether so many bytes are available. Releases the ballast if that makes the difference."""
         missing = size - self.free_bytes()
         if self._ballast_in_place and 0 < missing <= self._ballast_bytes:
             self.release_ballast()
-        return self.free_bytes() >= size
+        return self.available_bytes(job) >= size
 
     def has_ballast(self) -> bool:
         """Whether the ballast is in place, in full."""

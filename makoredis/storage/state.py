@@ -211,8 +211,8 @@ class StateTable:
         self.apart = KeyFilter()
         """The rows whose values may be apart, in any generation."""
         self._is_loaded = False
-        self._last_generation = self.checkpoint.generation
-        """The one handed out last; that of the replacement under way, if there is one."""
+        self.last_generation = self.checkpoint.generation
+        """That of the replacement under way, if there is one. Raising it makes that one's rows garbage."""
 
     def rows(self, reader: Reader) -> Iterator[Row]:
         """All rows, tombstones and blocks too, by database, slot and key.
@@ -364,8 +364,8 @@ class StateTable:
 
         All `garbage_ops` must have been written once since the start: they remove what a crash left of such attempts.
         """
-        self._last_generation += 1
-        return CheckpointWriter(self, self._last_generation, {}, {}, {})
+        self.last_generation += 1
+        return CheckpointWriter(self, self.last_generation, {}, {}, {})
 
     def switch(self, writer: "CheckpointWriter", checkpoint: Checkpoint) -> None:
         """Takes over what a finished writer has made."""
@@ -378,7 +378,7 @@ class StateTable:
 
         May be used up slowly. It ends when another replacement begins; what is left is for the next call.
         """
-        last = self._last_generation
+        last = self.last_generation
         kept = sorted({self.checkpoint.generation, last})
         for table in STATE_TABLES:
             start, stop = shard_range(table, self.shard)
@@ -390,7 +390,7 @@ class StateTable:
 
     def _until_replaced(self, last: int, pieces: Iterator[Ops]) -> Iterator[Ops]:
         """Passes on deletions as long as no generation was handed out that they might hit."""
-        while self._last_generation == last:
+        while self.last_generation == last:
             ops = next(pieces, None)
             if ops is None:
                 return

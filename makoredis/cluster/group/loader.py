@@ -57,7 +57,7 @@ GATHER_SECONDS = 0.002
 GATHER_SECONDS_ALONE = 0.0002
 """The same for a node that only writes its own disk. Where writes are not synced they cost less than such a wait."""
 COMMIT_AGE_SECONDS = 0.25
-"""A stored commit index is so old. With `interval`, entries carry none: a majority may not have synced them."""
+"""A stored commit index is so old. With `interval`, entries carry none, and `replay_marks` stores an older one."""
 
 
 def initialise(store: Store, settings: NodeSettings) -> None:

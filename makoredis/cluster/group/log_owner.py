@@ -10,6 +10,7 @@ from functools import partial
 from typing import Final, Protocol
 
 from makoredis.base.ids import Index, NodeId, ShardId, Term
+from makoredis.base.record import changed
 from makoredis.cluster.group.commit_delay import Gathering
 from makoredis.cluster.group.distance import Distance
 from makoredis.cluster.group.log_size import LogSize
@@ -112,6 +113,7 @@ class LogOwner:
         self.commit_age_seconds = 0.0
         """Writes of entries store a commit index of this age, so that a start can apply its log; 0: they do not."""
         self._aging_commit, self._aging_since = core.state.log.commit_index, 0.0
+        self._stored = HardState(core.state.term, core.state.vote, Index(0), core.state.forgotten_index)
         self._serves_from = Index(0)
         """Leader: nothing may run before everything up to here is applied."""
 
@@ -138,6 +140,10 @@ class LogOwner:
         self.synced.look(min(status.persisted_index, status.commit_index), last_number, synced_number)
         self.core.synced(Index(self.synced.index))
 
+    def commit_ops(self, commit: Index) -> Ops:
+        """Returns the write of a commit index, with the term and the vote that the disk was given last."""
+        return [hard_state_op(self.shard, changed(self._stored, commit=commit))]
+
     def _measure(self) -> None:
         """To be called when what this leader has executed is chosen."""
         if len(self.core.state.peers) > 0 and self.distance.chosen(self.applied_index, self.now()):
@@ -159,6 +165,7 @@ class LogOwner:
         last, messages = None, ready.messages_after_persist
         if ready.hard_state is not None:
             ops.append(hard_state_op(self.shard, ready.hard_state))
+            self._stored = ready.hard_state
             self._aging_commit, self._aging_since = ready.hard_state.commit, self.now()
         elif ready.entries and 0 < self.commit_age_seconds < self.now() - self._aging_since:
             state = self.core.state

@@ -59,7 +59,7 @@ def replay(checkpointers: list[ShardCheckpointer], progress: Progress) -> None:
             state.pass_to(state.closed_ts, group.snapshot.knowledge)
             left[group.shard] = state.waiting_count()
         data_bytes = sum(sum(each.state().space.counts()) for each in checkpointers)
-        spare_bytes, has_cold = checkpointer.store.space.spare_bytes(), state.space.config.cold_values
+        spare_bytes, has_cold = checkpointer.store.space.spare_share(), state.space.config.cold_values
         checkpointer.set_budget(budget_for(0, data_bytes, 1, spare_bytes, has_cold=has_cold))  # for the changed keys
         if time.monotonic() > report_due:
             report_due = time.monotonic() + PROGRESS_SECONDS

@@ -21,6 +21,7 @@ hold that marker. So where values are dropped, a row is replaced only when no un
 
 import time
 from collections import deque
+from collections.abc import Callable
 from contextlib import suppress
 
 from makoredis.base.errors import Retryable, StorageError
@@ -61,6 +62,8 @@ RESTATED_FACTOR = 4
 CHANGED_KEYS_MAX = 300_000
 """More changed keys begin a checkpoint, however short the log is. The tables of their names grow and are freed in one
 step each, and a slot migration deletes millions of keys with little log."""
+DEAD_BYTES_MIN = 4 << 20
+"""A start has the ranges of abandoned states compacted if they take more."""
 COMMITTED_BYTES = 380
 """What a replica takes to remember that one transaction over several shards was committed."""
 
@@ -82,6 +85,8 @@ class ShardCheckpointer:
         self.is_requested = False
         self.frees_space = False
         """Whether the disk is short of space, but has room to rewrite all blocks. The reclaimer sets it."""
+        self.reserve: Callable[[], bool] = lambda: True
+        """Reserves the disk space of a checkpoint that is about to begin, or returns False. `Keepers` sets it."""
         self.is_running = False
         self.count = 0
         """Checkpoints since start."""
@@ -136,6 +141,23 @@ class ShardCheckpointer:
 
     def is_capturing(self) -> bool:
         return self._capture is not None and not self._capture.is_done
+
+    def is_next_full(self) -> bool:
+        return self.state().written.changed() is None or not self.table.checkpoint.blob
+
+    def is_writing_all(self) -> bool:
+        return self._saving is None
+
+    @property
+    def written_bytes(self) -> int:
+        """The size of the rows that checkpoints have handed to the disk since the start."""
+        return self._writes.total_bytes
+
+    def abandon(self) -> None:
+        """Ends the checkpoint under way, and requests another."""
+        if self._capture is not None:
+            self._stop(self._capture)
+            self.is_requested = True
 
     def is_clean(self) -> bool:
         """Whether all that has been replaced is freed in memory, and its deletions are handed to the disk."""
@@ -210,8 +232,7 @@ class ShardCheckpointer:
         local = self.replica.snapshot.local[self.replica.shard]
         self.has_markers |= local.space.config.cold_values
         if self._capture is not None and (self._capture.is_void(local) or self._is_reopened(self._capture)):
-            self._stop(self._capture)
-            self.is_requested = True
+            self.abandon()
         if not self.is_running:
             self.pages.collect()
             if local.space.config.cold_values and not self.is_requested and self.has_values_in_blocks():
@@ -253,8 +274,20 @@ class ShardCheckpointer:
         if not self.cleaner.has_deleted_state:
             return []
         self.cleaner.has_deleted_state, shard = False, self.replica.shard
-        ranges = [(shard_range(table, shard)[0], self.table.span(table)[0]) for table in STATE_TABLES]
-        return [*ranges, (log_key(shard, 0), log_key(shard, self.replica.log.base_index))]
+        return [*self._other_generations(), (log_key(shard, 0), log_key(shard, self.replica.log.base_index))]
+
+    def _other_generations(self) -> list[tuple[bytes, bytes]]:
+        """Returns the ranges of replaced and abandoned states, without the one that is being written."""
+        ranges = []
+        for table in STATE_TABLES:
+            (first, last), (start, stop) = shard_range(table, self.replica.shard), self.table.span(table)
+            ranges += [(first, start)] if self.is_writing_all() else [(first, start), (stop, last)]
+        return ranges
+
+    def note_dead_ranges(self) -> None:
+        """Looks at a start whether deleted states still take space."""
+        size = sum(self.store.engine.approximate_size(*span) for span in self._other_generations())
+        self.cleaner.has_deleted_state = size > DEAD_BYTES_MIN
 
     def free(self) -> bool:
         """Takes one step in freeing large values. Returns whether there was one."""
@@ -300,6 +333,8 @@ class ShardCheckpointer:
         if has_flush or not (local.is_whole or replica.is_witness()):
             return
         if self._writes.count:  # of an abandoned checkpoint; this one looks for rows on the disk
+            return
+        if not (replica.is_volatile or self.reserve()):  # without a log, it is the only way to keep the keys
             return
         had_blocks = self.has_values_in_blocks()
         self.is_requested, self.is_running = False, True
@@ -436,7 +471,7 @@ class ShardCheckpointer:
         self._end_saving()
         if capture.increment is None:
             self._forget_changes()
-            self.cleaner.restart()
+            self.cleaner.discard_replacement()
             return
         self.replica.disk.submit(capture.writer.abandon(capture.handed_count), Written(nothing))
         capture.rows.abandon()
@@ -495,11 +530,8 @@ class ShardCheckpointer:
 
     def stop_for_snapshot(self) -> None:
         """What was written of the old state is of no use."""
-        if self._capture is not None:
-            self._stop(self._capture)
+        self.abandon()
         self.is_requested = False
-        for ops in self.table.garbage_ops(self.store.engine):
-            self.replica.disk.submit(ops, Written(nothing))
 
     def restart_after_snapshot(self) -> None:
         """The state is another one now; or what was received was no good."""

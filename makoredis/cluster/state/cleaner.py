@@ -40,6 +40,12 @@ class Cleaner:
         """There are other rows to be deleted than before."""
         self._garbage, self.has_garbage = None, True
 
+    def discard_replacement(self) -> None:
+        """Deletes the rows of a new state that was abandoned. A second pass finds those that are still queued."""
+        self.table.last_generation += 1
+        self.restart()
+        self._disk.submit([], Written(self.restart))
+
     def is_clean(self) -> bool:
         """Whether all deletions are handed to the disk."""
         return not self._cuts and not self.has_garbage

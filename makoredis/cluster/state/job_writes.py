@@ -2,7 +2,7 @@
 
 from makoredis.cluster.group.log_owner import Disk, Written
 from makoredis.cluster.jobs import Slice
-from makoredis.storage.engine import Ops
+from makoredis.storage.engine import Ops, ops_size
 
 QUEUE_BYTES_MAX = 16 * 1024 * 1024
 """Jobs write nothing while more than this waits for the disk, also on a node without clients."""
@@ -13,7 +13,7 @@ class JobWrites:
 
     def __init__(self, disk: Disk) -> None:
         self._disk = disk
-        self.count = 0
+        self.count = self.total_bytes = 0
 
     def has_room(self, time_slice: Slice, queue_bytes_max: int = QUEUE_BYTES_MAX) -> bool:
         """Returns whether the job may queue another batch."""
@@ -21,6 +21,7 @@ class JobWrites:
 
     def submit(self, ops: Ops) -> None:
         self.count += 1
+        self.total_bytes += ops_size(ops)
         self._disk.submit(ops, Written(self._written))
 
     def _written(self) -> None:

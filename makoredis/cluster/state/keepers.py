@@ -4,6 +4,7 @@ from collections.abc import Callable
 from math import inf
 
 from makoredis.base.ids import ShardId
+from makoredis.cluster.directory.shard_set import METADATA
 from makoredis.cluster.jobs import WAIT, Jobs, Steps
 from makoredis.cluster.state.budget import ALONE_LOG_BYTES, UNLIMITED, Budget, budget_for
 from makoredis.cluster.state.checkpointer import ShardCheckpointer
@@ -11,11 +12,11 @@ from makoredis.cluster.state.cold_rows import ColdReads
 from makoredis.cluster.state.log_files import LogFiles
 from makoredis.cluster.state.log_retention import LogRetention
 from makoredis.cluster.state.snapshots import Snapshots
-from makoredis.storage.blocks import WORN_SHARE
 from makoredis.storage.disk import DiskState
 
 BACKLOG_PER_DEBT = 2
 """A checkpoint has a debt of 1 when its backlog has grown by this multiple of the size at which it was due."""
+CLEANING_BYTES = 32 << 20
 INSTALL_DEBT = 0.5
 """The log grows while a snapshot is installed, and may outrun it."""
 
@@ -26,8 +27,8 @@ class Keepers:
     def __init__(self, log_files: LogFiles, jobs: Jobs) -> None:
         self.of: dict[ShardId, Snapshots] = {}
         """By group; each has the group's checkpointer."""
-        self.has_room = False
-        """Whether a checkpoint fits on the disk although writes are refused. The reclaimer sets it."""
+        self.is_reclaiming = False
+        """Whether a checkpoint may begin although writes are refused. The reclaimer sets it."""
         self.log_files = log_files
         self.retention = LogRetention(log_files)
         self._finished_at = 0.0
@@ -49,9 +50,12 @@ class Keepers:
     def add(self, checkpointer: ShardCheckpointer) -> None:
         """Those of one group."""
         checkpointer.note_kept_log()
+        checkpointer.note_dead_ranges()
         checkpointer.cold_reads, checkpointer.slice = self.cold_reads, self._slice
         checkpointer.has_markers = checkpointer.state().space.config.cold_values
-        self.of[checkpointer.replica.shard] = Snapshots(checkpointer)
+        shard = checkpointer.replica.shard
+        self.of[shard] = Snapshots(checkpointer)
+        checkpointer.reserve = lambda: self.of[shard].room.reserve(is_short=self._is_refusing)
 
     def remove(self, shard: ShardId) -> None:
         """Stops those of a shard whose replica is destroyed."""
@@ -63,7 +67,7 @@ class Keepers:
         """Sets the conditions of the jobs, which begin a checkpoint of each group whose log is longer than that.
 
         Args:
-            is_refusing: writes are refused because space is short, so a checkpoint begins only with `has_room`.
+            is_refusing: writes are refused because space is short, so a checkpoint begins only in a reclaim.
         """
         self._log_bytes_max = min(log_bytes_max, self._budget.group_bytes)
         self._is_disk_full, self._is_refusing = disk is DiskState.FULL, is_refusing
@@ -88,14 +92,22 @@ class Keepers:
                 yield WAIT
 
     def _may_use_disk(self, snapshots: Snapshots) -> bool:
-        may_begin = not (self._is_disk_full or (self._is_refusing and not self.has_room))
+        may_begin = not (self._is_disk_full or (self._is_refusing and not self.is_reclaiming))
         return not snapshots.receiver.is_installing and (may_begin or snapshots.checkpointer.is_running)
 
     def _capture(self, snapshots: Snapshots) -> bool:
-        return self._may_use_disk(snapshots) and snapshots.checkpointer.tick(self._log_bytes_max)
+        goes_on = self._may_use_disk(snapshots) and snapshots.checkpointer.tick(self._log_bytes_max)
+        snapshots.room.follow()
+        return goes_on
 
     def _clean(self, snapshots: Snapshots) -> bool:
-        return self._may_use_disk(snapshots) and snapshots.checkpointer.clean()
+        """Deletions go on while writes are refused, unless they would take the space of the clients' deletions."""
+        checkpointer = snapshots.checkpointer
+        if self._may_use_disk(snapshots):
+            return checkpointer.clean()
+        if self._is_disk_full or snapshots.receiver.is_installing or checkpointer.cleaner.is_clean():
+            return False
+        return checkpointer.store.space.make_room(CLEANING_BYTES) and checkpointer.clean()
 
     def _debt(self) -> float:
         working = [each for each in self.checkpointers() if each.is_running or not each.cleaner.is_clean()]
@@ -158,8 +170,9 @@ class Keepers:
         return [each.checkpointer for each in self.of.values()]
 
     def problems(self) -> list[str]:
-        """Returns what health has to say of the snapshots that this node sends."""
-        return [text for snapshots in self.of.values() for text in snapshots.sender.problems()]
+        """Returns what health has to say of this node's checkpoints and snapshots."""
+        texts = [[*each.sender.problems(), each.receiver.problem, each.room.problem] for each in self.of.values()]
+        return [text for some in texts for text in some if text]
 
     def is_installing(self) -> bool:
         """Whether a snapshot from a leader is being installed."""
@@ -180,20 +193,15 @@ class Keepers:
         """How much log a start has to replay."""
         return sum(each.replica.log_size.bytes for each in self.checkpointers())
 
-    def next_checkpoints_bytes(self, data_bytes: int) -> int:
-        """About how much the next checkpoints write: what a group's log has changed, or else its part of the data."""
-        keys = {each: each.state().space.key_count() for each in self.checkpointers()}
-        total, all_keys = 0, max(1, sum(keys.values()))
-        for each, count in keys.items():
-            is_incremental = bool(each.state().written.changed_keys()) or not each.changes()
-            changed_count = sum(map(len, each.state().written.changed_keys())) if each.has_values_in_blocks() else 0
-            size = each.replica.log_size.bytes + WORN_SHARE * changed_count * data_bytes // all_keys
-            total += min(data_bytes * count // all_keys, size if is_incremental else data_bytes)
-        return total
+    def has_room(self, *, is_short: bool) -> bool:
+        """Returns whether the next checkpoint of any shard fits on the disk."""
+        rooms = [each.room for shard, each in self.of.items() if shard != METADATA]
+        return not rooms or any(room.fits(is_short=is_short) for room in rooms)
 
-    def is_requested(self) -> bool:
-        """Whether a checkpoint that was asked for has yet to begin."""
-        return any(each.is_requested for each in self.checkpointers())
+    def lacks_room(self) -> bool:
+        """Returns whether checkpoints are requested, and none of them fits on the disk."""
+        busy = [each for each in self.of.values() if each.checkpointer.is_running or each.checkpointer.is_requested]
+        return bool(busy) and all(each.room.problem and not each.checkpointer.is_running for each in busy)
 
     def count(self) -> int:
         """Checkpoints since start."""

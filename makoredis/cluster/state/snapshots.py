@@ -39,6 +39,7 @@ from makoredis.cluster.state.job_writes import JobWrites
 from makoredis.cluster.state.loading import ShardLoader
 from makoredis.cluster.state.log_files import LogPart
 from makoredis.cluster.state.log_retention import KeptLog
+from makoredis.cluster.state.room import CheckpointRoom, work_bytes
 from makoredis.cluster.state.snapshot_stream import StreamWriter, read_stream
 from makoredis.consensus.core import ChunkRequest, ChunkWrite
 from makoredis.consensus.progress import ProgressState
@@ -291,6 +292,9 @@ class SnapshotReceiver:
         """The remaining steps. It has none left while the disk writes the last batch."""
         self._writes = JobWrites(host.disk)
         self._report_due = 0.0
+        self._end_bytes = 0
+        self.problem = ""
+        """Why an installation waits."""
 
     @property
     def is_installing(self) -> bool:
@@ -305,6 +309,9 @@ class SnapshotReceiver:
                 self._file = open_large(self._path)
                 self._report_due = self.host.now() + REPORT_SECONDS
             assert self._file is not None, "the first chunk has offset 0"
+            space = self.store.space
+            if chunk.offset and space.available_bytes() < len(chunk.data) + space.margin_bytes:
+                raise OSError(errno.ENOSPC, "the rest is for the log")
             self._file.seek(chunk.offset)
             self._file.write(chunk.data)
             self._file.flush()
@@ -338,9 +345,11 @@ class SnapshotReceiver:
     def _steps(self, file: BinaryIO, metadata: SnapshotMetadata) -> Steps:
         """Builds the new state, with a pause whenever the time is over, and has the disk switch to it."""
         host = self.host
-        while not self.store.is_open:  # after a full disk, until it can be opened again
-            yield WAIT
         self.checkpoints.stop_for_snapshot()
+        while self.checkpoints.cleaner.has_garbage:
+            yield None if self.checkpoints.clean() else WAIT
+        while not (self.store.is_open and self._reserve(file.tell())):  # a full disk closes the store
+            yield WAIT
         is_witness = host.core.status().node in metadata.configuration.witnesses  # those get only the metadata
         is_freed = False
         try:
@@ -372,6 +381,7 @@ class SnapshotReceiver:
             if is_freed:  # a start loads the old state again
                 raise StorageError(f"{self._path} has become unreadable ({error}); check the disk") from error
             self.close()
+            self.checkpoints.cleaner.discard_replacement()
             self._end()
             host.announce()
             host.core.snapshot_rejected(metadata)
@@ -384,6 +394,23 @@ class SnapshotReceiver:
         self.close()
         ops = writer.finish(metadata, blob) + host.log.reset_ops(metadata.index, metadata.term)
         host.disk.submit(ops, Written(lambda: self._switch_memory(loader, metadata)))
+
+    def _reserve(self, size: int) -> bool:
+        """Reserves the disk space of the new state, or returns False."""
+        space, self._end_bytes = self.store.space, self._writes.total_bytes + size
+        space.reserve(self, size)
+        needed = size + work_bytes(self.store, size, size)
+        if space.make_room(needed, self):
+            self.problem = ""
+            return True
+        space.reserve(self, 0)
+        if not self.problem and space.free_bytes() < needed:
+            self.problem = (
+                f"node {self.store.identity.node_id} needs about {-(-needed // 10**6):,} MB of free disk space to "
+                f"install a snapshot of {group_name(self.host.shard)}; free disk space"
+            )
+            console.log("warning", self.problem)
+        return False
 
     def _check(self, file: BinaryIO) -> Steps:
         """Reads the snapshot to its checksum. Raises: Damaged, OSError."""
@@ -403,6 +430,7 @@ class SnapshotReceiver:
     def _hand_over(self, writer: CheckpointWriter) -> None:
         for ops in writer.take_batches():
             self._writes.submit(ops)
+        self.store.space.reserve(self, max(0, self._end_bytes - self._writes.total_bytes))
 
     def _switch_memory(self, loader: ShardLoader, metadata: SnapshotMetadata) -> None:
         """The disk has the new state: so has the memory from now on."""
@@ -420,6 +448,7 @@ class SnapshotReceiver:
 
     def close(self) -> None:
         """Deletes what was received."""
+        self.store.space.reserve(self, 0)
         if self._file is not None:
             with suppress(OSError):  # a chunk that did not fit on the disk is written once more
                 self._file.close()
@@ -444,6 +473,7 @@ class Snapshots:
     def __init__(self, checkpointer: ShardCheckpointer) -> None:
         replica = checkpointer.replica
         self.checkpointer = checkpointer
+        self.room = CheckpointRoom(checkpointer)
         self.sender = SnapshotSender(replica, checkpointer.store, checkpointer)
         self.receiver = SnapshotReceiver(replica, checkpointer.store, checkpointer.table, checkpointer)
 
@@ -459,5 +489,6 @@ class Snapshots:
             self.receiver.install(ready.install)
 
     def close(self) -> None:
+        self.room.release()
         self.sender.close_all()
         self.receiver.close()

@@ -25,6 +25,7 @@ from makoredis.cluster.group.log_owner import Written, nothing
 from makoredis.cluster.jobs import Steps
 from makoredis.cluster.node import Node
 from makoredis.cluster.state.budget import SPARE_FACTOR, budget_for
+from makoredis.cluster.state.room import work_bytes
 from makoredis.server.memory.eviction import Eviction
 from makoredis.server.memory.meter import (
     anonymous_bytes,
@@ -36,7 +37,6 @@ from makoredis.server.memory.meter import (
 from makoredis.server.stats.rates import Rates
 from makoredis.server.turn.clock import TurnClock
 from makoredis.storage.disk import Durability
-from makoredis.storage.engine import COMPACTION_STEP_BYTES, WRITE_BUFFER_BYTES_MAX
 
 LOOK_SECONDS = 1.0
 EXCESS_BYTES_MIN = 4 << 20
@@ -94,7 +94,7 @@ class Reclaimer:
         self._memory = _Excess()
         self._disk = _Excess(0)
         self._data_bytes = 0
-        self._cold_bytes = 0
+        self._cold_bytes = self._spare_bytes = 0
         self._has_cold = False
         self._rates: deque[float] = deque([0.0], maxlen=RATE_LOOKS)
         """Bytes written to the store per second."""
@@ -132,24 +132,21 @@ class Reclaimer:
         self._is_requested |= is_urgent
         if now >= self._looked_at + LOOK_SECONDS or (is_urgent and not self._is_short() and now > self._looked_at):
             self._look(now)
-        limit, spare_bytes = self.eviction.limit, node.store.space.spare_bytes()
+        limit, spare_bytes = self.eviction.limit, self._spare_bytes
         budget = budget_for(limit, self._data_bytes, len(node.spaces()), spare_bytes, has_cold=self._has_cold)
         node.keepers.set_budget(budget)
-        node.keepers.has_room = False
+        node.keepers.is_reclaiming = self._steps is not None and self._may_use_store()
         if not self._may_use_store():
             return
         if self._steps is None and self._is_short() and node.store.space.has_used_ballast():
             self._stop_checkpoints()
-        if self._steps is not None and self._is_short():
-            # A checkpoint that is given up is requested again, as a full one.
-            node.keepers.has_room = not node.keepers.is_requested() or self._has_room_for_checkpoints()
         if self._steps is not None and not self._yields(now):
             try:
                 next(self._steps)
             except StopIteration:
                 self._steps = self._yields_until = None
                 self.eviction.disk.note_reclaim()
-        if not (self._is_short() or (self._compaction is not None and self._compaction.is_alive())):
+        if self._compaction is None or not self._compaction.is_alive():
             self._compact_dead_ranges()
         if self.eviction.limit and not self._is_short():
             self._limit_buffer(budget.buffer_bytes)
@@ -159,15 +156,18 @@ class Reclaimer:
 
     def _compact_dead_ranges(self) -> None:
         engine = self.node.store.engine
-        ranges = [span for each in self.node.keepers.checkpointers() for span in each.take_dead_ranges()]
+        due = [each for each in self.node.keepers.checkpointers() if each.cleaner.has_deleted_state]
+        if due and self._is_short() and not self._make_room(0):
+            return
+        ranges = [span for each in due for span in each.take_dead_ranges()]
         if ranges and not engine.damage():  # a compaction that meets damage stops all writes
             self._compaction = _start(*(partial(self.node.store.compact, *span) for span in ranges))
 
     def _stop_checkpoints(self) -> None:
         """The ballast's space is for deletions. One that is under way might take all of it."""
-        for checkpointer in self.node.keepers.checkpointers():
-            if checkpointer.is_capturing():
-                checkpointer.stop_for_snapshot()
+        for each in self.node.keepers.of.values():
+            if each.checkpointer.is_capturing():
+                each.room.abandon()
 
     def _yields(self, now: float) -> bool:
         """Whether clients come first."""
@@ -215,16 +215,10 @@ class Reclaimer:
     def _is_short(self) -> bool:
         return self.node.full_disk.refusal is not None
 
-    def _has_room_for_checkpoints(self) -> bool:
-        return self._make_room(self.node.keepers.next_checkpoints_bytes(self._data_bytes + self._cold_bytes))
-
     def _make_room(self, written_bytes: int) -> bool:
         """Whether the store can take so many bytes, and then flush its write buffer and compact one step."""
-        store = self.node.store
-        size, journal = store.disk_bytes()
-        step = min(COMPACTION_STEP_BYTES, 2 * (self._data_bytes + self._cold_bytes))  # it writes only what is live
-        work_bytes = min(size + written_bytes, min(journal + written_bytes, WRITE_BUFFER_BYTES_MAX) + step)
-        return store.space.make_room(written_bytes + work_bytes)
+        store, live_bytes = self.node.store, self._data_bytes + self._cold_bytes
+        return store.space.make_room(written_bytes + work_bytes(store, written_bytes, live_bytes))
 
     def _look(self, now: float) -> None:
         node = self.node
@@ -240,6 +234,7 @@ class Reclaimer:
         if self._quiet_looks == SETTLING_LOOKS:
             _start(release_free_pages)  # growing tables and buffers have left a tenth of the heap free
         self._count()
+        self._spare_bytes = node.store.space.spare_share()
         if self._steps is not None:
             return
         share = 0 if self._is_short() else (self._data_bytes + self._cold_bytes) // 2
@@ -249,7 +244,7 @@ class Reclaimer:
         is_disk_due = self._disk_growth() > enough + (SPARE_FACTOR * self._data_bytes if is_busy else 0)
         if not (is_memory_due or is_disk_due or self._is_requested):
             self._yields_until = None
-        elif not self._yields(now) and (not self._is_short() or self._has_room_for_checkpoints()):
+        elif not self._yields(now) and (not self._is_short() or node.keepers.has_room(is_short=True)):
             is_tight = self.eviction.disk.is_tight
             growth_min = 0 if is_tight or self._is_short() else enough / 2
             self._steps = self._reclaim(growth_min, compacts=is_disk_due or is_tight)
@@ -280,7 +275,7 @@ class Reclaimer:
         if node.durability is not Durability.MEMORY:  # that one writes only when it is told to
             keepers.request()
         keepers.set_freeing(self._is_short() and not self._has_cold and self._make_room(self._data_bytes))
-        while keepers.is_busy() or not keepers.is_clean():
+        while (keepers.is_busy() and not keepers.lacks_room()) or not keepers.is_clean():
             yield
         keepers.set_freeing(False)
         keepers.release_history(self._data_bytes)

@@ -118,7 +118,7 @@ class Conditions:
     def leader_refusal(self, space: Keyspace) -> str | None:
         """Why the shard that is led here on a keyspace takes no writes now, from any node's clients."""
         lacks = self.replicas_min > 0 and any(is_short for led, is_short in self._led_shards() if led is space)
-        return self.node.identity.refusal or (NO_REPLICAS.text if lacks else self.node.full_disk.refusal)
+        return self.node.identity.refusal or (NO_REPLICAS.text if lacks else self.node.full_disk.leader_refusal(space))
 
     def lacks_memory(self, row: CommandRow, argv: Sequence[bytes]) -> bool:
         """Whether `maxmemory` keeps a command from adding data: to the shards of its keys, or else to this node."""
