@@ -2,6 +2,7 @@
 
 Replaying a move takes the value from the source key. So the source's row must not be newer than the move unless the
 destination's is too: a checkpoint writes the destination's row first, or in the same batch.
+After a rollback, rows may go back in time. So an undone move counts in both directions, and its keys share a batch.
 """
 
 from collections.abc import Iterator

@@ -109,12 +109,12 @@ class DiskSpace:
             self.release_ballast()  # from when there was to be one
         self._ballast_in_place = self.has_ballast()
         if not self._ballast_in_place and self.spare_bytes() >= 0:
-            with self._ballast.open("wb") as file:
-                try:
+            try:
+                with self._ballast.open("wb") as file:
                     os.posix_fallocate(file.fileno(), 0, self._ballast_bytes)
-                    self._ballast_in_place = True
-                except OSError:
-                    self.release_ballast()
+                self._ballast_in_place = True
+            except OSError:
+                self.release_ballast()
         return self._ballast_in_place
 
     def release_ballast(self) -> None:

@@ -9,6 +9,7 @@ import pytest
 import redis
 
 from makoredis.admin.from_redis import rdb_tool
+from makoredis.storage.space import DiskSpace
 from tests.cluster.processes import Cluster
 from tests.crash.test_full_disk import MIB, accepts, fill, small_disk, wait_for  # noqa: F401 - a fixture
 
@@ -104,3 +105,8 @@ def test_a_leader_refuses_writes_when_its_followers_have_no_room(small_disk, tmp
         filler.unlink()
         client.flushall()
         wait_for(lambda: accepts(client, "new"), "writes are accepted again")
+
+
+def test_a_ballast_that_gets_no_inode_ends_no_node(small_disk):  # noqa: F811
+    subprocess.run(["mount", "-o", "remount,nr_inodes=1", small_disk], check=True)
+    assert DiskSpace(small_disk, free_bytes_min=0, ballast_bytes=MIB).is_low()

@@ -85,8 +85,6 @@ class ShardCheckpointer:
         self.is_requested = False
         self.frees_space = False
         """Whether the disk is short of space, but has room to rewrite all blocks. The reclaimer sets it."""
-        self.reserve: Callable[[], bool] = lambda: True
-        """Reserves the disk space of a checkpoint that is about to begin, or returns False. `Keepers` sets it."""
         self.is_running = False
         self.count = 0
         """Checkpoints since start."""
@@ -227,8 +225,12 @@ class ShardCheckpointer:
         """The shard's state with its history, whether or not it is led here."""
         return replica_of(self.replica.snapshot.local[self.replica.shard])
 
-    def tick(self, log_bytes_max: int) -> bool:
-        """Goes on with the checkpoint under way, or begins one if it is due. Returns whether it can go on at once."""
+    def tick(self, log_bytes_max: int, reserve: Callable[[], bool] | None = None) -> bool:
+        """Goes on with the checkpoint under way, or begins one if it is due. Returns whether it can go on at once.
+
+        Args:
+            reserve: reserves the disk space of a checkpoint that is about to begin, or returns False.
+        """
         local = self.replica.snapshot.local[self.replica.shard]
         self.has_markers |= local.space.config.cold_values
         if self._capture is not None and (self._capture.is_void(local) or self._is_reopened(self._capture)):
@@ -246,7 +248,7 @@ class ShardCheckpointer:
             if self.cleaner.has_garbage and local.written.changed() is None:
                 goes_on = self.clean() or not self.cleaner.has_garbage
             else:
-                self._begin(local)
+                self._begin(local, reserve)
         if self._capture is not None:
             goes_on = self._proceed(self._capture)
         self.has_more = goes_on or self._writes.count > 0 or self.cleaner.is_writing() or self.disposal.has_work()
@@ -307,7 +309,7 @@ class ShardCheckpointer:
         if participant.replica.index <= self.table.checkpoint.index:
             self.replica.propose_empty()
             return
-        self._begin(participant)
+        self._begin(participant, None)  # it is the only way to keep the keys, so it is tried in any case
         if self._capture is not None:
             self._capture.capture(Slice(), UNLIMITED)
 
@@ -318,7 +320,7 @@ class ShardCheckpointer:
         state.written.journals.clear()
         state.space.moves.partners.clear()
 
-    def _begin(self, local: Replica | Participant) -> None:
+    def _begin(self, local: Replica | Participant, reserve: Callable[[], bool] | None) -> None:
         """Starts one, unless nothing new is chosen or what there is can't be begun with: then the next tick tries."""
         replica = self.replica
         index = replica_of(local).index
@@ -334,7 +336,7 @@ class ShardCheckpointer:
             return
         if self._writes.count:  # of an abandoned checkpoint; this one looks for rows on the disk
             return
-        if not (replica.is_volatile or self.reserve()):  # without a log, it is the only way to keep the keys
+        if reserve is not None and not reserve():
             return
         had_blocks = self.has_values_in_blocks()
         self.is_requested, self.is_running = False, True

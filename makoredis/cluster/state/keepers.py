@@ -1,6 +1,7 @@
 """What keeps the logs of a node's groups short: the checkpoints and snapshots of all of them."""
 
 from collections.abc import Callable
+from functools import partial
 from math import inf
 
 from makoredis.base.ids import ShardId
@@ -53,9 +54,7 @@ class Keepers:
         checkpointer.note_dead_ranges()
         checkpointer.cold_reads, checkpointer.slice = self.cold_reads, self._slice
         checkpointer.has_markers = checkpointer.state().space.config.cold_values
-        shard = checkpointer.replica.shard
-        self.of[shard] = Snapshots(checkpointer)
-        checkpointer.reserve = lambda: self.of[shard].room.reserve(is_short=self._is_refusing)
+        self.of[checkpointer.replica.shard] = Snapshots(checkpointer)
 
     def remove(self, shard: ShardId) -> None:
         """Stops those of a shard whose replica is destroyed."""
@@ -96,7 +95,8 @@ class Keepers:
         return not snapshots.receiver.is_installing and (may_begin or snapshots.checkpointer.is_running)
 
     def _capture(self, snapshots: Snapshots) -> bool:
-        goes_on = self._may_use_disk(snapshots) and snapshots.checkpointer.tick(self._log_bytes_max)
+        reserve = partial(snapshots.room.reserve, is_short=self._is_refusing)
+        goes_on = self._may_use_disk(snapshots) and snapshots.checkpointer.tick(self._log_bytes_max, reserve)
         snapshots.room.follow()
         return goes_on
 

@@ -55,7 +55,7 @@ class ActiveExpiry:
     def run(self) -> bool:
         """Deletes some keys that are due. Returns whether there are more."""
         fewest, self._fewest_deadlines = self._fewest_deadlines, None
-        if not self.is_on or not self.conditions.may_delete():
+        if not self.is_on or not self.conditions.may_evict():
             return False
         started = perf_counter()
         has_more = self._expire_keys()

@@ -93,6 +93,7 @@ class Conditions:
         return self.node.full_disk.refusal is None and not self.is_paused() and not self.config.data.is_standby
 
     def may_evict(self) -> bool:
+        """Returns whether jobs may evict and expire keys. That frees space, so a disk that is short allows it."""
         return self.node.full_disk.takes_deletions() and not self.is_paused() and not self.config.data.is_standby
 
     def standby_refusal(self, session: Session, route: Route) -> ClientError | None:

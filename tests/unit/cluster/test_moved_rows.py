@@ -7,6 +7,7 @@ import pytest
 from makoredis.data.moves import Moves
 from tests.unit.cluster.test_block_rules import during, lists
 from tests.unit.cluster.test_blocks import settled, tiny_blocks  # noqa: F401 - a fixture
+from tests.unit.cluster.test_shard_checkpointer import crash_everywhere
 
 ELEMENTS = " a" * 30
 
@@ -40,6 +41,17 @@ def random_renames(seed):
             world.checkpointer.tick(1 << 60)
         world.checkpointer.stop_for_snapshot()
         world.write_disk()
+    if seed % 4 == 2:  # rows go back in time
+        world.release()
+        world.lags = True
+        for request in renames(4):
+            world.do(request)
+        world.batch_sizes()
+        world.do("SET other 1")
+        world.release()
+        world.follow()
+        crash_everywhere(world)
+        return
     during(world, *renames(3), steps=rng.randint(1, 9)).twin()
 
 

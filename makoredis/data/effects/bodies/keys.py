@@ -92,10 +92,13 @@ def _shared_copy(value: Value) -> Value:
     return stream
 
 
-def move_value_note(effect: MoveValue, space: Keyspace) -> None:
+def move_value_note(effect: MoveValue, space: Keyspace, is_undone: bool = False) -> None:
     """Ties the rows of both keys together."""
     ids = space.stored_ids
-    space.moves.note((ids.of(effect.source_db), effect.source), (ids.of(effect.db), effect.key))
+    source, destination = (ids.of(effect.source_db), effect.source), (ids.of(effect.db), effect.key)
+    space.moves.note(source, destination)
+    if is_undone:
+        space.moves.note(destination, source)
 
 
 class _MoveBack:
@@ -106,5 +109,5 @@ class _MoveBack:
         self.restore = restore
 
     def apply(self, space: Keyspace) -> None:
-        move_value_note(self.move, space)
+        move_value_note(self.move, space, True)
         self.restore.apply(space)

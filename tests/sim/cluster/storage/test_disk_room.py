@@ -103,3 +103,12 @@ def test_a_start_applies_what_the_logs_of_other_nodes_decide(monkeypatch, has_ma
     assert (late.node.shards.snapshot.waiting_count() < 10) == has_marks
     world.run(5000)
     assert digests_of(space(late)) == before
+
+
+def test_keys_expire_while_only_deletions_are_accepted():
+    world = World(shards=1, disk_free_bytes_min=64 * MIB)
+    world.ask(world.leader().id, "SET session 1 PX 3000")
+    for process in world.up():
+        process.free_bytes = 8 * MIB
+    world.run(8000)
+    assert [space(process).key_count() for process in world.up()] == [0, 0, 0]
