@@ -34,7 +34,7 @@ class CheckpointRoom:
     def __init__(self, checkpointer: ShardCheckpointer) -> None:
         self._checkpointer = checkpointer
         self._factor = 1.0
-        self._end_bytes = self._reserved_bytes = 0
+        self._end_bytes = self._reserved_bytes = self._needed_bytes = 0
         self._count = 0
         self.problem = ""
         """Why the checkpoint that is due cannot begin; empty if it can, or only waits for another job."""
@@ -48,6 +48,7 @@ class CheckpointRoom:
         space = checkpointer.store.space
         if is_short or checkpointer.is_next_full():  # otherwise `disk_free_bytes_min` is the work space
             size += work_bytes(checkpointer.store, size, self._data_bytes())
+        self._needed_bytes = size
         fits = space.make_room(size, self) if is_short else space.available_bytes(self) >= size
         if fits or space.free_bytes() >= size:
             self.problem = ""
@@ -72,6 +73,8 @@ class CheckpointRoom:
         checkpointer = self._checkpointer
         if checkpointer.count != self._count:
             self._count, self._factor, self.problem = checkpointer.count, 1.0, ""
+        if self.problem and checkpointer.store.space.free_bytes() >= self._needed_bytes:
+            self.problem = ""
         if not checkpointer.is_capturing():
             self.release()
             return
