@@ -3,15 +3,16 @@
 import sys
 import time
 from collections.abc import Iterator
-from itertools import pairwise
+from itertools import pairwise, tee
 
 from makoredis.admin.archive.archive import Archive
 from makoredis.admin.archive.clock import moment_of
 from makoredis.admin.archive.format import FullBackup, Manifest, Period, decode_segment
 from makoredis.admin.archive.moments import moment_text
+from makoredis.admin.archive.pruning import garbage_among
 from makoredis.admin.archive.sealing import Damaged
 from makoredis.admin.common.progress import Progress
-from makoredis.admin.common.wire import Outcome
+from makoredis.admin.common.wire import Failed, Outcome
 
 LINES_MAX = 20
 """Of flushes, and of damaged objects, in the text. The JSON has all."""
@@ -64,6 +65,8 @@ class _Verification:
     def __init__(self, archive: Archive, manifest: Manifest) -> None:
         self.count = 0
         self.damage: list[str] = []
+        self._unreadable: dict[str, str] = {}
+        """The damage by the object's name."""
         self._archive = archive
         self._manifest = manifest
         self._progress = Progress(sys.stderr, 0)
@@ -85,6 +88,10 @@ class _Verification:
                         periods.append(Period(backup.ts, max(backup.ts, last_ts), reason))
         finally:
             self._progress.end()
+        pruned = set(garbage_among(iter(self._unreadable), self._archive.manifest()))  # by an archiver, meanwhile
+        self.damage += [text for name, text in self._unreadable.items() if name not in pruned]
+        if pruned and not (periods or self.damage):
+            raise Failed(f"{self._archive.location}: its full backups were pruned during the verification; repeat it")
         return periods
 
     def _check_manifests(self) -> None:
@@ -107,11 +114,12 @@ class _Verification:
         return sum(content is None for content in self._read(iter(backup.piece_names()))) == 0
 
     def _read(self, names: Iterator[str]) -> Iterator[bytes | None]:
-        for content in self._archive.read_all(names):
+        names, ahead = tee(names)
+        for name, content in zip(names, self._archive.read_all(ahead)):
             self.count += 1
             self._progress.show(0, f"{self.count:,} objects verified")
             if isinstance(content, Damaged):
-                self.damage.append(str(content))
+                self._unreadable[name] = str(content)
             yield None if isinstance(content, Damaged) else content
 
 

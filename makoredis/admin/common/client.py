@@ -1,5 +1,6 @@
 """makoctl's requests to one node: they wait until `--timeout`, say what they wait for, and end with an exit status."""
 
+import os
 import ssl
 import sys
 import time
@@ -38,7 +39,7 @@ class NotYet(Failure):
 
 
 class Client:
-    """The requests of one command share a deadline. A request without a reply is sent again."""
+    """The requests of one command share a deadline. A repeatable request without a reply is sent again."""
 
     def __init__(self, address: Address, seconds: float, program: str = "makoctl") -> None:
         self.address = address
@@ -50,15 +51,21 @@ class Client:
         self._unanswered = 0
         """How often what is asked now was sent without an answer."""
 
-    def call(self, *words: str) -> Any:
+    def call(self, *words: str, is_repeatable: bool = True) -> Any:
         """The reply to a command; sent again while the cluster says that it cannot take it now.
 
         Raises: Failure for an error, or when the time is over; NotYet if a change was sent by then and not answered.
         """
+
+        def may_resend(error: Refused) -> bool:
+            return is_repeatable or not self._unanswered
+
         self._unanswered = 0
         try:
-            return retried(lambda: self._ask(words), self.deadline - time.monotonic(), on_retry=self._tell)
+            return retried(lambda: self._ask(words), self.deadline - time.monotonic(), may_resend, self._tell)
         except Refused as error:
+            if not may_resend(error):
+                raise Failure(f"{self.address.place}: {error}; the command may have been executed") from None
             if self._unanswered and words[0] == "MAKO" and words[1] not in _LOOKS:
                 unknown = "the change may or may not take effect; check with `makoctl status`"
                 raise NotYet(f"{self.address.place}: no response: {unknown}") from None
@@ -141,7 +148,7 @@ class Client:
     def _exchange(self, wire: Wire, words: tuple[str, ...]) -> Any:
         wire.set_timeout(seconds_left(self.deadline))
         with notice(lambda: self._tell("no response yet")):
-            return wire.ask_all([[word.encode() for word in words]])[0]
+            return wire.ask_all([[os.fsencode(word) for word in words]])[0]
 
     def _explained(self, error: NoReply) -> Refused | Failure:
         match error.cause:

@@ -1,5 +1,6 @@
 """A connection to a running server, for tools: requests in batches, replies in order."""
 
+import os
 import socket
 import ssl
 from collections.abc import Sequence
@@ -123,11 +124,11 @@ class Wire:
     def _log_in(self, address: Address) -> None:
         """Redis 5 and earlier have no users, and take the password alone."""
         try:
-            self.ask(b"AUTH", address.user.encode(), address.password.encode())
+            self.ask(b"AUTH", os.fsencode(address.user), os.fsencode(address.password))
         except Refused as error:
             if address.user != "default" or not str(error).startswith("ERR wrong number of arguments"):
                 raise
-            self.ask(b"AUTH", address.password.encode())
+            self.ask(b"AUTH", os.fsencode(address.password))
 
     def set_timeout(self, seconds: float) -> None:
         """For all that is asked from now on."""

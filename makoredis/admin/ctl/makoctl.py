@@ -205,7 +205,8 @@ def _each(client: Client, options: argparse.Namespace) -> Any:
     for name, other in others.items():
         other.deadline = time.monotonic() + options.timeout
         try:
-            answers[name] = other.call(*options.words)
+            other.call("HELLO")  # this replaces a connection that has ended while other nodes were waited for
+            answers[name] = other.call(*options.words, is_repeatable=False)
         except Failure as failure:
             errors[name] = str(failure)
         finally:

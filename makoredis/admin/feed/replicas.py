@@ -104,7 +104,9 @@ class _History:
 
 
 class _Master:
-    def __init__(self, address: Address, options: argparse.Namespace, scope: trio.CancelScope) -> None:
+    def __init__(self, address: Address, options: argparse.Namespace, scope: trio.CancelScope, first: Feed) -> None:
+        self._last_feed = first
+        """It knows the members, for a new feed whose first address has died."""
         self.failure: Failed | None = None
         subscription = Subscription(log_bytes=options.node_log_max, has_messages=True)
         self._new_feed = partial(Feed, address, subscription, options.timeout, report)
@@ -182,6 +184,8 @@ class _Master:
             return b"-ERR no replica has this replication id"
         try:
             with closing(self._new_feed()) as feed:
+                feed.fall_back_on(history.feed)
+                await trio.to_thread.run_sync(feed.check_cluster)
                 ts = await trio.to_thread.run_sync(feed.present_ts)
         except (Failed, Refused) as error:
             return f"-ERR {error}".encode()
@@ -240,7 +244,9 @@ class _Master:
 
     async def _send_snapshot(self, link: _Link, history: _History) -> None:
         def write(file: IO[bytes]) -> None:
+            history.feed.fall_back_on(self._last_feed)
             history.feed.start(None)
+            self._last_feed = history.feed
             with history.feed.snapshot() as snapshot:
                 history.forms.write_file(file, snapshot)
 
@@ -358,12 +364,12 @@ def serve(address: Address, options: argparse.Namespace) -> None:
         feed.check_cluster()
     finally:
         feed.close()
-    trio.run(_serve, address, options)
+    trio.run(_serve, address, options, feed)
 
 
-async def _serve(address: Address, options: argparse.Namespace) -> None:
+async def _serve(address: Address, options: argparse.Namespace, first: Feed) -> None:
     place, scope = address_text(options.bind, options.listen_port), trio.CancelScope()
-    master = _Master(address, options, scope)
+    master = _Master(address, options, scope, first)
     try:
         listeners = await trio.open_tcp_listeners(options.listen_port, host=options.bind)
     except OSError as error:

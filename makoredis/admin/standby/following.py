@@ -252,7 +252,7 @@ class Following:
                 apply_up_to(self._feed, writer, self._feed.present_ts())
                 return ""
             with closing(Feed(self._source, Subscription(), CATCH_UP_SECONDS, report)) as second:
-                second.add_members(self._feed.members())
+                second.fall_back_on(self._feed)
                 second.start(None)
                 with second.snapshot() as snapshot:
                     apply_up_to(self._feed, writer, second.ts)

@@ -5,6 +5,7 @@ only for a login that may run ACL LIST. A login other than `default` at the stan
 would lock itself out.
 """
 
+import os
 from collections.abc import Callable, Iterator
 from contextlib import closing, contextmanager, suppress
 from threading import Event, Thread
@@ -77,7 +78,7 @@ class Users:
         user, seed = user_from(ours.login, ours.rules[ours.login]), self._standby.seed
         if ours.login == DEFAULT and not (new := user_from(DEFAULT, theirs.rules[DEFAULT])).is_open():
             user = new
-            if not new.accepts(seed.password.encode()):
+            if not new.accepts(os.fsencode(seed.password)):
                 remedy = "log in there with that password, or as another user"
                 raise Failed(f"--users gives {seed.place} the password of the source's default user; {remedy}")
         if lacking := [name for name in _NEEDED if user.check(TABLE[name], name.encode().split(b"|"))]:

@@ -9,9 +9,11 @@ import select
 import socket
 from abc import ABC, abstractmethod
 from collections.abc import Sequence
+from contextlib import ExitStack
 from threading import Thread
 from typing import TYPE_CHECKING
 
+from makoredis.base.errors import ClientError
 from makoredis.server.sessions.session import Session
 from resp.decode import ReplyError, ReplyParser
 from resp.encode import encode_command
@@ -84,14 +86,20 @@ class ClientThread(ABC):
         """
         Args:
             running: has it until it has ended.
+        Raises: ClientError.
         """
-        ours, theirs = socket.socketpair()
+        with ExitStack() as opened:
+            try:
+                ours, theirs = map(opened.enter_context, socket.socketpair())
+                self._wakeup_fd = os.eventfd(0, os.EFD_NONBLOCK | os.EFD_CLOEXEC)
+            except OSError as error:
+                raise ClientError(f"TRYAGAIN the copy cannot begin: {error.strerror}") from None
+            opened.pop_all()
         self.session = session
         self.reactor = reactor
         self.reply: Reply = None
         self._running = running
         self._here = Connection(theirs, LOCAL_SECONDS, NO_ANSWER_HERE, NO_ANSWER_HERE)
-        self._wakeup_fd = os.eventfd(0, os.EFD_NONBLOCK | os.EFD_CLOEXEC)
         self._is_done = False
         self._thread = Thread(target=self._run, name=type(self).__name__, daemon=True)
         running.add(self)
