@@ -20,6 +20,7 @@ from typing import Final
 from zlib import crc32
 
 from makoredis.base.ids import Index, ShardId, Term
+from makoredis.base.marks import rare_branch
 from makoredis.base.record import record, wire_decoder, wire_encode
 from makoredis.consensus.types import Entry, EntryKind, HardState
 from makoredis.storage.engine import Op, Ops, Reader
@@ -193,6 +194,7 @@ def load_log(reader: Reader, shard: ShardId, after: int = 0, take: Callable[[Ent
     for key, value in reader.scan(*shard_range(b"l", shard)):
         index = log_key_index(key)
         if index < expected:
+            rare_branch("log: an interrupted truncation is swept")
             sweep.append((key, None))
             continue
         if index > expected:

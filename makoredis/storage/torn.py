@@ -21,6 +21,7 @@ from pathlib import Path
 
 import anycrc
 
+from makoredis.base.marks import rare_branch
 from makoredis.base.record import record
 from makoredis.storage.bad_sectors import read_with_zeros
 from makoredis.storage.errors import Damaged
@@ -51,6 +52,7 @@ class TornTail:
     def cut(self) -> None:
         """Raises: OSError."""
         for path, size in self.sizes.items():
+            rare_branch("store: a torn tail is cut off")
             with path.open("r+b") as file:
                 file.truncate(size)
                 os.fsync(file.fileno())
@@ -73,6 +75,7 @@ def find_torn_tail(directory: Path, *, checks_records: bool) -> TornTail | None:
     sizes, last_write = _torn_logs(paths, checks_records)
     # Once a record of the manifest is synced, the logs that it replaces are deleted.
     if manifest.is_torn and (not first_number or (paths and int(paths[0].stem) == first_number)):
+        rare_branch("store: the manifest is torn")
         sizes[manifest.path] = manifest.whole_bytes
     return TornTail(sizes, last_write) if sizes else None
 

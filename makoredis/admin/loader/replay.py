@@ -19,6 +19,7 @@ from zlib import crc32
 from makoredis.admin.common.spool import Section, Spool
 from makoredis.admin.loader.bulk import Item, bulk_of, items_of
 from makoredis.base.ids import Slot
+from makoredis.base.marks import rare_branch
 from makoredis.base.record import changed, wire_decoder, wire_encode
 from makoredis.cluster.state.backup import NUMBER, BackupHead
 from makoredis.cluster.state.loading import ShardLoader
@@ -255,6 +256,7 @@ def _section_of(block: Row) -> Section:
 
 def _spooled(block: Row, spool: Spool) -> Row:
     """Moves a block's columns to the temporary file, and returns the rest."""
+    rare_branch("replay: a block waits in the temporary file")
     spool.add(_section_of(block), block[6])
     return (*block[:6], b"")
 

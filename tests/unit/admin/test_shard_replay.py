@@ -22,6 +22,7 @@ from makoredis.storage.state import TOMBSTONE
 from makoredis.txn.entries import EntryPayload, TransactionRecord
 from makoredis.txn.state.checkpoint import ShardCheckpoint
 from makoredis.txn.watermark.tracker import Knowledge
+from tests.sim.marks import reaches
 
 
 def contents(spaces):
@@ -72,6 +73,7 @@ def loaded(rows, effects=(), blob=b""):
 
 @pytest.mark.parametrize("is_swapped", [False, True])
 @pytest.mark.parametrize("on_databases", [[], [ExchangeDatabases(0, 1)], [FlushDatabase(1)]])
+@reaches("replay: a block waits in the temporary file")
 def test_a_load_gets_the_blocks_under_their_rows_and_the_log(monkeypatch, on_databases, is_swapped):
     monkeypatch.setattr(blocks, "BLOCK_KEYS", 4)
     monkeypatch.setattr(replay, "HELD_BLOCKS_MAX", 2)

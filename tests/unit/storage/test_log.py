@@ -18,6 +18,7 @@ from makoredis.storage.log import (
     read_entries,
 )
 from makoredis.storage.store import Store
+from tests.sim.marks import reaches
 
 SHARD = ShardId(3)
 
@@ -80,7 +81,8 @@ def test_a_truncation_that_was_interrupted_is_complete_after_the_sweep(store: St
     assert len(pieces) == 3
     for piece in pieces[:pieces_written]:
         write(store, piece)
-    loaded = load(store)
+    with reaches(*["log: an interrupted truncation is swept"] * (pieces_written < 3)):
+        loaded = load(store)
     assert loaded.log.base_index == last - 2
     assert loaded.entries == entries(last - 1, last)
     assert bool(loaded.sweep_ops) == (pieces_written < 3)

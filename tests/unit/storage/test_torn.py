@@ -7,6 +7,7 @@ import pytest
 
 from makoredis.storage.errors import Damaged
 from makoredis.storage.torn import BLOCK_BYTES
+from tests.sim.marks import reaches
 
 from .conftest import open_test_store
 from .test_damage import append, files, flip, load_all
@@ -43,6 +44,7 @@ def test_pages_of_the_last_write_are_zero(data_path, size, pages):
     assert load_all(data_path) == 102
 
 
+@reaches("store: a torn tail is cut off")
 def test_writes_behind_a_gap_are_dropped(data_path):
     """LevelDB skips zeros up to the end of their block without a word."""
     log, starts = written(data_path, 100, 400)
@@ -63,6 +65,7 @@ def test_a_newer_log_is_dropped_if_the_older_has_lost_its_end(data_path, tmp_pat
     assert load_all(before) == 103
 
 
+@reaches("store: the manifest is torn")
 def test_a_zeroed_end_of_the_manifest(data_path):
     written(data_path, 0, 0)
     with files(data_path, "MANIFEST-*")[-1].open("ab") as manifest:

@@ -17,6 +17,7 @@ from tests.sim.cluster.damage.test_repairs import step
 from tests.sim.cluster.planting import database, is_healthy, kept_bytes, problems, undecodable
 from tests.sim.cluster.spread import SpreadWorld
 from tests.sim.cluster.world import MS, World
+from tests.sim.marks import reaches
 
 LIBRARY = "#!lua name=lib\nredis.register_function('answer', function() return {} end)"
 SHORT_LOG = {"log_bytes_per_checkpoint": 3000, "log_bytes_keep": 1000}
@@ -48,6 +49,7 @@ def trust(world, node, shard=1):
 # -- effects that cannot be applied
 
 
+@reaches("replica: an effect that cannot be applied marks its key")
 def test_a_follower_that_lacks_a_list_marks_it_and_is_repaired():
     world = filled()
     victim = world.follower()
