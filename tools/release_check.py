@@ -2,21 +2,25 @@
 
 Each part's log and result stay in build/release-check/, under a hash of the source. A later call on the same source
 runs only the parts that have not ended. Name a part to run it again, as after a correction of its test.
+The check also fails for a rare branch (`makoredis/base/marks.py`) that no part has reached.
 """
 
 import argparse
 import hashlib
 import json
+import os
 import shlex
 import signal
 import subprocess
 import sys
 import time
+from collections.abc import Collection
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
 from pathlib import Path
 
-from tests.swarm.real import LAST_RELEASE
+from tests.cluster.release import LAST_RELEASE
+from tests.sim.marks import MARKS_FILE, all_marks
 from tools.server_command import ROOT
 
 FOLDER = ROOT / "build/release-check"
@@ -28,7 +32,9 @@ _PYTEST = f"{_PYTHON} -m pytest -m 'long or not long'"
 _OLD = f"build/release-check/{LAST_RELEASE}"
 PARTS = {
     "mutations": f"{_PYTEST} tests/sim tests/unit -k 'mutation or is_noticed or begins_again'",
-    **{f"sim-{number}": f"{_CHECKED} -m tests.sim --kind swarm --jobs 1 --minutes 15" for number in range(1, 5)},
+    **{f"sim-{number}": f"{_CHECKED} -m tests.sim --kind swarm --jobs 1 --minutes 15" for number in range(1, 4)},
+    "sim-4": f"{_PYTHON} -m tests.sim --sources --kind swarm --jobs 1 --minutes 15",  # only these have forced branches
+    "scenarios": f"{_PYTHON} -m pytest $(grep -rlE 'tests.sim.marks import .*reaches' tests --include='test_*.py')",
     **{f"chaos-{number}": f"{_PYTHON} -m tools.chaos --seconds 900" for number in range(1, 5)},
     "upgrade": f"{_PYTEST} tests/cluster/upgrades && {_PYTHON} -m tools.chaos upgrade --runs 5",
     "costs": f"mkdir -p {_OLD} && git archive {LAST_RELEASE} | tar -x -C {_OLD} && make -C {_OLD} setup && "
@@ -49,17 +55,18 @@ def code_hash() -> str:
 def run_part(name: str, command: str, folder: Path) -> None:
     """Runs one part, and stores its status and its minutes once it has ended."""
     print(f"{name}: see {folder / name}.log", flush=True)
-    began = time.monotonic()
+    began, environment = time.monotonic(), os.environ | {MARKS_FILE: str(folder / f"{name}.marks")}
     with (folder / f"{name}.log").open("a") as log:
-        status = subprocess.run(command, shell=True, cwd=ROOT, stdout=log, stderr=log).returncode
+        status = subprocess.run(command, shell=True, cwd=ROOT, env=environment, stdout=log, stderr=log).returncode
     if status not in INTERRUPTED:
         (folder / f"{name}.new").write_text(json.dumps([status, round((time.monotonic() - began) / 60)]))
         (folder / f"{name}.new").replace(folder / f"{name}.json")
 
 
-def check(parts: dict[str, str], named: list[str], folder: Path) -> int:
-    """Runs the named parts, or else those without a result. Returns 0 only if all parts have passed.
+def check(parts: dict[str, str], named: list[str], folder: Path, marks: Collection[str] = ()) -> int:
+    """Runs the named parts, or else those without a result.
 
+    Returns 0 only if all parts have passed, and each of the marks was reached by one of them.
     The seeds of each driver have a lane of their own, and the other parts share a third one.
     """
     folder.mkdir(parents=True, exist_ok=True)
@@ -80,7 +87,10 @@ def check(parts: dict[str, str], named: list[str], folder: Path) -> int:
         lines = (folder / f"{name}.log").read_text(errors="replace").splitlines()
         print(f"{name:10} {'FAILED' if status else 'passed'} {minutes:3} min  {''.join(lines[-1:])}")
         has_passed &= not status
-    return int(not has_passed)
+    reached = {line for path in folder.glob("*.marks") for line in path.read_text().splitlines()}
+    for name in (unreached := sorted({*marks} - reached)):
+        print(f"{'marks':10} FAILED no part has reached '{name}'")
+    return int(not has_passed or bool(unreached))
 
 
 def main() -> int:
@@ -89,7 +99,7 @@ def main() -> int:
     named = parser.parse_args().parts
     if unknown := {*named} - PARTS.keys():
         parser.error(f"there is no part {min(unknown)}")
-    return check(PARTS, named, FOLDER / code_hash())
+    return check(PARTS, named, FOLDER / code_hash(), all_marks())
 
 
 if __name__ == "__main__":

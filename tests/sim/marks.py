@@ -1,5 +1,6 @@
 """Finds the marks of rare branches in the source (`makoredis/base/marks.py`), and records which are reached."""
 
+import os
 import re
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -10,6 +11,8 @@ from makoredis.base.marks import recorders
 
 ROOT = Path(__file__).resolve().parents[2]
 MARK = re.compile(r'\brare_branch\("([^"]+)"\)')
+MARKS_FILE = "MARKS_FILE"
+"""If this variable of the environment names a file, each recording adds its marks there, one on a line."""
 
 
 def find_marks() -> Iterator[tuple[str, str]]:
@@ -32,7 +35,10 @@ def recording() -> Iterator[set[str]]:
     try:
         yield recorders[-1]
     finally:
-        recorders.pop()
+        reached = recorders.pop()
+        if path := os.environ.get(MARKS_FILE):
+            with Path(path).open("a") as file:
+                file.write("".join(f"{name}\n" for name in reached))
 
 
 @contextmanager

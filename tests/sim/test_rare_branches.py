@@ -19,7 +19,7 @@ from makoredis.txn.shard.in_place import InPlace
 from makoredis.txn.state.replica import Replica
 from makoredis.txn.watermark.tracker import FACTS_KEEP_US, FACTS_MAX, Knowledge
 from tests.sim.cluster.world import World, replies
-from tests.sim.marks import all_marks, find_marks, reaches
+from tests.sim.marks import MARKS_FILE, all_marks, find_marks, reaches
 from tests.unit.consensus import test_paxos as paxos
 from tests.unit.consensus.bench import configuration
 
@@ -28,7 +28,8 @@ def test_marks_have_unique_names():
     assert set(Counter(name for name, _ in find_marks()).values()) == {1}
 
 
-def test_a_scenario_fails_if_it_misses_its_mark():
+def test_a_scenario_fails_if_it_misses_its_mark(monkeypatch):
+    monkeypatch.delenv(MARKS_FILE, raising=False)
     one, other = list(all_marks())[:2]
     with pytest.raises(AssertionError, match="not reached"), reaches(one):
         rare_branch(other)

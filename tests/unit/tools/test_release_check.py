@@ -1,5 +1,7 @@
 """`make release-check` resumes, and passes only when all parts have."""
 
+import sys
+
 from tools.release_check import check
 
 
@@ -11,3 +13,10 @@ def test_a_second_call_runs_only_what_has_not_ended(tmp_path, capsys):
     assert check(parts, [], tmp_path) == 1, "a failure is not forgotten by itself"
     assert check(parts, ["second"], tmp_path) == 0
     assert (tmp_path / "first.log").read_text() == "once\n"
+
+
+def test_it_fails_for_a_mark_that_no_part_has_reached(tmp_path, capsys):
+    program = "from tests.sim.marks import recording\nwith recording() as marks: marks.add('met')"
+    parts = {"first": f'{sys.executable} -c "{program}"'}
+    assert check(parts, [], tmp_path, ["met"]) == 0
+    assert check(parts, [], tmp_path, ["met", "missed"]) == 1 and "reached 'missed'" in capsys.readouterr().out
