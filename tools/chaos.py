@@ -75,19 +75,32 @@ def parse_arguments(words: list[str]) -> argparse.Namespace:
     add("--limit-mb", type=int, default=0, help="maxmemory, with cold values")
     add("--consensus", choices=("raft", "paxos"))
     add("--fast-path", choices=("never", "always", "adaptive"))
-    return parser.parse_args(words)
+    options = parser.parse_args(words)
+    if options.what != "failover":
+        hunt.check_rows(parser, "chaos", options, _rows(options))
+    return options
 
 
-def main(words: list[str]) -> int:
-    options = parse_arguments(words)
+def _settings(options: argparse.Namespace) -> tuple[dict[str, object], dict[str, object]]:
+    """Returns the keys of the configuration file, and the parameters."""
     keys = {name: getattr(options, name) for name in ("execution", "quiesce_ms", "consensus", "fast_path")}
     keys = {name: value for name, value in (keys | {"peer_delay_ms": options.delay_ms}).items() if value}
     parameters = {"cold-values": "yes", "maxmemory": options.limit_mb << 20} if options.limit_mb else {}
     parameters |= {"cold-values": "always"} if options.cold_values else {}
+    return keys, parameters
+
+
+def _rows(options: argparse.Namespace) -> str:
+    flags = {"tls": options.tls, "once=no": options.without_once, "crowd": options.history}
+    rows = [f"{name}={value}" for table in _settings(options) for name, value in table.items()]
+    return ",".join([PRESETS[options.what], *rows, *filter(flags.get, flags)])
+
+
+def main(words: list[str]) -> int:
+    options = parse_arguments(words)
     if options.what != "failover":
-        flags = {"tls": options.tls, "once=no": options.without_once, "crowd": options.history}
-        rows = [f"{name}={value}" for name, value in (keys | parameters).items()]
-        return _hunt(options, ",".join([PRESETS[options.what], *rows, *filter(flags.get, flags)]))
+        return _hunt(options, _rows(options))
+    keys, parameters = _settings(options)
     with tempfile.TemporaryDirectory() as folder:
         if options.tls:
             parameters |= Authority(Path(folder, "authority")).parameters() | {"tls-cluster": "yes"}

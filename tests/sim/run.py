@@ -25,7 +25,6 @@ from tests.sim.cluster import (
     chaos,
     checkpoints,
     crowd,
-    deadlines,
     disasters,
     fast_path,
     foretold,
@@ -50,7 +49,6 @@ SERVERS = {
     "tagged": crowd.Tagged,
     "loans": loans.World,
     "checkpoints": checkpoints.World,
-    "deadlines": deadlines.World,
     "bystanders": bystanders.AnySeed,
     "listening": listening.World,
     "replicas": chaos.World,
@@ -70,6 +68,8 @@ SWARM_WEIGHT = 2 * (len(KINDS) - 1)
 _PLACED = "nodes=5,replication_factor,dead_after_ms,zone,add,remove,death"
 PRESETS = {
     "swarm": "",
+    "chase": "chase",
+    "deadlines": "nodes,leases,skew",
     "placed-replicas": f"{_PLACED},crowd,pipelines",
     "placed-foretold": _PLACED,
     "placed-listening": f"{_PLACED},listeners",
@@ -203,6 +203,8 @@ def parse_arguments(words: list[str]) -> argparse.Namespace:
         arguments.minutes = MINUTES if arguments.seeds is None and arguments.runs is None else inf
     if arguments.runs is not None and arguments.runs < 1:
         parser.error("--runs must be at least 1")
+    for kind in PRESETS.keys() & (arguments.kind or KINDS):
+        hunt.check_rows(parser, "sim", arguments, PRESETS[kind])
     return arguments
 
 

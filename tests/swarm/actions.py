@@ -4,6 +4,7 @@ from contextlib import suppress
 
 from makoredis.data.slots import slot_of
 from tests.swarm.connection import Unavailable, ask
+from tests.swarm.crowd import disaster
 from tests.swarm.events import Events, When
 from tests.swarm.settings import EDITABLE, MUTABLE, SETTINGS
 
@@ -138,6 +139,14 @@ def replace(run, rng):
     return run.change_members(rng, ["replace", old.id, f"{new.id}={new.peer_address}"], new=new, gone=old)
 
 
+@ACTIONS.row(0.5, When.MEMBERS)
+def remove_witness(run, rng):
+    """The witness leaves, and often a node with data comes for it."""
+    for old in (each for each in run.nodes() if each.role == "witness"):
+        return run.change_members(rng, ["remove", old.id], gone=old) and (rng.random() < 0.4 or add(run, rng))
+    return False
+
+
 @ACTIONS.row(0.3, When.MEMBERS)
 def promote(run, rng):
     for node in (each for each in run.nodes() if each.role == "observer"):
@@ -201,26 +210,41 @@ def finalize(run, rng):
 
 @ACTIONS.row(0.05, When.REST)
 def recover(run, rng):
-    """All but one node lose their disks. That one has caught up, so nothing may be missing."""
+    """All but one node lose their disks under load. Only what that one had not received yet may be missing."""
     survivor = rng.choice(run.voters())
     lost = [node for node in run.voters() if node is not survivor]
-    for node in lost:
-        node.kill()
-    run.has_new_history = True
-    words = ["recover", "--lost", ",".join(str(node.id) for node in lost), "--yes"]
-    if lost:
+    if not lost:
+        return False
+    with disaster(run, rng, run.driver.lag_seconds):
+        _leave_behind(run, rng, survivor)
+        for node in lost:
+            node.kill()
+        if rng.random() < 0.3:  # then only its disk tells how far the others had come
+            survivor.kill()
+            survivor.start()
+        words = ["recover", "--lost", ",".join(str(node.id) for node in lost), "--yes"]
         run.insist(lambda: run.ctl(rng, *words, node=survivor).status == 0, "the cluster recovers")
-    for node in lost:
-        node.retire()
-    return bool(lost)
+        for node in lost:
+            node.retire()
+    return True
 
 
 @ACTIONS.row(0.05, When.REST)
 def alone(run, rng):
-    survivor, run.has_new_history = rng.choice(run.voters()), True
-    for node in run.nodes():
-        node.kill() if node is survivor else node.retire()
-    survivor.start("--alone")
+    survivor = rng.choice(run.voters())
+    with disaster(run, rng, run.driver.lag_seconds):
+        _leave_behind(run, rng, survivor)
+        for node in run.nodes():
+            node.kill() if node is survivor else node.retire()
+        survivor.start("--alone")
+
+
+def _leave_behind(run, rng, survivor):
+    run.has_new_history = True
+    for node in run.voters():
+        if node is not survivor and rng.random() < 0.5:
+            run.driver.set_link(node, survivor, 0.2)
+    run.driver.sleep(rng.uniform(0, 0.1))
 
 
 @ACTIONS.row(0.15, When.REST)

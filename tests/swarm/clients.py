@@ -32,17 +32,6 @@ local function run(KEYS, ARGV) %b end
 redis.register_function('run', run)
 redis.register_function{function_name='run_RO', callback=run, flags={'no-writes'}}
 """ % SCRIPT  # fmt: skip
-OUTAGES = ("CLUSTERDOWN", "TRYAGAIN", "LOADING")
-REFUSALS = {
-    "needs feature level": ("old-release",),
-    "OOM": ("maxmemory",),
-    "MISCONF": ("full-disk",),
-    "NOREPLICAS": ("min-replicas-to-write",),
-    "BUSY": ("pause", "starve", "slow-disk", "hung-disk"),
-}
-"""These errors mean that nothing has happened. Each is right only with one of these rows."""
-WITH_OTHER_KEYS = ("once", "listeners", "crowd", "expiry", "standby", "changes", "redis-replica", "dump-file")
-"""With these rows a server has keys that the model lacks."""
 CHANGES = {
     "libraries": ("FUNCTION LOAD REPLACE <library>", "FUNCTION DELETE l1|l2"),
     "search": ("FT.CREATE i|j SCHEMA text TEXT n NUMERIC tag TAG", "FT.DICTADD|FT.DICTDEL words red|reed"),
@@ -75,19 +64,21 @@ class Clients:
     def work(self):
         """Runs some clients during one storm. While all of them wait for replies, each burst adds another one."""
         run, tasks = self.run, []
+        counts = (1, 2) if "chase" in run.plan and "crowd" in run.plan else (1, 3, 4, 6)
 
         def add():
             if len(tasks) < CLIENTS_MAX and all(each.is_stuck() for each in self.all[: len(tasks)]):
                 tasks.append(run.driver.spawn(self.all[len(tasks)].work))
 
-        tasks += [run.driver.spawn(each.work) for each in self.all[: run.rng.choice((1, 3, 4, 6))]]
-        run.load.on_burst = add
+        tasks += [run.driver.spawn(each.work) for each in self.all[: run.rng.choice(counts)]]
+        run.load.on_burst.append(add)
         for task in tasks:
             task.get()
 
     def take_family(self):
-        if self.free_families:
-            return self.free_families.pop(0)
+        return self.free_families.pop(0) if self.free_families else self.new_family()
+
+    def new_family(self):
         self.family_count += 1
         return self.family_count
 
@@ -107,7 +98,7 @@ class Client:
         self.rng = run.plan.rng(f"client {number}")
         self.evicts = run.model.policy != "noeviction"
         self.forms = [*filter(self.plan.has, FORMS), "alone"]
-        self.refusals = [*OUTAGES, *(code for code, rows in REFUSALS.items() if self.plan.has(*rows))]
+        self.excuses = run.excuses
         self.family, self.connections, self._busy_since = None, {}, None
         self.commands = Commands(run.plan, number)
 
@@ -202,8 +193,10 @@ class Client:
                 return
             families = shared.families()
             shared.are_indexes_stale |= is_flush
-        for each in (each for pipeline in pipelines for each in pipeline):
-            self._prepare(each, is_wide=is_wide)
+        for pipeline in pipelines:
+            for each in pipeline:
+                each.has_rival = any(any(map(is_write, other)) for other in pipelines if other is not pipeline)
+                self._prepare(each, is_wide=is_wide)
         tasks = [self.driver.spawn(self._exchange, pipeline, at) for at, pipeline in enumerate(pipelines)]
         if self._settle([each for task in tasks for each in task.get()], families) and is_wide:
             self.check_indexes()
@@ -311,9 +304,11 @@ class Client:
         for at, each in enumerate(pipeline):
             each.connection, each.number, each.sent = connection, at, now()
         connection.send([request for some in requests for request in some], "segments" in self.plan and self.rng)
-        with suppress(Unavailable):
+        try:
             for each, some in zip(pipeline, requests):
                 self._take(each, [connection.receive() for _ in some])
+        except Unavailable:
+            self.excuses.require("lost connection", connection.opened, pipeline)
         if len(pipeline) == 1 and pipeline[0].form == "once":
             self._repeat(pipeline[0], requests[0])
         self.run.note_requests(connection.node, pipeline)
@@ -328,45 +323,59 @@ class Client:
                 connection.select(transaction.db)
                 self._take(transaction, [connection.ask(*requests)])
 
-    def _is_refusal(self, reply):
-        text = reply.text if isinstance(reply, Error) else ""
-        return any(text.startswith(code) or f" {code} " in text for code in self.refusals)
-
     def _take(self, transaction, replies):
         """Notes the outcome of a transaction, and removes its commands that were refused."""
-        last, form, commands = replies[-1], transaction.form, transaction.commands
+        last, form, commands, sent = replies[-1], transaction.form, transaction.commands, transaction.sent
         if isinstance(last, Error) and last.code == "UNKNOWN":
+            self.excuses.require("UNKNOWN", sent, transaction)
             return
         transaction.answered = self.driver.now()
         is_guarded = form in ("atomic", "once")
         if form == "alone":
             is_late = transaction.answered - transaction.sent > 1 and b"0.01" in commands[0]  # it may block
-            results = [] if is_late and last is None else replies  # it has timed out without a leader
+            is_unserved = is_late and last is None and self.excuses.grant("pop that timed out unserved", sent)
+            results = [] if is_unserved else replies
         elif isinstance(last, list):
             results = last[is_guarded:]
             assert form != "atomic" or "Error(text" not in repr(last), f"an atomic block has an error: {transaction}"
             if form == "watch":
                 results.insert(0, replies[1] if replies[0] == b"OK" else ANY)
-        else:
-            is_aborted = form == "watch" if last is None else is_guarded and last.code == "EXECABORT"
-            assert is_aborted or any(map(self._is_refusal, replies)), f"a transaction failed: {last}: {transaction}"
+        elif self._has_cause(transaction, replies):
             results = []
-        kept = [(words, reply) for words, reply in zip(commands, results) if not self._is_refusal(reply)]
+        else:
+            assert form == "atomic" and last.code == "EXECABORT", f"a transaction failed: {last}: {transaction}"
+            transaction.is_aborted, transaction.replies = True, [last]
+            return
+        kept = [(words, reply) for words, reply in zip(commands, results) if not self.excuses.is_refusal(reply, sent)]
         assert len(results) in (0, len(commands)), f"replies are missing: {transaction}"
         transaction.commands = [words for words, _ in kept]
         transaction.replies = [ANY if self._is_open(name_of(words), form) else reply for words, reply in kept]
         self.run.succeeded.update(name_of(words) for words, reply in kept if not isinstance(reply, Error))
         self.run.succeeded[form] += bool(kept) and form in FORMS  # `alone` is also an action
 
+    def _has_cause(self, transaction, replies):
+        """Returns whether a block or a script has failed as a whole for a reason outside its commands."""
+        excuses, last = self.excuses, replies[-1]
+        if any(excuses.is_refusal(each, transaction.sent) for each in replies):
+            return True
+        if last is None:
+            excuse = excuses.of_watch(transaction.sent)
+            is_right = transaction.form == "watch" and (transaction.has_rival or (excuse and excuses.grant(excuse)))
+            assert is_right, f"WATCH has failed without a cause: {transaction}"
+            return True
+        if transaction.form == "once":
+            return "MAKO ONCE stores" in last.text and excuses.grant("replies too long to store")
+        return transaction.form == "atomic" and last.code == "EXECABORT" and excuses.grant("reply under eviction")
+
     def _is_open(self, name, form):
         """Returns whether a reply depends on something that the model does not know."""
-        if (name, form) == ("SCAN", "alone") and "races" in self.plan:  # it reads one shard after the other
-            return self.plan.has("shards", "add-shard", "workers") or self.evicts
-        if name == "DBSIZE" and self.plan.has(*WITH_OTHER_KEYS):
-            return True
-        if TABLE[name].group == "search" and (self.shared.are_indexes_stale or self.evicts):
-            return True
-        return self.evicts and uses_all_keys(name) and not TABLE[name].is_write
+        grant, is_search = self.excuses.grant, TABLE[name].group == "search"
+        return (
+            ((name, form) == ("SCAN", "alone") and grant("SCAN in a race"))  # it reads one shard after the other
+            or (name == "DBSIZE" and grant("DBSIZE with other keys"))
+            or (is_search and grant("search in a changing index"))
+            or ((is_search or (uses_all_keys(name) and not TABLE[name].is_write)) and grant("reply under eviction"))
+        )
 
     # -- other habits
 

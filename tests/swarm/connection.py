@@ -28,6 +28,7 @@ class Unavailable(Exception):
 class Connection:
     def __init__(self, node):
         self.node, self._reader, self._db = node, new_reader(), 0
+        self.opened = node.driver.now()
         try:
             self.socket = node.connect(PATIENCE_SECONDS)
         except OSError:
@@ -46,6 +47,7 @@ class Connection:
             for start, end in pairwise(ends if self.socket is not None else ()):
                 if start:
                     self.node.driver.sleep(rng.uniform(0, 0.002))
+                self.socket.settimeout(PATIENCE_SECONDS)
                 self.socket.sendall(data[start:end])
         except OSError:
             self.close()
@@ -57,18 +59,29 @@ class Connection:
             self.ask(f"SELECT {db}")
             self._db = db
 
-    def receive(self):
-        """Returns the next reply, which may be an error. Raises: Unavailable if the connection is lost."""
+    def receive(self, seconds=None):
+        """Returns the next reply, which may be an error, or `...` if none comes for some seconds.
+
+        Raises: Unavailable if the connection is lost.
+        """
         if self._is_greeting:
+            if (refusal := self._next_reply(seconds)) is ...:
+                return ...
             self._is_greeting = False
-            if isinstance(refusal := self.receive(), Error):
+            if isinstance(refusal, Error):
                 self.close()
                 raise Unavailable(f"{self}: {refusal.text}")
+        return self._next_reply(seconds)
+
+    def _next_reply(self, seconds):
         while (reply := self._reader.gets()) is ...:
             try:
+                if self.socket is not None:
+                    self.socket.settimeout(seconds or PATIENCE_SECONDS)
                 data = self.socket and self.socket.recv(1 << 18)
             except TimeoutError:
-                raise AssertionError(f"a request does not finish: at {self}") from None
+                assert seconds, f"a request does not finish: at {self}"
+                return ...
             except OSError:
                 data = b""
             if not data:

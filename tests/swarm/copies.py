@@ -21,8 +21,6 @@ COPIES = Events()
 CORE_TYPES = (b"string", b"list", b"set", b"zset", b"stream", b"hash")
 MOMENT_SECONDS = 0.6
 """A timestamp may be this far from the true time: a leader promises timestamps ahead, and clocks differ."""
-GAPS = ("full-disk", "remove-shard", "empty-disk", "damaged-disk", "repair", "death", "remove", "replace", "salvage")
-"""With these rows the log that a follower needs may be gone, and it has to say so."""
 
 
 def _is_key(name, entry):
@@ -115,7 +113,7 @@ def _load(run, what, load, since, until, keeps=None):
         run.await_late_writes()
     if tool is None or tool.status:
         tool = load()
-    if tool.status and not run.plan.has("maxmemory"):
+    if tool.status and not run.excuses.grant("refused load"):
         raise AssertionError(f"{what} fails: {tool.errors()}")
     contents = run.read_all()
     if tool.status == 0:
@@ -180,8 +178,8 @@ class _Service:
 
     def has_lost_log(self):
         is_lost = self.tool.status == 1 and any(each in self.tool.errors() for each in ("--snapshot", "--replace"))
-        may_lose = self.run.has_new_history or self.run.plan.has(*GAPS)
-        assert may_lose or not is_lost, f"a consumer has lost its log: {self.tool.errors()}"
+        is_right = not is_lost or self.run.excuses.grant("consumer without its log")
+        assert is_right, f"a consumer has lost its log: {self.tool.errors()}"
         return is_lost
 
     def close(self):
@@ -213,8 +211,9 @@ def archive(run, rng):
     def restorable(moment):
         """Returns the moment, or the later one that its refusal names after a gap or a missed step of the clock."""
         tool = run.ctl(rng, "restore", "--replace", "--at", moment, place, "--dry-run")
-        is_excused = service.may_have_missed_a_step if "was stepped" in tool.errors() else run.plan.has(*GAPS)
-        if is_excused and (found := re.search(r"moments are \S+ and (\S+Z);", tool.errors())):
+        found, is_step = re.search(r"moments are \S+ and (\S+Z);", tool.errors()), "was stepped" in tool.errors()
+        excuse = "moment in a clock step" if is_step else "gap in an archive"
+        if found and (service.may_have_missed_a_step or not is_step) and run.excuses.grant(excuse):
             return driver.time_of(parse_moment(found[1], 0)) <= driver.now() and restorable(found[1])
         return tool.status == 0 and moment
 

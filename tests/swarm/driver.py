@@ -1,6 +1,8 @@
 """What both drivers have in common.
 
 A driver has the `nodes`, a clock that begins at 0, tasks that run one at a time, and a way to `launch` a tool.
+Without faults, a replica or a periodic sync is late by at most its `lag_seconds`.
+An event may disturb requests for `aftermath_seconds` after its end.
 Whatever is done to a node that is not in the state for it does nothing, so faults need no locks.
 """
 
@@ -18,8 +20,6 @@ class Driver:
     def __init__(self, plan):
         self.plan, self.nodes = plan, []
         self.may_be_finalized = "old-release" not in plan
-        self.has_old_leaders = "old-release" in plan and plan.driver != "sim"
-        """A leader of 0.6.0 starts its clock ahead."""
         self.folder = Path(tempfile.mkdtemp(prefix=f"makoredis-{plan.driver}-{plan.seed}-"))
         self._numbers = count(1)
         self.sites = [self]
@@ -27,9 +27,17 @@ class Driver:
     def open_site(self, plan):
         """Returns the driver of a second cluster, which shares this one's clock, tasks and folder."""
         self.sites.append(site := copy(self))
-        site.plan, site.nodes, site.may_be_finalized, site.has_old_leaders = plan, [], True, False
+        site.plan, site.nodes, site.may_be_finalized = plan, [], True
         site.found_beside()
         return site
+
+    def is_over_budget(self):
+        """Returns whether the run has cost so much that it should only finish its checks."""
+        return False
+
+    def has_elected_since(self, seconds):
+        """Returns whether a leader may have changed. Among real processes, a busy machine can always cause that."""
+        return self.plan.has("nodes", "workers", "grow", "full-disk", "add-shard")
 
     def new_path(self, kind):
         return self.folder / f"{kind}-{next(self._numbers)}"

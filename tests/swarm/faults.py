@@ -2,8 +2,9 @@
 
 from contextlib import suppress
 
-from tests.swarm.connection import Unavailable, ask
+from tests.swarm.connection import Unavailable, ask, try_to_ask
 from tests.swarm.contents import ABSOLUTE_MS
+from tests.swarm.crowd import disaster
 from tests.swarm.events import Events, When
 
 FAULTS = Events()
@@ -38,13 +39,31 @@ def power_cut(run, rng):
 
     def cut(node):
         if is_in_sync:
-            node.delay_syncs(HOUR_MS)
+            node.delay_syncs(rng.choice((HOUR_MS, HOUR_MS, 50, 300)))
             run.load.stir(rng)
-            run.driver.sleep(0.03)
+            run.driver.sleep(rng.choice((0.03, 0.03, 0.4)))
         node.cut_power(rng)
         node.delay_syncs(0)
 
-    _for_a_while(run, rng, cut, _start, all_share=0.5)
+    _for_a_while(run, rng, cut, _start, all_share=0.25 if "chase" in run.plan else 0.5)
+
+
+@FAULTS.row(0.7, When.REST)
+def blackout(run, rng):
+    """With `durability: interval`, all nodes lose power under load, which may cost the last second.
+
+    Or one node does, which costs nothing. Its log may be too short then, so it is repaired, as the manual says.
+    """
+    is_one = len(run.voters()) >= 3 and not any(node.is_old for node in run.nodes()) and rng.random() < 0.3
+    nodes = [rng.choice(run.voters())] if is_one else run.nodes()
+    with disaster(run, rng, 0 if is_one else 1 + run.driver.lag_seconds):
+        for node in nodes:
+            node.kill()
+        for node in nodes:
+            node.cut_power(rng)
+        for node in nodes:
+            run.driver.sleep(rng.choice((0, 1)) * rng.random())
+            node.start(*["--repair"] * is_one)
 
 
 @FAULTS.row(0.08)
@@ -64,6 +83,19 @@ def stop(run, rng):
 @FAULTS.row(0.2)
 def pause(run, rng):
     _for_a_while(run, rng, lambda node: node.pause(), lambda node: node.resume(), all_share=0)
+
+
+@FAULTS.row(0.15)
+def pause_in_turn(run, rng):
+    """A node hangs in the middle of a turn, while the others elect a successor and write."""
+    (node,), seconds = run.victims(rng, 0), rng.uniform(1.1, 1.6)
+    node.process.pause_within_turn(int(seconds * 1e6))
+    if run.load.is_on and not run.driver.is_over_budget():
+        run.load.on_hang(node, seconds)
+    run.driver.spawn(try_to_ask, node, "PING")  # it hangs only when it reads from a client
+    run.driver.sleep(0.7)
+    run.load.stir(rng)
+    run.driver.sleep(seconds - 0.6)
 
 
 @FAULTS.row(0.1)
@@ -123,6 +155,35 @@ def _change_links(run, rng, seconds):
 @FAULTS.row(0.5)
 def partition(run, rng):
     _change_links(run, rng, None)
+
+
+@FAULTS.row(0.15)
+def isolate(run, rng):
+    """A node is cut off from all others, and goes on executing what its clients send."""
+
+    def set_links(node, seconds):
+        for other in (each for each in run.nodes() if each is not node):
+            run.driver.set_link(node, other, seconds)
+            run.driver.set_link(other, node, seconds)
+
+    _for_a_while(run, rng, lambda node: set_links(node, None), lambda node: set_links(node, 0), all_share=0)
+
+
+@FAULTS.row(0.15)
+def lost_tail(run, rng):
+    """A node is killed with entries that it has executed, but that few or no other nodes have."""
+
+    def kill_late(node):
+        others = [each for each in run.nodes() if each is not node]
+        late = rng.sample(others, rng.randint(len(others) // 2, len(others)))
+        for other in late:
+            run.driver.set_link(node, other, 0.3)
+        run.driver.sleep(rng.choice((0.005, 0.03, 0.1)))
+        node.kill()
+        for other in late:
+            run.driver.set_link(node, other, 0)
+
+    _for_a_while(run, rng, kill_late, _start, all_share=0)
 
 
 @FAULTS.row(0.15)

@@ -5,12 +5,17 @@ can be tried (Wing and Gong, 1993). A transaction whose reply is lost may be lef
 """
 
 from collections import defaultdict
+from collections.abc import Callable
+from contextlib import suppress
 from dataclasses import dataclass
-from itertools import count
+from itertools import count, product
 from math import inf
 
+from makoredis.commands.table import TABLE
 from tests.swarm.contents import DEFINITIONS, difference, short
-from tests.swarm.model import ANY, is_random_write
+from tests.swarm.model import ANY, is_random_write, name_of
+
+SCRIPTS = ("script", "undeclared-script", "function")
 
 
 @dataclass(eq=False)
@@ -25,6 +30,10 @@ class Transaction:
     connection: object = None
     number: int = 0
     """This is its place on its connection."""
+    is_aborted: bool = False
+    """An atomic block was rolled back, so one of its commands has to fail in the model too."""
+    has_rival: bool = False
+    """Another connection writes to the family at the same time."""
 
     def precedes(self, other):
         return self.number < other.number if self.connection is other.connection else self.answered < other.sent
@@ -36,19 +45,20 @@ class Transaction:
 
 @dataclass
 class Version:
-    """One state of a family, which has existed at most between two times. Without entries it stands for any state."""
+    """One state of a family, which has existed at most between two times."""
 
     entries: dict | None
+    """None stands for any state."""
     since: float
     until: float = inf
+    judge: Callable | None = None
+    """With this, the version stands for the states on the way to its entries. It takes a copy's entries, the version's
+    entries and the copy's two times, and returns what is wrong."""
 
 
 class History:
-    def __init__(self, model, now, referee=None):
-        self.model, self.now, self.referee = model, now, referee
-        self.has_inversions = False
-        """Shards with different clocks may order transactions without a conflict against real time. A copy may then
-        have each key of another moment."""
+    def __init__(self, model, now, excuse=lambda name: False):
+        self.model, self.now, self.excuse, self.referee = model, now, excuse, None
         self._commits = count()
         self.versions = defaultdict(lambda: [Version({}, -inf)])
 
@@ -104,6 +114,8 @@ class History:
         return {end: (order, list(states.values())) for end, (order, states) in ends.items()}
 
     def _apply(self, transaction, referee=None):
+        if transaction.is_aborted:
+            return "" if self.model.fails(transaction.db, transaction.commands) else "no command fails", list
         replies = transaction.replies or [ANY] * len(transaction.commands)
         return self.model.apply(transaction.db, transaction.commands, replies, referee)
 
@@ -125,24 +137,43 @@ class History:
                     versions[-1].until = self.now()
                     versions.append(Version(entries, since))
 
-    def adopt(self, contents, families, since):
-        """Takes over a server's data. Copies since then may have anything in these families."""
+    def adopt(self, contents, families, since, judge=None):
+        """Takes over a server's data. In these families, copies since then may have whatever a `judge` accepts."""
         self.model.adopt(contents, families)
         self.model.peak_bytes = inf
-        self.record([dict.fromkeys(families), self.model.families], since)
+        self.record([dict.fromkeys(families), self.model.families], self.now() if judge else since)
+        for family in families if judge else ():
+            *_, before, _, after = versions = self.versions[family]
+            before.until, versions[-2] = since, Version(after.entries, since, self.now(), judge)
 
     def resolve(self, batch, families, contents):
         """Settles a batch whose outcome was unknown, now that nothing is under way."""
         since = min((each.sent for each in batch), default=0)
-        if batch and self.model.policy != "noeviction":  # the lost replies would have said which keys were evicted
+        if batch and self.excuse("lost reply under eviction"):  # the replies would have said which keys were evicted
             self.adopt(contents, families, since)
             return
         for each in batch:
             if each.replies is None and is_random_write(each.commands[0]):
                 each.replies = self._lost_reply(each, families[0], contents)
-        self.settle(batch, [each for each in families if each != DEFINITIONS], lambda names: contents)
+        self._settle_lost(batch, [each for each in families if each != DEFINITIONS], contents)
         if DEFINITIONS in families:  # a flush drops the indexes in a second commit
             self.adopt(contents, [DEFINITIONS], since)
+
+    def _settle_lost(self, batch, families, contents):
+        """A script goes on behind a command that is refused for lack of room, and only its reply would tell."""
+        try:
+            self.settle(batch, families, lambda names: contents)
+        except AssertionError:
+            scripts = [each for each in batch if each.replies is None and each.form in SCRIPTS]
+            if not scripts or not self.excuse("lost script refused in part"):
+                raise
+            for choice in product(*[_without_refused(each.commands) for each in scripts]):
+                for each, commands in zip(scripts, choice):
+                    each.commands = commands
+                with suppress(AssertionError):
+                    self.settle(batch, families, lambda names: contents)
+                    return
+            raise
 
     def _lost_reply(self, transaction, family, contents):
         """Returns what SPOP or XADD must have replied, if it has changed its key."""
@@ -164,20 +195,38 @@ class History:
         """
         for family in sorted({*self.versions, *contents.families}) if families is None else families:
             found = contents.families[family]
-            states = [each.entries for each in self.versions[family] if each.since <= until and each.until >= since]
+            versions = [each for each in self.versions[family] if each.since <= until and each.until >= since]
+            states = [each.entries for each in versions if not each.judge]
             if None in states or (not keeps and found in states):
                 continue
-            if keeps:
-                states = [{name: entry for name, entry in each.items() if keeps(name, entry)} for each in states]
+            verdicts = [each.judge(found, _kept(each.entries, keeps), since, until) for each in versions if each.judge]
+            if "" in verdicts:
+                continue
+            states, when = [_kept(each, keeps) for each in states], f"between {since:.3f} and {until:.3f}"
+            assert states, f"{what} differs from the model: {when}: {verdicts}"
             misses = []
             for expected in reversed(states):
                 misses.append((self.model.differing(expected, found), expected))
                 if not misses[-1][0]:
                     break
             names, expected = min(misses, key=lambda miss: len(miss[0]))
-            if self.has_inversions:
-                names = [name for name in names if all(name in others for others, _ in misses)]
-            if names:
-                detail = difference(expected.get(names[0]), found.get(names[0]))
-                when = f"between {since:.3f} and {until:.3f}"
+            # Shards with different clocks may order transactions without a conflict against real time.
+            is_mixed = not any(all(name in others for others, _ in misses) for name in names)
+            if names and not (is_mixed and self.excuse("copy against real time")):
+                detail = "".join(verdicts) or difference(expected.get(names[0]), found.get(names[0]))
                 raise AssertionError(f"{what} differs from the model: {when}, in {short(names)}: {detail}")
+
+
+def _kept(entries, keeps):
+    return {name: entry for name, entry in entries.items() if keeps(name, entry)} if keeps else entries
+
+
+def _without_refused(commands):
+    """Returns what may have run of a script: until its first write, a full server refuses what needs more room."""
+    rows = [TABLE[name_of(words)] for words in commands]
+    ends = [at for at, row in enumerate(rows) if row.is_write and "denyoom" not in row.flags]
+    kept = (
+        tuple(at for at, row in enumerate(rows) if at >= end or "denyoom" not in row.flags)
+        for end in (0, *ends, len(rows))
+    )
+    return [[commands[at] for at in each] for each in dict.fromkeys(kept)]

@@ -10,7 +10,8 @@ from itertools import combinations
 from typing import NamedTuple
 
 from tests.swarm import commands
-from tests.swarm.plan import CHANCES, EVENTS, Plan, draw
+from tests.swarm.excuses import EXCUSES
+from tests.swarm.plan import CHANCES, EVENTS, Impossible, Plan, draw
 from tests.swarm.run import Run
 from tests.swarm.settings import LIMITS
 
@@ -26,6 +27,7 @@ class Result(NamedTuple):
     succeeded: Counter
     history: str
     """The crowd's transactions on real processes are here as JSON lines."""
+    excused: Counter
 
     def kind(self):
         """Returns the beginning of the problem, which a smaller plan has to repeat."""
@@ -51,9 +53,23 @@ def _rows(text):
     return text
 
 
+def plan_of(seed, driver, options, preset=""):
+    """Raises: Impossible."""
+    return draw(
+        seed, driver, options.only or f"{preset},{options.wanted}", options.without, is_exact=bool(options.only)
+    )
+
+
+def check_rows(parser, driver, options, preset):
+    """Ends the program with a usage error if no plan can have all rows that were asked for."""
+    try:
+        plan_of(0, driver, options, preset)
+    except Impossible as error:
+        parser.error(str(error))
+
+
 def run_seed(seed, driver, options, preset=""):
-    rows = options.only or f"{preset},{options.wanted}"
-    result = play(draw(seed, driver, rows, options.without, is_exact=bool(options.only)))
+    result = play(plan_of(seed, driver, options, preset))
     return shrink(result, options.shrink_seconds) if result.problem and not options.only else result
 
 
@@ -73,7 +89,8 @@ def play(plan):
     logs = [f"node {at}: {line}" for site in driver.sites for at, lines in site.logs().items() for line in lines[-25:]]
     story = "\n".join([str(plan), *run.story, *logs * bool(problem)])
     problem, story = (each.encode(errors="replace").decode() for each in (problem, story))
-    return Result(plan, problem, story, driver.now(), +run.succeeded, run.appends.jsonl() * (plan.driver != "sim"))
+    history = run.appends.jsonl() * (plan.driver != "sim")
+    return Result(plan, problem, story, driver.now(), +run.succeeded, history, +run.excuses.used)
 
 
 def shrink(result, seconds):
@@ -99,7 +116,9 @@ def coverage(results):
     names = {name for lines in commands.SECTIONS.values() for line in lines for name in commands.names_in(line)}
     events = [name for name in EVENTS if any(name in pair for pair in possible)]
     unmet = sorted(possible - met, key=lambda pair: (-CHANCES[pair[0]] * CHANCES[pair[1]], pair))
+    excused = sum((each.excused for each in results), Counter())
     lines = [
+        "excuses that were used: " + ", ".join(f"{name} {excused[name]}" for name in EXCUSES),
         "events that succeeded: " + ", ".join(f"{name} {succeeded[name]}" for name in [*events, "aimed events"]),
         f"commands that succeeded: {sum(succeeded[name] for name in names)}; of {len(names)} kinds never: "
         + " ".join(sorted(names - succeeded.keys())),

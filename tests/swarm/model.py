@@ -75,6 +75,13 @@ class Model:
         self._end()
         return replies
 
+    def fails(self, db, commands):
+        """Returns whether a reply of a transaction would be or contain an error. It changes nothing."""
+        access = self._begin(db)
+        replies = [self._call(words) for words in commands]
+        access.rollback_to(0, 0)
+        return "Error(text" in repr(replies)
+
     def apply(self, db, commands, replies, referee=None):
         """Runs a transaction that a server has answered. Returns the first disagreement, and a way to roll back."""
         access, before, complaint = self._begin(db), (self.families, self.has_evicted), ""

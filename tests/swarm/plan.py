@@ -4,13 +4,17 @@ Each row has its own random numbers, so leaving one out changes little else.
 """
 
 import shutil
+from itertools import combinations
 from random import Random
 
 from tests.swarm.actions import ACTIONS
 from tests.swarm.clients import HABITS
 from tests.swarm.commands import SECTIONS, SHAPES, TYPED
 from tests.swarm.copies import COPIES
+from tests.swarm.crowd import MANNERS
+from tests.swarm.events import When
 from tests.swarm.faults import FAULTS
+from tests.swarm.forced import FORCED
 from tests.swarm.settings import FILE_KEYS, LIMITS, MUTABLE, SETTINGS
 
 CORE = ("strings", "lists", "hashes", "sets", "sorted-sets", "streams")
@@ -19,10 +23,46 @@ CHANCES = {
     **{name: 0.35 if name in CORE else 0.2 if name in TYPED else 0.55 for name in SECTIONS},
     **SHAPES,
     **HABITS,
+    **MANNERS,
+    **dict.fromkeys(FORCED, 0.15),
     **{name: chance for name, (chance, _) in SETTINGS.items()},
     **{name: event.chance for name, event in EVENTS.items()},
 }
 """These are all rows."""
+CHASE_CHANCES = {
+    **CHANCES,
+    **{name: event.chance * (0.1 if event.when is When.REST else 0.3) for name, event in EVENTS.items()},
+    **dict.fromkeys(("long-values", "large-collections", "maxmemory", "old-release", "aging", "observer"), 0.06),
+    **dict.fromkeys(("lost-tail", "pause", "partition", "transfer", "kill", "backup", "upgrade", "finalize"), 0.5),
+    **{"nodes": 1, "shards": 0.8, "crowd": 0.85, "isolate": 0.8, "skew": 0.25, "reshard": 0.25, "stop": 0.2},
+    **{"pause-in-turn": 0.4, "power-cut": 0.45, "slow-disk": 0.25},
+}
+"""A plan with the row `chase` has these chances, which favour failovers and avoid what is costly."""
+CONDITIONS = [
+    "chase",
+    "witness",
+    "durability",
+    "old-release",
+    "workers",
+    "maxmemory-policy",
+    "tls",
+    "time-series",
+    "add-shard",
+    "shards",
+    "replication_factor",
+    "observer",
+    "archive",
+    "standby",
+    "maxmemory",
+    "redis.conf",
+    "crowd",
+    "nodes",
+]
+"""These rows decide whether others are possible."""
+
+
+class Impossible(ValueError):
+    """No plan has all rows that were asked for."""
 
 
 class Plan:
@@ -60,25 +100,50 @@ class Plan:
 
     def of_standby(self):
         """Returns the plan of a second cluster. It has this one's faults, and draws its own settings."""
-        drawn = draw(f"{self.seed} standby", self.driver, unwanted="durability,maxmemory,workers,redis.conf").rows
+        drawn = draw(f"{self.seed} standby", self.driver, unwanted="chase,durability,maxmemory,workers,redis.conf").rows
         rows = {name: value for name, value in drawn.items() if name in ("nodes", *FILE_KEYS, *MUTABLE)}
         rows |= {name: value for name, value in self.rows.items() if name in (*FAULTS, *TYPED, "databases")}
         return Plan(self.seed, self.driver, rows).without(())
 
 
 def draw(seed, driver, wanted="", unwanted="", *, is_exact=False):
-    """Returns a seed's plan. `wanted` has rows such as `shards=3,kill`, and with `is_exact` no others are drawn."""
-    rows = (
-        {}
-        if is_exact
-        else {name: "" for name, chance in CHANCES.items() if Random(f"{seed} {name}?").random() < chance}
-    )
-    rows = {name: _value(seed, name) for name in rows}
-    for name, has_value, text in (each.partition("=") for each in wanted.split(",") if each):
-        rows[name] = _parsed(text) if has_value else _value(seed, name)
-    if rows.keys().isdisjoint({*TYPED} - {*unwanted.split(",")}):
-        rows[Random(f"{seed} type").choice([each for each in TYPED if each not in unwanted.split(",")])] = True
-    return Plan(seed, driver, {name: rows[name] for name in CHANCES if name in rows}).without(unwanted.split(","))
+    """Returns a seed's plan. `wanted` has rows such as `shards=3,kill`, and with `is_exact` no others are drawn.
+
+    Raises: Impossible.
+    """
+    unwanted, texts = unwanted.split(","), (each.partition("=") for each in wanted.split(",") if each)
+    wanted = {name: _parsed(text) if has_value else _value(seed, name) for name, has_value, text in texts}
+    wanted = {name: value for name, value in wanted.items() if name not in unwanted}
+
+    def is_drawn(name, chances):
+        return not is_exact and name not in unwanted and Random(f"{seed} {name}?").random() < chances[name]
+
+    is_chase = "chase" in wanted or (driver == "sim" and is_drawn("chase", CHANCES))
+    rows = {name: _value(seed, name) for name in CHANCES if is_drawn(name, CHASE_CHANCES if is_chase else CHANCES)}
+    free = [] if is_exact else [name for name in CONDITIONS if name not in (*wanted, *unwanted)]
+    rows = _make_room(Plan(seed, driver, rows | wanted), wanted, free).rows
+    if rows.keys().isdisjoint(TYPED):
+        rows[Random(f"{seed} type").choice([each for each in TYPED if each not in (*unwanted, "time-series")])] = True
+    return Plan(seed, driver, {name: rows[name] for name in CHANCES if name in rows})
+
+
+def _make_room(plan, wanted, free):
+    """Returns a possible plan with all wanted rows. For that it adds or removes as few of the free rows as it can."""
+
+    def lost(plan):
+        return wanted.keys() - plan.without(()).rows.keys()
+
+    while missing := lost(plan):
+        edits = [("nodes", 3)] * ("nodes" in free)
+        edits += [(name, None if name in plan else _value(plan.seed, name)) for name in free]
+        edits += [("durability", "interval")] * ("durability" in free)
+        others = (plan.edited(dict(some)) for size in (1, 2, 3) for some in combinations(edits, size))
+        if (better := next((each for each in others if lost(each) < missing), None)) is None:
+            name = min(missing)
+            reasons = [why for each in (plan, plan.without(())) for why, rows in impossible(each) if name in rows]
+            raise Impossible(" ".join([f"The row {name} is impossible here.", *reasons[:1]]))
+        plan = better
+    return plan.without(())
 
 
 def _value(seed, name):
@@ -107,8 +172,9 @@ def impossible(plan):
         (
             plan.driver == "chaos",
             "It changes the program's memory.",
-            " ".join([*LIMITS, "wrong-value", "slow-checkpoints", "slow-migrations"]),
+            " ".join([*LIMITS, *FORCED, "wrong-value", "slow-checkpoints", "slow-migrations"]),
         ),
+        (plan.driver == "chaos", "It looks into the program's memory.", "chase pause-in-turn"),
         (plan.driver == "chaos", "A joined node would bypass the proxies; `grow` has none.", "join"),
         (not shutil.which("redis-server"), "It needs redis-server.", "redis-replica migrate"),
         (not shutil.which("openssl"), "It needs openssl.", "tls"),
@@ -118,7 +184,8 @@ def impossible(plan):
             nodes == 1,
             "It needs peers.",
             """redirect witness observer zone consensus fast_path peer_delay_ms min-replicas-to-write partition
-            slow-link broken-link stranger add join remove replace set recover alone replica-reads""",
+            slow-link broken-link stranger add join remove replace set recover alone replica-reads isolate lost-tail
+            chase crowd-waits""",
         ),
         (nodes < 3, "Fewer than three nodes have none to spare.", "witness replication_factor"),
         (nodes - ("witness" in plan) < 3, "It needs two other copies.", "empty-disk damaged-disk wrong-value"),
@@ -130,6 +197,7 @@ def impossible(plan):
         ("witness" in plan, "A witness cannot return empty, and needs both full replicas.", "recover remove replace"),
         ("archive" not in plan, "It needs an archive.", "full-backup"),
         ("standby" not in plan, "It needs a standby.", "standby-faults"),
+        ("witness" not in plan, "It needs a witness.", "remove-witness"),
         ("observer" not in plan, "It needs an observer.", "promote"),
         ("shards" not in plan, "It needs several shards.", "first_shards"),
         (
@@ -137,22 +205,31 @@ def impossible(plan):
             "It needs a limit.",
             "maxmemory-policy maxmemory-samples maxmemory-eviction-tenacity",
         ),
-        (str(plan["maxmemory-policy"]).startswith("allkeys"), "Its checker needs whole lists.", "crowd"),
+        (
+            str(plan["maxmemory-policy"]).startswith("allkeys"),
+            "Its checker needs all of its keys.",
+            "crowd queues subscribers leases",
+        ),
+        ("crowd" not in plan, "It needs the crowd.", " ".join(MANNERS)),
+        ("chase" in plan, "A chase has only short faults.", "long-faults"),
         ("redis.conf" not in plan or "workers" in plan or is_volatile, "It needs a dump.rdb.", "dump-file"),
         ("old-release" not in plan, "It needs an older release.", "upgrade step-back finalize"),
         (
-            all(name in plan for name in ("old-release", "workers", "redis.conf")),
-            "The last release could make no copy then.",
-            "backup export sync restore import archive changes redis-replica standby",
+            plan.driver == "chaos" and "old-release" in plan,
+            "The last release misses rights, invalidations and vanished workers.",
+            "crowd-rights crowd-caches queues",
         ),
-        (plan.driver == "chaos" and "old-release" in plan, "The last release revives flushed data.", "flushes"),
         (
-            "old-release" in plan and "time-series" in plan and plan.has("shards", "workers", "add-shard"),
-            "The last release's log lacks the order of a series and its compactions.",
+            plan.driver == "sim"
+            and "old-release" in plan
+            and "time-series" in plan
+            and plan.has("shards", "workers", "add-shard"),
+            "Below feature level 7, the log lacks the order of a series and its compactions.",
             "changes standby standby-faults",
         ),
         (nodes == 1, "A standalone server raises its level when it starts.", "step-back finalize"),
-        ("durability" in plan, "This durability may lose acknowledged writes then.", "power-cut"),
+        ("durability" in plan, "This durability may lose acknowledged writes then, as `blackout` allows.", "power-cut"),
+        (plan["durability"] != "interval", "It needs `durability: interval`.", "blackout"),
         (
             is_volatile,
             "Without a log, only a clean stop keeps data, and nothing can follow the server.",

@@ -24,7 +24,7 @@ from makoredis.storage.directory import intent_files
 from tests.certificates import Authority
 from tests.cluster.commands import free_series
 from tests.cluster.proxy import Proxy
-from tests.cluster.release import SEVENTH_RELEASE, extract_release
+from tests.cluster.release import LAST_RELEASE, extract_release
 from tests.damage import WAYS
 from tests.forked_process import MAKOCTL, MAKOREDIS, start_forked
 from tests.swarm import settings
@@ -34,7 +34,6 @@ from tests.swarm.machine import Machine, preload
 from tests.swarm.referee import Referee
 from tools.ports import free_ports
 
-LAST_RELEASE = SEVENTH_RELEASE
 HOST = "127.0.0.1"
 STOP_SECONDS = 120
 EMPTY_DISK_BYTES_MAX = 150 << 20
@@ -134,6 +133,10 @@ class Node(Server):
 
     def has_job(self):
         return b"rdb_bgsave_in_progress:1" in (self._ask_briefly("INFO persistence") or b"")
+
+    def unfinished(self):
+        """Only a simulated node shows its transactions and locks."""
+        return {}
 
     def leftovers(self):
         size = EMPTY_DISK_BYTES_MAX + 1
@@ -265,7 +268,7 @@ class RealTool(Tool):
 
 
 class Real(Driver):
-    stretch, poll_seconds = 2, 0.01
+    stretch, poll_seconds, lag_seconds, aftermath_seconds = 2, 0.01, 3, 60
 
     def __init__(self, plan):
         super().__init__(plan)
@@ -304,7 +307,7 @@ class Real(Driver):
             self.tls.load_cert_chain(self.tls_parameters["tls-cert-file"], self.tls_parameters["tls-key-file"])
         for role in settings.roles(self.plan):
             self._new_node(role)
-        return Referee(self.start_redis().port) if shutil.which("redis-server") else None
+        return Referee(self.start_redis()) if shutil.which("redis-server") else None
 
     def found_beside(self):
         self.tls_parameters = {}

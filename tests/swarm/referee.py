@@ -34,10 +34,10 @@ BYTES_MAX = 20_000
 
 
 class Referee:
-    def __init__(self, port):
+    def __init__(self, server):
         # The socket blocks all tasks, so that none meets the model in the middle of a transaction.
-        connect = partial(socket.create_connection, ("127.0.0.1", port))
-        self.redis = Connection(SimpleNamespace(id="Redis", connect=connect, redirects=False))
+        connect = partial(socket.create_connection, ("127.0.0.1", server.port))
+        self.redis = Connection(SimpleNamespace(id="Redis", connect=connect, redirects=False, driver=server.driver))
 
     def watch(self, model, words):
         """Runs a command that the model is about to run. Returns a function that judges the model's reply, or None."""

@@ -6,7 +6,7 @@ resolved, and the leaders, each replica, each disk and every copy are compared w
 
 import re
 from collections import Counter, defaultdict
-from contextlib import closing, suppress
+from contextlib import closing, contextmanager, suppress
 from math import inf
 
 from makoredis.server.config.config import Config
@@ -14,25 +14,30 @@ from makoredis.server.config.parameters import Hooks
 from makoredis.server.memory.policy import STARTUP_BYTES
 from tests.sim.txn import workload
 from tests.swarm import settings
+from tests.swarm.chase import chase
 from tests.swarm.clients import Clients
 from tests.swarm.connection import Connection, Unavailable, ask, read_all
 from tests.swarm.contents import RELATIVE_MS
-from tests.swarm.crowd import throng
+from tests.swarm.crowd import Crowd
 from tests.swarm.events import When
+from tests.swarm.excuses import Excuses
 from tests.swarm.faults import FAULTS, OF_ONE_NODE
 from tests.swarm.history import History
+from tests.swarm.leases import Leases
 from tests.swarm.listeners import listen
 from tests.swarm.load import Load
 from tests.swarm.model import Model
 from tests.swarm.plan import EVENTS
+from tests.swarm.queues import Queues
+from tests.swarm.subscribers import Subscribers
 
 PATIENCE_SECONDS = 50
 SERVICE_SECONDS = 20
 """Beside one faulty node, a request through another one ends within this time."""
 SKEW_SECONDS = 0.125
 EMPTY_BYTES_MAX = 10_000
-SMALLER_ROOM = ("config-set", "edit-file", "search", "once", "crowd", "full-disk")
-"""With these rows the model's keys may have less room than the plan's `maxmemory`."""
+WORKLOADS = {"crowd": Crowd, "queues": Queues, "subscribers": Subscribers, "leases": Leases}
+"""The clients of these rows share keys. Each class has `work` for a storm, and `settle` for the rest behind it."""
 
 
 class Run:
@@ -45,8 +50,8 @@ class Run:
         fixed = {name: str(value) for name, value in settings.chosen(plan, settings.FIXED).items()}
         config.set_many([pair for pair in fixed.items() if pair[0] != "databases"], Hooks({}, {}))
         self.model = Model(driver.timestamp_of(0) // 1000, config.data, plan["maxmemory-policy"] or "noeviction")
-        self.history = History(self.model, driver.now)
-        self.history.has_inversions = plan.has("skew", "clock-step") and plan.has("shards", "add-shard", "workers")
+        self.excuses = Excuses(self)
+        self.history = History(self.model, driver.now, self.excuses.grant)
         self.clients = Clients(self)
         self.succeeded = Counter()
         """It counts the commands, forms, events and verbs that have really worked."""
@@ -58,40 +63,46 @@ class Run:
         self.is_last_rest = self.has_wrong_clocks = self.has_new_history = False
         self.long_victim, self.last_refusal, self.last_tool = None, "", None
         self.at_rest, self.services, self.files = [], [], defaultdict(list)
-        self._faults, self._aimed_at, self._followers = [], None, {}
+        self._faults, self.aimed_at, self._followers = [], None, {}
+        self._tasks, self._workloads = [], []
 
     def play(self):
         """Raises: AssertionError."""
         self.history.referee = self.driver.begin()
         self.await_health()
-        count = self.rng.choice((1, 2, 2, 3))
+        count = 1 if "chase" in self.plan else self.rng.choice((1, 2, 2, 3))
         for number in range(count):
             self.clients.all[0].define()
-            for name in self._rows(When.THROUGHOUT):
+            for name in self.rows(When.THROUGHOUT):
                 if name not in self._followers and self.plan.rng(f"{name} {number}").random() < 0.7 + number:
                     self._rest()
                     self._followers[name] = EVENTS[name].play(self, self.plan.rng(name))
                     next(self._followers[name], None)
             self.storm(number)
-            self.is_last_rest = number == count - 1
+            self.is_last_rest = number == count - 1 or self.driver.is_over_budget()
             self._rest()
             self._check_copies()
-            for name in self._rows(When.REST):
-                if (rng := self.plan.rng(f"{name} {number}")).random() < 0.6:
-                    self._play(name, rng)
+            for name in self.rows(When.REST):
+                if (rng := self.plan.rng(f"{name} {number}")).random() < 0.6 and not self.driver.is_over_budget():
+                    self.play_event(name, rng)
                     self._rest()
+            if self.is_last_rest:
+                break
         self._check_restart()
         self.insist(lambda: not ask(self.any_node(self.rng), "HELLO 3", "MAKO HEALTH")[b"slots_migrating"], "moves end")
         if "aging" in self.plan:
             self._check_aging()
-        self._check_shrinking()
+        if "chase" not in self.plan:
+            self._check_shrinking()
 
-    def _rows(self, *whens):
+    def rows(self, *whens):
         return [name for name, event in EVENTS.items() if event.when in whens and name in self.plan]
 
-    def _play(self, name, rng):
+    def play_event(self, name, rng):
         self.tell(name)
-        self.succeeded[name] += EVENTS[name].play(self, rng) is not False
+        with self.excuses.playing(name):
+            has_worked = EVENTS[name].play(self, rng) is not False
+        self.succeeded[name] += has_worked
 
     # -- a storm
 
@@ -102,32 +113,50 @@ class Run:
         long = [name for name in OF_ONE_NODE if name in self.plan] if "long-faults" in self.plan and not number else []
         if long:
             seconds, self.long_victim = self.plan["long-faults"], self._pick_victim(rng)
-        self.tell(f"a storm of {seconds} s")
-        self.load = Load(driver, seconds, driver.stretch**2 * (1 if "nodes" in self.plan else 3))
-        tasks = [driver.spawn(self.clients.work)]
-        if "listeners" in self.plan:
-            tasks.append(driver.spawn(listen, self, self.plan.rng(f"listeners {number}")))
-        if "crowd" in self.plan and number != 1:
-            self.clients.unsettled.append(([], []))
-            tasks.append(driver.spawn(throng, self, self.plan.rng(f"crowd {number}"), number))
+        seconds = 2 * self.plan["chase"] if "chase" in self.plan else seconds
+        names = filter(self.plan.has, WORKLOADS if number != 1 else ())
+        workloads = [WORKLOADS[name](self, self.plan.rng(f"{name} {number}")) for name in names]
+        self.tell("a chase" if "chase" in self.plan else f"a storm of {seconds} s")
+        with self.loaded(seconds, workloads):
+            self._tasks.append(driver.spawn(self.clients.work))
+            if "listeners" in self.plan:
+                self._tasks.append(driver.spawn(listen, self, self.plan.rng(f"listeners {number}")))
+            chase(self, rng) if "chase" in self.plan else self._scatter(number, rng, seconds, long)
+            self.await_calm()
+            self.load.stir(rng)
+        self.long_victim = None
+
+    @contextmanager
+    def loaded(self, seconds, workloads):
+        """Runs some workloads beside a block, and then waits for all clients and actions."""
+        self.load = Load(self.driver, seconds, self.driver.stretch**2 * (1 if "nodes" in self.plan else 3))
+        self.clients.unsettled += [([], [])] * bool(workloads)  # this holds back commands on all keys
+        self._workloads += workloads
+        self._tasks = [self.driver.spawn(each.work) for each in workloads]
+        yield
+        self.load.end()
+        for task in self._tasks:
+            task.get()
+
+    def _scatter(self, number, rng, seconds, long):
+        """Plays the events at independent times, or else one long fault."""
         if long:
-            self._faults = [driver.spawn(self._aim, rng.choice(long), self.plan.rng("long"), 0)]
-        changes = self._rows(When.MEMBERS)
-        for name in [] if long else [*self._rows(When.STORM), *rng.sample(changes, min(1, len(changes)))]:
+            self.driver.sleep(0.2 * ("queues" in self.plan))  # the workers block first
+            self.begin_event(rng.choice(long), self.plan.rng("long"), 0)
+        changes = self.rows(When.MEMBERS)
+        for name in [] if long else [*self.rows(When.STORM), *rng.sample(changes, min(1, len(changes)))]:
             for at in range(1 if name in changes else self.plan.rng(f"{name} {number}").choice((0, 1, 1, 2, 3))):
-                task = driver.spawn(self._aim, name, self.plan.rng(f"{name} {number} {at}"), seconds)
-                (self._faults if name in FAULTS and name not in changes else tasks).append(task)
+                self.begin_event(name, self.plan.rng(f"{name} {number} {at}"), seconds)
         for _ in range(4):
             self.load.stir(rng)
-            driver.sleep(seconds / 5)
+            self.driver.sleep(seconds / 5)
         self._check_diagnosis(rng)
-        driver.sleep(seconds / 5)
-        self.await_calm()
-        self.load.stir(rng)
-        self.load.end()
-        for task in tasks:
-            task.get()
-        self.long_victim = None
+        self.driver.sleep(seconds / 5)
+
+    def begin_event(self, name, rng, seconds):
+        """Has an event begin within some seconds."""
+        is_fault = name in FAULTS and FAULTS[name].when is When.STORM
+        (self._faults if is_fault else self._tasks).append(self.driver.spawn(self._aim, name, rng, seconds))
 
     def _aim(self, name, rng, seconds):
         """Plays an event in a burst of requests, often at the beginning, the middle or the end of a node's job."""
@@ -140,10 +169,10 @@ class Run:
             if self.wait(node.has_job, seconds / 4, pause):
                 self.wait(lambda: not node.has_job(), rng.choice((0, rng.expovariate(50), 0.5)), pause)
                 self.load.stir(rng)
-                self._aimed_at = node
+                self.aimed_at = node
                 self.succeeded["aimed events"] += 1
         bursts = self.driver.spawn(self._stir_during_jobs, self.plan.rng(f"{name} {rng.random()}"))
-        self._play(name, rng)
+        self.play_event(name, rng)
         self.load.stir(rng)
         bursts.get()
 
@@ -160,9 +189,9 @@ class Run:
             if rng.random() < 0.7:
                 self.wait(has_begun, 5, self.driver.poll_seconds / 4)
             self.driver.sleep(rng.choice((0, 0.003, 0.03, 0.2)) * rng.expovariate(1) * self.driver.stretch)
-            self._play(name, rng)
+            self.play_event(name, rng)
 
-        names = [name for name in self._rows(When.STORM) if name in FAULTS]
+        names = [name for name in self.rows(When.STORM) if name in FAULTS]
         for name in rng.choices(names, k=rng.choice((1, 2))) if names else ():
             self._faults.append(self.driver.spawn(play, name, self.plan.rng(f"{name} {rng.random()}")))
 
@@ -185,7 +214,7 @@ class Run:
             node.start()
 
     def victims(self, rng, all_share):
-        node, self._aimed_at = self.long_victim or self._aimed_at, None
+        node, self.aimed_at = self.long_victim or self.aimed_at, None
         node = node or (self._pick_victim(rng) if rng.random() < 0.7 else rng.choice(self.driver.nodes))
         nodes = list(self.driver.nodes) if rng.random() < all_share and not self.long_victim else [node]
         self.story[-1] += f" of {[each.id for each in nodes]}"
@@ -193,14 +222,16 @@ class Run:
 
     def fault_seconds(self, rng):
         seconds = self.plan["long-faults"] if self.long_victim else rng.uniform(0, rng.choice((0.05, 0.5, 1.5, 3.5)))
+        if "chase" in self.plan and rng.random() < 0.75:  # this just outlasts an election
+            seconds = rng.uniform(0.7, 1.3)
         if not self.load.is_on and rng.random() < 0.2:  # no client waits, and this outlasts the tools' timeouts
             seconds += 5
         self.story[-1] += f" for {seconds:.2f} s"
         return seconds
 
     def endure(self, rng):
-        """Lets a fault last, with a burst of requests somewhere in it."""
-        seconds, share = self.fault_seconds(rng), rng.random()
+        """Lets a fault last, with a burst of requests somewhere in it, or at its very end."""
+        seconds, share = self.fault_seconds(rng), min(1, rng.uniform(0, 2 if "chase" in self.plan else 1.3))
         self.driver.sleep(seconds * share)
         if seconds > 0.1:
             self.load.stir(rng)
@@ -229,8 +260,7 @@ class Run:
 
     @property
     def skew_seconds(self):
-        is_unbounded = self.has_wrong_clocks or self.driver.has_old_leaders
-        return inf if is_unbounded else SKEW_SECONDS * ("skew" in self.plan)
+        return inf if self.excuses.grant("time under wrong clocks") else SKEW_SECONDS * ("skew" in self.plan)
 
     # -- a rest
 
@@ -239,14 +269,18 @@ class Run:
             self.await_calm()
             for node in self.nodes():
                 self.last_refusal = health = ask(node, "HELLO 3", "DBSIZE", "MAKO HEALTH")
-                is_full = "maxmemory" in self.plan and all(b"memory" in each for each in health[b"reasons"])
-                # A lone survivor without its file has the default factor, and rightly asks for more nodes.
-                is_lone = self.has_new_history and b"the cluster has 1" in health[b"reasons"][-1]
-                if health[b"verdict"] != b"healthy" and not is_full and not (is_lone and len(health[b"reasons"]) == 2):
+                if health[b"verdict"] != b"healthy" and not self._may_be_unhealthy(health[b"reasons"]):
                     return False
             return True
 
         self.insist(is_healthy, "health returns")
+
+    def _may_be_unhealthy(self, reasons):
+        if all(b"memory" in each for each in reasons):
+            return self.excuses.grant("unhealthy for memory")
+        # A lone survivor without its file has the default factor, and rightly asks for more nodes.
+        is_lone = len(reasons) == 2 and b"the cluster has 1" in reasons[-1]
+        return is_lone and self.excuses.grant("unhealthy lone survivor")
 
     def await_late_writes(self):
         self.await_health()
@@ -254,13 +288,17 @@ class Run:
 
     def _rest(self):
         self.tell("a rest")
-        self.await_late_writes() if any(batch for batch, _ in self.clients.unsettled) else self.await_health()
+        may_be_late = self._workloads or any(batch for batch, _ in self.clients.unsettled)
+        self.await_late_writes() if may_be_late else self.await_health()
         if "min-replicas-to-write" in self.plan and len(self.voters()) == 1:  # it rightly refuses all writes
             self.insist(lambda: ask(self.voters()[0], "CONFIG SET min-replicas-to-write 0"), "a survivor takes writes")
         contents = self.read_all()
+        while self._workloads:
+            self._workloads.pop().settle(contents)
         self.clients.resolve(self.history, contents)
         self.check_present("the cluster", contents)
-        self.model.has_evicted |= any(each != contents.families[at] for at, each in self.model.families.items())
+        if any(each != contents.families[at] for at, each in self.model.families.items()):
+            self.model.has_evicted = self.excuses.grant("evicted key")
         self.model.adopt(contents, self.clients.families())
         self.history.record([self.model.families], -inf)
         self.clients.all[0].check_indexes()
@@ -286,12 +324,17 @@ class Run:
     def _check_copies(self):
         while self.at_rest:
             self.at_rest.pop()()
+        self.insist(self._is_idle, "no transaction or lock remains")
         self.insist(self._is_verified, "all replicas are compared")
         for node in self.nodes() if "nodes" in self.plan and not self.has_new_history else ():
             self.insist(lambda node=node: self._is_current(node), f"a replica equals the model: node {node.id}")
         for name, follower in self._followers.items():
             self.tell(name)
             self.succeeded[name] += next(follower, False) is None or name == "standby"
+
+    def _is_idle(self):
+        self.last_refusal = left = {node.id: counts for node in self.nodes() if (counts := node.unfinished())}
+        return not left
 
     def _is_verified(self):
         report = self.ctl(self.rng, "verify", *["--stored"] * (self.plan["durability"] != "memory"), seconds=30).json()
@@ -318,9 +361,10 @@ class Run:
             self.model.policy.startswith("allkeys") and "once" not in self.plan
         ):  # a record of MAKO ONCE is never evicted
             self.insist(lambda: ask(self.any_node(self.rng), "SET last 1"), "eviction makes room")
-        if self.model.has_evicted and not self.plan.has(*SMALLER_ROOM):
+        if self.model.has_evicted:
             room, peak = self.plan["maxmemory"] - STARTUP_BYTES, self.model.peak_bytes
-            assert peak > room / 4, f"keys were evicted without need: the data took {peak} of {room} bytes"
+            is_right = peak > room / 4 or self.excuses.grant("eviction with less room")
+            assert is_right, f"keys were evicted without need: the data took {peak} of {room} bytes"
 
     def _check_aging(self):
         """Lets months pass. Whatever has a deadline within them has to go without being touched, and nothing else."""

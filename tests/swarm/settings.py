@@ -5,6 +5,7 @@ from makoredis.server.memory.policy import STARTUP_BYTES
 from tests.sim.cluster.faults import LIMITS as PROTOCOL_LIMITS
 
 DEPLOYMENTS = {
+    "chase": (0.7, (3, 4, 6)),
     "nodes": (0.6, (*[3] * 9, 2, 4, 5)),
     "witness": (0.12, (True,)),
     "observer": (0.12, (True,)),
@@ -15,6 +16,9 @@ DEPLOYMENTS = {
     "old-release": (0.15, (True,)),
     "listeners": (0.15, (True,)),
     "crowd": (0.35, (True,)),
+    "queues": (0.2, (True,)),
+    "subscribers": (0.15, (True,)),
+    "leases": (0.12, (True,)),
     "faulty-loads": (0.6, (True,)),
     "write-buffer": (0.6, (1 << 16, 1 << 16, 1 << 19)),
     "aging": (0.5, (True,)),
@@ -22,7 +26,8 @@ DEPLOYMENTS = {
     "slow-checkpoints": (0.7, (3, 30, 30, 300, 1500)),
     "slow-migrations": (0.7, (True,)),
 }
-"""A long fault has its seconds: 45 outlast a request's timeout, a replica's staleness, and the memory of committed
+"""A chase has its number of strikes, and a chance that gives it half of the CPU time.
+A long fault has its seconds: 45 outlast a request's timeout, a replica's staleness, and the memory of committed
 transactions. A slow checkpoint has the milliseconds of its longest pause. With a small write buffer, little data makes
 LevelDB switch its logs and compact."""
 FILE_KEYS = {
@@ -50,7 +55,7 @@ MUTABLE = {
     "maxmemory-samples": (0.05, (1, 20)),
     "maxmemory-eviction-tenacity": (0.05, (0, 100)),
     "min-replicas-to-write": (0.03, (0, 1)),
-    "notify-keyspace-events": (0.1, ("KEA", "")),
+    "notify-keyspace-events": (0.25, ("KEA", "KEA", "")),
     "request-timeout-ms": (0.45, (300, 1000, 5000)),
     "verify-period-seconds": (0.2, (2, 10)),
     "tracking-table-max-keys": (0.05, (1, 1000)),
@@ -101,6 +106,9 @@ LIMITS = PROTOCOL_LIMITS | {
     "staging.STEP_BYTES": (200, 500, 2000),
     "repair.BYTES_MAX": (50,),
     "slot_migration.BATCH_BYTES": (2000,),
+    "snapshot.GIVE_UP_TIMEOUTS": (1,),
+    "tracker.FACTS_MAX": (1,),
+    "undecided.INQUIRIES_MAX": (1, 2),
 }
 """These constants of the source may be much lower in a simulation, so that little data reaches them."""
 OFTEN_LOW = ("blocks", "state", "sizes", "journal", "parts", "write_times", "chunked_stream.AHEAD", "replay.PORTION")

@@ -3,6 +3,7 @@
 import shutil
 import socket
 import sys
+from collections import Counter
 from contextlib import ExitStack
 from copy import copy
 from dataclasses import replace
@@ -50,6 +51,7 @@ from tests.swarm import settings
 from tests.swarm.connection import try_to_ask
 from tests.swarm.contents import ABSOLUTE_MS
 from tests.swarm.driver import SECOND_SITE_ID, Driver, Tool
+from tests.swarm.forced import FORCED, force
 from tests.swarm.tasks import Event, Program, Task, substitute_threads
 
 for _module in walk_packages(admin.__path__, "makoredis.admin."):  # the tools import some only when they need them
@@ -57,6 +59,9 @@ for _module in walk_packages(admin.__path__, "makoredis.admin."):  # the tools i
         import_module(_module.name)
 _parser = cache(options._parser)
 POISON = b"poison"
+BUDGET_TURNS = 30_000
+BYTES_PER_TURN = 1000
+"""A run's cost is counted in turns, so that a seed repeats exactly. So many bytes of a client cost as much as one."""
 
 
 def _lock(store):
@@ -133,6 +138,10 @@ def node_settings(plan):
     }
 
 
+class Failure(BaseException):
+    """Carries a failure of the run through the turn of a paused node, which would catch an ordinary exception."""
+
+
 class Network(world.Network):
     def __init__(self, driver):
         self.driver, plan = driver, driver.plan
@@ -144,6 +153,15 @@ class Network(world.Network):
 
     def turned(self, process):
         process.owner.look()
+
+    def run_until(self, time_us):
+        """Runs the world within a paused turn. Another pause that begins meanwhile may end later."""
+        self.clock.after(time_us - self.clock.now, list)
+        try:
+            while self.clock.now < time_us:
+                self.clock.run_next()
+        except Exception as error:
+            raise Failure from error
 
 
 class Socket:
@@ -158,6 +176,7 @@ class Socket:
         node.sockets[self] = self.program.sockets[self] = None
 
     def _take(self, data):
+        self.node.driver.spent["bytes"] += len(data)
         self._input += data
         self._changed.set()
 
@@ -174,6 +193,7 @@ class Socket:
         if self._has_ended:
             raise BrokenPipeError
         if data:
+            self.node.driver.spent["bytes"] += len(data)
             self._far.feed(data)
 
     def recv(self, size):
@@ -196,6 +216,7 @@ class Node:
         self.is_old, self.planted, self.sockets = not driver.may_be_finalized, None, {}
         self.peer_address = ":".join(map(str, process.settings.listen or ()))
         self._log_ends, self.starting = {}, None
+        self.elected_at, self._led = 0, set()
         self._clock_ms = process.stalled_us = 0
         self.pause, self.resume = process.pause, process.resume
         self._restarts, self._turns_to_skip, self._is_replaced = RestartChecker(process), 0, False
@@ -221,6 +242,11 @@ class Node:
         """Runs after each of the node's turns."""
         node = self.process.node
         self.set_clock(self._clock_ms)
+        self.driver.spent["turns"] += 1
+        led = {(at, each.core.state.term) for at, each in node.shards.replicas.items() if each.is_leader}
+        if led != self._led:
+            self.driver.elected_at = self.driver.now()
+            self.elected_at, self._led = self.driver.now() if led - self._led else self.elected_at, led
         planted = [each.planted for each in self.driver.nodes if each.planted]
         for db, key in () if self.planted else planted:
             assert all(each.by_id[db].stored(key) != POISON for each in node.spaces()), "a wrong value has spread"
@@ -231,8 +257,11 @@ class Node:
             count = self._restarts.count
             self._restarts.look()
             self._turns_to_skip = (self._restarts.count - count) * len(self.process.rows.by_key) // 2  # bounds the cost
+            self.driver.spent["turns"] += self._turns_to_skip
         self._row_times.look()
         self._check_logs(node)
+        if self.process.durability == "interval" and node.disk.is_idle and not self.process.rows.delay_us:
+            node.disk._turn(None)  # its thread would wake up for the periodic sync
         if node.repairs.is_removed and not self._is_replaced:
             self._is_replaced = True
             self.driver.spawn(self._restart_for, node.repairs.damage.reason)
@@ -248,6 +277,10 @@ class Node:
     def leads(self):
         return self.is_up and any(each.is_leader for each in self.process.node.shards.replicas.values())
 
+    def coordinated(self):
+        """Returns how many transactions over several shards the node is coordinating."""
+        return len(self.process.node.shards.coordinator) if self.is_up else 0
+
     def begin_checkpoint(self):
         self.driver.spawn(try_to_ask, self, "BGREWRITEAOF")
 
@@ -260,6 +293,14 @@ class Node:
             or any(each and each.goals for each in tables)
             or (self.is_up and self.process.server.backups.is_waiting())
         )
+
+    def unfinished(self):
+        """Returns the counts of the transactions and locks that the node still holds, without the zeros."""
+        counts = Counter(coordinated=self.coordinated())
+        for each in self.process.node.shards.replicas.values() if self.is_up else ():
+            status = each.participant.status() if each.participant else {}
+            counts.update({name: status.get(name, 0) for name in ("prepared", "locks", "waiting")})
+        return +counts
 
     def leftovers(self):
         """Returns some rows that an empty server does not need: values, pieces, pages and blocks with keys."""
@@ -382,18 +423,22 @@ class SimulatedTool(Tool):
 
 class Simulated(Driver):
     epoch_us = processes.EPOCH_US
-    stretch, poll_seconds = 1, 0.001
+    stretch, poll_seconds, lag_seconds, aftermath_seconds = 1, 0.001, 0.5, 5
 
     def run(self, play):
         """Runs a function as the first task, and the simulation until that has ended."""
         self.network, self._scheduler, self._programs = Network(self), getcurrent(), []
+        self.spent, self.elected_at = Counter(), 0
         self._own = self.new_program((sys.stdout, sys.stderr))
         with ExitStack() as stack:
             self._substitute(stack)
             stack.callback(self._end)
             task = self.spawn(play)
-            while not task.dead:
-                self.network.clock.run_next()
+            try:
+                while not task.dead:
+                    self.network.clock.run_next()
+            except Failure as failure:
+                raise failure.__cause__ from None
 
     def _substitute(self, stack):
         for name, value in settings.chosen(self.plan, settings.LIMITS).items():
@@ -402,6 +447,8 @@ class Simulated(Driver):
             _pause_checkpoints(stack, self.plan.rng("pauses"), self.plan["slow-checkpoints"])
         if "slow-migrations" in self.plan:
             _pause_migrations(stack, self.plan.rng("batches"))
+        for name in filter(self.plan.has, FORCED):
+            force(stack, FORCED[name], self.plan.rng(name))
         substitute_threads(stack, self.plan.rng("names"))
         for owner, name, value in [
             (processes, "Server", partial(Server, make_reporter=Recorder)),
@@ -448,6 +495,15 @@ class Simulated(Driver):
         own = partial(processes.settings_for, nodes=network.members, **node_settings(self.plan) | {"labels": {}})
         network.processes, network.dead = {at: processes.Process(network, own(at)) for at in network.members}, {}
         self.begin()
+
+    def is_over_budget(self):
+        return self.spent["turns"] + self.spent["bytes"] / BYTES_PER_TURN > BUDGET_TURNS
+
+    def is_led(self):
+        return bool(self.network.up()) and self.network.is_led()
+
+    def has_elected_since(self, seconds):
+        return self.elected_at >= seconds or not self.is_led()
 
     def level_of(self, node):
         return LEVEL_MAX - node.is_old * self.plan.rng("level").choice((1, 2))

@@ -1,9 +1,11 @@
 """The oracle accepts what may happen, and nothing else."""
 
+from contextlib import nullcontext
 from math import inf
 
 import pytest
 
+from tests.swarm.appends import Appends, Request, lists_of
 from tests.swarm.contents import Contents
 from tests.swarm.history import History, Transaction
 from tests.swarm.model import Model
@@ -44,6 +46,45 @@ def test_a_write_without_a_reply_is_whole_or_absent(history, writes):
         history.resolve(batch, [1], stored("SET 1:a x"))
     history.resolve(batch, [1], stored(*writes))
     history.check("it", stored(*writes), inf, inf)
+
+
+@pytest.mark.parametrize("is_full", [False, True])
+def test_a_script_without_a_reply_may_have_gone_on_behind_a_refusal(history, is_full):
+    history.excuse = lambda name: is_full and name == "lost script refused in part"
+    history.settle([sent("SET 1:a old", b"OK", 0, 1)], [1])
+    script = Transaction(0, [b"SET 1:a new".split(), b"PEXPIREAT 1:a 5000000000000".split()], "script", sent=2)
+    with nullcontext() if is_full else pytest.raises(AssertionError, match="no order of these"):
+        history.resolve([script], [1], stored("SET 1:a old PXAT 5000000000000"))
+
+
+def test_an_atomic_block_is_aborted_only_if_a_command_fails(history):
+    block = sent("INCR 1:a", None, 2, 3)
+    block.is_aborted = True
+    with pytest.raises(AssertionError, match="no command fails"):
+        history.settle([block], [1])
+    history.settle([sent("SET 1:a x", b"OK", 0, 1)], [1])
+    history.settle([block], [1])
+
+
+@pytest.mark.parametrize(
+    ("writes", "moment", "problem"),
+    [
+        ([], 1.5, None),
+        (["RPUSH 1:a 1", "RPUSH 1:b 2"], 3.5, None),
+        (["RPUSH 1:a 1"], 1.5, "needs 2 in 1:b"),
+        (["RPUSH 1:c 3"], 1.5, "needs 1 in 1:a"),
+        (["RPUSH 1:a 1", "RPUSH 1:b 2"], 4.5, "acknowledged at 4"),
+        (["RPUSH 1:a 1", "RPUSH 1:b 2", "RPUSH 1:c 3"], 2.5, "sent at 3"),
+        (["RPUSH 1:a 1 1", "RPUSH 1:b 2"], 2.5, "no beginning"),
+    ],
+)
+def test_a_copy_of_the_crowds_keys_has_to_be_a_cut_of_its_moment(history, writes, moment, problem):
+    first = Request(1, [("append", "1:a", 1), ("append", "1:b", 2)], 10**6, 2 * 10**6)
+    second = Request(2, [("r", "1:a", [1]), ("append", "1:c", 3)], 3 * 10**6, 4 * 10**6)
+    final = stored("RPUSH 1:a 1", "RPUSH 1:b 2", "RPUSH 1:c 3")
+    history.adopt(final, [1], 0, Appends([first, second], lists_of(final.families[1]), None).judge_copy)
+    with pytest.raises(AssertionError, match=problem) if problem else nullcontext():
+        history.check("it", stored(*writes), moment, moment)
 
 
 def test_a_random_result_is_checked_and_adopted(history):

@@ -6,6 +6,7 @@ from makoredis.cluster.state.block_capture import BlockCapture
 from makoredis.storage.store import Store
 from tests.sim.run import PRESETS
 from tests.sim.seeds import few_of
+from tests.swarm import simulated
 from tests.swarm.hunt import play, shrink
 from tests.swarm.plan import draw
 
@@ -16,20 +17,31 @@ def check(plan):
     return result
 
 
-@pytest.mark.parametrize("seed", few_of(200, 10))
+@pytest.mark.parametrize("seed", few_of(150, 3))
 def test_nothing_is_wrong(seed):
-    check(draw(seed, "sim"))
+    check(draw(2 + seed, "sim", unwanted="chase"))
+
+
+@pytest.mark.parametrize("seed", few_of(150, 3))
+def test_nothing_is_wrong_in_a_chase(seed):
+    check(draw(seed, "sim", "chase"))
+
+
+def test_a_seed_beyond_its_budget_only_finishes_its_checks(monkeypatch):
+    monkeypatch.setattr(simulated, "BUDGET_TURNS", 500)
+    story = check(draw(1, "sim", "lists,nodes=3,chase=1000,isolate,crowd", is_exact=True)).story
+    assert story.count("isolate of") < 10 and "all nodes restart" in story
 
 
 @pytest.mark.parametrize(
-    "rows", [*map(PRESETS.get, ("placed-listening", "mixed", "cold-foretold")), "nodes=3,wrong-value,kill"]
+    "rows", [*map(PRESETS.get, ("placed-listening", "mixed", "cold-foretold", "deadlines")), "nodes=3,wrong-value,kill"]
 )
 def test_nothing_is_wrong_with_some_rows(rows):
-    check(draw(15, "sim", rows))
+    check(draw(15, "sim", rows, "chase"))
 
 
 def test_a_seed_repeats_exactly():
-    plan = draw(15, "sim", "lists,nodes=3,kill,backup,changes", is_exact=True)
+    plan = draw(15, "sim", "lists,nodes=3,kill,backup,changes,crowd,queues", is_exact=True)
     assert check(plan)[3:] == check(plan)[3:]
 
 

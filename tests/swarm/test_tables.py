@@ -3,17 +3,22 @@
 import re
 from fnmatch import fnmatchcase
 from pathlib import Path
+from pkgutil import resolve_name
 
 import pytest
 
 from makoredis import command_line
 from makoredis.admin.ctl import options
 from makoredis.server.lookup.routes import Routes
+from tests.sim import run
+from tests.sim.marks import all_marks
 from tests.swarm import actions, commands, settings
+from tests.swarm.forced import FORCED
 from tests.swarm.known_faults import read_faults
 from tests.swarm.model import Model, name_of
 from tests.swarm.plan import CHANCES, draw
 from tests.swarm.replies import Error
+from tools import chaos
 from tools.gen_configuration import FILE_KEYS, MEANINGS, NODE_KEYS
 from tools.server_command import ROOT
 
@@ -52,6 +57,30 @@ def test_every_row_is_possible():
         if not (missing := missing - draw(seed, ("sim", "chaos")[seed % 2]).rows.keys()):
             break
     assert not missing
+
+
+@pytest.mark.parametrize(
+    ("driver", "rows"),
+    [
+        *(("sim", rows) for rows in (*run.PRESETS.values(), "consensus=paxos", "death,step-back,promote", "blackout")),
+        *(("chaos", rows) for rows in (*chaos.PRESETS.values(), "consensus=paxos", "dump-file", "workers,backup")),
+    ],
+)
+def test_every_plan_has_the_rows_that_were_asked_for(driver, rows):
+    for seed in range(10):
+        assert {each.partition("=")[0] for each in rows.split(",") if each} <= draw(seed, driver, rows).rows.keys()
+
+
+@pytest.mark.parametrize("words", ["--with workers", "--with consensus --without nodes", "--only lists,partition"])
+def test_impossible_rows_are_refused_with_the_reason(words, capsys):
+    with pytest.raises(SystemExit):
+        run.parse_arguments(words.split())
+    assert "is impossible here. It needs" in capsys.readouterr().err
+
+
+def test_the_forced_branches_fit_the_source():
+    for row in FORCED.values():
+        assert row.mark in all_marks() and resolve_name(f"makoredis.{row.target}")
 
 
 def test_a_plan_can_be_given_back_as_text():

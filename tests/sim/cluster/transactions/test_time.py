@@ -2,10 +2,8 @@
 
 import pytest
 
-from makoredis.base.clock import HybridClock
 from makoredis.base.levels import FIRST_LEVEL, LEVEL_MAX
 from makoredis.server.memory.expiry import GROWTH_KEYS
-from tests.sim.cluster import deadlines
 from tests.sim.cluster.node import EPOCH_US
 from tests.sim.cluster.spread import SpreadWorld
 from tests.sim.cluster.world import MS, World, replies
@@ -212,28 +210,6 @@ def test_so_it_does_on_one_node():
     client = world.send(1, *[["EVAL", LIMITER, "1", "k"]] * 2000)
     world.until(lambda: len(replies(client)) == 2000)
     assert sum(replies(client)) == 100
-
-
-@pytest.mark.parametrize("seed", few_of(4, 2))
-def test_deadlines_under_faults(seed):
-    deadlines.World(seed, 3).run()
-
-
-def by_the_wall_clock(clock, wall_us):
-    clock.now_us = wall_us
-    return wall_us // 1000
-
-
-@pytest.mark.parametrize(
-    ("name", "broken"),
-    [("read_ms", by_the_wall_clock), ("show_us", lambda clock: clock.now_us)],
-    ids=["time-by-the-wall", "repeat-time"],
-)
-def test_a_mutation_is_noticed(monkeypatch, name, broken):
-    monkeypatch.setattr(HybridClock, name, broken)
-    with pytest.raises(AssertionError, match=r" then Sight"):
-        for seed in range(3, 40):
-            deadlines.World(seed, 3).run()
 
 
 @pytest.mark.parametrize("first", ["", "redis.call('GET', '{c}undeclared')"], ids=["declared", "inherited-place"])

@@ -1,0 +1,152 @@
+"""The table of excuses: all that the oracle accepts in place of a right result, and the cause that each needs.
+
+A server that refuses everything is never wrong, so a refusal without its cause fails the run. The summary of a search
+counts the uses of each excuse. A frequent one shows where the oracle is blind.
+"""
+
+from collections import Counter
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from math import inf
+from typing import Any
+
+from tests.swarm.replies import Error
+
+Cause = Callable[[Any, float], bool]
+"""A cause takes the run, and the time at which the request was sent."""
+HARMLESS = ("backup", "export", "sync", "full-backup", "snapshot", "many-checkpoints", "look", "verify", "config-set")
+HARMLESS += ("restart-tool", "standby-faults")
+"""These events excuse nothing."""
+SEVERAL_SHARDS = ("shards", "add-shard", "workers")
+
+
+def rows(*names: str) -> Cause:
+    return lambda run, _: run.plan.has(*names)
+
+
+def during(*names: str) -> Cause:
+    """Returns the cause that one of these events has met the request. Without names, any harmful event counts."""
+    return lambda run, sent: run.excuses.has_met(names, sent - run.driver.aftermath_seconds)
+
+
+def either(*causes: Cause) -> Cause:
+    return lambda run, sent: any(cause(run, sent) for cause in causes)
+
+
+def both(*causes: Cause) -> Cause:
+    return lambda run, sent: all(cause(run, sent) for cause in causes)
+
+
+def _failover(run: Any, sent: float) -> bool:
+    return run.driver.has_elected_since(sent - (1 if "nodes" in run.plan else 0.1))
+
+
+def _short_timeout(run: Any, sent: float) -> bool:
+    return "request-timeout-ms" in run.plan and run.driver.now() - sent >= 0.25
+
+
+def _eviction(run: Any, sent: float) -> bool:
+    return run.model.policy != "noeviction"
+
+
+def _new_history(run: Any, sent: float) -> bool:
+    return run.has_new_history
+
+
+_OUTAGE = either(during(), _failover)
+_OWN_KEYS = ("once", "crowd-resends", "subscribers", "leases")
+_LOST_LOG = rows(
+    *["full-disk", "remove-shard", "empty-disk", "damaged-disk", "repair", "death", "remove", "replace", "salvage"]
+)
+REFUSALS: dict[str, Cause] = {
+    "CLUSTERDOWN": either(_OUTAGE, _short_timeout),
+    "TRYAGAIN": _OUTAGE,
+    "LOADING": during(),
+    "STALE": _OUTAGE,
+    "needs feature level": rows("old-release"),
+    "OOM": rows("maxmemory"),
+    "MISCONF": during("full-disk"),
+    "NOREPLICAS": rows("min-replicas-to-write"),
+    "BUSY": during("pause", "pause-in-turn", "starve", "slow-disk", "hung-disk"),
+}
+"""These errors mean that nothing has happened."""
+EXCUSES: dict[str, Cause] = REFUSALS | {
+    # Requests
+    "UNKNOWN": either(_OUTAGE, _short_timeout),
+    "lost connection": either(_OUTAGE, _short_timeout),
+    "pop that timed out unserved": _OUTAGE,
+    "WATCH after a failover": _failover,
+    "WATCH after a migration": both(
+        rows("reshard", "add-shard", "remove-shard", "first_shards"), rows(*SEVERAL_SHARDS)
+    ),
+    "WATCH after forgotten writes": both(rows("write_times.WRITES_MAX", "maxmemory"), rows(*SEVERAL_SHARDS)),
+    "replies too long to store": rows("once"),
+    "lost script refused in part": rows("maxmemory", "full-disk"),
+    "job lost with its worker": rows("queues"),
+    # Replies that the model cannot predict
+    "reply under eviction": _eviction,
+    "SCAN in a race": both(rows("races"), rows(*SEVERAL_SHARDS)),
+    "DBSIZE with other keys": rows(
+        *_OWN_KEYS, "listeners", "expiry", "standby", "changes", "redis-replica", "dump-file"
+    ),
+    "search in a changing index": lambda run, _: run.clients.are_indexes_stale,
+    "time under wrong clocks": lambda run, _: run.has_wrong_clocks,
+    # Data and copies
+    "evicted key": _eviction,
+    "lost reply under eviction": _eviction,
+    "eviction with less room": rows("config-set", "edit-file", "search", "full-disk", *_OWN_KEYS),
+    "copy against real time": both(rows("skew", "clock-step"), rows(*SEVERAL_SHARDS)),
+    "write lost in a disaster": rows("recover", "alone", "blackout"),
+    "transaction split by a recovery": both(_new_history, rows(*SEVERAL_SHARDS)),
+    # Tools and health
+    "refused load": rows("maxmemory"),
+    "consumer without its log": either(_LOST_LOG, _new_history),
+    "gap in an archive": _LOST_LOG,
+    "moment in a clock step": rows("clock-step"),
+    "unhealthy for memory": rows("maxmemory"),
+    "unhealthy lone survivor": _new_history,
+}
+
+
+class Excuses:
+    """Grants and counts the excuses of one run."""
+
+    def __init__(self, run: Any) -> None:
+        self.run, self.used = run, Counter[str]()
+        self._running, self._ended = Counter[str](), dict[str, float]()
+
+    @contextmanager
+    def playing(self, event: str) -> Iterator[None]:
+        self._running[event] += 1
+        yield
+        self._running[event] -= 1
+        self._ended[event] = self.run.driver.now()
+
+    def has_met(self, events: tuple[str, ...], since: float) -> bool:
+        """Returns whether one of some events, or else any harmful one, has been under way since a time."""
+        names = events or [name for name in self._running if name not in HARMLESS]
+        return any(self._running[name] or self._ended.get(name, -inf) > since for name in names)
+
+    def applies(self, name: str, sent: float = -inf) -> bool:
+        return EXCUSES[name](self.run, sent)
+
+    def grant(self, name: str, sent: float = -inf) -> bool:
+        """Returns whether an excuse applies, and counts it then. So it comes last in a condition."""
+        is_granted = self.applies(name, sent)
+        self.used[name] += is_granted
+        return is_granted
+
+    def require(self, name: str, sent: float, detail: object) -> None:
+        assert self.grant(name, sent), f"{name} has no cause: at {self.run.driver.now():.3f}: {detail}"
+
+    def is_refusal(self, reply: object, sent: float) -> bool:
+        """Returns whether a reply is one of the `REFUSALS`. One without its cause fails the run."""
+        for code in REFUSALS if isinstance(reply, Error) else ():
+            if f" {code} " in f" {reply.text}":
+                self.require(code, sent, reply.text)
+                return True
+        return False
+
+    def of_watch(self, sent: float) -> str | None:
+        """Returns the excuse that a WATCH has now for failing although nobody has written its keys."""
+        return next((each for each in EXCUSES if each.startswith("WATCH after") and self.applies(each, sent)), None)

@@ -1,0 +1,46 @@
+"""Each check of the random test notices a rule that is broken on purpose."""
+
+import re
+
+import pytest
+
+from makoredis.base.clock import HybridClock
+from makoredis.cluster.group.replica import Roster
+from makoredis.server.execute import wire
+from makoredis.server.execute.watching import Watching
+from makoredis.server.sessions.caller import ALL_RIGHTS
+from makoredis.server.state.peer_leases import PeerLeases
+from tests.swarm.hunt import play
+from tests.swarm.plan import draw
+
+SEEDS_MAX = 60
+SHARDS = "nodes=3,shards=3"
+
+
+def by_the_wall_clock(clock, wall_us):
+    clock.now_us = wall_us
+    return wall_us // 1000
+
+
+MUTATIONS = {
+    "watch-always-fails": (Watching, "allows_exec", lambda *_: False, "watch", "WATCH has failed"),
+    "forwarded-with-all-rights": (
+        *(wire, "_user_with", lambda _: ALL_RIGHTS),
+        *("nodes=3,chase=3,transfer,crowd,crowd-rights", "without the right"),
+    ),
+    "time-by-the-wall": (HybridClock, "read_ms", by_the_wall_clock, f"{SHARDS},chase=4,skew,leases", " then Sight"),
+    "repeat-time": (HybridClock, "show_us", lambda clock: clock.now_us, f"{SHARDS},chase=4,skew,leases", " then Sight"),
+}
+"""Each has an attribute and its substitute, the rows of its plans, and a pattern of the problem."""
+SLOW_MUTATIONS = {
+    "lease-of-the-turn": (Roster, "late_ticks", lambda _: 0, f"{SHARDS},chase=6,pause-in-turn,crowd", "serializable"),
+    "endless-lease": (PeerLeases, "is_fresh", lambda *_: True, "nodes=3,long-faults=8,pause,queues", "a job is lost"),
+}
+
+
+@pytest.mark.parametrize("name", [*MUTATIONS, *(pytest.param(each, marks=pytest.mark.long) for each in SLOW_MUTATIONS)])
+def test_a_mutation_is_noticed(name, monkeypatch):
+    *mutation, rows, problem = (MUTATIONS | SLOW_MUTATIONS)[name]
+    monkeypatch.setattr(*mutation)
+    results = (play(draw(seed, "sim", f"strings,{rows}", is_exact=True)) for seed in range(SEEDS_MAX))
+    assert re.search(problem, next((each.problem for each in results if each.problem), ""))
