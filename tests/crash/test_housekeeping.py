@@ -79,10 +79,13 @@ def test_the_keys_can_be_exported_after_other_files_are_deleted(new_server, tmp_
         client.set(number, bytes(MIB))
     wait_for(lambda: len(list(server.data.rglob("*.log"))) == 1, "the first table is written")
     delete(server, pattern)
+    writer = redis.Connection(port=server.port)
+    writer.send_command("SET", 0, "in flight")
     wait_for(lambda: client.info("persistence")["aof_last_write_status"] == "err", "the node notices")
     with pytest.raises(redis.ResponseError, match=r"MISCONF.*makoredis export"):
         client.delete(1)
     assert rdb_tool.main(["export", str(tmp_path / "saved.rdb"), "--port", str(server.port)]) == 0
+    writer.disconnect()
     target = new_server().start()
     assert rdb_tool.main(["import", str(tmp_path / "saved.rdb"), "--port", str(target.port)]) == 0
     assert target.client().dbsize() == 15

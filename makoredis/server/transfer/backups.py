@@ -19,6 +19,7 @@ from makoredis.base.errors import ClientError, StorageError
 from makoredis.base.files import replace_file
 from makoredis.base.ids import NodeId, ShardId
 from makoredis.base.record import Wire, wire_decoder, wire_encode
+from makoredis.cluster.full_disk import FILES_DELETED_TEXT
 from makoredis.cluster.jobs import Steps
 from makoredis.cluster.net.messages import BackupRequest, BackupResponse
 from makoredis.cluster.node import Node
@@ -136,7 +137,9 @@ class Backups:
     def prepare(self, session: Session, request: Callable[[], None]) -> bool:
         """Requests checkpoints at the first call, and returns whether they are written. A full disk gets none."""
         node = self._node
-        if node.durability is Durability.MEMORY or node.full_disk.refusal is not None:
+        if node.full_disk.has_lost_files() and not node.is_replicated:
+            raise ClientError(FILES_DELETED_TEXT)
+        if node.durability is Durability.MEMORY or node.full_disk.refusal is not None or node.keepers.lacks_room():
             return True
         if session.id not in self._preparing:
             self._preparing[session.id] = {each: each.count for each in node.keepers.checkpointers()}
@@ -341,7 +344,8 @@ class Backups:
         """None: not yet. Raises: ClientError, StorageError."""
         node = self._node
         if isinstance(request, Freeze):
-            if node.durability is Durability.MEMORY:
+            is_lost = node.full_disk.has_lost_files() and len(node.shards.slots.shards) == 1 and not node.is_replicated
+            if node.durability is Durability.MEMORY or is_lost:
                 (shard,) = map(ShardId, request.shards)
                 self._held[name] = MemoryCopy(node.keepers.of[shard].checkpointer, node.shards.wall_us)
             else:

@@ -119,6 +119,7 @@ class Saves:
         node = self.node
         is_running = any(each.is_running for each in node.keepers.checkpointers())
         has_room = node.full_disk.refusal is None or (is_running and node.full_disk.takes_deletions())
+        has_room = has_room and not node.keepers.lacks_room()
         if self._writer or (has_room and node.disk.failure is None):  # without a log, a full disk refuses no write
             self._had_room_at = node.now()
         return node.now() > self._had_room_at + SPACE_SECONDS
