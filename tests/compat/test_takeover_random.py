@@ -154,3 +154,16 @@ def test_status_0_means_a_whole_copy(tmp_path, program, shape, seed):
             expected = {name: value for source in sources for name, value in contents(port_of(source)).items()}
             assert contents(cluster[1].port) == expected, fault
         wait_for(lambda: not reasons(cluster[2]), "the records are gone")
+
+
+@pytest.mark.long
+def test_an_eviction_on_another_node_is_noticed(tmp_path):
+    with real_server(tmp_path) as real, Cluster(tmp_path / "target", disk_ballast_bytes=0).start() as cluster:
+        real.set("timed", 1, pxat=LATE)
+        leader = cluster.leader()
+        with following(real, cluster.followers(leader)[0], tmp_path / "log") as tool:
+            leader.client().config_set("maxmemory-policy", "volatile-random", "maxmemory", 1)
+            wait_for(lambda: not leader.client().dbsize(), "the leader evicts")
+            leader.client().config_set("maxmemory", 0)
+            status, text = stop(tool, tmp_path / "log")
+    assert status == 1 and "evicted 1 keys" in text, text
