@@ -423,6 +423,7 @@ class Node(Host):
 
         Raises: StorageError when the disk has failed for good.
         """
+        self.shards.roster.slow_sync_seconds = 0.0 if self.disk.is_fast else self.disk.last_write_seconds
         for token in self.disk.take_completed():
             token.written()
             if not token.is_log:

@@ -45,13 +45,15 @@ SYNC_INTERVAL_SECONDS = 1.0
 CHECK_SECONDS = 1.0
 CHECK_SHARE = 2000
 """The store's files are checked this often, but in at most one part in so many of the time."""
-DIRECT_SECONDS_MAX: Final = 0.005
-"""The loop waits for a write for so long, and not at all while writes take longer (a moving average). All clients wait
-meanwhile, also those who only read, as they do in redis-server with `appendfsync always`."""
+DIRECT_SECONDS_MAX: Final = 0.001
+"""A disk is fast while its writes take less on average. Only then is it cheaper for the loop to wait for a write than
+to come back to it in another turn. All clients wait meanwhile, so the loop never waits for longer."""
 DIRECT_BYTES_MAX: Final = 1 << 20
 """Larger writes are the thread's."""
 AVERAGED_WRITES: Final = 8
 """So many writes make up that average."""
+COUNTED_SECONDS_MAX: Final = 1.2 * DIRECT_SECONDS_MAX
+"""A longer write counts as this, so that a few spikes do not make a fast disk a slow one."""
 PACED_TABLES = 7
 PACED_BYTES_PER_SECOND = 32 << 20
 """With `PACED_TABLES` unmerged tables the thread writes at this rate, and with each further one at half the last.
@@ -176,6 +178,10 @@ class DiskThread(Generic[T]):
     def is_idle(self) -> bool:
         return self._submitted_count == self._finished_count
 
+    @property
+    def is_fast(self) -> bool:
+        return self.average_write_seconds <= DIRECT_SECONDS_MAX
+
     def wait_seconds(self) -> float:
         """Returns the delay of the unfinished write so far; 0 without one."""
         if self.is_idle or self.state is not DiskState.RUNNING:
@@ -218,7 +224,7 @@ class DiskThread(Generic[T]):
         if (
             not self.is_idle
             or self._completed
-            or self.average_write_seconds > DIRECT_SECONDS_MAX
+            or not self.is_fast
             or self.state is not DiskState.RUNNING
             or size > DIRECT_BYTES_MAX
             or _seconds() > self._sync_overdue_at
@@ -437,7 +443,7 @@ class DiskThread(Generic[T]):
     def _note_write(self, started: float) -> None:
         seconds = _seconds() - started
         self.last_write_seconds = seconds
-        self.average_write_seconds += (seconds - self.average_write_seconds) / AVERAGED_WRITES
+        self.average_write_seconds += (min(seconds, COUNTED_SECONDS_MAX) - self.average_write_seconds) / AVERAGED_WRITES
         self.write_count += 1
         if self._is_synced:
             self.syncs.add(seconds)

@@ -3,22 +3,16 @@
 Each log by itself would wait for a sync of its own. So `write` only collects, and when nothing more of the turn will
 join it, `write_all` hands everything over, and waits for it where the disk is quick.
 
-A busy node of a cluster with several shards does not wait: other nodes need its responses for transactions that have
-nothing to do with this write. With one shard every writer waits for this write in any case, and the change of threads
-would only cost CPU time.
+With several shards the loop never waits: other nodes need its responses for transactions that have nothing to do with
+this write. With one shard every writer waits for this write in any case.
 """
 
 import os
 from collections.abc import Callable
 from functools import partial
-from typing import Final
 
 from makoredis.cluster.group.log_owner import Disk, Written
-from makoredis.storage.disk import AVERAGED_WRITES
 from makoredis.storage.engine import Ops
-
-BUSY_EVENTS: Final = 8
-"""With more inputs per write a node is busy. A lone client causes fewer, also with the peers' messages."""
 
 
 def _report(tokens: list[Written]) -> None:
@@ -35,10 +29,6 @@ class JointDisk:
         """Has messages leave before the turn's end."""
         self.has_several_shards = False
         """Kept by the driver."""
-        self.event_count = 0
-        """Kept by the driver: how often a socket had input since the last write."""
-        self._load = 0.0
-        """The same as a moving average."""
         self._ops: Ops = []
         self._tokens: list[Written] = []
 
@@ -66,9 +56,7 @@ class JointDisk:
             return False
         ops, tokens = self._take()
         self.flush_peers()  # they write while this node does
-        self._load += (self.event_count - self._load) / AVERAGED_WRITES
-        self.event_count = 0
-        if self.has_several_shards and self._load > BUSY_EVENTS:
+        if self.has_several_shards:
             self.disk.submit(ops, tokens)
             return False
         if not self.disk.write(ops, tokens):

@@ -46,6 +46,13 @@ HOLD_FACTOR: Final = 2
 """An entry waits for places to be fixed for so many times as long as that usually takes."""
 HOLD_US_MAX: Final = 8000
 """But no longer: it may have writes of this shard alone."""
+ENTRIES_PER_SECOND: Final = 3000
+WINDOW_ENTRIES_MAX: Final = 16
+"""With a slow disk, a node's shards together may propose at that rate during one sync, because each entry costs CPU
+time. But at most this many entries of a shard wait for the disks."""
+UNWRITTEN_ENTRIES_MAX: Final = 4096
+UNWRITTEN_BYTES_MAX: Final = 32 * 1024 * 1024
+"""A leader's own disk may lag this far behind the entries that its followers commit. Then it proposes no more."""
 _NORMAL: Final = EntryKind.NORMAL
 _CONFIGURATION: Final = EntryKind.CONFIGURATION
 
@@ -66,6 +73,8 @@ class Roster:
         """Whether timestamps have to follow real time closely."""
         self.reports_clocks = False
         """Whether the feature level has the reports of `succession`."""
+        self.slow_sync_seconds = 0.0
+        """The time of the last write if the node's disk is slow, and otherwise 0."""
         self.take_over_us = 0
         """The `time_us` at which a new leader that waits may take over."""
         self.now: Callable[[], float] = uptime_seconds
@@ -342,7 +351,7 @@ class ShardReplica(LogOwner):
         if self.gathering.is_on:
             return participant.turn_count() < ENTRY_TRANSACTIONS_WAIT
         if self._payload is not None or participant.has_entry():
-            return self.unwritten > 0
+            return self._is_window_full(participant)
         return not self.is_commit_deferred
 
     def settle_idle(self) -> bool:
@@ -401,8 +410,8 @@ class ShardReplica(LogOwner):
             if has_entry:
                 participant.finalise_unlogged()
             return has_entry
-        if participant is None or self.unwritten:
-            return False  # the disk could not take another entry anyway; what waits becomes one
+        if participant is None or self._is_window_full(participant):
+            return False
         if self.gathering.is_on and participant.turn_count() < ENTRY_TRANSACTIONS_WAIT:
             return False
         if (participant.order.unfixed_count or self._held_since_us) and self._holds_entry(participant):
@@ -426,6 +435,24 @@ class ShardReplica(LogOwner):
         if self.fast is not None and self.fast.executed:
             self.fast.proposed()
         return True
+
+    def _is_window_full(self, participant: Participant) -> bool:
+        """Returns whether the next entry waits, and so grows, until this disk or a majority has an earlier one."""
+        if self.unwritten == 0:
+            return False
+        if self.unwritten >= UNWRITTEN_ENTRIES_MAX or self.disk.queued_bytes > UNWRITTEN_BYTES_MAX:
+            return True
+        return min(self.unwritten, participant.proposals.entry_count()) >= self._window()
+
+    def _window(self) -> int:
+        """Returns how many entries may wait for the disks. More than one pays where a missed sync costs much time.
+
+        The only replica of an only shard begins all syncs itself, so it misses none.
+        """
+        seconds = self.roster.slow_sync_seconds
+        if not seconds or (self.gathering.keeps_clients and self.core.state.is_only_voter):
+            return 1
+        return max(2, min(WINDOW_ENTRIES_MAX, int(seconds * ENTRIES_PER_SECOND) // len(self.snapshot.local)))
 
     def _holds_entry(self, participant: Participant) -> bool:
         """Whether the next entry waits for transactions that are about to get their timestamps, so that a round of
@@ -549,7 +576,7 @@ class ShardReplica(LogOwner):
         if self.fast is not None:
             self.fast.applied(entries, is_serving=participant.is_serving)
         answered = before - participant.pending.request_count
-        if len(participant.order.places) == 0:  # else the next entry waits for those
+        if len(participant.order.places) == 0 and self._window() == 1:  # an entry waits for places anyway
             self.gathering.answered(answered, participant.turn_count())
         self.core.applied(self.applied_index)
         self._measure()

@@ -24,8 +24,8 @@ costs 3 % of the SETs where the nodes share two processors and a disk."""
 SPARE_BYTES_MAX: Final = 16 * 1024
 """Larger messages do not wait: what each costs by itself does not matter beside what is in it, and the faster one of
 two replicas is worth more."""
-SLOW_SECONDS: Final = 0.003
-"""They go at once when an entry is not chosen by then, beside the time for two average writes."""
+SLOW_SECONDS: Final = 0.004
+"""They go at once when an entry is not committed by then, or nothing has happened for so long."""
 LONG_ELEMENTS: Final = 5_000
 """Fewer are gone over in less time than others wait for a node, also on a busy machine."""
 ELEMENT_SECONDS: Final = 50e-6
@@ -76,7 +76,9 @@ class Outbox:
             return
         self._has_spoken = True
         group = self.groups.get(shard)
-        spares = [] if group is None or shard == METADATA else group.core.spares(self._answered)
+        # Where syncs take long, a write gains more from the fastest majority than from the saved CPU time.
+        may_spare = shard != METADATA and self._disk.is_fast
+        spares = [] if group is None or not may_spare else group.core.spares(self._answered)
         last, encoded = None, b""
         for node, message in messages:
             lane, may_wait = None, False
@@ -132,7 +134,7 @@ class Outbox:
     def _release_if_due(self, transport: Transport) -> None:
         """What spare followers need not have at once has waited for long enough, or the others are not fast enough."""
         now = self._now()
-        is_late = now - transport.held_last_at > SLOW_SECONDS and now - transport.held_last_at > self.slow_seconds()
+        is_late = now - transport.held_last_at > SLOW_SECONDS
         is_slow = is_late and any(group.is_unchosen() for group in self.groups.values())
         is_old = now - transport.held_at > self._spare_seconds
         if is_slow or is_old or not any(group.is_leader for group in self.groups.values()):
@@ -141,10 +143,6 @@ class Outbox:
     def is_sparing(self) -> bool:
         """Whether something for the peers waits for more."""
         return self.transport is not None and self.transport.held_at > 0
-
-    def slow_seconds(self) -> float:
-        """If an entry takes longer than this, or nothing has happened for so long, nothing waits for more."""
-        return SLOW_SECONDS + 2 * self._disk.average_write_seconds
 
     def hurry(self) -> None:
         """Nothing waits for more any longer."""

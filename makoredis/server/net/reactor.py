@@ -24,6 +24,7 @@ from makoredis.base.latencies import Histogram
 from makoredis.base.sockets import receive
 from makoredis.cluster.net.chunked_stream import AHEAD_BYTES
 from makoredis.cluster.net.messages import LONG_BYTES
+from makoredis.cluster.net.outbox import SLOW_SECONDS
 from makoredis.cluster.node import Node
 from makoredis.server.config.config import Config
 from makoredis.server.execute.handlers import INTERNAL_ERROR
@@ -197,7 +198,7 @@ class Reactor:
     def _linger_seconds(self, seconds_left: float) -> float:
         node = self.node
         is_short = node.is_gathering() or self.timer.has_delays
-        longest = node.outbox.slow_seconds() if node.outbox.is_sparing() else LINGER_SECONDS
+        longest = SLOW_SECONDS if node.outbox.is_sparing() else LINGER_SECONDS
         return min(SHORT_LINGER_SECONDS if is_short else longest, seconds_left)
 
     def turn(self, linger_seconds: float = 0) -> bool:
@@ -234,7 +235,6 @@ class Reactor:
         self._turn_number += 1
         self.stages.begin_turn()
         is_congested = self.node.is_congested()
-        self.node.joint_disk.event_count += len(events)
         for fd, event in events:
             self._has_input = self._has_input or fd != self.node.disk_fd
             session = sessions.get(fd)

@@ -80,6 +80,10 @@ class Proposals:
         """Whether an entry is still to be chosen."""
         return bool(self._entries)
 
+    def entry_count(self) -> int:
+        """Returns how many entries are proposed and not committed."""
+        return len(self._entries)
+
     def has_uncommitted_facts(self) -> bool:
         """Whether a successor might not know of an epoch's end, and so keep a transaction that is void here."""
         return bool(self.facts) or any(entry.payload.facts for entry in self._entries)

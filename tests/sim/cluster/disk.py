@@ -77,7 +77,7 @@ class SimulatedDisk(DiskThread[Any]):
         os.close(self.wakeup_fd)
         self.process = process
         self.wakeup_fd = process.open_file(self)
-        self.average_write_seconds = 0.001
+        self.average_write_seconds = 0.0001
         self.is_quick = process.rng.random() < 0.5
         """Whether a write ends within the loop's wait while nothing is queued."""
         self._writing: deque[Any] = deque()
@@ -158,6 +158,8 @@ class SimulatedDisk(DiskThread[Any]):
 
     def _note_write(self, started: float) -> None:
         self.write_count += 1
+        longest_us = max(self.process.rows.delay_us, self.process.disk_us[1])
+        self.last_write_seconds = self.average_write_seconds = longest_us / 1e6 if longest_us > 2_000 else 0.0001
 
     def _run(self) -> None:
         """The thread ends at once."""
