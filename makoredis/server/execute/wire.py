@@ -19,6 +19,7 @@ from makoredis.server.users.user import User, user_from
 
 _CHECKED: Final = SCRIPT | OPEN | OTHER
 """Rights are checked while commands of these kinds run, so the caller's permissions travel with them."""
+_ALL_PERMISSIONS: Final = ALL_RIGHTS.permissions()
 _UNRESTRICTED: Final = Caller(ALL_RIGHTS, 0, False)
 
 
@@ -38,7 +39,7 @@ def message_of(
         has_rights = has_rights and (caller.is_restricted() or _must_state_rights(each))
         has_options = each.mode != SHARED or len(each.watches) > 0 or caller.no_touch or each.is_recorded
         if has_options or each.switches is not None or each.part is not None or has_rights:
-            rules = caller.user.permissions() if has_rights else ()
+            rules = _permissions_of(caller) if has_rights else ()
             options = RequestOptions(
                 each.watches, each.switches, each.mode, caller.no_touch, each.is_recorded, each.part, rules
             )
@@ -84,6 +85,10 @@ def requests_in(scripting: Scripting, message: Submit) -> list[Request]:
             _take_caller(request, options)
         requests.append(request)
     return requests
+
+
+def _permissions_of(caller: Caller) -> tuple[bytes, ...]:
+    return caller.user.permissions() if caller.is_restricted() else _ALL_PERMISSIONS
 
 
 def _must_state_rights(request: Request) -> bool:
