@@ -658,7 +658,7 @@ class Coordinator:
     def _decide(self, attempt: Attempt, phase: Phase, vector: Vector) -> None:
         plan = attempt.plan
         if not plan.is_read_only:
-            assert all(vector[origin] == attempt.ts for origin in attempt.epochs), "a write depends on each participant"
+            assert all(vector.get(each) == attempt.ts for each in attempt.epochs), "a write depends on each participant"
             assert max(vector.values()) == attempt.ts, "all that it has seen has a lower timestamp"
         ends_us = plan.give_up_us
         if plan.is_read_only and phase is not Phase.RUNNING:

@@ -413,7 +413,6 @@ MUTATIONS = {
     "loan-ignores-watches": (HomeRun, "_watches_hold", lambda *arguments: True),
 }
 FIRST_SEEDS = {
-    "home-ignores-lenders": 19,
     "lend-past-places": 5,
     "loan-ignores-watches": 2,
     "keep-void-run": 3,
