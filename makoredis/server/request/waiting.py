@@ -33,7 +33,7 @@ from makoredis.server.request.waits import UNBLOCKED
 from makoredis.server.sessions.request import SIGNED
 from makoredis.server.sessions.session import Session, State, Wait
 from makoredis.server.state.conditions import Conditions
-from makoredis.server.state.outage import blocking_seconds
+from makoredis.server.state.outage import blocking_seconds, ends_by_close
 from makoredis.server.turn.clock import TurnClock
 from makoredis.server.turn.timer import Timer
 from makoredis.server.users.user import User
@@ -132,7 +132,9 @@ class Waiting:
 
     def start(self, session: Session, route: Route, argv: list[bytes]) -> None:
         """Tries a command; it waits if it has to."""
-        refusal = self.router.refusal(session, route, argv)
+        # The leader answers a READONLY client that blocks, so a stale replica here is no reason to refuse it.
+        may_be_stale = session.reads_here and ends_by_close(route.row, argv)
+        refusal = None if may_be_stale else self.router.refusal(session, route, argv)
         if refusal is not None:
             session.answer(self.stats.error_reply(refusal))
             return

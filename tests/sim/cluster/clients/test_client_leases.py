@@ -134,3 +134,19 @@ def test_a_kill_does_not_wait_for_a_missing_leader():
     killer = world.send(follower.id, "CLIENT KILL TYPE normal SKIPME no")
     world.run(600)
     assert replies(killer) == [2] and worker.session.closed_reason and killer.session.closed_reason
+
+
+def test_a_blocking_read_at_a_stale_replica_waits_for_the_leader():
+    world = World(max_staleness_seconds=1.0)
+    leader, follower = world.leader(), world.follower()
+    world.ask(follower.id, "XADD s 1 f old")
+    world.run(100)
+    world.isolate(follower)
+    world.ask(leader.id, "XADD s MAXLEN 1 2 f new")
+    world.run(1500)
+    reader = world.send(follower.id, "READONLY", "XREAD STREAMS s 0", "XREAD BLOCK 100 STREAMS s 0")
+    world.run(300)
+    assert str(replies(reader)[-1]).startswith("STALE")
+    world.heal()
+    world.until(lambda: len(replies(reader)) == 3)
+    assert replies(reader)[2] == [["s", [["2-0", ["f", "new"]]]]]

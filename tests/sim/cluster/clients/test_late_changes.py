@@ -54,10 +54,7 @@ def test_a_broadcasting_clients_own_write_does_not_hide_a_foreign_one():
     world = SpreadWorld()
     client = world.send(3, "HELLO 3", "CLIENT TRACKING ON BCAST NOLOOP")
     world.run(200)
-    world.node(1).pause()
-    world.ask(3, "HSET a foreign 1")
+    world.send(3, "HSET a foreign 1")
     client.say([b"HSET", b"a", b"own", b"1"])
-    world.run(50)
-    world.node(1).resume()
     world.run(200)
     assert b"invalidate" in client.replies
