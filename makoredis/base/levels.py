@@ -93,8 +93,6 @@ ORDINALS: Final = 7
 
 SEEN_DEFINITIONS: Final = 8
 """The second commit of a transaction names the version of the definitions that the transaction saw."""
-CLIENT_LEASES: Final = 8
-"""What a node holds for the clients of another node is a lease."""
 TAKEOVER: Final = 8
 """A cluster records that it is taking over from a Redis."""
 DISK_ROOM: Final = 8
