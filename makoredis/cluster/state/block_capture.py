@@ -153,6 +153,9 @@ class BlockCapture:
         if len(space.moves.partners) > PARTNERS_MAX:
             rare_branch("checkpoint: many moves get their rows before a block")
             yield from self._rows.write_moves()
+        while len(self._rows.groups) > self._grouped_count + PLANNED_KEYS:
+            self._note_groups(self._grouped_count + PLANNED_KEYS)
+            yield
         found = self._cut(stored, first, last)
         has_paused = self._engine is not None and (yield from own.read_to(found.last))
         kept = self._own_rows(stored, first, found.last)
@@ -190,8 +193,13 @@ class BlockCapture:
 
     def _own_rows(self, stored: int, first: int, last: int) -> dict[bytes, int]:
         """Returns the keys of a run that have rows: on the disk, or from a move earlier in this checkpoint."""
-        for group in self._rows.groups[self._grouped_count :]:
-            for db, key in group:
-                self._own.setdefault(db, _OwnRows()).names.add((position_of(key), key))
-        self._grouped_count = len(self._rows.groups)
+        self._note_groups(len(self._rows.groups))
         return self._own[stored].between(first, last)
+
+    def _note_groups(self, count: int) -> None:
+        for group in self._rows.groups[self._grouped_count : count]:
+            for db, key in group:
+                if db not in self._own:
+                    self._own[db] = _OwnRows()
+                self._own[db].names.add((position_of(key), key))
+        self._grouped_count = count
