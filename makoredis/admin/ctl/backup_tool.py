@@ -17,7 +17,7 @@ from makoredis.admin.common.client import await_node, notice, seconds_left
 from makoredis.admin.common.cluster import TRANSIENT, ClusterClient, retried
 from makoredis.admin.common.new_file import written_beside
 from makoredis.admin.common.progress import Progress
-from makoredis.admin.common.wire import Address, Failed, Outcome, Refused, Wire, Words, error_text, is_disconnect, plain
+from makoredis.admin.common.wire import Address, Failed, Outcome, Refused, Wire, Words, is_disconnect, plain
 from makoredis.admin.loader.backup_file import BackupFile, NotABackup
 from makoredis.admin.loader.load import ending_with
 from makoredis.admin.loader.restore import NOTHING_RESTORED, Restore, Wanted, outcome_text
@@ -25,7 +25,6 @@ from makoredis.admin.loader.target import Request
 from makoredis.base.files import open_large
 from makoredis.cluster.full_disk import FILES_DELETED_TEXT
 from makoredis.cluster.state.backup import BackupHead
-from resp.replies import Error
 
 PIECE_SECONDS_MIN = 10.0
 """A node that hands out a backup has so long for each piece, however impatient whoever wants it is."""
@@ -73,14 +72,22 @@ def save(address: Address, path: Path, seconds: float, *, awaits_node: bool = Fa
 
 def begin_backup(wire: Wire, deadline: float) -> Outcome:
     """Begins a backup of everything that is acknowledged by now, on a short log. Returns the node's facts on it."""
-    (first,) = wire.ask_all([_PREPARE])
-    if not (isinstance(first, Error) and error_text(first) == FILES_DELETED_TEXT):  # else a read may never end
+    if not _has_lost_files(wire):
         _prepare(wire, deadline)
     reply = _ask_patiently(wire, (b"MAKO", b"BACKUP", b"BEGIN"), deadline, "the backup has not begun yet")
     facts: Outcome = reply if isinstance(reply, dict) else dict(zip(reply[::2], reply[1::2]))
     if "warning" in facts:
         print(f"warning: {facts['warning']}", file=sys.stderr, flush=True)
     return facts
+
+
+def _has_lost_files(wire: Wire) -> bool:
+    """Returns whether the node's files were deleted. A read may then wait for a write that never ends."""
+    try:
+        wire.ask(*_PREPARE)
+    except Refused as error:
+        return str(error).startswith(FILES_DELETED_TEXT)
+    return False
 
 
 def _prepare(wire: Wire, deadline: float) -> None:
