@@ -10,6 +10,7 @@ In reading order:
 * `run`: load, measure, check. `results`: what a run records. `report`, `plots`: tables and pictures of results.
 * `suite`: the runs behind docs/performance.md. `scale`, `quota`: more nodes and cores.
 * `size`, `watch`: much data, and what operations on it cost.
+* `sustained`: the cost of writes over whole checkpoint cycles. `volume`: a simulated slower disk.
 * `cache`: the hit rate under `maxmemory`.
 * `compare`, `costs`, `sweep`, `sweep_cases`, `dead_weight`: single commands beside redis-server.
 * `options`, `cli`: the command.

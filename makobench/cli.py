@@ -14,7 +14,7 @@ from itertools import product
 import msgspec
 import redis
 
-from makobench import costs, dead_weight, options, report, results, sweep
+from makobench import costs, dead_weight, options, report, results, sustained, sweep
 from makobench.cache import Cache
 from makobench.compare import Comparison
 from makobench.console import BenchError, log
@@ -45,6 +45,7 @@ def main(arguments: Sequence[str] | None = None) -> int:
     actions = {"run": _run, "report": _report, "suite": _suite, "compare": _compare, "size": _size, "scale": _scale}
     actions["cache"] = _cache
     actions["steady"] = _steady
+    actions["sustained"] = _sustained
     try:
         return 0 if actions[given.action](given) else 1
     except (BenchError, OSError, redis.RedisError) as error:
@@ -63,6 +64,8 @@ def _without_password(word: str) -> str:
 def _mistake(given: Namespace) -> str:
     if not (given.url or given.topology or given.redis):
         return "name the server with --url, --topology or --redis"
+    if given.url and given.sync_ms:
+        return "--sync-ms cannot slow down a running server: use --topology or --redis instead of --url"
     if not given.topology and (given.set or given.kill_leader_at is not None):
         return "--consensus, --fast-path, --set and --kill-leader-at need --topology: they apply to its servers"
     if given.kill_leader_at is not None and given.kill_leader_at >= given.seconds:
@@ -97,9 +100,9 @@ def _servers(given: Namespace) -> list[tuple[AbstractContextManager[Deployment],
         recorded = ("shards", "execution", "peer_delay_ms")
         overrides = [_without_password(f"{key}={value}") for key, value in given.set if key not in recorded]
         name = " ".join([given.topology.stem, *overrides])
-        servers.append((start_makoredis(name, topology, given.makoredis), given.kill_leader_at))
+        servers.append((start_makoredis(name, topology, given.makoredis, sync_ms=given.sync_ms), given.kill_leader_at))
     if given.redis:
-        servers.append((start_redis(durability), None))
+        servers.append((start_redis(durability, sync_ms=given.sync_ms), None))
     return servers
 
 
@@ -159,7 +162,7 @@ def _suite(given: Namespace) -> bool:
     given.out.mkdir(parents=True, exist_ok=True)
     if any(given.out.iterdir()):
         raise BenchError(f"{given.out} is not empty; a suite's results must come from one run")
-    return Suite(given.out, given.makoredis, given.command, given.quick, given.minutes).run()
+    return Suite(given.out, given.makoredis, given.command, given.quick, given.minutes, given.only).run()
 
 
 def _size(given: Namespace) -> bool:
@@ -173,6 +176,11 @@ def _size(given: Namespace) -> bool:
 def _steady(given: Namespace) -> bool:
     steady = Steady(given.makoredis, given.makoctl, given.keys, given.rate, given.seconds, given.rounds)
     print(steady.report(given.on, given.during))
+    return True
+
+
+def _sustained(given: Namespace) -> bool:
+    print(sustained.report(given.makoredis, given.keys, given.log_mb << 20))
     return True
 
 

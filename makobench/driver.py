@@ -59,6 +59,8 @@ class Tally:
     """By kind, from the warm-up to the last reply."""
     errors: Counter[str] = field(default_factory=Counter)
     histogram: Counter[int] = field(default_factory=Counter)
+    kind_histogram: Counter[tuple[str, int]] = field(default_factory=Counter)
+    """An open loop also counts its latencies by kind and bucket."""
     timeline: Counter[int] = field(default_factory=Counter)
     """Transactions finished in each `TIMELINE_SECONDS`."""
     retries: int = 0
@@ -207,7 +209,10 @@ class _Loop:
             else:
                 kinds.append(call.request.kind)
                 if call.started >= starts_at:
-                    tally.histogram[round(BUCKETS_PER_E * log(now - call.started))] += 1
+                    bucket = round(BUCKETS_PER_E * log(now - call.started))
+                    tally.histogram[bucket] += 1
+                    if self.load.rate:
+                        tally.kind_histogram[call.request.kind, bucket] += 1
         tally.acknowledged.update(kinds)
         if starts_at <= now < self.ends_at:
             tally.finished.update(kinds)

@@ -21,6 +21,16 @@ def cpu_seconds(pid: int) -> float:
     return nanoseconds / 1e9
 
 
+def cpu_seconds_with_children(pid: int) -> float:
+    """Returns the CPU time of a process and of its ended threads and children, to a precision of one clock tick."""
+    fields = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()
+    return sum(map(int, fields[11:15])) / os.sysconf("SC_CLK_TCK")
+
+
+def peak_resident_bytes(pid: int) -> int:
+    return 1024 * int(Path(f"/proc/{pid}/status").read_text().partition("VmHWM:")[2].split()[0])
+
+
 def resident_bytes(pid: int) -> int:
     return int(Path(f"/proc/{pid}/statm").read_text().split()[1]) * os.sysconf("SC_PAGE_SIZE")
 

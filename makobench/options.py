@@ -19,6 +19,7 @@ from makobench.scale import PARTS
 from makobench.servers import REDIS_DURABILITY, installed_makoctl, installed_makoredis
 from makobench.size import SHAPES
 from makobench.steady import DEPLOYMENTS, JOBS
+from makobench.suite import DISKS
 from makobench.sweep import SIZES
 from makobench.workloads import WORKLOADS
 from makobench.workloads.base import Workload
@@ -49,7 +50,14 @@ def parser() -> argparse.ArgumentParser:
     suite.add_argument("--out", type=Path, metavar="DIR", required=True, help="a new or empty directory")
     suite.add_argument("--quick", action="store_true", help="tiny runs, which only show that everything works")
     suite.add_argument("--minutes", type=_number(float, 0), default=60.0, help="skip what is left after" + _DEFAULT)
+    suite.add_argument("--only", choices=[DISKS], default="", help="this experiment instead of all")
     _add_program(suite)
+
+    sustained = commands.add_parser("sustained", help="the cost of writes with their checkpoints, beside redis-server")
+    sustained.add_argument("--keys", type=_number(int, 10_000), default=3_000_000, help="of 116 bytes" + _DEFAULT)
+    text = "the least log that causes a checkpoint or a rewrite (default: each server's own)"
+    sustained.add_argument("--log-mb", type=_number(int, 1, 1024), default=0, help=text)
+    _add_program(sustained)
 
     size = commands.add_parser("size", help="memory, stalls and restart time with much data, beside redis-server")
     text = "time an operator's tasks on these instead; at scale 1, node has 20 million keys, replicas 5, cold 20 GB"
@@ -145,6 +153,8 @@ def _add_servers(parser: argparse.ArgumentParser) -> None:
         flag, convert = f"--{key.replace('_', '-')}", partial(_choice, key, values)
         add(flag, type=convert, action="append", dest="set", metavar="|".join(values), help=f"short for --set {key}=…")
     add("--cluster", action="store_true", help="send each request to the leader of its key's slot")
+    text = "add this time to each sync of the started servers, to simulate a slower disk; needs cc"
+    add("--sync-ms", type=_number(float, 0, 100), default=0.0, metavar="MS", help=text)
     add("--kill-leader-at", type=_number(float, 0), metavar="S", help="kill -9 a leader of the topology at second S")
     add("--allow-other-data", action="store_true", help="run even if the server has keys that are not makobench's")
     _add_program(group)

@@ -11,12 +11,12 @@ IDLE_SHARE = 0.15
 WAIT_SECONDS_MAX = 60
 
 
-def wait_until_quiet(deployment: Deployment) -> None:
-    """Waits for a second in which every node is quiet. At the time limit it logs a warning and returns."""
+def wait_until_quiet(deployment: Deployment, seconds: float = 1) -> None:
+    """Waits for a period in which every node is quiet. At the time limit it logs a warning and returns."""
     pids, deadline = [node.process.pid for node in deployment.nodes], monotonic() + WAIT_SECONDS_MAX
     while monotonic() < deadline:
         before = {pid: cpu_seconds(pid) for pid in pids}
-        sleep(1)
-        if all(cpu_seconds(pid) - before[pid] < IDLE_SHARE for pid in pids):
+        sleep(seconds)
+        if all(cpu_seconds(pid) - before[pid] < IDLE_SHARE * seconds for pid in pids):
             return
     log(f"warning: {deployment.name} is still busy after {WAIT_SECONDS_MAX} s without a load")

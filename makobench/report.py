@@ -12,7 +12,7 @@ CLIENT_BOUND = 0.9
 _CSV_FIELDS = (
     "server server_version shards execution round_trip_ms cluster_routing clients in_flight rate processes seconds "
     "transactions_per_second retries errors consistent client_cpu_share commit_attempts commit_conflicts killed_at "
-    "commit hardware command date"
+    "commit hardware command date sync_ms"
 )
 
 
@@ -46,6 +46,7 @@ def settings(result: Result) -> dict[str, str]:
         "shards": f"{result.shards} shard{'s' * (result.shards > 1)}",
         "execution": result.execution,
         "round_trip_ms": f"{result.round_trip_ms} ms round trip",
+        "sync_ms": f"syncs +{result.sync_ms:g} ms" if result.sync_ms else "",
         "cluster_routing": "cluster routing" if result.cluster_routing else "",
         **{name: f"{name.replace('_', ' ')} {value}" for name, value in result.options.items() if name != "partitions"},
         "clients": f"{result.clients} clients",

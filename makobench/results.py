@@ -19,6 +19,8 @@ class Result(msgspec.Struct, kw_only=True):
     execution: str
     round_trip_ms: int
     """Injected between nodes. Like `execution`, it is known only of servers that makobench started."""
+    sync_ms: float = 0.0
+    """The time that was added to each sync."""
     cluster_routing: bool
     clients: int
     in_flight: int
@@ -30,6 +32,8 @@ class Result(msgspec.Struct, kw_only=True):
     transactions_per_second: float
     transactions: dict[str, int]
     latency_ms: dict[str, float]
+    median_ms: dict[str, float] = {}
+    """An open loop records the median latency of each kind of transaction."""
     retries: int
     """Requests that clients sent again."""
     errors: int
@@ -76,7 +80,7 @@ def medians(results: list[Result]) -> list[Result]:
     """
     repeats: dict[tuple[object, ...], list[Result]] = {}
     for each in results:
-        server = each.server, each.shards, each.execution, each.round_trip_ms
+        server = each.server, each.shards, each.execution, each.round_trip_ms, each.sync_ms
         load = each.workload, *each.options.items(), each.clients, each.in_flight, each.rate
         repeats.setdefault((server, load), []).append(each)
     chosen = []

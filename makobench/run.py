@@ -150,6 +150,7 @@ def _measure(run: Run, load: Load, kill_at: float | None, during: Callable[[], N
         shards=deployment.shards,
         execution=deployment.execution,
         round_trip_ms=deployment.round_trip_ms,
+        sync_ms=deployment.sync_ms,
         cluster_routing=deployment.target.is_cluster,
         clients=load.clients,
         in_flight=load.in_flight,
@@ -159,6 +160,7 @@ def _measure(run: Run, load: Load, kill_at: float | None, during: Callable[[], N
         transactions_per_second=round(tally.finished.total() / load.seconds, 1),
         transactions=dict(tally.finished),
         latency_ms={name: percentile_ms(tally.histogram, percent) for name, percent in PERCENTILES.items()},
+        median_ms=_medians_by_kind(tally),
         retries=tally.retries,
         errors=tally.errors.total(),
         first_error=next(iter(tally.errors), ""),
@@ -177,6 +179,13 @@ def _measure(run: Run, load: Load, kill_at: float | None, during: Callable[[], N
         date=datetime.now(UTC).isoformat(timespec="seconds"),
     )
     return result, tally
+
+
+def _medians_by_kind(tally: Tally) -> dict[str, float]:
+    histograms: dict[str, dict[int, int]] = {}
+    for (kind, bucket), number in sorted(tally.kind_histogram.items()):
+        histograms.setdefault(kind, {})[bucket] = number
+    return {kind: percentile_ms(histogram, 50) for kind, histogram in histograms.items()}
 
 
 def _version(deployment: Deployment) -> str:

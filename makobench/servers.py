@@ -3,7 +3,9 @@
 They listen on free loopback ports and keep their data in a temporary directory (`TMPDIR`), whatever the file says.
 """
 
+import os
 import shutil
+import signal
 import socket
 import subprocess
 import sys
@@ -22,6 +24,7 @@ import yaml
 from makobench.console import BenchError, Progress
 from makobench.request import PREFIX
 from makobench.target import Address, Target
+from makobench.volume import require_slow_syncs, slow_syncs
 
 HOST = "127.0.0.1"
 START_SECONDS = 90.0
@@ -62,13 +65,16 @@ class Deployment:
     round_trip_ms: int = 0
     spares: list[Node] = field(default_factory=list)
     """Nodes that run, and wait to be added."""
+    sync_ms: float = 0.0
+    """The time that is added to each sync."""
 
     def routed(self, *, is_cluster: bool) -> "Deployment":
         return replace(self, target=replace(self.target, is_cluster=is_cluster))
 
     def shards_led(self, node: Node) -> int:
         with self.target.client(node.address) as client:
-            return int(client.info("mako").get("shards_led", client.info("replication")["role"] == "master"))
+            is_master = client.info("replication").get("role") == "master"  # a node that is loading has no role
+            return int(client.info("mako").get("shards_led", is_master))
 
     def shards_held(self, node: Node) -> int:
         with self.target.client(node.address) as client:
@@ -116,10 +122,13 @@ def installed_makoctl() -> list[str]:
 
 
 @contextmanager
-def start_makoredis(name: str, topology: Topology, program: Sequence[str], spares: int = 0) -> Iterator[Deployment]:
+def start_makoredis(
+    name: str, topology: Topology, program: Sequence[str], spares: int = 0, sync_ms: float = 0.0
+) -> Iterator[Deployment]:
     """Runs the nodes until the end of the block. Clients connect to those that lead a shard."""
     with ExitStack() as stack:
         folder = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="makobench-")))
+        program = [*stack.enter_context(slow_syncs(sync_ms)), *program]
         topology, file = _relocated(topology, folder, stack), folder / "topology.yml"
         members = topology["nodes"]
         for number in range(len(members), len(members) + spares):
@@ -147,7 +156,13 @@ def start_makoredis(name: str, topology: Topology, program: Sequence[str], spare
         )
         deployment.execution = topology.get("execution", "speculative")
         deployment.round_trip_ms = 2 * topology.get("peer_delay_ms", 0)
-        yield deployment
+        yield _on_volume(deployment, sync_ms)
+
+
+def _on_volume(deployment: Deployment, sync_ms: float) -> Deployment:
+    for node in deployment.nodes if sync_ms else ():
+        require_slow_syncs(node.process.pid)
+    return replace(deployment, sync_ms=sync_ms)
 
 
 def _relocated(topology: Topology, folder: Path, stack: ExitStack) -> Topology:
@@ -215,15 +230,22 @@ def start_workers(count: int, program: Sequence[str]) -> Iterator[Deployment]:
 
 
 @contextmanager
-def start_redis(durability: str = "sync", replicas: int = 0, options: Sequence[str] = ()) -> Iterator[Deployment]:
+def start_redis(
+    durability: str = "sync",
+    replicas: int = 0,
+    options: Sequence[str] = (),
+    sync_ms: float = 0.0,
+    name: str = "redis-server",
+) -> Iterator[Deployment]:
     """Runs a redis-server, and replicas of it, until the end of the block."""
     if shutil.which("redis-server") is None:
         raise BenchError("there is no redis-server on the PATH (Debian: redis-server)")
     with ExitStack() as stack:
         nodes: list[Node] = []
+        program = [*stack.enter_context(slow_syncs(sync_ms)), "redis-server"]
         for number in range(1 + replicas):
             folder, port = stack.enter_context(tempfile.TemporaryDirectory(prefix="makobench-")), _reserve_port(stack)
-            words = ["redis-server", "--bind", HOST, "--port", str(port), "--dir", folder, "--save", ""]
+            words = [*program, "--bind", HOST, "--port", str(port), "--dir", folder, "--save", ""]
             words += [*REDIS_DURABILITY[durability], *options]
             if nodes:
                 words += ["--replicaof", HOST, str(nodes[0].address[1])]
@@ -231,7 +253,7 @@ def start_redis(durability: str = "sync", replicas: int = 0, options: Sequence[s
         target = Target((nodes[0].address,))
         with target.client() as client:
             _wait(nodes, "redis-server is ready", lambda: bool(client.wait(replicas, 100) >= replicas))
-        yield Deployment("redis-server", target, nodes)
+        yield _on_volume(Deployment(name, target, nodes), sync_ms)
 
 
 @contextmanager
@@ -239,7 +261,7 @@ def restarted(deployment: Deployment, seconds: float, *, is_emptied: bool = Fals
     """Kills a deployment's last node with SIGKILL, and runs it again until the end of the block, which begins when it
     takes a write. A replica must also have all keys, and find the cluster healthy."""
     old = deployment.nodes[-1]
-    old.process.kill()
+    _kill(old.process)
     old.process.wait()
     if is_emptied:
         shutil.rmtree(old.log.with_suffix(""))
@@ -280,8 +302,14 @@ def _spawn(stack: ExitStack, name: str, port: int, words: list[str], log: Path) 
     with log.open("wb") as output:
         process = subprocess.Popen(words, stdin=subprocess.PIPE, stdout=output, stderr=output, start_new_session=True)
     stack.enter_context(process)
-    stack.callback(process.kill)
+    stack.callback(_kill, process)
     return Node(name, (HOST, port), process, log)
+
+
+def _kill(process: subprocess.Popen[bytes]) -> None:
+    """Kills a server with its children: a rewrite of redis-server would go on writing to the directory."""
+    if process.poll() is None:
+        os.killpg(process.pid, signal.SIGKILL)
 
 
 def require_running(nodes: list[Node]) -> None:

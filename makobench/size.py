@@ -128,7 +128,7 @@ class Size:
                 def cost(step: str, commands: Iterator[Words], depth: int, count: int) -> float:
                     before = resident_bytes(pid)
                     _fill(client, step, commands, depth, count)
-                    _save(client, step)
+                    save(client, step)
                     return (resident_bytes(pid) - before) / count
 
                 for name, part in self.parts(rng).items():
@@ -228,7 +228,7 @@ class Tasks:
             with self._task("load", deployment):
                 for part in self._size.parts(rng).values():
                     _fill(client, *part)
-                _save(client, "load")
+                save(client, "load")
                 memory = client.info("memory")
                 self._data_bytes = sum(memory.get(name, 0) for name in _DATA_FIELDS)
             with self._task("writes", deployment):
@@ -389,7 +389,7 @@ def _request_save(client: Any) -> None:
             raise
 
 
-def _save(client: Any, step: str) -> None:
+def save(client: Any, step: str) -> None:
     """Waits until the server has nothing more to write, so that its buffers do not count as data."""
     _request_save(client)
     progress, started = Progress(step), monotonic()

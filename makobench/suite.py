@@ -32,7 +32,7 @@ from makobench.servers import Deployment, start_makoredis, start_redis, topology
 from makobench.workloads.app import App
 from makobench.workloads.bank import Script, Transfer
 from makobench.workloads.base import Workload
-from makobench.workloads.key_value import Micro
+from makobench.workloads.key_value import Micro, ReadWrite, Ycsb
 from makobench.workloads.tpcc.workload import Tpcc
 
 SUMMARY_FILE = "suite.json"
@@ -49,6 +49,11 @@ GEO_DRAIN_SECONDS = 15
 GEO_ROUND_TRIP_MS = 50
 GEO_SETTINGS = {"prefer_spread_leaders": False, "heartbeat_ms": 100, "election_ms": 4000}
 """All leaders on one node, and enough patience that overload causes no election and few restarted commits."""
+DISKS = "disks"
+DISKS_KEYS = 10_000
+DISKS_SYNC_MS = (0.0, 2.0)
+DISKS_REDIS = {REDIS: "sync", "redis-server, everysec": "interval"}
+"""The durability of each redis-server in that experiment."""
 
 Start = Callable[[], AbstractContextManager[Deployment]]
 
@@ -59,6 +64,7 @@ class Summary(msgspec.Struct):
     failures: list[str] = []
     memory_keys: int = 0
     bytes_per_key: dict[str, float] = {}
+    only: str = ""
 
 
 @dataclass
@@ -73,6 +79,8 @@ class Step:
     kill_at: float | None = None
     overload: Load | None = None
     """Tried after the other loads are checked. If the servers do not finish it, that is a result and no failure."""
+    is_brief: bool = False
+    """A brief step has little data, so its workloads share their servers, and wait less for them to be quiet."""
 
 
 @dataclass
@@ -83,16 +91,19 @@ class Suite:
     is_quick: bool
     """With little data and one short round: shows that everything works, and nothing else."""
     minutes: float
+    only: str = ""
+    """The one experiment to run; empty for all."""
     summary: Summary = field(init=False)
 
     def run(self) -> bool:
         """Returns whether every step passed."""
         started = time.monotonic()
-        self.summary = Summary(self.command)
-        actions: dict[str, Callable[[], None]] = {"memory": self._measure_memory}
+        self.summary = Summary(self.command, only=self.only)
+        actions: dict[str, Callable[[], None]] = {} if self.only else {"memory": self._measure_memory}
         for number in range(1, 2 if self.is_quick else ROUNDS + 1):
             for step in self._steps():
-                actions[f"{step.experiment}, {step.name}, round {number}"] = partial(self._take, step)
+                if self.only in ("", step.experiment):
+                    actions[f"{step.experiment}, {step.name}, round {number}"] = partial(self._take, step)
         for name, action in actions.items():
             began = time.monotonic()
             try:
@@ -111,14 +122,15 @@ class Suite:
         self.summary.bytes_per_key = bytes_per_key(self.summary.memory_keys, self.program)
 
     def _take(self, step: Step) -> None:
-        """Each workload gets new servers, so that none is measured while the previous one's data is being freed."""
-        for workload, loads in step.runs:
+        """A workload with much data gets new servers, so that the previous one's data does not affect it."""
+        for runs in [step.runs] if step.is_brief else [[each] for each in step.runs]:
             with step.start() as started:
-                run = Run(started.routed(is_cluster=step.is_cluster), workload, self.command)
-                wait = None if self.is_quick else partial(wait_until_quiet, started)
-                self._record(step, run.measure(loads, step.kill_at, before=wait))
-                if step.overload:
-                    self._record(step, run.measure([step.overload], before=wait), allows_unanswered=True)
+                wait = None if self.is_quick else partial(wait_until_quiet, started, 0.1 if step.is_brief else 1)
+                for workload, loads in runs:
+                    run = Run(started.routed(is_cluster=step.is_cluster), workload, self.command)
+                    self._record(step, run.measure(loads, step.kill_at, before=wait))
+                    if step.overload:
+                        self._record(step, run.measure([step.overload], before=wait), allows_unanswered=True)
 
     def _record(self, step: Step, found: list[Result], *, allows_unanswered: bool = False) -> None:
         rounds = self.folder / step.experiment / ROUNDS_FOLDER
@@ -153,6 +165,7 @@ class Suite:
         for name, start in starts.items():
             runs: list[tuple[Workload, list[Load]]] = [(Transfer(keys), plain), (Script(keys), plain)]
             yield Step("applications", name, start, [*runs, (App(keys), plain + lone + pipelined)], is_cluster=False)
+        yield from self._disk_steps()
         [failover] = self._loads(8, 50)
         failover = replace(failover, seconds=max(failover.seconds, 4))
         kill_at = failover.seconds / 4
@@ -163,6 +176,21 @@ class Suite:
         for shards in (1, 6):
             yield Step("micro", f"shards: {shards}", self._start("three nodes", 3, shards), [(micros[1], loads)])
         yield from self._geo_steps(tpcc, (10,))
+
+    def _disk_steps(self) -> Iterator[Step]:
+        keys, closed = self._size(DISKS_KEYS), self._loads(0.8, 50, warmup=0.15)
+        # A connection sends every 50 ms, so a read does not queue behind a write of its own connection.
+        paced = [replace(load, clients=100, rate=2000.0) for load in closed]
+        runs: list[tuple[Workload, list[Load]]] = [(ReadWrite(keys), paced), (ReadWrite(keys, reads=0.0), closed)]
+        runs += [(App(keys), closed), (Ycsb("b", keys), closed)]
+        for sync_ms in DISKS_SYNC_MS:
+            starts: dict[str, Start] = {}
+            for name, durability in DISKS_REDIS.items():
+                starts[name] = partial(start_redis, name=name, durability=durability, sync_ms=sync_ms)
+            for name, layout in LAYOUTS.items():
+                starts[name] = partial(start_makoredis, name, topology_of(*layout), self.program, sync_ms=sync_ms)
+            for name, start in starts.items():
+                yield Step(DISKS, f"{name}, {sync_ms:g} ms", start, runs, is_cluster=False, is_brief=True)
 
     def _geo_steps(self, tpcc: Tpcc, round_trips_ms: Sequence[int]) -> Iterator[Step]:
         for round_trip_ms in round_trips_ms:

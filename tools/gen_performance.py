@@ -4,25 +4,29 @@
 
 The prose is in `performance.template`. A measurement that is missing or failed its check shows as a dash, and the page
 names the failure. The figures that the README repeats are printed.
+The results of `makobench suite --only disks` replace that section alone.
 """
 
+import re
 import sys
 from collections.abc import Callable, Iterable
 from pathlib import Path
-from statistics import mean
+from statistics import mean, median
 from string import Template
 
 import msgspec
 
-from makobench import plots, results
+from makobench import plots, results, suite
 from makobench.driver import TIMELINE_SECONDS
 from makobench.report import escaped, milliseconds, options_text, table
 from makobench.results import Result
 from makobench.suite import GEO_CLIENTS, GEO_DRAIN_SECONDS, GEO_ROUND_TRIP_MS, LAYOUTS, REDIS, SUMMARY_FILE, Summary
 
 ROOT = Path(__file__).parents[1]
+TEMPLATE = Path(__file__).with_name("performance.template")
 PICTURES = "performance"
 MISSING = "–"
+DISKS_SECTION = re.compile(r"^(## Disks\n.*?)?(?=^## More nodes)", re.MULTILINE | re.DOTALL)
 EXECUTIONS = ("speculative", "synchronous")
 SERVERS = (REDIS, *LAYOUTS)
 APPLICATIONS = (("app", 1), ("app", 16), ("transfer", 1), ("script", 1))
@@ -88,6 +92,7 @@ def recovery_seconds(result: Result) -> float | None:
 class Page:
     def __init__(self, folder: Path, docs: Path) -> None:
         self.docs = docs
+        self.folder = folder
         self.summary = msgspec.json.decode((folder / SUMMARY_FILE).read_bytes(), type=Summary)
         self.measured = {path.parent.name: results.read(path.parent) for path in folder.glob(f"*/{results.FILE}")}
         self.passed = {name: select(found, has_passed=True) for name, found in self.measured.items()}
@@ -100,9 +105,42 @@ class Page:
             stale.unlink()
         values = self._origin() | self._tpcc() | self._geo() | self._applications() | self._micro() | self._failover()
         values["memory"] = self._memory()
-        template = Template(Path(__file__).with_name("performance.template").read_text(encoding="utf-8"))
+        values |= self._disks()
+        template = Template(TEMPLATE.read_text(encoding="utf-8"))
         (self.docs / "performance.md").write_text(template.substitute(values), encoding="utf-8")
         return values
+
+    def write_disks(self) -> str:
+        """Replaces the section "Disks" of the existing page, and returns it."""
+        path = self.docs / "performance.md"
+        page = path.read_text(encoding="utf-8")
+        old, new = DISKS_SECTION.search(page), DISKS_SECTION.search(TEMPLATE.read_text(encoding="utf-8"))
+        if old is None or new is None:
+            sys.exit(f'{path} and its template need the section "More nodes", which follows "Disks"')
+        section = Template(new[0]).substitute(self._origin() | self._disks())
+        path.write_text(page[: old.start()] + section + page[old.end() :], encoding="utf-8")
+        return section
+
+    def _disks(self) -> dict[str, str]:
+        rounds = results.read(self.folder / suite.DISKS / suite.ROUNDS_FOLDER) if suite.DISKS in self.measured else []
+        tables = []
+        for sync_ms in suite.DISKS_SYNC_MS:
+            closed, rows = select(self.passed.get(suite.DISKS, []), sync_ms=sync_ms, rate=0), []
+            for server in (*suite.DISKS_REDIS, *LAYOUTS):
+                rates = [
+                    _rate(best(closed, server=server, workload=name), best(closed, server=REDIS, workload=name))
+                    for name in ("ycsb-b", "app", "rw")
+                ]
+                paced = [each for each in select(rounds, server=server, sync_ms=sync_ms) if each.rate]
+                rows.append([server, *rates, _median_ms(paced, "read"), _median_ms(paced, "write")])
+            disk = f"simulated {sync_ms:g} ms volume" if sync_ms else "local disk"
+            tables.append(table((disk, "95 % reads", "app", "SET", "GET, ms", "SET, ms"), rows))
+        return {
+            "disks_tables": "\n\n".join(tables),
+            "disks_keys": shown(rounds, lambda each: f"{each.options['keys']:,}"),
+            "disks_seconds": shown(rounds, lambda each: f"{each.seconds:g}"),
+            "disks_client": f"{max(each.client_cpu_share for each in rounds):.0%}" if rounds else MISSING,
+        }
 
     def _throughput(self, found: list[Result], axis: str, name: str, text: str) -> str:
         if not plots.has_curve(found, axis):
@@ -227,25 +265,39 @@ class Page:
         )
 
 
+def _median_ms(rounds: list[Result], kind: str) -> str:
+    """All rounds of an open loop have the same rate, so the median is taken of their latencies."""
+    if not rounds or not all(each.has_passed and kind in each.median_ms for each in rounds):
+        return MISSING
+    return milliseconds(median(each.median_ms[kind] for each in rounds))
+
+
 def _cell(result: Result | None, baseline: Result | None) -> str:
+    return MISSING if result is None else f"{_rate(result, baseline)} · {result.server_cpu_us:,.0f} µs"
+
+
+def _rate(result: Result | None, baseline: Result | None) -> str:
     if result is None:
         return MISSING
     rate = f"{result.transactions_per_second:,.0f}"
     share = [] if result is baseline else [ratio(result, baseline)]
-    return " · ".join([rate, *share, f"{result.server_cpu_us:,.0f} µs"])
+    return " · ".join([rate, *share])
 
 
 def main() -> None:
     if len(sys.argv) not in (2, 3):
         sys.exit(__doc__)
     page = Page(Path(sys.argv[1]), Path(sys.argv[2]) if sys.argv[2:] else ROOT / "docs")
-    values = page.write()
-    print(
-        f"Wrote {page.docs / 'performance.md'}. For the README, as shares of redis-server's rate:\n"
-        f"TPC-C: {values['tpcc_ratios']}\napp: {values['app_ratios']}\n"
-        f"At 50 ms: {values['geo_ratio']} times synchronous execution, {values['geo_kept']} of the rate at 0 ms\n"
-        f"{values['memory']}"
-    )
+    if page.summary.only:
+        print(page.write_disks())
+    else:
+        values = page.write()
+        print(
+            f"Wrote {page.docs / 'performance.md'}. For the README, as shares of redis-server's rate:\n"
+            f"TPC-C: {values['tpcc_ratios']}\napp: {values['app_ratios']}\n"
+            f"At 50 ms: {values['geo_ratio']} times synchronous execution, {values['geo_kept']} of the rate at 0 ms\n"
+            f"{values['memory']}"
+        )
     if page.summary.failures:
         sys.exit("Failed steps:\n" + "\n".join(page.summary.failures))
 

@@ -16,7 +16,7 @@ from makobench.target import Target
 from tools.gen_performance import ROOT, Page
 
 
-def result(rate, **changes):
+def result(rate, /, **changes):
     """Returns a measurement that passed its check."""
     kinds = {name: kind for name, kind in Result.__annotations__.items() if name != "killed_at"}
     fields = {name: kind() for name, kind in kinds.items()} | {"killed_at": None, "consistent": True}
@@ -50,16 +50,17 @@ def test_the_suite_alternates_and_reports_medians_of_three(monkeypatch, tmp_path
     events, repeats = [], Counter()
 
     @contextmanager
-    def start(name=REDIS, topology=None, _program=None):
+    def start(name=REDIS, topology=None, _program=None, durability="sync", sync_ms=0.0):
         given = topology or {}
         shape = given.get("shards", 1), given.get("execution", ""), 2 * given.get("peer_delay_ms", 0)
-        yield Deployment(name, Target(()), [], *shape)
+        yield Deployment(name, Target(()), [], *shape, sync_ms=sync_ms)
 
     def measure(measured, load, *_):
         deployment, workload = measured.deployment, measured.workload
         found = result(0, server=deployment.name, workload=workload.name, options=dict(vars(workload)))
         found = replace(found, clients=load.clients, in_flight=load.in_flight, shards=deployment.shards)
         found = replace(found, execution=deployment.execution, round_trip_ms=deployment.round_trip_ms)
+        found = replace(found, sync_ms=deployment.sync_ms, rate=load.rate)
         events.append(found)
         repeats[setting := (repr(found), load.seconds)] += 1
         return replace(found, transactions_per_second=(900, 100, 400)[repeats[setting] - 1]), Tally()
@@ -67,7 +68,7 @@ def test_the_suite_alternates_and_reports_medians_of_three(monkeypatch, tmp_path
     monkeypatch.setattr(suite, "start_redis", start)
     monkeypatch.setattr(suite, "start_makoredis", start)
     monkeypatch.setattr(suite, "bytes_per_key", lambda *_: {})
-    monkeypatch.setattr(suite, "wait_until_quiet", lambda _: events.append("wait"))
+    monkeypatch.setattr(suite, "wait_until_quiet", lambda *_: events.append("wait"))
     monkeypatch.setattr(run, "_database", lambda _: SimpleNamespace(write=lambda *_: None))
     monkeypatch.setattr(run, "_measure", measure)
     monkeypatch.setattr(run.Run, "_check", lambda _: {})
@@ -77,7 +78,7 @@ def test_the_suite_alternates_and_reports_medians_of_three(monkeypatch, tmp_path
     assert events[::2] == ["wait"] * len(events[1::2])
     assert [each.server for each in events[1::2] if each.in_flight == 16] == [REDIS, *LAYOUTS] * 3
     reported = Page(tmp_path, tmp_path).measured
-    assert set(reported) == {"tpcc", "geo", "applications", "failover", "micro"}
+    assert set(reported) == {"tpcc", "geo", "applications", "disks", "failover", "micro"}
     for experiment, found in reported.items():
         assert {each.transactions_per_second for each in found} == {400}
         assert len(results.read(tmp_path / experiment / ROUNDS_FOLDER)) == 3 * len(found)
