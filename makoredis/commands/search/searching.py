@@ -8,6 +8,8 @@ from collections.abc import Iterable, Sequence
 from itertools import chain
 from typing import TYPE_CHECKING, Any
 
+from msgspec import DecodeError
+
 from makoredis.base.errors import ClientError, printable
 from makoredis.base.record import Wire, field
 from makoredis.commands.search.engine import index_of
@@ -228,9 +230,16 @@ def _pairs(request: Request, hit: Hit, names: dict[bytes, int]) -> list[tuple[Si
         if len(fields) > 1:
             fields = sorted(fields, key=lambda pair: names[pair[0]])
         if request.is_expanded:
-            fields = [(name, expanded(decode(content or b"[]"))) for name, content in fields]
+            fields = [(name, _expanded_field(content)) for name, content in fields]
         pairs.append((_FIELDS, Map(fields)))
     return pairs
+
+
+def _expanded_field(content: bytes | None) -> Any:
+    try:
+        return expanded(decode(content or b"[]"))
+    except DecodeError:  # a key's name, or an infinite distance
+        return content
 
 
 def _sentences(explanation: Any) -> Reply:

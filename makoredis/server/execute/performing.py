@@ -313,6 +313,11 @@ def look(handlers: Handlers, access: Access, operation: Look) -> Looked:
         looked = Looked([], 0, to_wire_text(as_sent(error, operation.words).text))
     except Unreadable as damage:
         looked = Looked([], 0, to_wire_text(f"{damage.code} {damage}"))
+    except Fatal:
+        raise
+    except Exception:  # noqa: BLE001 - a read has changed nothing, so its failure must not end the node
+        console.log("error", f"a command failed:\n{traceback.format_exc()}")
+        looked = Looked([], 0, INTERNAL_ERROR.text.decode())
     return changed(looked, micros=int((perf_counter() - started) * 1e6))
 
 

@@ -10,12 +10,14 @@ A question to an index is such a command: each shard finds what it has, and one 
 are part of the group that every node has; the shards are told them with each question.
 """
 
+import traceback
 from bisect import bisect_right
 from functools import partial
 from itertools import accumulate
 from typing import Any
 
-from makoredis.base.errors import ClientError
+from makoredis.base import console
+from makoredis.base.errors import ClientError, Fatal
 from makoredis.base.levels import FORWARDED_CLIENTS
 from makoredis.base.record import from_wire_text, wire_encode
 from makoredis.cluster.full_disk import refusal_for
@@ -31,7 +33,7 @@ from makoredis.data.sampling import random_place
 from makoredis.data.slot_table import POSITION_MAX, position_of
 from makoredis.search.catalog import index_entry
 from makoredis.server.execute.definitions import seen_version
-from makoredis.server.execute.handlers import Handlers
+from makoredis.server.execute.handlers import INTERNAL_ERROR, Handlers
 from makoredis.server.execute.operations import Look, Looked, RunPart, decode_looked, decode_voted
 from makoredis.server.execute.wire import message_of
 from makoredis.server.lookup.keys import lock_on_all
@@ -78,7 +80,7 @@ class AllKeys:
         if lacks_definitions or route.name == "FT._DROPINDEXIFX" or reads_range(route.row):
             self.router.start_command(session, route, argv)  # it needs values of several shards at once
         elif route.name == "FT.CURSOR":  # cursors are where they were opened
-            session.answer(self.handlers.call_here(session, route, argv))
+            session.answer(self.handlers.call_own(session, route, argv))
         elif route.name in ("FT.DROPINDEX", "FT.DROP"):
             self._drop(session, route, argv)
         elif route.name == "SCAN":
@@ -189,6 +191,11 @@ class AllKeys:
             reply = self._joined(session, route, operation, parts)
         except ClientError as error:
             reply = error
+        except Fatal:
+            raise
+        except Exception:  # noqa: BLE001 - a read has changed nothing, so its failure must not end the node
+            console.log("error", f"{route.name} failed:\n{traceback.format_exc()}")
+            reply = ClientError(INTERNAL_ERROR.text.decode())
         self.answer(session, route, argv, reply, max([part.micros for part in parts], default=0))
 
     def _joined(self, session: Session, route: Route, operation: Look, parts: list[Looked]) -> Any:
