@@ -26,5 +26,6 @@ def matcher(node: Affix | Wildcard, normalized: Callable[[str], str]) -> Callabl
 
 def _expression(pattern: str) -> str:
     """`*` is anything, `?` is one letter. A backslash makes no difference, as in RediSearch."""
-    parts = re.findall(r"\*+|\?|[^*?]+", pattern.replace("\\", ""))
-    return "".join(".*" if part[0] == "*" else "." if part == "?" else re.escape(part) for part in parts)
+    first, *rest = (".".join(map(re.escape, part.split("?"))) for part in pattern.replace("\\", "").split("*"))
+    # The earliest match of a part between two stars is always right. Trying the others takes exponential time.
+    return first + "".join(f"(?>.*?{part})" for part in rest[:-1]) + (f".*{rest[-1]}" if rest else "")

@@ -13,6 +13,8 @@ from makoredis.search.aggregation.steps import Apply, Arrange, Count, Filter, Gr
 
 _ROWS_MAX: Final = 2**31
 _SORT_KEYS_MAX: Final = 8
+_STEPS_MAX: Final = 1000
+"""Each step wraps the iterator of the one before, so very many would overflow the stack."""
 _UINT32_MAX: Final = 2**32 - 1
 
 
@@ -36,6 +38,12 @@ class Aggregation:
     is_count: bool = False
     """LIMIT 0 0 was said."""
 
+    def add(self, step: Step) -> None:
+        """Appends a step. Raises: ClientError if there are too many."""
+        if len(self.steps) >= _STEPS_MAX:
+            raise ClientError(f"An aggregation is limited to {_STEPS_MAX} steps")
+        self.steps.append(step)
+
     def arrange(self, change: Callable[[Arrange], Arrange]) -> None:
         """Changes the step that SORTBY and LIMIT are since the last GROUPBY, or adds it."""
         for place in reversed(range(len(self.steps))):
@@ -45,7 +53,7 @@ class Aggregation:
             if isinstance(step, Arrange):
                 self.steps[place] = change(step)
                 return
-        self.steps.append(change(Arrange()))
+        self.add(change(Arrange()))
 
 
 def parse_aggregation(arguments: Sequence[bytes]) -> Aggregation:
@@ -124,7 +132,7 @@ def _group_by(aggregation: Aggregation, words: Words) -> None:
         arguments = words.counted(printable(reducer))
         alias = words.word("AS") if words.take(b"AS") else _generated_alias(reducer, arguments)
         reducers.append((reducer, arguments, alias))
-    aggregation.steps.append(Group([name[1:] for name in names], reducers))
+    aggregation.add(Group([name[1:] for name in names], reducers))
 
 
 def _generated_alias(reducer: bytes, arguments: Sequence[bytes]) -> bytes:
@@ -137,16 +145,16 @@ def _apply(aggregation: Aggregation, words: Words) -> None:
         if not words:
             raise ClientError("AS needs argument")
         name = words.word("AS")
-    aggregation.steps.append(Apply(expression, name))
+    aggregation.add(Apply(expression, name))
 
 
 def _filter(aggregation: Aggregation, words: Words) -> None:
-    aggregation.steps.append(Filter(words.word("APPLY/FILTER")))
+    aggregation.add(Filter(words.word("APPLY/FILTER")))
 
 
 def _load(aggregation: Aggregation, words: Words) -> None:
     if words.take(b"*"):
-        aggregation.steps.append(Load(None))
+        aggregation.add(Load(None))
         return
     if words and not words.peek()[:1].isdigit():
         raise ClientError("Bad arguments for LOAD: Expected number of fields or `*`")
@@ -161,7 +169,7 @@ def _load(aggregation: Aggregation, words: Words) -> None:
             if name.upper() == b"AS":
                 raise ClientError("Alias for LOAD cannot be `AS`")
         fields.append((path, name))
-    aggregation.steps.append(Load(fields))
+    aggregation.add(Load(fields))
 
 
 # -- options

@@ -31,6 +31,9 @@ def ft_add(access: Access, index: bytes, key: bytes, *arguments: bytes) -> Simpl
         raise wrong_arity("FT.ADD")
     definition = definition_of(access, index)
     options, pairs = _parse_document(arguments)
+    said = [name for name in _OPTIONS if name in options]
+    if not pairs and not said:  # a hash cannot be empty
+        raise ClientError("Fields must be specified in FIELD VALUE pairs")
     value = access.get(key)
     if value is not None and not isinstance(value, Hash):
         raise ClientError("Invalid Redis key")
@@ -43,7 +46,6 @@ def ft_add(access: Access, index: bytes, key: bytes, *arguments: bytes) -> Simpl
             return Simple(b"NOADD")
         if b"PARTIAL" not in options:
             del_(access, key)
-    said = [name for name in _OPTIONS if name in options]
     _read_options(access, definition, said)
     hset(access, key, *pairs, *(word for name in said for word in (_OPTIONS[name], options[name])))
     return OK

@@ -21,6 +21,7 @@ _Read = Callable[[Words], dict[str, Any]]
 
 _ATTRIBUTES_MAX: Final = 1024
 _TEXTS_MAX: Final = 128
+_DIMENSION_MAX: Final = 2**32 - 1
 _FLAGS: Final = (b"NOOFFSETS", b"NOHL", b"NOFIELDS", b"NOFREQS", b"MAXTEXTFIELDS")
 _WITHOUT_EFFECT: Final = (b"ASYNC", b"SKIPINITIALSCAN", b"NOSCOREIDX")
 _LISTS: Final = {b"PREFIX": "prefixes", b"STOPWORDS": "stop_words"}
@@ -291,7 +292,9 @@ def _parse_parameter(words: Words, parameter: bytes, own: dict[bytes, int], what
         return 1 + names.index(words.word(what).upper())
     if parameter == b"EPSILON":
         return words.number(what, 0)
-    return words.integer(what, own.get(parameter, 1))
+    if parameter == b"DIM":
+        return words.integer(what, 1, _DIMENSION_MAX)
+    return words.integer(what, own[parameter])
 
 
 def _odd_count(algorithm: bytes, count: int) -> str:

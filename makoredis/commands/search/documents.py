@@ -90,8 +90,11 @@ def texts_reader(definition: Definition) -> Callable[[Value | None, int], Sequen
         if type(value) is not kind:
             return []
         find, convert = readers[number]
-        content = find(value)
-        return [] if content is None else convert(content)
+        try:
+            content = find(value)
+            return [] if content is None else convert(content)
+        except ValueError:  # a JSON vector has no text
+            return []
 
     return read
 
@@ -122,7 +125,10 @@ def _property(definition: Definition, name: bytes) -> Callable[[bytes, Any], Com
     if path == b"__key":
         return lambda key, value: key
     if definition.is_json:
-        values = parse_query(path.decode(errors="surrogateescape")).values
+        try:
+            values = parse_query(path.decode(errors="surrogateescape")).values
+        except ClientError:  # an invalid path finds nothing, as in `_find_in_json`
+            return lambda key, value: MISSING
         return lambda key, value: next(map(json_value, values(value)), MISSING)
     if attribute is not None and attribute.kind == Kind.NUMERIC:
         return lambda key, value: MISSING if (text := value.get(path)) is None else number_of(text)

@@ -116,6 +116,6 @@ def expanded(value: Json) -> Any:
         return [expanded(element) for element in value]
     if type(value) is str:
         return value.encode()
-    if type(value) is float and not value.is_integer():
-        return Double(value)
+    if (type(value) is float and not value.is_integer()) or (value is not None and not -(2**63) <= value < 2**63):
+        return Double(float(value))
     return None if value is None else int(value)

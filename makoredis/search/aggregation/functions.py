@@ -221,12 +221,12 @@ def _distance(*values: Value) -> float:
         places = (*_place(values[0]), number_of(values[1]), number_of(values[2]))
     else:
         places = (number_of(values[0]), number_of(values[1]), *_place(values[2]))
-    if None in places:
+    if any(number is None or not math.isfinite(number) for number in places):
         return math.nan
     west, south, east, north = (math.radians(number) for number in places if number is not None)
     across, along = math.sin((north - south) / 2), math.sin((east - west) / 2)
     squared = across * across + math.cos(south) * math.cos(north) * along * along
-    return math.floor(200 * _EARTH_RADIUS_M * math.asin(min(1.0, math.sqrt(squared))) + 0.5) / 100
+    return math.floor(200 * _EARTH_RADIUS_M * math.asin(min(1.0, math.sqrt(max(0.0, squared)))) + 0.5) / 100
 
 
 def _place(value: Value) -> tuple[float | None, float | None]:

@@ -65,8 +65,13 @@ def _deviation(values: Sequence[Value]) -> float:
     numbers = _numbers([*_items(values)])
     if len(numbers) < 2:
         return 0.0
-    mean = math.fsum(numbers) / len(numbers)
-    return math.sqrt(math.fsum((number - mean) ** 2 for number in numbers) / (len(numbers) - 1))
+    if not all(map(math.isfinite, numbers)):
+        return math.nan
+    try:
+        mean = math.fsum(numbers) / len(numbers)
+        return math.sqrt(math.fsum((number - mean) ** 2 for number in numbers) / (len(numbers) - 1))
+    except OverflowError:
+        return math.inf
 
 
 def _quantile(share: float, values: Sequence[Value]) -> float:

@@ -49,7 +49,9 @@ def _compute(node: Node, columns: Mapping[bytes, Floats]) -> Any:
         parts, run = [_compute(node.arguments[0], columns)], _FUNCTIONS[node.name]
     else:
         return None
-    return None if any(part is None for part in parts) else run(*parts)
+    if any(part is None or np.isnan(part).any() for part in parts):  # rows compare NaN differently
+        return None
+    return np.asarray(run(*parts), np.float64)  # numpy adds booleans as a logical or
 
 
 def _rounded(seconds: Any, unit: int) -> Any:

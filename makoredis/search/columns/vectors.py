@@ -44,6 +44,8 @@ class Vectors:
             self._content += vector
 
     def renumber(self, places: Places) -> None:
+        if not self._places:  # an older definition may have a dimension that numpy refuses
+            return
         self._normalize()
         self._places, stays = renumbered(self._places, places)
         self._content = bytearray(rows_of(self.form, self._content)[stays].tobytes())

@@ -130,14 +130,11 @@ class Grammar1(Grammar):
 
     def _number(self) -> tuple[float, bool]:
         """A number, and whether it has a parenthesis."""
-        if self.token.kind == "-":
-            self.take()
-            number, is_excluded = self._number()
-            return -number, is_excluded
-        if self.token.kind == "(":
-            self.take()
-            return self._number()[0], True
-        return float((self.expect("number").text or "").lstrip("'")), False
+        marks = []
+        while self.token.kind in ("-", "("):
+            marks.append(self.take().kind)
+        number = float((self.expect("number").text or "").lstrip("'"))
+        return -number if marks.count("-") % 2 else number, "(" in marks
 
 
 _OPERANDS: Final[Operands] = {

@@ -25,7 +25,8 @@ def text_columns(index: SearchIndex, fields: tuple[bytes, ...] | None) -> list[T
     """The columns that a node looks at; with NOFIELDS always all."""
     if b"NOFIELDS" in index.definition.options:
         fields = None
-    columns = index.columns if fields is None else [index.columns[index.numbers[name]] for name in fields]
+    numbers = index.numbers  # INFIELDS may name attributes that the index lacks
+    columns = index.columns if fields is None else [index.columns[numbers[name]] for name in fields if name in numbers]
     return [column for column in columns if isinstance(column, TextColumn)]
 
 
