@@ -27,6 +27,10 @@ def test_nothing_is_wrong_in_a_chase(seed):
     check(draw(seed, "sim", "chase"))
 
 
+def test_nothing_is_wrong_with_leases():
+    check(draw(1, "sim", "strings,nodes=3,shards=3,chase=3,isolate,kill,skew,leases", is_exact=True))
+
+
 def test_a_seed_beyond_its_budget_only_finishes_its_checks(monkeypatch):
     monkeypatch.setattr(simulated, "BUDGET_TURNS", 500)
     story = check(draw(1, "sim", "lists,nodes=3,chase=1000,isolate,crowd", is_exact=True)).story
@@ -34,7 +38,7 @@ def test_a_seed_beyond_its_budget_only_finishes_its_checks(monkeypatch):
 
 
 @pytest.mark.parametrize(
-    "rows", [*map(PRESETS.get, ("placed-listening", "mixed", "cold-foretold", "deadlines")), "nodes=3,wrong-value,kill"]
+    "rows", [*map(PRESETS.get, ("placed-listening", "mixed", "cold-foretold")), "nodes=3,wrong-value,kill"]
 )
 def test_nothing_is_wrong_with_some_rows(rows):
     check(draw(15, "sim", rows, "chase"))

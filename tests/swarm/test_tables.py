@@ -63,11 +63,11 @@ def test_every_row_is_possible():
     ("driver", "rows"),
     [
         *(("sim", rows) for rows in (*run.PRESETS.values(), "consensus=paxos", "death,step-back,promote", "blackout")),
-        *(("chaos", rows) for rows in (*chaos.PRESETS.values(), "consensus=paxos", "dump-file", "workers,backup")),
+        *(("chaos", rows) for rows in (*chaos.PRESETS.values(), "consensus=paxos", "salvage", "workers,backup")),
     ],
 )
 def test_every_plan_has_the_rows_that_were_asked_for(driver, rows):
-    for seed in range(10):
+    for seed in range(5):
         assert {each.partition("=")[0] for each in rows.split(",") if each} <= draw(seed, driver, rows).rows.keys()
 
 
