@@ -30,7 +30,9 @@ def test_a_node_that_returns_after_many_leaderships_applies_no_void_transaction(
     world.until(lambda: first.group(1).participant.voided_count)
     for _ in range(12):
         move_leader(world, 2, world.follower(2))
-    world.run(3000)
+    world.run(2000)
+    world.ask(first.id, f"MSET {{{keys[1]}}}later 1 {{{keys[2]}}}later 1")  # an idle watermark stands still
+    world.run(1000)
     assert all(len(each.node.shards.knowledge.closed[2]) == 3 for each in others)
 
     away.start()
