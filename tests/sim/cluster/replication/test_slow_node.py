@@ -214,7 +214,9 @@ def test_no_delay_is_reported_before_its_level():
 
 
 MUTATIONS = {
-    "lead-while-slow": (slowness, "DELAY_SECONDS_MIN", 1e9, lambda: check_limping("replicas", "starved"), "not ret"),
+    "lead-while-slow": (
+        connectivity, "try_transfer", lambda *_: None, lambda: check_limping("replicas", "starved"), "not returned"
+    ),
     "ignore-peers": (slowness, "PEER_FACTOR", 0, lambda: check_all_slow("slow"), "counts as slow"),
     "return-at-once": (connectivity, "AVOID_SLOW_SECONDS", 0, check_return, "too soon"),
 }
