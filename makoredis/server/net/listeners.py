@@ -38,6 +38,9 @@ class Listeners:
         self._backlog = backlog
         self._open: dict[Endpoint, socket.socket] = {}
         self._unix: socket.socket | None = None
+        self._addresses: dict[Endpoint, tuple[str, int]] = {}
+        self._unix_path = ""
+        """The sockets are not asked for their addresses later, because a stop closes them early."""
         self.places = Places((), 0)
 
     def move(self, places: Places) -> None:
@@ -73,14 +76,16 @@ class Listeners:
             if self._open[endpoint] is (places.inherited or {}).get(endpoint):
                 self._open[endpoint].shutdown(socket.SHUT_RDWR)  # or the supervisor's copy would go on queueing clients
             self._doors.remove(self._open.pop(endpoint))
+            del self._addresses[endpoint]
         for endpoint, listener in opened.items():
             self._doors.add(listener, has_tls=endpoint[2])
-            self._open[endpoint] = listener
+            self._open[endpoint], self._addresses[endpoint] = listener, listener.getsockname()[:2]
         self.places = places
 
     def take_over(self, other: "Listeners") -> None:
         """Goes on with the listeners that were opened before the data was loaded."""
         self._open, self._unix, self.places = other._open, other._unix, other.places
+        self._addresses, self._unix_path = other._addresses, other._unix_path
         for (_, _, has_tls), listener in self._open.items():
             self._doors.add(listener, has_tls=has_tls)
         if self._unix is not None:
@@ -104,20 +109,20 @@ class Listeners:
             listener.close()
             raise
         self._doors.add(listener, has_tls=False)
-        self._unix = listener
+        self._unix, self._unix_path = listener, path
 
     def close_unix(self) -> None:
         """Removes the file. The listener itself is closed with the others."""
         if self._unix is not None:
             with suppress(FileNotFoundError):
-                os.unlink(self._unix.getsockname())
+                os.unlink(self._unix_path)
 
     def bound(self) -> list[Endpoint]:
         """Where plain clients get in over the network, with the ports that they connect to."""
-        return [(host, sock.getsockname()[1], has_tls) for (host, _, has_tls), sock in self._ordinary()]
+        return [(host, port, has_tls) for (host, _, has_tls), (_, port) in self._ordinary()]
 
-    def _ordinary(self) -> list[tuple[Endpoint, socket.socket]]:
-        return [each for each in self._open.items() if not self._is_cluster_port(each[0][1])]
+    def _ordinary(self) -> list[tuple[Endpoint, tuple[str, int]]]:
+        return [each for each in self._addresses.items() if not self._is_cluster_port(each[0][1])]
 
     def _is_cluster_port(self, port: int) -> bool:
         for_masters = (self.places.cluster_client_port, self.places.cluster_client_tls_port)
@@ -143,16 +148,15 @@ class Listeners:
         if port := self.bound_port():
             found["listener0"] = f"name=tcp{hosts},port={port}"
         if self._unix is not None:
-            found["listener1"] = f"name=unix,bind={self._unix.getsockname()}"
+            found["listener1"] = f"name=unix,bind={self._unix_path}"
         if port := self.bound_port(has_tls=True):
             found["listener2"] = f"name=tls{hosts},port={port}"
         return found
 
     def bound_address(self) -> Endpoint:
         """One at which clients of this machine get through, preferably without TLS; port 0 if there is none."""
-        for endpoint, listener in sorted(self._ordinary(), key=lambda each: each[0][2]):
-            name = listener.getsockname()
-            return name[0], name[1], endpoint[2]
+        for endpoint, (host, port) in sorted(self._ordinary(), key=lambda each: each[0][2]):
+            return host, port, endpoint[2]
         return "", 0, False
 
 

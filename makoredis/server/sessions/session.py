@@ -547,5 +547,8 @@ def is_local(sock: socket.socket) -> bool:
     """Whether a connection comes from this machine."""
     if sock.family == socket.AF_UNIX:
         return True
-    host: Any = sock.getpeername()[0]
+    try:
+        host: Any = sock.getpeername()[0]
+    except OSError:  # the client has reset the connection
+        return False
     return bool(host.startswith("127.") or host == "::1" or host.startswith("::ffff:127."))
