@@ -153,8 +153,7 @@ class AccessControl:
         """
         users = _read_users(self.config)
         named = list(users)
-        self.default.take_over(users.pop(DEFAULT, _default_user()))
-        self._refresh_sessions(self.default)
+        self._install(users.pop(DEFAULT, _default_user()))
         old, self.users = self.users, {DEFAULT: self.default, **users}
         for user in old.values():
             if user is not self.default:

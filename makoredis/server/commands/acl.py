@@ -170,11 +170,14 @@ def acl_dryrun(server: "Server", session: Session, name: bytes, *argv: bytes) ->
 @session_command("ACL|LOAD", "Reloads the rules from the configured ACL file.")
 def acl_load(server: "Server", session: Session) -> Reply:
     _require_file(server)
-    local, before = server.settings.local, list(server.acl.users)
+    local, names = server.settings.local, list(server.acl.users)
+    before = local.users(name for name in names if name != DEFAULT)
     server.acl.load(session)
-    users = local.users([*before, *server.acl.users])
+    users = local.users([*names, *server.acl.users])
     local.note_file(users)
-    return server.settings.replicate(session, local.edits(users), OK)
+    # A changed user is deleted first, so that the other nodes close its connections too.
+    deletions = [Edit(key, None) for key, rules in before.items() if users[key] not in (None, rules)]
+    return server.settings.replicate(session, [*deletions, *local.edits(users)], OK)
 
 
 @session_command("ACL|SAVE", "Saves the effective ACL rules in the configured ACL file.")
