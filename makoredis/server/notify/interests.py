@@ -139,7 +139,8 @@ class Interests:
         self._configured[sender] = known.get(OWN_EVENTS, 0)
         if message.is_all:  # a connection is new
             self._check_notes([sender])
-        self._derive()
+        if message.is_all or any(kind in (PATTERN, EVENTS) for kind, _, _ in message.counts):
+            self._derive()  # it visits every channel
 
     def peer_gone(self, node: NodeId) -> None:
         """Nothing is known of a node any more."""
