@@ -367,7 +367,8 @@ class Raft:
         """The entries of a Ready are synced; `index` and `term` are those of its last entry."""
         state = self.state
         log = state.log
-        if index > log.persisted_index and (index <= log.base_index or log.term_at(index) == term):
+        # An entry below the base may have been replaced meanwhile, unless it has the base's term.
+        if index > log.persisted_index and log.term_at(max(index, log.base_index)) == term:
             log.persisted_index = index
         if state.is_leader:
             replication.persisted(state, index, term)

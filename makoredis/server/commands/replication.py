@@ -61,7 +61,8 @@ def _wait(server: "Server", session: Session, replicas: int, timeout: bytes, *, 
     waiting.known = server.waits.majority(needs_sync=needs_sync)
     if disks is None and replicas > 0 and server.node.levels.active >= READ_FLOOR:
         waiting.read_ts = session.seen_ts
-    if is_within or (replicas <= waiting.known and not (needs_sync and disks) and not waiting.read_ts):
+    awaits_disk = bool(disks) and (needs_sync or not server.waits.is_on_disk(waiting))
+    if is_within or (replicas <= waiting.known and not awaits_disk and not waiting.read_ts):
         return server.waits.reply(waiting, waiting.known)
     server.waits.park(session, waiting)
     return NO_REPLY

@@ -1,7 +1,7 @@
 """WAIT and WAITAOF: clients that want to know how far their writes have come.
 
 A client hears of its own write only when it is on the disks of a majority. So there is nothing to wait for with less
-than a majority in mind; more than that is what WAIT tells.
+than a majority in mind; more than that is what WAIT tells. This node's own disk need not be among that majority.
 
 As in Redis, a replica counts for WAIT only when its READONLY clients see the write (`cluster.watermark.freshness`).
 """
@@ -10,6 +10,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from makoredis.base.errors import ClientError
+from makoredis.cluster.group.replica import ShardReplica
 from makoredis.cluster.node import Node
 from makoredis.server.sessions.clients import ClientTable
 from makoredis.server.sessions.session import Session, Wait
@@ -43,6 +44,8 @@ class Waiting:
     read_ts: int = 0
     """The timestamp that the replicas' readers have to see; 0 if that does not count."""
     asked_at: float = 0.0
+    indexes: list[tuple[ShardReplica, int]] | None = None
+    """How far this node's logs have to be written; None until its replicas have the client's writes."""
 
 
 class Waits:
@@ -74,6 +77,8 @@ class Waits:
     def is_on_disk(self, waiting: Waiting) -> bool:
         """Whether this node's disk has what the client has written; of a shard that it does not hold, the leader's."""
         node = self.node
+        if node.durability is Durability.SYNC and node.is_replicated:
+            return self._is_written(waiting)
         if node.durability is not Durability.INTERVAL:
             return node.durability is not Durability.MEMORY
         if waiting.question:
@@ -81,6 +86,21 @@ class Waits:
         is_here = node.shards.snapshot.ts >= waiting.session.seen_ts
         is_here = is_here and all(map(node.shards.holds, node.shards.slots.shards))
         return is_here and all(each.synced.index >= each.applied_index for each in node.shards.replicas.values())
+
+    def _is_written(self, waiting: Waiting) -> bool:
+        """Returns whether the logs on this node's disk have the client's writes, where every write is synced."""
+        shards, ts = self.node.shards, waiting.session.seen_ts
+        if waiting.indexes is None:
+            held = [group for shard, group in shards.replicas.items() if shards.holds(shard)]
+            groups = [group for group in held if not group.core.state.is_only_voter]
+            # The client may not have used a shard that is down, so only its entries that are here count.
+            if any(each.leader and shards.snapshot.local[each.shard].complete_to < ts for each in groups):
+                if self.node.now() >= waiting.asked_at + self.node.settings.tick_seconds:
+                    waiting.asked_at = self.node.now()
+                    shards.freshness.want(ts)
+                return False
+            waiting.indexes = [(group, group.applied_index) for group in (*groups, self.node.metadata)]
+        return all(group.is_silent or group.core.state.log.persisted_index >= index for group, index in waiting.indexes)
 
     def reply(self, waiting: Waiting, count: int) -> Reply:
         """What a client is told that waits no longer."""
