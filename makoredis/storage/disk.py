@@ -34,9 +34,8 @@ from mypy_extensions import mypyc_attr
 from makoredis.base.errors import StorageError
 from makoredis.base.latencies import Histogram
 from makoredis.storage.engine import Batch, Ops, ops_size
-from makoredis.storage.errors import Damaged, DiskFull, FilesDeleted
+from makoredis.storage.errors import DiskFull, FilesDeleted
 from makoredis.storage.store import Store
-from makoredis.storage.wal import names_in
 
 WRITE_BYTES_MAX = 2 << 20
 """One write takes no more than this from the queue (but at least one submission), which bounds its latency and the
@@ -65,6 +64,8 @@ PACED_BYTES_MIN = 64 << 10
 """Smaller writes are paced together."""
 SOUND_BYTES_PER_SECOND = 8 << 20
 """The time that a large write takes at this rate is no sign of a slow disk."""
+_MISSING_WORDS = (" missing", "No such file", "non-existent")
+"""LevelDB and the store have no other way to report a deleted file."""
 
 T = TypeVar("T")
 _seconds: Final = time.perf_counter
@@ -466,19 +467,19 @@ class DiskThread(Generic[T]):
         if self.state is not DiskState.FULL:
             self._store.is_open = True  # as it was: it had recovered by itself, or was never full
             return
+        if isinstance(self.failure, FilesDeleted):
+            return
         self._store.space.release_ballast()
-        path = self._store.directory.database_path
-        has_log = any(name.endswith(".log") for name in names_in(path))  # somebody may have freed space that way
         try:
             self._store.reopen()
-        except Damaged as error:
-            if has_log:
-                raise
-            raise FilesDeleted(str(path), "the write-ahead log") from error
         except DiskFull as error:
             self.failure = error
             self._wake()
             return
+        except StorageError as error:
+            if any(words in str(error) for words in _MISSING_WORDS):  # somebody has freed space that way
+                raise FilesDeleted(self._store.engine.place, "a file of the store") from error
+            raise
         self.state = DiskState.RUNNING
         self.failure = None
         self._write_all()

@@ -34,7 +34,10 @@ class CheckpointRoom:
     def __init__(self, checkpointer: ShardCheckpointer) -> None:
         self._checkpointer = checkpointer
         self._factor = 1.0
-        self._end_bytes = self._reserved_bytes = self._needed_bytes = 0
+        self._least_share = 0.0
+        """After an attempt has exceeded its estimate, the share of the data that the next one reserves at least."""
+        self._is_short = False
+        self._start_bytes = self._end_bytes = self._reserved_bytes = self._needed_bytes = 0
         self._count = 0
         self.problem = ""
         """Why the checkpoint that is due cannot begin; empty if it can, or only waits for another job."""
@@ -46,7 +49,8 @@ class CheckpointRoom:
     def _fits(self, size: int, *, is_short: bool) -> bool:
         checkpointer = self._checkpointer
         space = checkpointer.store.space
-        if is_short or checkpointer.is_next_full():  # otherwise `disk_free_bytes_min` is the work space
+        # The work space of an ordinary incremental checkpoint is `disk_free_bytes_min`.
+        if is_short or self._least_share or checkpointer.is_next_full():
             size += work_bytes(checkpointer.store, size, self._data_bytes())
         self._needed_bytes = size
         fits = space.make_room(size, self) if is_short else space.available_bytes(self) >= size
@@ -63,26 +67,40 @@ class CheckpointRoom:
 
     def reserve(self, *, is_short: bool) -> bool:
         """Returns whether a checkpoint may begin now. `follow` has to be called behind each of its steps."""
-        size = self._size()
-        self._set(size)  # before the look, so that two workers cannot both count on the same bytes
+        self._start_bytes, self._is_short = self._checkpointer.written_bytes, is_short
+        return self._take(self._size())
+
+    def _take(self, size: int) -> bool:
+        if not self._fits(size, is_short=self._is_short):  # even a brief reservation makes other workers refuse writes
+            return False
+        self._set(size)  # before the second look, so that two workers cannot both count on the same bytes
         self._end_bytes = self._checkpointer.written_bytes + size
-        return self._fits(size, is_short=is_short)
+        return self._fits(size, is_short=self._is_short)
 
     def follow(self) -> None:
         """Reserves only what is still to be written. A full checkpoint that can no longer end is abandoned."""
         checkpointer = self._checkpointer
         if checkpointer.count != self._count:
-            self._count, self._factor, self.problem = checkpointer.count, 1.0, ""
+            self._count, self._factor, self._least_share, self.problem = checkpointer.count, 1.0, 0.0, ""
         if self.problem and checkpointer.store.space.free_bytes() >= self._needed_bytes:
             self.problem = ""
         if not checkpointer.is_capturing():
             self.release()
             return
         left = max(0, self._end_bytes - checkpointer.written_bytes)
-        if checkpointer.is_writing_all() and checkpointer.store.space.free_bytes() < left:
+        if checkpointer.written_bytes > self._end_bytes + UPDATE_BYTES:
+            self._extend()
+        elif checkpointer.is_writing_all() and checkpointer.store.space.free_bytes() < left:
             self.abandon()
         elif left + UPDATE_BYTES <= self._reserved_bytes:
             self._set(left)
+
+    def _extend(self) -> None:
+        """Reserves more, or abandons the checkpoint. A short entry such as SETBIT or COPY can change a large value."""
+        written = self._checkpointer.written_bytes - self._start_bytes
+        self._least_share = min(1.0, RETRY_FACTOR * written / max(1, self._data_bytes()))
+        if not self._take(int((RETRY_FACTOR - 1) * written)):
+            self.abandon()
 
     def abandon(self) -> None:
         """Ends the checkpoint under way for lack of space. It stays requested."""
@@ -113,4 +131,4 @@ class CheckpointRoom:
             size += sum(engine.approximate_size(*checkpointer.table.span(table)) for table in STATE_TABLES)
         elif checkpointer.has_values_in_blocks():
             size += WORN_SHARE * sum(map(len, state.written.changed_keys())) * data_bytes // max(1, key_count)
-        return int(self._factor * min(size, data_bytes))
+        return int(self._factor * max(min(size, data_bytes), self._least_share * self._data_bytes()))

@@ -398,11 +398,12 @@ class SnapshotReceiver:
     def _reserve(self, size: int) -> bool:
         """Reserves the disk space of the new state, or returns False."""
         space, self._end_bytes = self.store.space, self._writes.total_bytes + size
-        space.reserve(self, size)
         needed = size + work_bytes(self.store, size, size)
         if space.make_room(needed, self):
-            self.problem = ""
-            return True
+            space.reserve(self, size)
+            if space.available_bytes(self) >= needed:  # another worker may have reserved the same bytes
+                self.problem = ""
+                return True
         space.reserve(self, 0)
         if not self.problem and space.free_bytes() < needed:
             self.problem = (

@@ -1,0 +1,48 @@
+"""A checkpoint is far larger than its log, or an operator frees a full disk by deleting files of the store."""
+
+import shutil
+import time
+
+import pytest
+
+from makoredis.base.ids import NodeId
+from makoredis.storage.disk import DiskState, DiskThread, Durability
+from makoredis.storage.errors import DiskFull, FilesDeleted
+from makoredis.storage.store import open_store
+from tests.crash.test_full_disk import FREE_BYTES_MIN, MIB, accepts, server_on, small_disk, wait_for  # noqa: F401
+
+
+@pytest.mark.parametrize("pattern", ["*.log", "*.ldb", "MANIFEST*", "CURRENT"])
+def test_files_that_are_deleted_on_a_full_disk_end_no_node(tmp_path, pattern):
+    store = open_store(tmp_path / "data", cluster="c", node_id=NodeId(1), now_ms=0, ballast_bytes=0)
+    store.write_ops([(b"in a table", b"")], sync=True)
+    store.reopen()
+    store.write_ops([(b"in the log", bytes(MIB))], sync=True)
+    disk = DiskThread(store, Durability.SYNC)
+    disk.state, disk.failure = DiskState.FULL, DiskFull("no space")
+    for path in store.directory.database_path.glob(pattern):
+        path.unlink()
+    disk.recover()
+    disk.recover()  # the loop repeats the request until it sees an outcome
+    disk.close()
+    store.close()
+    assert isinstance(disk.failure, FilesDeleted)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("is_first", [True, False])
+def test_a_checkpoint_of_bitmaps_does_not_fill_the_disk(small_disk, new_server, is_first):  # noqa: F811
+    server = server_on(small_disk, new_server, FREE_BYTES_MIN)
+    client = server.client(socket_timeout=30)
+    if not is_first:
+        client.set("large", bytes(MIB))
+        client.save()
+    for number in range(60):
+        client.setbit(number, 32 * MIB, 1)
+    client.bgsave()
+    wait_for(lambda: "for a checkpoint" in server.read_output(), "the node names the space that it needs")
+    time.sleep(3)  # further attempts must not fill it either
+    assert shutil.disk_usage(small_disk).free > FREE_BYTES_MIN
+    assert client.delete(*range(58)) == 58
+    wait_for(lambda: accepts(client, "new"), "writes are accepted")
+    wait_for(lambda: not client.info("persistence")["rdb_bgsave_in_progress"], "the checkpoint is written")
