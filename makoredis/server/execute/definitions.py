@@ -11,10 +11,12 @@ from makoredis.base.record import changed
 from makoredis.cluster.node import Node
 from makoredis.cluster.state.definitions import CHANGES
 from makoredis.data.access import Access
-from makoredis.data.effects import DeleteDefinition, DeleteLibrary, Effect
+from makoredis.data.effects import DeleteDefinition, DeleteLibrary, Effect, PutDefinition, PutLibrary
 from makoredis.data.keyspace import Keyspace
 from makoredis.server.sessions.request import Request
 from makoredis.txn.shard.definition_times import DefinitionTimes
+
+_TOO_LATE = "UNKNOWN the keys were changed, but the change of functions or indexes came too late"
 
 
 def is_change(effect: object) -> bool:
@@ -59,14 +61,25 @@ def note_changes(node: Node, request: Request, changes: list[Effect]) -> None:
 def apply_changes(access: Access, changes: Iterable[Effect], times: DefinitionTimes, seen_ts: int) -> None:
     """Applies changes that were made on a copy, except to definitions that others have changed since.
 
-    Raises: ClientError if that is no longer known.
+    Raises: ClientError if that is no longer known, or if a change would be lost. The caller then rolls back.
     """
     if 0 < seen_ts < times.floor:
-        raise ClientError("UNKNOWN the keys were changed, but the change of functions or indexes came too late")
+        raise ClientError(_TOO_LATE)
     for change in changes:
         if seen_ts and times.has_changed(change, seen_ts):
+            if not _may_skip(access.space, change):
+                raise ClientError(_TOO_LATE)
             continue
         if isinstance(change, DeleteLibrary) and change.name not in access.space.libraries:
             continue
         if not isinstance(change, DeleteDefinition) or change.name in access.space.catalog:
             access.apply(change)
+
+
+def _may_skip(space: Keyspace, change: Effect) -> bool:
+    """Returns whether an overtaken change counts as done: it would change nothing, or it drops a former index."""
+    if isinstance(change, PutLibrary):
+        return space.libraries.get(change.name) == change.source
+    if isinstance(change, PutDefinition):
+        return space.catalog.get(change.name) == change.content
+    return not isinstance(change, DeleteLibrary) or change.name not in space.libraries
