@@ -244,6 +244,7 @@ class Dispatcher:
     def _queue(self, session: Session, route: Route, argv: list[bytes]) -> None:
         assert session.multi is not None
         session.multi.append((route, argv))
+        session.since = 0.0  # a long value has waited, which does not count for EXEC
         session.answer(QUEUED)
 
     def call(self, session: Session, route: Route, argv: list[bytes]) -> None:

@@ -255,7 +255,8 @@ class _Block:
                 if route.name in _CHANGES_SESSION:
                     seen = _behind(seen, route, argv)
                     switches[len(routes)] = (seen.database, seen.protocol)
-                    logins[len(routes)] = seen.caller
+                    if route.name != "SELECT":
+                        logins[len(routes)] = seen.caller
         last, words = by_name["EXEC"], [b"EXEC"]
         if conditions:  # their keys are in the database in which the block begins
             last, words = owner.handlers.routes.conditional_exec, [CONDITIONAL_EXEC, *conditions]

@@ -330,7 +330,7 @@ class Scripting(Surroundings):
         route = self.routes.by_name.get(row.name)
         if route is None:
             raise ClientError("ERR Unknown Redis command called from script")
-        reply: Reply = route.handler(self.stand_in(self._caller), *argv[route.skip :])
+        reply: Reply = route.handler(self._session or self.stand_in(self._caller), *argv[route.skip :])
         return None if reply is NO_REPLY else reply
 
     def has_monitors(self) -> bool:

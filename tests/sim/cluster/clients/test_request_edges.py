@@ -1,0 +1,65 @@
+"""A deadline, a caller and a second commit take nothing from a request that is well."""
+
+import pytest
+
+from makoredis.server.execute.indexing import Indexing
+from makoredis.server.request.metadata import Metadata
+from tests.sim.cluster.replication.test_deadlines import TIMEOUT_MS, impatient_world
+from tests.sim.cluster.world import World, replies, requests
+
+
+def test_the_wait_of_a_queued_long_value_does_not_count_for_exec():
+    world = impatient_world()
+    client = world.send(world.leader().id, "MULTI", "SET a " + "x" * 3_000_000)
+    world.run(2 * TIMEOUT_MS)
+    followers = [each for each in world.up() if each is not world.leader()]
+    for each in followers:
+        each.pause()
+    client.say(*requests("EXEC"))
+    world.run(150)
+    for each in followers:
+        each.resume()
+    world.until(lambda: len(replies(client)) == 3)
+    assert replies(client)[2] == ["OK"]
+
+
+@pytest.mark.parametrize("mode", ["READWRITE"])
+def test_a_search_outlasts_the_timeout_while_its_index_is_built(mode, monkeypatch):
+    world = impatient_world()
+    world.ask(1, *[f"HSET {number} t x" for number in range(1200)])
+    monkeypatch.setattr(Indexing, "_work", lambda indexing, engine: False)
+    world.ask(1, "FT.CREATE i SCHEMA t TEXT")
+    world.run(300)
+    client = world.send(world.follower().id, mode, "FT.SEARCH i * LIMIT 0 0")
+    world.run(2 * TIMEOUT_MS)
+    assert replies(client) == ["OK"]
+    monkeypatch.undo()
+    world.until(lambda: len(replies(client)) == 2)
+    assert replies(client)[1] == [1200]
+
+
+def load(version):
+    return ["FUNCTION", "LOAD", "REPLACE", f"#!lua name=l\nredis.register_function('f',function() return {version} end)"]
+
+
+@pytest.mark.parametrize("version", [1, 2])
+def test_a_second_commit_that_was_overtaken_is_acknowledged_only_if_its_definition_is_there(version, monkeypatch):
+    world, held, define = World(), [], Metadata.define
+    world.ask(1, load(0))
+    monkeypatch.setattr(Metadata, "define", lambda *arguments: held.append(arguments))
+    clients = []
+    for each in (1, version):
+        clients.append(world.send(1, "MULTI", f"SET version {each}", load(each), "EXEC"))
+        world.until(lambda: len(held) == len(clients))
+    for client, arguments in zip(clients, held):
+        client.process.deliver(lambda arguments=arguments: define(*arguments))
+        world.until(lambda client=client: len(replies(client)) == 4)
+    assert world.ask(1, "FCALL f 0") == 1
+    assert str(replies(clients[1])[3]).startswith("UNKNOWN") == (version != 1)
+
+
+def test_a_command_on_the_server_in_a_script_sees_the_connection():
+    world = World()
+    client = world.send(world.leader().id, "EVAL return(redis.call('READONLY')) 0")
+    world.until(lambda: client.replies)
+    assert client.session.reads_here
