@@ -23,7 +23,7 @@ def test_the_wait_of_a_queued_long_value_does_not_count_for_exec():
     assert replies(client)[2] == ["OK"]
 
 
-@pytest.mark.parametrize("mode", ["READWRITE"])
+@pytest.mark.parametrize("mode", ["READONLY", "READWRITE"])
 def test_a_search_outlasts_the_timeout_while_its_index_is_built(mode, monkeypatch):
     world = impatient_world()
     world.ask(1, *[f"HSET {number} t x" for number in range(1200)])
