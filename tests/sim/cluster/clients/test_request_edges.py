@@ -38,8 +38,8 @@ def test_a_search_outlasts_the_timeout_while_its_index_is_built(mode, monkeypatc
     assert replies(client)[1] == [1200]
 
 
-def load(version):
-    return ["FUNCTION", "LOAD", "REPLACE", f"#!lua name=l\nredis.register_function('f',function() return {version} end)"]
+def load(number):
+    return ["FUNCTION", "LOAD", "REPLACE", f"#!lua name=l\nredis.register_function('f',function() return {number} end)"]
 
 
 @pytest.mark.parametrize("version", [1, 2])
