@@ -27,13 +27,15 @@ _SAMPLE_TRIES: Final = 8
 class DeadlineSchedule:
     """Has an entry for each deadline in `expires` that `take_due` has not handed out."""
 
-    __slots__ = ("_expires", "_heap", "_old")
+    __slots__ = ("_expires", "_heap", "_moves_in_order", "_old")
 
     def __init__(self, expires: KeyDeadlines) -> None:
         self._expires = expires
         self._heap = DeadlineHeap()
         self._old = DeadlineHeap()
         """The former heap, while its entries move to the present one."""
+        self._moves_in_order = False
+        """Whether they move in order. That is slower, but finds the duplicates of a deadline that was set again."""
 
     def __len__(self) -> int:
         return len(self._heap) + len(self._old)
@@ -54,9 +56,21 @@ class DeadlineSchedule:
 
     def _move_some(self) -> None:
         for _ in range(min(len(self._old), _REBUILD_STEP)):
+            if self._moves_in_order:
+                self._move_first()
+                continue
             deadline, key = self._old.pop_last()
             if self._expires.get(key) == deadline:
                 self._heap.push(deadline, key)
+        if len(self._old) == 0:
+            self._moves_in_order = self._is_sparse()
+
+    def _move_first(self) -> None:
+        old = self._old
+        deadline, key = old.deadline_at(0), old.pop_first()
+        is_duplicate = len(old) > 0 and old.deadline_at(0) == deadline and old.key_at(0) == key
+        if not is_duplicate and self._expires.get(key) == deadline:
+            self._heap.push(deadline, key)
 
     def _rebuild(self) -> None:
         self._heap, self._old = DeadlineHeap(), DeadlineHeap()

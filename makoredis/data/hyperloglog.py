@@ -114,10 +114,9 @@ def estimate(histogram: list[int]) -> int:
     for count in range(_HASH_BITS, 0, -1):
         z = (z + histogram[count]) * 0.5
     z += REGISTER_COUNT * _sigma(histogram[0] / REGISTER_COUNT)
-    if z == 0.0:
-        # Registers that no hash can give, all of them: infinity as the processor makes an integer of it.
-        return -(2**63)
-    result = _ALPHA * REGISTER_COUNT * REGISTER_COUNT / z
+    result = _ALPHA * REGISTER_COUNT * REGISTER_COUNT / z if z != 0.0 else math.inf
+    if result >= 2.0**63:
+        return -(2**63)  # C's `llroundl` gives this for a number that does not fit
     whole = math.floor(result)
     return whole + 1 if result - whole >= 0.5 else whole
 

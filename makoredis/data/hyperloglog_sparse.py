@@ -69,7 +69,7 @@ _REGISTERS: Final = [
 def registers(data: bytes | bytearray) -> bytes:
     """All registers, one byte each. Raises: Corrupted when the runs do not add up."""
     pieces: list[bytes] = []
-    runs, at = bytes(data), HEADER_SIZE
+    runs, at, count = bytes(data), HEADER_SIZE, 0
     while at < len(runs):
         if _LENGTHS[runs[at]]:
             pieces.append(_REGISTERS[runs[at]])
@@ -79,10 +79,12 @@ def registers(data: bytes | bytearray) -> bytes:
             at += 2
         else:
             raise Corrupted  # an XZERO without its second byte
-    joined = b"".join(pieces)
-    if len(joined) != REGISTER_COUNT:
+        count += len(pieces[-1])
+        if count > REGISTER_COUNT:  # each further run of two bytes could take 16 kB
+            break
+    if count != REGISTER_COUNT:
         raise Corrupted
-    return joined
+    return b"".join(pieces)
 
 
 def to_dense(data: bytes | bytearray) -> bytearray:

@@ -65,7 +65,7 @@ class UseCounts(dict[bytes, int]):
             used, count = counted >> 8, counted & USE_COUNT_MAX
         else:
             used, count = self.get(key, -1 if self._before is None else self._before.get(key, -1)), INITIAL
-        return None if used < 0 else max(count - (now_ms - used) // _DECAY_MS, 0)
+        return None if used < 0 else max(count - max(now_ms - used, 0) // _DECAY_MS, 0)
 
     def renewed(self) -> "UseCounts":
         """An empty one for the next generation."""
