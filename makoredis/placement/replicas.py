@@ -71,6 +71,8 @@ class Round:
             group = self.cluster.groups.get(shard)
             if group is None or group.is_joint or shard in self._free:
                 continue
+            if not group.voters.issubset(self._loads):  # the report names a former member
+                continue
             targets = {*nodes} - group.voters
             if targets & unable or not self._has_quorum(shard, nodes):
                 self._incoming.subtract(targets - self.cluster.down)
@@ -151,9 +153,10 @@ class Round:
         return Move(shard, (target,), tuple(source), self._fate(source[0]) if source else "too few replicas")
 
     def _surplus(self, shard: int) -> Move:
-        nodes = self._wanted[shard]
+        """Drops a replica that is down, or else one that is full: a damaged node reports like a full one."""
+        nodes, down, full = self._wanted[shard], self.cluster.down, self.cluster.full
         *_, source = min(
-            (node not in self.cluster.down, self.domains.cost({*nodes} - {node}), -self._loads[node], node)
+            (node not in down, node not in full, self.domains.cost({*nodes} - {node}), -self._loads[node], node)
             for node in nodes
         )
         return Move(shard, (), (source,), "too many replicas")
