@@ -342,7 +342,7 @@ def _read_in_place(server: Server, key: bytes) -> object:
         return _NOT_NOW
     access = Access(leader.space, leader.rng, 0, time.time_ns() // 1_000_000)
     access.is_replica = True  # an expired key is hidden, and left for the node to delete
-    value = access.get(key)
+    value = access.find(key, is_use=True)  # a read from the disk would hold the node's lock, and may fail
     if value is None or type(value) is bytes:
         server.routes.by_name["GET"].calls += 1
         server.stats.hits += value is not None
