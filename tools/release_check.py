@@ -31,7 +31,7 @@ _CHECKED = f"PYTHONMALLOC=debug {_PYTHON}"
 _PYTEST = f"{_PYTHON} -m pytest -m 'long or not long'"
 _OLD = f"build/release-check/{LAST_RELEASE}"
 PARTS = {
-    "mutations": f"{_PYTEST} tests/sim tests/unit -k 'mutation or is_noticed or begins_again'",
+    "mutations": f"{_PYTEST} tests/sim tests/swarm tests/unit -k 'mutation or is_noticed or begins_again'",
     **{f"sim-{number}": f"{_CHECKED} -m tests.sim --kind swarm --jobs 1 --minutes 15" for number in range(1, 4)},
     "sim-4": f"{_PYTHON} -m tests.sim --sources --kind swarm --jobs 1 --minutes 15",  # only these have forced branches
     "scenarios": f"{_PYTHON} -m pytest $(grep -rlE 'tests.sim.marks import .*reaches' tests --include='test_*.py')",

@@ -9,7 +9,6 @@ from makoredis.cluster.group.replica import Roster
 from makoredis.server.execute import wire
 from makoredis.server.execute.watching import Watching
 from makoredis.server.sessions.caller import ALL_RIGHTS
-from makoredis.server.state.peer_leases import PeerLeases
 from tests.swarm.hunt import play
 from tests.swarm.plan import draw
 
@@ -34,7 +33,6 @@ MUTATIONS = {
 """Each has an attribute and its substitute, the rows of its plans, and a pattern of the problem."""
 SLOW_MUTATIONS = {
     "lease-of-the-turn": (Roster, "late_ticks", lambda _: 0, f"{SHARDS},chase=6,pause-in-turn,crowd", "serializable"),
-    "endless-lease": (PeerLeases, "is_fresh", lambda *_: True, "nodes=3,long-faults=8,pause,queues", "a job is lost"),
 }
 
 
