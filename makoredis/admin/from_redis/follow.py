@@ -157,6 +157,7 @@ class Follower:
     def _take_over(self, *, replaces: bool, verifies: bool) -> str:
         self._claim.prepare(replaces=replaces)
         self._feed.start(self._keys, self._progress)
+        self._claim.note_history(self._feed.history)
         contents = self._replay.load(self._keys, replaces=replaces)
         self._keys.unlink()
         # A replica passes its master's stream on as it is, so no SELECT comes first.

@@ -60,7 +60,7 @@ class Replay:
         """Imports an RDB file. Raises: Failed, Refused, OSError."""
         checked = Import(self.target, path, 0, replaces=replaces, is_whole=False)
         if self.claim is not None:
-            self.claim.begin(path, replaces=replaces)
+            self.claim.begin(path)
         checked.write(self._prepared)
         return checked.contents
 
@@ -140,6 +140,8 @@ class Replay:
             self._send_so_far(is_in_transaction=is_in_transaction)
             claim.flush(self._db if name == b"FLUSHDB" else None)
             return
+        if claim is not None and claim.kept and name not in _WITHOUT_DATA:
+            claim.make_way(self._db, request)
         request = self.held.hold_command(self._db, client_form(request))
         if request[0] == b"HPEXPIREAT" and request[3].upper() in (b"GT", b"LT") and not self.held.are_fields_in_order:
             self._send_so_far(is_in_transaction=is_in_transaction)

@@ -11,6 +11,7 @@ from makoredis.admin.from_redis.definitions import catalog_of
 from makoredis.admin.from_redis.rdb_import import batches_of, library_name
 from makoredis.admin.loader.target import Request, Target, as_dict
 from makoredis.base.ids import SLOT_COUNT
+from makoredis.commands.table import TABLE
 from makoredis.data.rdb.file import Entry, Library
 from makoredis.data.slots import slot_of
 
@@ -85,6 +86,20 @@ def names_beside(target: Target, slots: bytes, snapshot: Path) -> set[Name]:
             else:
                 names -= {(DEFINITIONS, name) for name in item.content.entries}
     return names
+
+
+def reached_by(db: int, write: list[bytes], names: set[Name]) -> set[Name]:
+    """Returns the keys and libraries among some names that a write uses. Raises: ValueError, IndexError."""
+    if write[0] == b"FUNCTION":
+        if b"FLUSH" in (write[1].upper(), *map(bytes.upper, write[3:])):  # RESTORE has that as an option
+            return {name for name in names if name[0] == LIBRARIES}
+        return names & {(LIBRARIES, library_name(write[-1]))}
+    if write[0] == b"MOVE":
+        return names & {(int(write[2]), write[1])}
+    if write[0] == b"COPY" and b"DB" in (options := [word.upper() for word in write[3:]]):
+        return names & {(int(options[options.index(b"DB") + 1]), write[2])}
+    row = TABLE.get(b"|".join(write[:2]).upper().decode("latin-1")) or TABLE.get(write[0].decode("latin-1"))
+    return set() if row is None else names & {(db, key) for key in row.keys(write)}
 
 
 def only_keys(names: Iterable[Name]) -> list[Name]:

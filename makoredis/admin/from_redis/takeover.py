@@ -89,7 +89,7 @@ class Claim:
         self._records = Records(target)
         self._own = Takeover(secrets.token_bytes(8), source.place, "", ALL_SLOTS, None)
         self._histories: set[str] = set()
-        self._is_cluster = self._has_migration = False
+        self._is_cluster = self._has_migration = self._replaces = False
         self._check_due, self._connections = 0.0, 0
 
     @property
@@ -106,15 +106,14 @@ class Claim:
 
     def prepare(self, *, replaces: bool) -> None:
         """Refuses what does not depend on the source's keys. It changes nothing."""
-        source = self._source
+        source, self._replaces = self._source, replaces
         info = when_ready(source.place, lambda: info_of(source))
         self._is_cluster = info.get("cluster_enabled") == "1"
         slots = when_ready(source.place, lambda: scope.slots_of_node(source)) if self._is_cluster else ALL_SLOTS
         if slots is None:
             raise Failed(f"{self._own.source} is migrating a slot; follow it when the resharding has ended")
         self._histories = {info[name] for name in ("master_replid", "master_replid2") if name in info}
-        history, is_shared = info.get("master_replid", ""), self._is_cluster and not slots
-        self._own = changed(self._own, history=history, slots=slots, is_shared=is_shared)
+        self._own = changed(self._own, slots=slots, is_shared=self._is_cluster and not slots)
         for earlier in filter(self._is_earlier, self._records.read()):
             unfinished = f"{self._target.address.place} has keys of an unfinished takeover from {earlier.source}"
             if earlier.slots != slots and any(scope.keys_in(self._target, slots)):
@@ -125,6 +124,10 @@ class Claim:
             consequence = "so its health and its backups will not know of it"
             _warn(f"the target does not record this takeover, because {self._records.refusal}, {consequence}")
 
+    def note_history(self, history: str) -> None:
+        """Takes the snapshot's replication id. A Redis changes its id when it gets its first replica."""
+        self._own = changed(self._own, history=history)
+
     def _is_earlier(self, other: Takeover) -> bool:
         """Tools that run beside their sources may all have the same address for them."""
         return other.history in self._histories or (other.source == self._own.source and self._overlaps(other))
@@ -132,12 +135,12 @@ class Claim:
     def _overlaps(self, other: Takeover) -> bool:
         return bool(mask_of(other.slots) & mask_of(self._own.slots))
 
-    def begin(self, snapshot: Path, *, replaces: bool) -> None:
+    def begin(self, snapshot: Path) -> None:
         """Writes the record, and deletes what an earlier run has copied and the source has deleted since."""
         _fence(self._records, self._is_earlier)
         extra = self.kept = scope.names_beside(self._target, self._own.slots, snapshot)
         for other in self._records.read():
-            if self._is_earlier(other) and other.kept is not None and replaces:
+            if self._is_earlier(other) and other.kept is not None and self._replaces:
                 digests = set(other.kept)
                 self.kept = {name for name in self.kept if scope.digest(name) in digests}
             elif other.has_failed and self._overlaps(other) and (keys := only_keys(extra)):
@@ -155,6 +158,9 @@ class Claim:
             self._target.ask_all([*map(scope.deletion, stale)])
         if keys := only_keys(self.kept):
             _warn(f"{self._described(keys)}; they stay")
+            for other in self._records.read():
+                if other.token != self._own.token and self._overlaps(other):
+                    _warn(f"if {other.source} was the same Redis, those keys may be stale: {_BEGIN_AGAIN}")
 
     def _with_own(self, records: list[Takeover]) -> list[Takeover]:
         """Failed takeovers within this scope go too: `begin` has found that nothing is left of them."""
@@ -197,6 +203,25 @@ class Claim:
         replaces = any(word.upper() == b"REPLACE" for word in request[4:])
         if request[0] == b"RESTORE-ASKING" if self._is_cluster else self._own.is_shared and replaces:
             raise self._migration(f"{shown(request[1])} was migrated to {self._own.source}")
+
+    def make_way(self, db: int, request: Request) -> None:
+        """Deletes the kept data that a write uses, since the source lacked it. Raises: Failed without --replace."""
+        names, is_shared = scope.reached_by(db, request, self.kept), self._own.is_shared
+        if not names or (is_shared and request[0] == b"FUNCTION"):  # several sources may have the same libraries
+            return
+        may_be_another_sources = is_shared and not self._is_cluster
+        if self._replaces and not may_be_another_sources:
+            self.check()
+            self._target.ask_all([*map(scope.deletion, names)])
+        else:
+            for number, word in sorted(names):
+                if number == scope.LIBRARIES or self._target.ask_all([(number, (b"EXISTS", word))]) != [0]:
+                    used = f"{shown(word)}, which the target had before"
+                    raise Failed(f"{request[0].decode()} on {self._own.source} was not repeated: it uses {used}")
+        self.kept -= names
+        if self._own.kept is not None:
+            token, left = self._own.token, sorted(map(scope.digest, self.kept))
+            self._records.update(lambda all: [changed(r, kept=left) if r.token == token and r.kept else r for r in all])
 
     def may_repeat(self, db: int, request: Request) -> bool:
         """Returns whether a flush or a SWAPDB reaches only the source's keys. Otherwise `flush` stands for it.
