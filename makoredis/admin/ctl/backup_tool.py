@@ -17,7 +17,7 @@ from makoredis.admin.common.client import await_node, notice, seconds_left
 from makoredis.admin.common.cluster import TRANSIENT, ClusterClient, retried
 from makoredis.admin.common.new_file import written_beside
 from makoredis.admin.common.progress import Progress
-from makoredis.admin.common.wire import Address, Failed, Outcome, Refused, Wire, Words, is_disconnect, plain
+from makoredis.admin.common.wire import Address, Failed, NoReply, Outcome, Refused, Wire, Words, is_disconnect, plain
 from makoredis.admin.loader.backup_file import BackupFile, NotABackup
 from makoredis.admin.loader.load import ending_with
 from makoredis.admin.loader.restore import NOTHING_RESTORED, Restore, Wanted, outcome_text
@@ -72,7 +72,7 @@ def save(address: Address, path: Path, seconds: float, *, awaits_node: bool = Fa
 
 def begin_backup(wire: Wire, deadline: float) -> Outcome:
     """Begins a backup of everything that is acknowledged by now, on a short log. Returns the node's facts on it."""
-    if not _has_lost_files(wire):
+    if not _has_lost_files(wire, deadline):
         _prepare(wire, deadline)
     reply = _ask_patiently(wire, (b"MAKO", b"BACKUP", b"BEGIN"), deadline, "the backup has not begun yet")
     facts: Outcome = reply if isinstance(reply, dict) else dict(zip(reply[::2], reply[1::2]))
@@ -81,10 +81,12 @@ def begin_backup(wire: Wire, deadline: float) -> Outcome:
     return facts
 
 
-def _has_lost_files(wire: Wire) -> bool:
+def _has_lost_files(wire: Wire, deadline: float) -> bool:
     """Returns whether the node's files were deleted. A read may then wait for a write that never ends."""
     try:
-        wire.ask(*_PREPARE)
+        _ask_patiently(wire, _PREPARE, deadline, "the node has not responded yet")
+    except NoReply:
+        raise
     except Refused as error:
         return str(error).startswith(FILES_DELETED_TEXT)
     return False
@@ -116,7 +118,7 @@ def _ask_patiently(wire: Wire, words: Words, deadline: float, reason: str) -> An
 
     def ask() -> Any:
         wire.set_timeout(seconds_left(deadline))
-        if (reply := wire.ask(*words)) == 0 and words == _PREPARE:
+        if (reply := wire.ask(*words)) == 0 and (words, reason) == (_PREPARE, _WRITING):
             raise Refused(f"TRYAGAIN {_WRITING}")
         return plain(reply)
 

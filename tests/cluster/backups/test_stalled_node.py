@@ -1,0 +1,28 @@
+"""A node that stalls at the beginning of a backup is waited for until the backup's deadline."""
+
+import socket
+import time
+from contextlib import suppress
+from threading import Thread
+
+from makoredis.admin.common.wire import Wire
+from makoredis.admin.ctl.backup_tool import begin_backup
+from resp.parser import RequestParser
+from tests.cluster.processes import WAIT_SECONDS
+
+
+def reply_slowly(sock):
+    parser = RequestParser()
+    with sock, suppress(OSError):
+        while data := sock.recv(1024):
+            for request in parser.parse(data):
+                time.sleep(0.05)
+                sock.sendall(b"*2\r\n+shards\r\n:1\r\n" if request[-1] == b"BEGIN" else b":1\r\n")
+
+
+def test_a_late_reply_is_not_taken_for_the_next_one():
+    """An archiver's connection has a shorter timeout than its backup."""
+    ours, theirs = socket.socketpair()
+    Thread(target=reply_slowly, args=(theirs,), daemon=True).start()
+    with ours:
+        assert begin_backup(Wire(ours, 0.01), time.monotonic() + WAIT_SECONDS) == {"shards": 1}
