@@ -12,6 +12,7 @@ from makoredis.commands.registry import command
 from makoredis.data.access import Access
 from makoredis.data.effects import JsonSplice
 from makoredis.data.json_text import Json, encode, fits
+from resp.numbers import parse_integer
 from resp.replies import Reply
 
 Splice = Callable[[list[Json]], list[tuple[int, int]]]
@@ -96,10 +97,8 @@ def json_arrpop(access: Access, key: bytes, *options: bytes) -> Reply:
     where = parse_query(text(options[0]) if options else ".")
     if where.is_legacy and reply_format != b"STRINGS":
         raise ClientError("Legacy paths are supported only with FORMAT STRINGS")
-    try:
-        index = int64(options[1]) if len(options) > 1 else -1
-    except ClientError:
-        index = -1
+    given = parse_integer(options[1]) if len(options) > 1 else None
+    index = -1 if given is None else given
     found = existing(access, key, where)
     matches = where.find(found)
     arrays = inner_first(matches, list)

@@ -89,10 +89,15 @@ def json_get(access: Access, key: bytes, *options: bytes) -> Reply:
     if found is None:
         return None
     if reply_format != b"STRING":
-        return [_expanded_result(each, found, reply_format == b"EXPAND") for each in queries]
+        return _expanded_results(queries, found, reply_format == b"EXPAND")
     is_legacy = all(each.is_legacy for each in queries)
-    results = {each.text: _result(each, found, is_legacy) for each in queries}
-    check_size(sum(map(len, results.values())))
+    results: dict[str, bytes] = {}
+    size = 0
+    for each in queries:
+        if each.text not in results:
+            results[each.text] = _result(each, found, is_legacy)
+            size += len(results[each.text])
+            check_size(size)
     if len(queries) == 1:
         return _laid_out(results[queries[0].text], layout)
     members = [b"%b:%b" % (encode(path), result) for path, result in results.items()]
@@ -121,10 +126,15 @@ def _result(path: Query, found: Document, is_legacy: bool) -> bytes:
     return encode(values[0])
 
 
-def _expanded_result(path: Query, found: Document, is_deep: bool) -> Any:
-    values = path.values(found)
-    _texts(values)  # that is about as long
-    return [expanded(value, is_deep) for value in values]
+def _expanded_results(paths: list[Query], found: Document, is_deep: bool) -> list[Any]:
+    results: list[Any] = []
+    size = 0
+    for path in paths:
+        values = path.values(found)
+        size += sum(map(len, _texts(values)))  # that is about as long
+        check_size(size)
+        results.append([expanded(value, is_deep) for value in values])
+    return results
 
 
 def _laid_out(text: bytes, layout: dict[bytes, bytes]) -> bytes:
@@ -157,7 +167,8 @@ def _get_leniently(access: Access, key: bytes, path: str) -> bytes | None:
         where = parse_query(path)
         found = document(access, key, where)
         return None if found is None else _result(where, found, where.is_legacy)
-    except ClientError:
+    except ClientError as error:
+        error.__traceback__ = None  # a constant would keep the frames of every call
         return None
 
 

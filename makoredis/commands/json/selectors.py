@@ -10,7 +10,7 @@ from typing import Final
 from makoredis.base.errors import ClientError
 from makoredis.commands.json.operators import NOTHING, OPERATORS, Nodes, Operand, Results, is_number, steps
 from makoredis.data.effects.documents import Place
-from makoredis.data.json_text import Json
+from makoredis.data.json_text import Json, encode
 from makoredis.data.values import Document
 
 Found = tuple[Place, Json]
@@ -22,7 +22,7 @@ STEPS_PER_BYTE: Final = 2
 text. To look at everything in it, with several conditions, takes up to two for each byte."""
 _KEYS_PER_STEP: Final = 8
 
-TOO_LONG: Final = ClientError("ERR the path takes too many steps for this document")
+_REPEATED_BYTES_PER_STEP: Final = 16
 
 
 class Search:
@@ -40,7 +40,7 @@ class Search:
         """Raises: ClientError when there were too many."""
         self.steps_left -= steps
         if self.steps_left < 0:
-            raise TOO_LONG
+            raise ClientError("ERR the path takes too many steps for this document")
 
 
 Selector = Callable[[Json, Search], Iterable[tuple[str | int, Json]]]
@@ -136,9 +136,23 @@ def every(value: Json, search: Search) -> Iterable[tuple[str | int, Json]]:
     return _children(value)
 
 
+def _union(value: Json, keys: list[str | int], tried_count: int, search: Search) -> list[tuple[str | int, Json]]:
+    """Returns the children with some keys. A repeated child costs its size, since repetitions multiply along a path."""
+    if tried_count > 1:
+        search.spend(tried_count // _KEYS_PER_STEP)
+        seen: set[str | int] = set()
+        for key in keys:
+            if key in seen:
+                search.spend(1 + len(encode(value[key])) // _REPEATED_BYTES_PER_STEP)
+            seen.add(key)
+    return [(key, value[key]) for key in keys]
+
+
 def members(names: Sequence[str]) -> Selector:
     def select(value: Json, search: Search) -> Iterable[tuple[str | int, Json]]:
-        return [(name, value[name]) for name in names if name in value] if type(value) is dict else ()
+        if type(value) is not dict:
+            return ()
+        return _union(value, [name for name in names if name in value], len(names), search)
 
     return select
 
@@ -153,7 +167,7 @@ def elements(indexes: Sequence[int]) -> Selector:
         if type(value) is not list:
             return ()
         places = [_element(index, len(value)) for index in indexes]
-        return [(at, value[at]) for at in places if at < len(value)]
+        return _union(value, [at for at in places if at < len(value)], len(indexes), search)
 
     return select
 
@@ -196,6 +210,7 @@ def operations(first: Expression, rest: Sequence[tuple[str, Expression]]) -> Exp
     """Operators with their second operands, one after the other."""
 
     def evaluate(current: Json, search: Search) -> Operand:
+        search.spend(len(rest) // _KEYS_PER_STEP)
         result = first(current, search)
         for name, operand in rest:
             if name == "||":

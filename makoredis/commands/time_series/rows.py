@@ -84,6 +84,7 @@ class _Buckets:
         self.stop = max(bisect_right(timestamps, query.last), self.start)
         self.has_nan = math.isnan(sum(values[self.start : self.stop]))
         """Perhaps: opposite infinities look the same."""
+        self._nans = range(0)
 
     def _start_of(self, timestamp: int) -> int:
         return bucket_start(timestamp, self.query.bucket_ms, self.query.alignment_ms)
@@ -168,18 +169,29 @@ class _Buckets:
         state = aggregation.add(state, *samples)
         return aggregation.result(state if after is None else aggregation.followed(state, *after))
 
+    def _nans_around(self, place: int) -> range:
+        """Returns the run of NaNs at a place. The last run is kept, because all its buckets need it."""
+        if place not in self._nans:
+            start, stop = place, place + 1
+            while start > 0 and math.isnan(self.values[start - 1]):
+                start -= 1
+            while stop < len(self.values) and math.isnan(self.values[stop]):
+                stop += 1
+            self._nans = range(start, stop)
+        return self._nans
+
     def _before(self, timestamp: int) -> tuple[int, float] | None:
         """The last sample before a timestamp that is a number."""
         place = bisect_left(self.timestamps, timestamp) - 1
-        while place >= 0 and math.isnan(self.values[place]):
-            place -= 1
+        if place >= 0 and math.isnan(self.values[place]):
+            place = self._nans_around(place).start - 1
         return None if place < 0 else (self.timestamps[place], self.values[place])
 
     def _after(self, timestamp: int) -> tuple[int, float] | None:
         """The first sample from a timestamp on that is a number."""
         place = bisect_left(self.timestamps, timestamp)
-        while place < len(self.values) and math.isnan(self.values[place]):
-            place += 1
+        if place < len(self.values) and math.isnan(self.values[place]):
+            place = self._nans_around(place).stop
         return None if place == len(self.values) else (self.timestamps[place], self.values[place])
 
     def _of_gap(self, aggregation: Aggregation, start: int) -> float:

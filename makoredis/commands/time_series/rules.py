@@ -4,8 +4,9 @@ A bucket is open while it is the last one of its source. Its samples are folded 
 the result when the next bucket begins. What changes an earlier bucket has that computed anew from its samples.
 """
 
+from bisect import bisect_left, bisect_right
 from collections.abc import Sequence
-from math import isfinite, isinf
+from math import isfinite, isinf, isnan
 
 from makoredis.base.errors import ClientError
 from makoredis.commands.arguments import wrong_arity
@@ -15,7 +16,7 @@ from makoredis.commands.time_series.options import unparsed
 from makoredis.commands.time_series.query import parse_aggregation, parse_timestamp
 from makoredis.data import events
 from makoredis.data.access import Access
-from makoredis.data.aggregation import AGGREGATIONS, State, bucket_start
+from makoredis.data.aggregation import AGGREGATIONS, TIME_WEIGHTED, State, bucket_start
 from makoredis.data.effects import (
     TimeSeriesAdvance,
     TimeSeriesPut,
@@ -204,7 +205,13 @@ def _fold(series: TimeSeries, rule: Rule, start: int) -> State | None:
     if not which:
         return None
     state = aggregation.opened(max(start, 0), end)
-    if first > series.first_kept():
+    kept = series.first_kept()
+    if rule.aggregation == TIME_WEIGHTED:  # it interpolates to the nearest numbers, as TS.RANGE does
+        while first > kept and isnan(series.values[first - 1]):
+            first -= 1
+        while stop < len(series.values) and isnan(series.values[stop]):
+            stop += 1
+    if first > kept:
         state = aggregation.preceded(state, series.timestamps[first - 1], series.values[first - 1])
     state = aggregation.add(state, [series.timestamps[at] for at in which], [series.values[at] for at in which])
     if stop < len(series.timestamps):
@@ -244,16 +251,21 @@ def remove(access: Access, key: bytes, series: TimeSeries, first: int, last: int
     """
     rules = rules_of(access, key, series)
     _check_retention(series, rules, first)
-    start, stop = series.places(first, last)
-    if start == stop:
+    start, stop = _stored_places(series, first, last)
+    if start >= stop:
         return 0
-    newest = series.last_timestamp
+    newest, count = series.last_timestamp, len(range(*series.places(first, last)))
     access.apply(TimeSeriesRemove(access.database.id, key, start, stop))
     publish(access, key, [b"TS.DEL", key, b"%d" % first, b"%d" % min(last, newest)])
     _drop_loose_rules(access, key, series)
     for place, rule in enumerate(series.rules):
         _follow_removal(access, key, series, place, rule, (first, min(last, newest)), newest)
-    return stop - start
+    return count
+
+
+def _stored_places(series: TimeSeries, first: int, last: int) -> tuple[int, int]:
+    """Returns a range of places that includes samples beyond the retention, which show again if later ones go."""
+    return bisect_left(series.timestamps, first), bisect_right(series.timestamps, last)
 
 
 def _check_retention(series: TimeSeries, rules: Sequence[Rule], first: int) -> None:
@@ -300,7 +312,7 @@ def _remove_results(access: Access, rule: Rule, first: int, last: int) -> None:
     A replica has derived these changes from the source's TS.DEL already. With a retention, repeating them would differ.
     """
     key, series = rule.destination, series_at(access, rule.destination)
-    start, stop = series.places(max(first, 0), max(last, 0))
+    start, stop = _stored_places(series, max(first, 0), max(last, 0))
     if start < stop:
         access.apply(TimeSeriesRemove(access.database.id, key, start, stop))
         if series.settings.retention_ms:

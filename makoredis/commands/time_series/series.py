@@ -114,6 +114,7 @@ def _add_existing(access: Access, key: bytes, timestamp: bytes, value: bytes) ->
             raise _NO_SERIES
         return _add(access, key, series, *sample, policy=0)
     except ClientError as error:
+        error.__traceback__ = None  # a constant would keep the frames of every call
         return Error(error.text)
 
 

@@ -4,6 +4,7 @@ A *place* is the way from the root to a value: names of members and indexes of e
 of an effect exist when its turn comes, but for those where JsonSet adds a member.
 """
 
+from collections import Counter
 from collections.abc import Callable
 from functools import partial
 from typing import Final
@@ -243,8 +244,8 @@ class JsonAppend(Wire, tag=93):
 
     def apply(self, space: Keyspace) -> Undo:
         change = _Change(_document(space, self.db, self.key))
-        for place in self.places:
-            change.put(place, value_at(change.document.root, place) + self.text)
+        for place, count in Counter(self.places).items():  # each change keeps the whole old string
+            change.put(place, value_at(change.document.root, place) + self.text * count)
         return change.undo(self.db)
 
 

@@ -133,7 +133,10 @@ class Suggestions(ModuleValue):
     def _range(self, begun: str) -> tuple[int, int]:
         assert self._ordered is not None
         low = bisect_left(self._ordered, (begun,))
-        return low, bisect_left(self._ordered, (begun + _LAST,), low)
+        stem = begun.rstrip(_LAST)  # that character has no successor
+        if not stem:
+            return low, len(self._ordered)
+        return low, bisect_left(self._ordered, (stem[:-1] + chr(ord(stem[-1]) + 1),), low)
 
     def _variants(self, begun: str) -> Iterator[str]:
         """Beginnings that differ by at most one character, of those that texts have."""
