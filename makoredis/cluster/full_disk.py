@@ -34,6 +34,8 @@ DISK_LOW_TEXT = (
 )
 SHORTAGES = (None, DISK_LOW_TEXT, DISK_FULL_TEXT)
 """The refusals in rising order. Nodes report an index to each other."""
+LOST_FILES = len(SHORTAGES)
+"""A node reports this in place of an index if its files were deleted. For a majority it counts as a full disk."""
 SAVE_ADVICE = (
     "Unless other replicas have the data, do not stop this node: save its keys with `makoredis export FILE.rdb`, and "
     "import that file into a server with an empty directory."
@@ -188,7 +190,9 @@ class FullDisk:
         return now < self._worked_at + QUIET_SECONDS
 
     def shortage(self) -> int:
-        """Returns this node's index into `SHORTAGES`."""
+        """Returns this node's index into `SHORTAGES`, or `LOST_FILES`."""
+        if self.has_lost_files():
+            return LOST_FILES
         return int(self.refusal is not None) + int(not self.takes_deletions())
 
     def note_peers(self, groups: Mapping[ShardId, ShardReplica], shortages: dict[NodeId, int]) -> None:
@@ -196,6 +200,7 @@ class FullDisk:
         self._of_majorities = []
         if not any(shortages.values()):
             return
+        shortages = {peer: min(reported, len(SHORTAGES) - 1) for peer, reported in shortages.items()}
         for group in groups.values():
             state = group.core.state
             for shortage in range(len(SHORTAGES)):

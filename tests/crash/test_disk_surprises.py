@@ -1,10 +1,14 @@
 """A checkpoint is far larger than its log, or an operator frees a full disk by deleting files of the store."""
 
 import shutil
+import socket
 import time
+from pathlib import Path
 
 import pytest
+import redis
 
+from makoredis.admin.from_redis import rdb_tool
 from makoredis.base.ids import NodeId
 from makoredis.storage.disk import DiskState, DiskThread, Durability
 from makoredis.storage.errors import DiskFull, FilesDeleted
@@ -46,3 +50,30 @@ def test_a_checkpoint_of_bitmaps_does_not_fill_the_disk(small_disk, new_server, 
     assert client.delete(*range(58)) == 58
     wait_for(lambda: accepts(client, "new"), "writes are accepted")
     wait_for(lambda: not client.info("persistence")["rdb_bgsave_in_progress"], "the checkpoint is written")
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("pattern", ["**/db", "db", "worker-2/db"])
+def test_the_keys_of_workers_can_be_exported_after_files_are_deleted(new_server, tmp_path, pattern):
+    with socket.create_server(("127.0.0.1", 0)) as probe:
+        port = probe.getsockname()[1]
+    server = new_server(port=port, arguments=["--workers", "2"]).start()
+    client = server.client(socket_timeout=30)
+    client.mset(dict.fromkeys(range(20), "old"))
+    for number in range(20):
+        client.set(number, number)
+    paths = list(server.data.glob(pattern))
+    for path in paths:
+        shutil.rmtree(path)
+    writer = redis.Connection(port=port)
+    writer.send_command("MSET", "a", "in flight", "b", "in flight")
+    wait_for(lambda: server.read_output().count("so writes are refused") == len(paths), "the workers notice")
+    file = str(tmp_path / "saved.rdb")
+    time.sleep(2)  # until the next report of each worker
+    for _ in range(4):  # either worker may get the connection
+        Path(file).unlink(missing_ok=True)
+        assert rdb_tool.main(["export", file, "--port", str(port), "--timeout", "10"]) == 0
+    writer.disconnect()
+    target = new_server().start()
+    assert rdb_tool.main(["import", file, "--port", str(target.port)]) == 0
+    assert target.client().mget(range(20)) == [b"%d" % number for number in range(20)]

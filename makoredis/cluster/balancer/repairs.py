@@ -181,7 +181,8 @@ class Repairs:
         if self.damage is None or verdict.is_withdrawn:
             return
         if verdict.is_final and not self.damage.verdict.is_final:
-            console.log("error", f"this node cannot be repaired: {verdict.obstacle}; stop it, and {SALVAGE_ADVICE}")
+            advice = f"try `makoredis export` while it still runs; if that fails, stop it, and {SALVAGE_ADVICE}"
+            console.log("error", f"this node cannot be repaired: {verdict.obstacle}; {advice}")
         self.damage.hear(verdict, self._now())
 
     def _hear_on_withdrawal(self, verdict: RepairVerdict, damage: Damage, since: float) -> None:

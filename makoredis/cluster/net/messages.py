@@ -188,7 +188,7 @@ class Links(Wire, tag=50):
     delay: Delay | None = None
     """None below the level `DELAYS`."""
     shortage: int = 0
-    """An index into `full_disk.SHORTAGES`: what the sender's disk refuses. It is 0 below the level `DISK_ROOM`."""
+    """What the sender's disk refuses (`FullDisk.shortage`). It is 0 below the level `DISK_ROOM`."""
 
 
 class DamageReport(Wire, tag=155):

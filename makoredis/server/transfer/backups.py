@@ -19,7 +19,7 @@ from makoredis.base.errors import ClientError, StorageError
 from makoredis.base.files import replace_file
 from makoredis.base.ids import NodeId, ShardId
 from makoredis.base.record import Wire, wire_decoder, wire_encode
-from makoredis.cluster.full_disk import FILES_DELETED_TEXT
+from makoredis.cluster.full_disk import FILES_DELETED_TEXT, LOST_FILES
 from makoredis.cluster.jobs import Steps
 from makoredis.cluster.net.messages import BackupRequest, BackupResponse
 from makoredis.cluster.node import Node
@@ -137,7 +137,7 @@ class Backups:
     def prepare(self, session: Session, request: Callable[[], None]) -> bool:
         """Requests checkpoints at the first call, and returns whether they are written. A full disk gets none."""
         node = self._node
-        if node.full_disk.has_lost_files() and not node.is_replicated:
+        if any(map(self._is_only_in_memory, node.shards.slots.shards)):
             raise ClientError(FILES_DELETED_TEXT)
         if node.durability is Durability.MEMORY or node.full_disk.refusal is not None or node.keepers.lacks_room():
             return True
@@ -146,6 +146,12 @@ class Backups:
             request()
         busy = [each for each in node.keepers.checkpointers() if each.is_running or each.is_requested]
         return all(each.count != self._preparing[session.id].get(each) for each in busy)
+
+    def _is_only_in_memory(self, shard: int) -> bool:
+        """Returns whether a shard has one replica, and files of that node were deleted."""
+        node = self._node
+        shortages = {**node.connectivity.peer_shortages(), node.settings.id: node.full_disk.shortage()}
+        return [shortages.get(holder) for holder in node.shards.holders(shard)] == [LOST_FILES]
 
     def begin(self, session: Session) -> None:
         """Raises: ClientError."""
@@ -344,10 +350,10 @@ class Backups:
         """None: not yet. Raises: ClientError, StorageError."""
         node = self._node
         if isinstance(request, Freeze):
-            is_lost = node.full_disk.has_lost_files() and len(node.shards.slots.shards) == 1 and not node.is_replicated
+            is_lost = all(node.shards.holds(shard) and self._is_only_in_memory(shard) for shard in request.shards)
             if node.durability is Durability.MEMORY or is_lost:
-                (shard,) = map(ShardId, request.shards)
-                self._held[name] = MemoryCopy(node.keepers.of[shard].checkpointer, node.shards.wall_us)
+                keepers = [node.keepers.of[ShardId(shard)].checkpointer for shard in request.shards]
+                self._held[name] = MemoryCopy(keepers, node.shards.wall_us)
             else:
                 self._held[name] = FrozenShards(node.shards, node.store, request.shards)
             return self._held[name].describe()

@@ -1,4 +1,4 @@
-"""The source of a backup with durability `memory`, where a checkpoint would change what the next start loads."""
+"""The source of a backup whose only copy is in memory: with durability `memory`, or after files were deleted."""
 
 from collections import deque
 from collections.abc import Callable, Iterator
@@ -21,14 +21,16 @@ from makoredis.txn.state.journal import Journals
 class MemoryCopy:
     """Takes the place of `FrozenShards`. No log makes rows of different moments fit, so it encodes all keys at once."""
 
-    def __init__(self, keeper: ShardCheckpointer, ts: int) -> None:
+    def __init__(self, keepers: list[ShardCheckpointer], ts: int) -> None:
         """Raises: StorageError if a cold value cannot be read."""
-        replica = keeper.replica
         self._ts = ts
-        part = ShardPart(replica.shard, replica.applied_index, replica.applied_index, b"")
-        self._covered = Covered([part], [], 0, replica.term)
-        frames = deque([frame(FrameKind.SHARD, NUMBER.pack(replica.shard))])
-        frames.extend(frame(FrameKind.ROW, wire_encode(row)) for row in _rows(keeper))
+        replicas = [keeper.replica for keeper in keepers]
+        parts = [ShardPart(each.shard, each.applied_index, each.applied_index, b"") for each in replicas]
+        self._covered = Covered(parts, [], 0, replicas[0].term)
+        frames: deque[bytes] = deque()
+        for keeper in keepers:
+            frames.append(frame(FrameKind.SHARD, NUMBER.pack(keeper.replica.shard)))
+            frames.extend(frame(FrameKind.ROW, wire_encode(row)) for row in _rows(keeper))
         self._chunks = Chunks(frames.popleft() for _ in range(len(frames)))
         self.close = frames.clear
 
