@@ -290,6 +290,7 @@ class Engine(CommandTransport):
         server.reactor.visit_seconds = 0  # else it would wait for requests with the lock held
         host, port, has_tls = server.listeners.bound_address()
         self.url = f"{'rediss' if has_tls else 'redis'}://{address_text(host, port)}" if port else None
+        server.polls.add(lambda: _warn_if_removed(server))
         self._server = server
         self._token.set_result(trio.lowlevel.current_trio_token())
         try:
@@ -321,6 +322,17 @@ def temporary_engine(
         os.rmdir(path)
         raise
     return Engine(config, settings, is_temporary=True)
+
+
+def _warn_if_removed(server: Server) -> bool:
+    """Returns whether the cluster has removed the node for its repair. Only the command can restart a process."""
+    if server.node.repairs.is_removed:
+        _LOG.error(
+            "the cluster has removed the damaged node in %s; close this database, and run the node with the "
+            "makoredis command until the cluster is healthy",
+            server.config.directory,
+        )
+    return server.node.repairs.is_removed
 
 
 _NOT_NOW: Final = object()
