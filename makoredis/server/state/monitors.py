@@ -27,7 +27,7 @@ class Monitors:
         source = session.address
         if session.sock is not None and session.sock.family == socket.AF_UNIX:
             source = "unix:" + str(session.sock.getsockname())
-        self._send(_line(session.database if database < 0 else database, source, argv))
+        self._send(_line(session.database if database < 0 else database, source, row, argv))
         for script, line in session.script_calls or ():
             if script is argv:
                 self._send(line)
@@ -38,7 +38,7 @@ class Monitors:
         """Shows a command that a script calls. In a pipeline it waits until the script is shown, with its reply."""
         if not _is_shown(row):
             return
-        line = _line(database, "lua", argv)
+        line = _line(database, "lua", row, argv)
         if session.is_shown or session.then is not None or not session.commands:
             self._send(line)
         elif session.script_calls is None:
@@ -57,5 +57,5 @@ def _is_shown(row: CommandRow) -> bool:
     return not is_skipped and "admin" not in row.flags
 
 
-def _line(database: int, source: str, argv: Sequence[bytes]) -> bytes:
-    return b"[%d %b] %b" % (database, source.encode(), b" ".join(map(quote_word, redacted(argv))))
+def _line(database: int, source: str, row: CommandRow, argv: Sequence[bytes]) -> bytes:
+    return b"[%d %b] %b" % (database, source.encode(), b" ".join(map(quote_word, redacted(row, argv))))

@@ -3,6 +3,7 @@
 from collections.abc import Iterator, Sequence
 
 from makoredis.base.config import SECRET_PARAMETERS
+from makoredis.commands.table import CommandRow
 
 HIDDEN = b"(redacted)"
 _SECRET_PARAMETERS = frozenset(name.encode() for name in (*SECRET_PARAMETERS, "masteruser"))
@@ -10,9 +11,9 @@ _SECRET_OPTIONS = {b"HELLO": {b"AUTH": 2}, b"MIGRATE": {b"AUTH": 1, b"AUTH2": 2}
 """How many words are hidden after every occurrence of an option's name. A key or a client may have the same name."""
 
 
-def redacted(argv: Sequence[bytes]) -> Sequence[bytes]:
-    """A request with its secrets hidden."""
-    name = argv[0].upper()
+def redacted(row: CommandRow, argv: Sequence[bytes]) -> Sequence[bytes]:
+    """Returns a request with its secrets hidden. The row decides, because `rename-command` changes the first word."""
+    name = row.name.partition("|")[0].encode()
     if name not in (b"AUTH", b"HELLO", b"MIGRATE", b"ACL", b"CONFIG"):
         return argv
     secrets = set(_secret_positions(name, argv))

@@ -33,6 +33,6 @@ class SlowCommands:
             is_forwarded: whether the client is another node's.
         """
         if duration_us >= self.slowlog.threshold_us >= 0 and "skip_slowlog" not in row.flags:
-            shown = list(redacted(argv))
+            shown = list(redacted(row, argv))
             self.slowlog.add(int(self.clock.now), duration_us, shown, address or UNKNOWN_ADDRESS, name, is_forwarded)
         self.latency.note("fast-command" if "fast" in row.flags else "command", duration_us // 1000, row.name)
