@@ -11,6 +11,7 @@ SETS = 100
 def messages_per_set(world: World, node: int) -> float:
     taken = []
     for process in world.up():
+        process.disk_us = (100, 1_000)  # only a leader with a fast disk spares a follower
         take = process.node.inbox.take
         process.node.inbox.take = lambda sender, message, take=take: (taken.append(message), take(sender, message))
     world.delay_us = lambda sender, to: 100

@@ -80,6 +80,7 @@ def test_a_group_runs_for_as_long_as_it_has_waited(world: SpreadWorld, monkeypat
     clients = [world.send(1, COUNT) for _ in range(20)]
     world.run(45)  # after one heartbeat interval a group splits, so that those who need no locked key go on
     world.participant(3).unlock("a")
+    world.send(3, "PING")  # the lock passes on in the node's next turn
     world.run(300)
     assert all(map(replies, clients)) and world.info(1, "bundles_committed") == 1
 
