@@ -57,6 +57,8 @@ _UNKILLABLE: Final = ClientError(
 )
 _monotonic: Final = time.monotonic
 _LOG_LEVELS: Final = ("debug", "verbose", "notice", "warning")
+_READ_MODES: Final = ("READONLY", "READWRITE")
+"""In a script, these commands leave the caller's connection as it is."""
 
 
 class ServerStops(Exception):
@@ -330,7 +332,8 @@ class Scripting(Surroundings):
         route = self.routes.by_name.get(row.name)
         if route is None:
             raise ClientError("ERR Unknown Redis command called from script")
-        reply: Reply = route.handler(self._session or self.stand_in(self._caller), *argv[route.skip :])
+        session = None if row.name in _READ_MODES else self._session
+        reply: Reply = route.handler(session or self.stand_in(self._caller), *argv[route.skip :])
         return None if reply is NO_REPLY else reply
 
     def has_monitors(self) -> bool:
