@@ -46,7 +46,7 @@ def test_a_snapshot_of_the_leader_shows_what_the_other_shards_show() -> None:
 class Core:
     """Has one chosen entry."""
 
-    state = SimpleNamespace(log=SimpleNamespace(commit_index=0))
+    state = SimpleNamespace(log=SimpleNamespace(commit_index=0), term=0, vote=None, forgotten_index=0)
 
     def __init__(self) -> None:
         payload = encode_payload(EntryPayload(1, 20, [TransactionRecord(20, [SetString(0, b"key", b"value")])]))

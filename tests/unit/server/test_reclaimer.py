@@ -22,10 +22,11 @@ class Wasteful:
         node.now = lambda: self.now
         node.store.directory.database_path = folder
         node.full_disk.refusal = None
-        node.disk.submitted_bytes = node.store.space.spare_bytes.return_value = 0
+        node.disk.submitted_bytes = node.store.space.spare_share.return_value = 0
         node.store.disk_bytes.return_value = (100 << 20, 0)
         self.keepers = node.keepers
         self.keepers.is_busy.return_value = True  # a checkpoint that does not end
+        self.keepers.lacks_room.return_value = False
         self.reclaimer = Reclaimer(node, server.clock, server.eviction, server.rates)
 
     def run(self, seconds):
@@ -96,4 +97,4 @@ def test_tables_that_a_view_has_kept_need_no_compaction(node, is_open, left_mb, 
         wait_for(lambda: node.run(1) or store.engine.has_views.call_count > 20, "it waits for the view")
         store.engine.has_views.return_value = False
     wait_for(lambda: node.run(0.1) or not reclaimer.is_running, "the reclaim ends")
-    assert store.engine.compact.call_count == compactions and node.keepers.request.call_count == 1
+    assert store.compact.call_count == compactions and node.keepers.request.call_count == 1

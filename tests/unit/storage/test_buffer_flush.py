@@ -33,7 +33,7 @@ def test_the_old_log_is_open_until_it_is_deleted_or_the_store_closes(tmp_path, w
     for name in ("000003.log", "000007.log"):
         (tmp_path / name).touch()
     wal = WriteAheadLog(tmp_path)
-    wal.written(is_synced=True)
+    wal.written(is_synced=True, syncs_file=False)
     wait_for(lambda: "000008.ldb" in written, "the table is written back")
     assert open_files(tmp_path) == ["000003.log"]
     (tmp_path / "000003.log").unlink() if is_deleted else wal.close()
