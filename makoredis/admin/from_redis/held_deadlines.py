@@ -176,10 +176,15 @@ def without_comparison(target: Target, db: int, request: Request) -> list[Reques
     return [[name, key, held_ms, b"FIELDS", b"%d" % len(fields), *fields]] if fields else []
 
 
-def release_keys(target: Target, keys: Iterator[tuple[tuple[int, bytes], bool]]) -> None:
-    """Moves held deadlines back. Each key has its database, and whether its fields may have some. Raises: Refused."""
+def release_keys(target: Target, keys: Iterator[tuple[tuple[int, bytes], bool]]) -> int:
+    """Moves held deadlines back, and returns their number.
+
+    Each key has its database, and whether its fields may have some. Raises: Refused.
+    """
+    count = 0
     while batch := dict(islice(keys, BATCH_KEYS)):
-        target.ask_all(list(_releases(target, batch)))
+        count += len(target.ask_all(list(_releases(target, batch))))
+    return count
 
 
 def _releases(target: Target, batch: dict[tuple[int, bytes], bool]) -> Iterator[tuple[int, Words]]:

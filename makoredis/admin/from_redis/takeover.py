@@ -282,6 +282,9 @@ def abandon(target: Target, source: str) -> str:
     if records.refusal:
         raise Failed(f"{target.address.place} has no record of takeovers, because {records.refusal}")
     listed = records.read()
+    # A promoted standby has the held deadlines of its source's takeover, but not the record.
+    if not listed and (count := release_keys(target, ((name, True) for name in scope.keys_in(target, ALL_SLOTS)))):
+        return f"{count:,} deadlines of an unrecorded takeover were corrected; the copy may be incomplete"
     if not (meant := [each for each in listed if each.source == source]):
         others = "".join(f"; it has one from {each.source}" for each in listed)
         raise Failed(f"{target.address.place} has no unfinished takeover from {source}{others}")

@@ -2,9 +2,11 @@
 
 import time
 from collections.abc import Iterator
+from contextlib import closing, suppress
 
 from makoredis.admin.archive.archive import report
-from makoredis.admin.common.wire import Address
+from makoredis.admin.common.cluster import LIST_SECONDS
+from makoredis.admin.common.wire import Address, Failed, Refused, Wire, plain
 from makoredis.admin.feed.core_types import Command
 from makoredis.admin.feed.feed import Change, Feed, Lost, Subscription, Unreachable
 from makoredis.admin.standby.writer import Writer
@@ -20,6 +22,17 @@ def open_feed(source: Address, consumer: str, log_bytes: int, patience_seconds: 
 def places_of(feed: Feed) -> list[str]:
     """Returns the addresses of the source's nodes that are stored with a position. A Unix socket is none."""
     return [each.place for each in feed.members() if each.port]
+
+
+def check_no_takeover(members: list[Address]) -> None:
+    """Raises Failed if the source may have held deadlines, which a promoted standby would keep."""
+    for address in members:
+        with suppress(Refused), closing(Wire(address, LIST_SECONDS)) as wire:
+            wire.ask(b"HELLO", b"3")
+            if sources := plain(wire.ask(b"MAKO", b"STATUS", b"LOCAL")).get("takeovers"):
+                remedy = "the standby is not promoted, because its keys might never expire; end that takeover first"
+                raise Failed(f"{address.place} has an unfinished takeover from {sources[0]}; {remedy}")
+            return
 
 
 def resume(feed: Feed, source: Address, writer: Writer) -> None:

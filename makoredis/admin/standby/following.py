@@ -20,7 +20,14 @@ from makoredis.admin.common.progress import Progress
 from makoredis.admin.common.wire import Address, Failed, Refused, Wire, plain
 from makoredis.admin.feed.feed import Feed, Lost, Subscription, Unreachable
 from makoredis.admin.standby import copying
-from makoredis.admin.standby.catching_up import apply_up_to, commands_up_to, open_feed, places_of, resume
+from makoredis.admin.standby.catching_up import (
+    apply_up_to,
+    check_no_takeover,
+    commands_up_to,
+    open_feed,
+    places_of,
+    resume,
+)
 from makoredis.admin.standby.connection import REPLY_SECONDS, Fenced, Standby, decode_role
 from makoredis.admin.standby.overview import user_lines
 from makoredis.admin.standby.promotion import promote
@@ -246,6 +253,7 @@ class Following:
     def _catch_up(self, writer: Writer, *, verifies: bool) -> str:
         """Applies all that the source has acknowledged by now. Returns what was verified."""
         report("info", "catching up; Ctrl-C again stops without promoting")
+        check_no_takeover(self._feed.members())
         self._feed.patience_seconds = CATCH_UP_SECONDS
         try:
             if not verifies:

@@ -23,7 +23,14 @@ from makoredis.admin.common.wire import Address, Failed, Outcome, Refused
 from makoredis.admin.feed.feed import Feed
 from makoredis.admin.feed.position import parse_position
 from makoredis.admin.standby import promotion
-from makoredis.admin.standby.catching_up import apply_up_to, commands_up_to, open_feed, places_of, resume
+from makoredis.admin.standby.catching_up import (
+    apply_up_to,
+    check_no_takeover,
+    commands_up_to,
+    open_feed,
+    places_of,
+    resume,
+)
 from makoredis.admin.standby.connection import Fenced, Standby
 from makoredis.admin.standby.overview import user_lines
 from makoredis.admin.standby.users import Users
@@ -124,6 +131,7 @@ class Switchover:
             return self._finish_again()
         self._await_members(None, min(CHECK_SECONDS, patience))
         if old.role.mark is None:
+            check_no_takeover(old.cluster.members)
             promotion.rehearse_position(old)
         with ExitStack() as stack:
             feed = stack.enter_context(closing(self._open_feed()))
