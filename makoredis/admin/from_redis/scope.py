@@ -3,6 +3,7 @@
 from collections.abc import Iterable, Iterator
 from contextlib import closing
 from hashlib import blake2b
+from itertools import pairwise
 from pathlib import Path
 from typing import Any, cast
 
@@ -100,6 +101,15 @@ def reached_by(db: int, write: list[bytes], names: set[Name]) -> set[Name]:
         return names & {(int(options[options.index(b"DB") + 1]), write[2])}
     row = TABLE.get(b"|".join(write[:2]).upper().decode("latin-1")) or TABLE.get(write[0].decode("latin-1"))
     return set() if row is None else names & {(db, key) for key in row.keys(write)}
+
+
+def matched_by_sort(db: int, sort: list[bytes], names: set[Name]) -> Iterator[bytes]:
+    """Yields the keys among some names that a pattern of BY or GET may stand for."""
+    for option, pattern in pairwise(sort[2:]):
+        prefix, star, rest = pattern.partition(b"*")
+        if star and option.upper() in (b"BY", b"GET"):
+            suffixes = rest, rest.partition(b"->")[0]
+            yield from (key for at, key in names if at == db and key.startswith(prefix) and key.endswith(suffixes))
 
 
 def only_keys(names: Iterable[Name]) -> list[Name]:

@@ -207,6 +207,9 @@ class Claim:
     def make_way(self, db: int, request: Request) -> None:
         """Deletes the kept data that a write uses, since the source lacked it. Raises: Failed without --replace."""
         names, is_shared = scope.reached_by(db, request, self.kept), self._own.is_shared
+        for key in scope.matched_by_sort(db, request, self.kept) if request[0] == b"SORT" and not is_shared else ():
+            used = f"{shown(key)}, which the target had before; delete such keys there"
+            raise Failed(f"SORT on {self._own.source} was not repeated: it may read {used}")
         if not names or (is_shared and request[0] == b"FUNCTION"):  # several sources may have the same libraries
             return
         may_be_another_sources = is_shared and not self._is_cluster
