@@ -18,11 +18,11 @@ class Persistence:
         self._node = node
         self._config = config
         is_always = config.table["appendonly"] == "yes" and config.table["appendfsync"] == "always"
-        is_derived = is_always and config.redis_directory is not None and node.durability is Durability.SYNC
-        self._relaxed = Durability.INTERVAL if is_derived else node.durability
+        is_derived = is_always and config.redis_directory is not None
+        self._relaxed = Durability.INTERVAL if is_derived and node.durability is Durability.SYNC else node.durability
         """The durability without `appendfsync always`."""
-        if config.table["appendfsync"] == "always" and config.redis_directory is None and not node.is_replicated:
-            self._set_fsync("always")  # among the parameters of a YAML file, where CONFIG REWRITE puts it
+        if config.table["appendfsync"] == "always" and not is_derived and not node.is_replicated:
+            self._set_fsync("always")  # in a YAML file or without `appendonly yes`, the start has not applied it
 
     def hooks(self) -> dict[str, Hook]:
         """By parameter."""
