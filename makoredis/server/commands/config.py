@@ -10,6 +10,7 @@ from makoredis.server.config.config_file import rewrite
 from makoredis.server.lookup.routes import session_command
 from makoredis.server.sessions.session import Session
 from makoredis.server.settings.model import SHARED_PARAMETERS
+from makoredis.server.users.user import hash_of
 from resp.replies import OK, Map, Reply
 
 if TYPE_CHECKING:
@@ -51,7 +52,9 @@ def config_rewrite(server: "Server", session: Session) -> Reply:
     try:
         if redis_conf.is_redis_conf(file):
             has_users = server.acl.file() is None
-            redis_conf.rewrite(file, server.config.table, server.acl.lines() if has_users else [])
+            users, password = server.acl.lines() if has_users else [], server.config.requirepass
+            is_revoked = bool(password) and hash_of(password) not in server.acl.default.passwords
+            redis_conf.rewrite(file, server.config.table, users, resets_default=is_revoked)
             written |= local.users(server.acl.users if has_users else ())
         else:
             rewrite(file, server.config.table)

@@ -127,11 +127,12 @@ def _is_passed_over(name: str, values: list[bytes]) -> bool:
     return name in PASSED_OVER or (name.startswith(MODULE_PREFIXES) and name not in PARAMETERS)
 
 
-def rewrite(name: str, table: ParameterTable, users: list[bytes]) -> None:
+def rewrite(name: str, table: ParameterTable, users: list[bytes], *, resets_default: bool = False) -> None:
     """CONFIG REWRITE: what has changed takes the place of what stands there, or comes to the end. Comments stay.
 
     Args:
         users: as lines of the file, all of them.
+        resets_default: whether the default user's line has to undo `requirepass`.
     Raises: OSError, ConfigError if the file is not valid any more.
     """
     there = RedisConf()
@@ -147,7 +148,7 @@ def rewrite(name: str, table: ParameterTable, users: list[bytes]) -> None:
     lines: list[bytes] = []
     old = as_utf8(Path(name).read_bytes()).splitlines()
     last_include = max((at for at, line in enumerate(old) if _directive(line) == "include"), default=-1)
-    included = [each[0] for each in there.users]
+    included = [each[0] for each in there.users] + [b"default"] * resets_default
     for at, line in enumerate(old):
         directive = _directive(line)
         if directive in changed:
