@@ -550,6 +550,8 @@ class LevelDbEngine:
             raise FilesDeleted(self.place, f"the table {min(missing):06}.ldb")
         if not any(name.endswith(".log") for name in names):
             self.sync()
+        elif self._wal.is_emptied():
+            self._replace_log()
 
     def snapshot(self) -> _LevelDbView:
         with self._errors:

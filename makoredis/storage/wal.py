@@ -12,6 +12,9 @@ from makoredis.base.files import sync_directory
 from makoredis.storage.buffer_flush import BufferFlush
 from makoredis.storage.errors import FilesDeleted, failure
 
+_HEADER_BYTES = 7
+"""A record begins with a header of this size, which is never all zeros."""
+
 
 class WriteAheadLog:
     """The log files of one open database. The caller serialises its writes and the calls that report them."""
@@ -23,6 +26,8 @@ class WriteAheadLog:
         self._tail = ""
         """The newest file, while the last write was a synced one; otherwise empty."""
         self._tail_bytes = 0
+        self._seen = self._filled = ""
+        """The newest file at the last listing, and a file that must have records for as long as it is the newest."""
         self._flush: BufferFlush | None = None
 
     def close(self) -> None:
@@ -42,6 +47,19 @@ class WriteAheadLog:
         except OSError:
             return 0  # the next sync reports it
 
+    def is_emptied(self) -> bool:
+        """Returns whether another program has truncated the newest file, or has replaced it with an empty one."""
+        filled = self._filled
+        try:
+            newest = self.files()[-1]
+            with newest.open("rb", buffering=0) as file:
+                header = file.read(_HEADER_BYTES)
+        except (OSError, IndexError):
+            return False
+        self._seen = str(newest)
+        # LevelDB goes on writing at its old offset, which leaves zeros at the start of a truncated file.
+        return header == bytes(_HEADER_BYTES) or (not header and self._seen == filled)
+
     def sync(self) -> None:
         """Makes every write durable that has returned. Another thread may go on writing.
 
@@ -58,7 +76,7 @@ class WriteAheadLog:
             syncs_file: LevelDB has not synced the file that a synced write went into.
         Raises: StorageError.
         """
-        tail, self._tail = self._tail, ""
+        tail, self._tail, self._filled = self._tail, "", self._seen
         if not is_synced:
             return
         size = _size(tail) if tail else 0
@@ -87,7 +105,10 @@ class WriteAheadLog:
                     self._flush = BufferFlush(files[-2], files[-1])
         except OSError as error:
             raise self._failure(error) from error
-        return str(files[-1])
+        newest = self._seen = str(files[-1])
+        if _size(newest):
+            self._filled = newest
+        return newest
 
     def _failure(self, error: OSError) -> Exception:
         return failure(error, f"{self._directory}: cannot sync: {error.strerror}; check the disk")
