@@ -89,7 +89,7 @@ def clear(access: Access, encoded: bytes) -> Simple:
 
 
 def _delete_documents(access: Access, definition: Definition) -> None:
-    del_(access, *index_of(access, definition).places)
+    del_(access.in_database(0) if access.number else access, *index_of(access, definition).places)
 
 
 @command("FT.DROP", "Deletes an index and its documents, or with KEEPDOCS only the index.")
