@@ -1,7 +1,7 @@
 """What becomes of compactions when a time series gets another name, or is copied."""
 
 from makoredis.commands.publishing import publish
-from makoredis.commands.time_series.rules import series_at, tie
+from makoredis.commands.time_series.rules import rules_of, series_at, tie
 from makoredis.data.access import Access
 from makoredis.data.effects import TimeSeriesTie
 from makoredis.data.values import TimeSeries
@@ -22,14 +22,16 @@ def cut_ties(access: Access, key: bytes) -> None:
 def take_ties_along(access: Access, former: bytes, key: bytes) -> None:
     """A series has another name now: tells those it is tied to."""
     series = series_at(access, key)
-    tie(access, key, series.source, series.rules)
+    stale = {rule.destination for rule in rules_of(access, key, series)}  # these followed the replaced series
+    tie(access, key, series.source, [rule for rule in series.rules if rule.destination not in stale])
     for rule in series.rules:
         compaction = access.get_unnamed(rule.destination)
         if isinstance(compaction, TimeSeries) and compaction.source == former:
             tie(access, rule.destination, key, compaction.rules)
     source = None if series.source is None else access.get_unnamed(series.source)
     if series.source is not None and isinstance(source, TimeSeries):
-        rules = [_with_destination(rule, key) if rule.destination == former else rule for rule in source.rules]
+        kept = [rule for rule in source.rules if rule.destination != key]  # without that of the replaced series
+        rules = [_with_destination(rule, key) if rule.destination == former else rule for rule in kept]
         tie(access, series.source, source.source, rules)
 
 
