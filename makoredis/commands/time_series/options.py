@@ -8,7 +8,7 @@ from collections.abc import Callable, Sequence
 from typing import Any, Final
 
 from makoredis.base.errors import ClientError
-from makoredis.commands.arguments import unsigned, wrong_arity
+from makoredis.commands.arguments import INT64_MAX, unsigned, wrong_arity
 from makoredis.data.aggregation import BY_NAME
 from makoredis.data.config import Compaction, DataConfig
 from makoredis.data.values.time_series import Settings
@@ -53,7 +53,7 @@ def parse_compactions(text: str) -> tuple[Compaction, ...] | None:
         if match is None or aggregation is None:
             return None
         times = [unsigned(match[at] or "0") * _UNITS_MS.get(match[at + 1], 0) for at in (2, 4, 6)]
-        if not times[0] or min(times) < 0:
+        if not times[0] or min(times) < 0 or max(times) > INT64_MAX:
             return None
         found.append(Compaction(aggregation, *times))
     return tuple(found)
