@@ -94,7 +94,7 @@ class Round:
             if len(good) < count or not good:
                 move = self._replacement(shard, good, bad)
             elif bad:
-                move = Move(shard, (), (bad[0],), self._fate(bad[0]))
+                move = self._drop(shard, good, bad[0])
             else:
                 move = self._surplus(shard) if len(nodes) > count else None
             if move is not None and self._keeps_quorum(move):
@@ -151,6 +151,13 @@ class Round:
         beside = [node for node in bad if self.domains.machine_count((node, target)) == 1]
         source = (beside or bad)[:1]
         return Move(shard, (target,), tuple(source), self._fate(source[0]) if source else "too few replicas")
+
+    def _drop(self, shard: int, good: list[int], source: int) -> Move | None:
+        """Drops a replica unless it may be the last undamaged one: a damaged node reports like a full one."""
+        doubtful = self.cluster.down.union(self.cluster.full, self.cluster.placement.repairs)
+        if source not in doubtful and doubtful.issuperset(good):
+            return None
+        return Move(shard, (), (source,), self._fate(source))
 
     def _surplus(self, shard: int) -> Move:
         """Drops a replica that is down, or else one that is full: a damaged node reports like a full one."""
