@@ -61,13 +61,14 @@ def mako_slots(server: "Server", session: Session) -> Reply:
 
 def _look(router: "Router", session: Session, has_notes: bool) -> None:
     def finished(result: Finished) -> None:
-        router.clients.reply(session, encode(_answer(router, result), session.protocol))
+        names_keys = session.user is None or session.user.reads_every_key()
+        router.clients.reply(session, encode(_answer(router, result, names_keys=names_keys), session.protocol))
 
     again = partial(_look, router, session, has_notes)
     router.coordinate(session, describe(router.slots.shards, has_notes=has_notes), finished, again, is_read_only=True)
 
 
-def _answer(router: "Router", result: Finished) -> Map:
+def _answer(router: "Router", result: Finished, *, names_keys: bool) -> Map:
     """All shards at one moment, as their leaders know it."""
     table, key_counts, moves, waits = router.slots.first_table, {}, [], []
     for shard, encoded in sorted(result.results.items()):
@@ -80,7 +81,8 @@ def _answer(router: "Router", result: Finished) -> Map:
             facts = [(b"from", shard), (b"to", goal.shard), (b"first", goal.first), (b"last", goal.last)]
             moves.append(Map([*facts, (b"slots_left", slots), (b"keys_left", keys)]))
         for db, key, reason, size in described.notes:
-            place: list[tuple[Reply, Reply]] = [(b"shard", shard), (b"db", db), (b"key", key)]
+            shown = key if names_keys else b"(hidden)"
+            place: list[tuple[Reply, Reply]] = [(b"shard", shard), (b"db", db), (b"key", shown)]
             waits.append(Map([*place, (b"reason", reason.encode()), (b"bytes_left", size)]))
     runs, owned = [list(run) for run in table.slot_runs()], Counter[int]()
     for first, last, owner in runs:

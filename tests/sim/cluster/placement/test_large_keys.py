@@ -234,3 +234,10 @@ def test_an_unreadable_value_is_named_and_tried_again(world, monkeypatch):
         assert reasons(world) == [("b", "a page is damaged")] and not has_moved(world)
         assert any("'b' in database 0 cannot be moved: a page is damaged" in line for line in world.node(1).lines)
     finish(world)
+
+
+def test_only_a_user_who_may_read_all_keys_sees_which_one_is_copied(world):
+    assert world.ask(3, "ACL SETUSER monitor on nopass ~a +mako|slots") == "OK"
+    for user, shown in (("monitor", "(hidden)"), ("default", "b")):
+        facts = world.ask(3, f"AUTH {user} any", "MAKO SLOTS")
+        assert [each[5] for each in facts[facts.index("waits_for") + 1]] == [shown]
