@@ -51,7 +51,13 @@ class Store:
         self.directory = _Directory()
         self.is_open = True
         self.identity = SimpleNamespace(level=LEVEL_MAX)
-        self.space = SimpleNamespace(spare_bytes=lambda: 1 << 40)
+        self.space = SimpleNamespace(
+            spare_bytes=lambda: 1 << 40,
+            available_bytes=lambda job=None: 1 << 40,
+            make_room=lambda size, job: True,
+            reserve=lambda job, size: None,
+            margin_bytes=0,
+        )
 
 
 def open_table(rows: Rows, shard: Any, first: SnapshotMetadata) -> StateTable:
