@@ -53,6 +53,6 @@ def test_a_recovery_that_began_under_the_last_leader_goes_on_without_it(seed):
 
 
 def test_mutation_a_refusal_despite_a_surviving_copy_is_noticed(monkeypatch):
-    monkeypatch.setattr(plan, "_replicas_of", lambda shard, survivors: {})
+    monkeypatch.setattr(plan, "lost_groups", lambda groups, kept, founding: list(groups))
     with pytest.raises(AssertionError, match="one had a copy"):
         events_of(LostMajority, range(20), ("never",))
