@@ -58,8 +58,8 @@ def test_a_second_commit_that_was_overtaken_is_acknowledged_only_if_its_definiti
     assert str(replies(clients[1])[3]).startswith("UNKNOWN") == (version != 1)
 
 
-def test_a_command_on_the_server_in_a_script_sees_the_connection():
+def test_a_command_on_the_server_in_a_script_leaves_the_connection_alone():
     world = World()
     client = world.send(world.leader().id, "EVAL return(redis.call('READONLY')) 0")
     world.until(lambda: client.replies)
-    assert client.session.reads_here
+    assert not client.session.reads_here
