@@ -12,6 +12,8 @@ import time
 from collections.abc import Callable
 from threading import Thread
 
+from makoredis.base.marks import rare_branch
+
 TABLES_MIN = 32
 """Fewer tables are left to LevelDB."""
 TABLES_MAX = 20_000
@@ -35,6 +37,7 @@ def release_tables(find_replaced: Callable[[], set[str]], close_view: Callable[[
     if len(paths) < TABLES_MIN:
         close_view()
     else:
+        rare_branch("store: a thread frees the tables of a view")
         Thread(target=_free, args=(paths, find_replaced, close_view), name="tables", daemon=True).start()
 
 

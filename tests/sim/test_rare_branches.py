@@ -13,11 +13,15 @@ from makoredis.consensus.follower import take_over
 from makoredis.consensus.messages import Promise
 from makoredis.consensus.types import Entry, EntryKind, Role, encode_configuration
 from makoredis.data.keyspace import Keyspace
+from makoredis.data.slots import slot_of
 from makoredis.txn.encoding import encode_payload
 from makoredis.txn.entries import ClosedEpochs, EntryPayload, decode_payload
+from makoredis.txn.messages import Commit
 from makoredis.txn.shard.in_place import InPlace
 from makoredis.txn.state.replica import Replica
 from makoredis.txn.watermark.tracker import FACTS_KEEP_US, FACTS_MAX, Knowledge
+from tests.sim.cluster.spread import SpreadWorld
+from tests.sim.cluster.transactions.test_edges_two_phase import lose
 from tests.sim.cluster.world import World, replies
 from tests.sim.marks import MARKS_FILE, all_marks, find_marks, reaches
 from tests.unit.consensus import test_paxos as paxos
@@ -93,6 +97,17 @@ def test_a_sole_voter_ends_its_epoch_by_a_new_election():
     bench.perform(1)
     bench.settle()
     assert bench.role(1) is Role.LEADER and bench.term(1) > term
+
+
+@reaches("order: a migration waits for an independent transaction")
+def test_a_migration_takes_along_a_write_whose_decision_is_late():
+    world, slot = SpreadWorld(), slot_of(b"a")
+    lost = lose(world.participant(3), Commit, 1)
+    writer = world.send(1, "MSET a 1 c 1")
+    world.until(lambda: lost)
+    world.send(3, f"MAKO MOVE SLOTS {slot} {slot} TO 1")
+    world.until(lambda: replies(writer) and world.participant(1).space.databases[0].stored(b"a") is not None)
+    assert replies(writer) == ["OK"] and world.ask(2, "MGET a c") == ["1", "1"]
 
 
 def test_a_read_does_not_show_a_write_that_its_leader_then_loses():

@@ -11,6 +11,7 @@ from itertools import groupby
 from operator import itemgetter
 
 from makoredis.admin.archive.format import Cursor, Position
+from makoredis.base.marks import rare_branch
 from makoredis.base.record import changed
 from makoredis.data import events
 from makoredis.data.effects import Effect, Published
@@ -85,15 +86,18 @@ class Timeline:
 
     def _is_change(self, record: TransactionRecord) -> bool:
         """Each record of a slot migration begins with its change of the slot table."""
-        is_void = record.cross is not None and self._knowledge.is_broken(vector_of_record(record))
-        return not is_void and not (record.effects and record.effects[0].db == SLOT_TABLE_DB)
+        if record.cross is not None and self._knowledge.is_broken(vector_of_record(record)):
+            rare_branch("feed: a void transaction is left out")
+            return False
+        return not (record.effects and record.effects[0].db == SLOT_TABLE_DB)
 
     def resume_point(self) -> Cursor:
         """All transactions above `ts` are behind it."""
         for shard, marks in list(self._marks.items()):
             while len(marks) > 1 and marks[1][0] <= self.ts:
                 marks.popleft()
-            if shard not in self.fetched.positions and self._highest_ts.get(shard, 0) <= self.ts:  # it was removed
+            if shard not in self.fetched.positions and self._highest_ts.get(shard, 0) <= self.ts:
+                rare_branch("feed: a removed shard leaves the position")
                 del self._marks[shard]
         return changed(self.fetched, positions={shard: marks[0][1] for shard, marks in self._marks.items()})
 

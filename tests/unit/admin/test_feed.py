@@ -13,6 +13,7 @@ from makoredis.admin.feed.timeline import Timeline
 from makoredis.admin.feed.translation import commands_of
 from makoredis.data.effects import AssignSlots, Delete, Effect, FlushDatabase, SetString
 from makoredis.txn.entries import ClosedEpochs, CrossShard, EntryPayload, TransactionRecord
+from tests.sim.marks import reaches
 from tests.swarm.model import Model
 
 
@@ -30,6 +31,7 @@ def keys(items):
     return [(ts, [command[1] for command in commands_of(effects, None)]) for ts, effects in items]
 
 
+@reaches("feed: a void transaction is left out", "feed: a removed shard leaves the position")
 def test_items_are_in_order_whole_and_final():
     timeline = Timeline(5, cursor(0, 0))
     write(timeline, 1, 5, b"delivered")

@@ -10,6 +10,7 @@ from makoredis.base.errors import StorageError
 from makoredis.storage import replaced_tables
 from makoredis.storage.engine import LevelDbEngine
 from tests.cluster.processes import wait_for
+from tests.sim.marks import reaches
 
 KEYS = [b"%d" % number for number in range(4)]
 
@@ -59,6 +60,7 @@ def tables(engine):
     return {name for name in os.listdir(engine.place) if name.endswith(".ldb")}
 
 
+@reaches("store: a thread frees the tables of a view")
 def test_tables_are_freed_after_leveldb_has_deleted_them(engine, polls):
     kept, view = tables(engine), engine.snapshot()
     replace_tables(engine)
