@@ -31,6 +31,7 @@ from makoredis.cluster.group.replay import replay
 from makoredis.cluster.group.replay_marks import UNSYNCED_SECONDS, ReplayMarks, load_decided
 from makoredis.cluster.group.replica import ShardReplica
 from makoredis.cluster.identity.addresses import AddressBook
+from makoredis.cluster.identity.changed_settings import adopt_settings, usable_databases
 from makoredis.cluster.identity.driver import NodeIdentity
 from makoredis.cluster.identity.levels import Levels
 from makoredis.cluster.jobs import Jobs
@@ -201,6 +202,8 @@ class Node(Host):
                 place = str(self.store.directory.path / IDENTITY_FILE)
                 raise Damaged(place, f"the standing of a single node must be {MEMBER_STANDING}")
             self._lead_all()
+        else:
+            self._config.databases = adopt_settings(self.store, settings, self._databases, progress)
         blob = checkpointer.table.checkpoint.blob
         if not blob or decode_checkpoint(blob).databases != self._databases:
             self._records_databases = checkpointer
@@ -281,7 +284,8 @@ class Node(Host):
         if settings.listen is None:
             return
         founding = notes_of(self.metadata.core.status().configuration).founding
-        hello = changed(hello_of(settings, self.incarnation, self.clocks.wall_us()), founding=founding)
+        hello = hello_of(settings, self.incarnation, self.clocks.wall_us())
+        hello = changed(hello, founding=founding, databases=self._databases)
         self.transport = self.outbox.transport = Transport(
             hello, poller, self.inbox, self.identity, self.now, self.clocks, settings.tls,
             is_tls_optional=settings.is_tls_optional, delay_to=settings.delay_seconds_to,
@@ -533,6 +537,8 @@ class Node(Host):
         """Sees to what changes seldom: the members, what an operator is to be told, and the room on the disk."""
         self.membership.tick()
         self._record_databases()
+        if self._config.databases < self._databases and (self.transport is not None or self.settings.listen is None):
+            self._config.databases = usable_databases(self.store, self._databases, self._peers(), self._hellos())
         self.repairs.tick()
         self.verifier.tick()
         self.full_disk.look(self.now())

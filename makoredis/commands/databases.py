@@ -57,7 +57,7 @@ def _check_mode(mode: tuple[bytes, ...]) -> None:
 @command("SWAPDB", "Swaps two Redis databases.")
 def swapdb(access: Access, first: bytes, second: bytes) -> Reply:
     numbers = [_number(first, "first"), _number(second, "second")]
-    if not all(0 <= number < len(access.space.databases) for number in numbers):
+    if not all(0 <= number < access.space.usable_count() for number in numbers):
         raise DATABASE_OUT_OF_RANGE
     if max(numbers) >= DATABASES_MAX:
         raise DATABASE_NOT_STORABLE

@@ -163,7 +163,7 @@ def _parse_copy_options(access: Access, options: tuple[bytes, ...]) -> tuple[int
             replaces = True
         elif option == b"DB" and at + 1 < len(options):
             at += 1
-            number = database_number(options[at], len(access.space.databases))
+            number = database_number(options[at], access.space.usable_count())
         else:
             raise SYNTAX_ERROR
         at += 1
@@ -172,7 +172,7 @@ def _parse_copy_options(access: Access, options: tuple[bytes, ...]) -> tuple[int
 
 @command("MOVE", "Moves a key to another database.")
 def move(access: Access, key: bytes, database: bytes) -> int:
-    number = database_number(database, len(access.space.databases))
+    number = database_number(database, access.space.usable_count())
     if number == access.number:
         raise SAME_OBJECT
     value = access.get(key)

@@ -85,4 +85,6 @@ class DataConfig:
     """Whether the feature level `PACKED_PUTS` is active."""
     is_standby: bool = False
     """Whether the cluster follows another one. Then nothing expires: the source's deletions arrive as commands."""
+    databases: int = 1 << 31
+    """Clients may not use the databases from this number on, because another member may lack them."""
     filters: FilterConfig = field(default_factory=FilterConfig)

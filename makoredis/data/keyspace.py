@@ -666,6 +666,10 @@ class Keyspace:
         self.outgoing: object | None = None
         """The values that are on their way from here (an `Outgoing`); no part of the state."""
 
+    def usable_count(self) -> int:
+        """Returns how many databases a command may name."""
+        return min(len(self.databases), self.config.databases)
+
     def empty_like(self) -> "Keyspace":
         return Keyspace(len(self.by_id), self.config, self.begins_long, len(self.distinct()) > DATABASE_COUNT_DEFAULT)
 

@@ -189,7 +189,7 @@ class Server(Stages):
         self.monitors = Monitors()
         self.leases = PeerLeases(node)
         self.conditions = Conditions(node, config, self.clock, self.monitors)
-        self.routes = Routes(config.renamed, config.databases, self)
+        self.routes = Routes(config.renamed, config.usable_databases, self)
         self.routes.require_level = node.levels.require
 
     def _build_request_path(self, config: Config, node: Node) -> None:

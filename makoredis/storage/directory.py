@@ -95,6 +95,10 @@ class Identity:
     """The directory may hold the stored forms of the feature levels up to this one."""
     damage: str = ""
     """Why the node waits for a repair; empty if it does not."""
+    election_ms: int = 0
+    """The election timeout of the last start with peers; 0 if it is not known."""
+    databases: int = 0
+    """The number of databases that all members are known to have; 0 if it is not known."""
 
 
 class DataDirectory:

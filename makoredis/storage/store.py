@@ -152,6 +152,10 @@ class Store:
         """Notes why the node waits for a repair; empty when it no longer does. Raises: StorageError."""
         self._change_identity(damage=reason)
 
+    def keep_settings(self, election_ms: int, databases: int) -> None:
+        """Notes the settings on which peers rely. Raises: StorageError."""
+        self._change_identity(election_ms=election_ms, databases=databases)
+
     def keep_admission(self, **fields: Any) -> None:
         """Notes a step of `cluster.identity`, in the fields that are kept for it. Raises: StorageError."""
         assert fields.keys() <= ADMISSION_FIELDS, fields

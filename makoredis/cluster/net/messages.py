@@ -111,6 +111,8 @@ class Hello(Wire, tag=1):
     """Where cluster clients reach it as a replica while it is a master, without and with TLS; 0: nowhere."""
     promise_us: int = 0
     """The caller refuses to vote for so long after a heartbeat (`consensus.reads`). Up to 0.7.0 it is not sent."""
+    databases: int = 0
+    """The number of the caller's databases. Up to 0.7.0 it is not sent."""
 
 
 class Consensus(Wire, tag=2):

@@ -196,7 +196,7 @@ def script_commands(
 
 def _select(access: Access, number: bytes) -> Reply:
     """SELECT within a script holds until its end."""
-    access.select(database_number(number, len(access.space.databases)))
+    access.select(database_number(number, access.space.usable_count()))
     return OK
 
 

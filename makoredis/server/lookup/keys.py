@@ -39,7 +39,7 @@ def names_of(route: Route, argv: Sequence[bytes], database: int) -> list[Name]:
     names = [(database, key) for key in keys]
     for word in _other_databases(route.name, argv) if route.names_other_databases else ():
         number = parse_integer(word)
-        if number is not None and 0 <= number < min(route.databases, DATABASES_MAX):  # the command refuses any other
+        if number is not None and 0 <= number < min(route.databases(), DATABASES_MAX):  # the command refuses others
             names += [(number, key) for key in keys if number != database]
     return names
 

@@ -31,11 +31,11 @@ class Route(Counters):
     """One command as dispatch sees it, with its counters."""
 
     def __init__(
-        self, row: CommandRow, handler: Callable[..., Any], summary: str, databases: int, *, is_data: bool
+        self, row: CommandRow, handler: Callable[..., Any], summary: str, databases: Callable[[], int], *, is_data: bool
     ) -> None:
         super().__init__()
         self.databases = databases
-        """How many the server has."""
+        """It returns how many databases a command may name."""
         self.row = row
         self.name = row.name
         self.handler = handler
@@ -135,11 +135,18 @@ def session_command(name: str, summary: str) -> Callable[[_Bound], _Bound]:
     return bind
 
 
+def _default_databases() -> int:
+    return DATABASE_COUNT_DEFAULT
+
+
 class Routes:
     """All routes of a server, by name in any case. Counters are per server, so that tests can run several."""
 
     def __init__(
-        self, renamed: Mapping[str, str] | None = None, databases: int = DATABASE_COUNT_DEFAULT, server: object = None
+        self,
+        renamed: Mapping[str, str] | None = None,
+        databases: Callable[[], int] = _default_databases,
+        server: object = None,
     ) -> None:
         """
         Args:

@@ -210,6 +210,6 @@ def _note_context(session: Session) -> None:
 def _database_of(route: Route, argv: list[bytes]) -> int:
     """What a SELECT selects; -1 if it fails."""
     try:
-        return database_number(argv[1], route.databases)
+        return database_number(argv[1], route.databases())
     except ClientError:
         return -1
