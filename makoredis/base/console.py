@@ -40,7 +40,7 @@ class Console:
     is_silent = False
     """Whether everything is."""
     lost_count = 0
-    """So many lines in a row could not be written whole."""
+    """This counts the consecutive lines that could not be written whole."""
     cut_off: ClassVar[set[int | str]] = set()
     """The last write to these descriptors or files ended within a line."""
     loggers: ClassVar[list[Callable[[str, str], None]]] = []

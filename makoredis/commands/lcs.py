@@ -19,7 +19,7 @@ LENGTH_AND_INDEXES = ClientError("ERR If you want both the length and indexes, p
 TOO_MUCH_MEMORY = ClientError("ERR Insufficient memory, transient memory for LCS exceeds proto-max-bulk-len")
 
 _BYTES_PER_ELEMENT = 8
-"""So many bytes of a string take about as long as one element of a collection in other long commands."""
+"""This number of a string's bytes takes about as long as one element of a collection in other long commands."""
 _CELL_BYTES = 4
 """What a cell costs Redis; the limit is on that."""
 

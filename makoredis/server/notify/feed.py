@@ -73,7 +73,7 @@ class Feed:
         self._expected: dict[Session, int] = {}
         """Sessions that are about to listen, and what they will want of the stream."""
         self._waiting: dict[Session, None] = {}
-        """Those of them that wait for a barrier."""
+        """These sessions wait for a barrier."""
         self._barrier: Barrier | None = None
         self._barrier_count = 0
         self._covered: dict[Session, list[list[bytes]]] = {}
