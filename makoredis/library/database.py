@@ -253,7 +253,10 @@ def open(
     if path is ... and config is None:
         return Database(temporary_engine(node, port, durability, parameters or {}))
     directory = None if path is ... else path
-    return Database(Engine(*configured(directory, config, node, port, durability, parameters or {})))
+    options = node, port, durability, dict(parameters or {})
+    first, settings = configured(directory, config, *options)
+    file = None if config is None else os.path.abspath(config)
+    return Database(Engine(first, settings, lambda: configured(first.directory, file, *options)))
 
 
 def _refuse_green_threads() -> None:

@@ -16,7 +16,7 @@ import socket
 import tempfile
 import time
 from argparse import Namespace
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from concurrent.futures import Future
 from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
@@ -28,6 +28,7 @@ import numpy
 import redis
 import trio
 
+from makoredis.admin.damage.self_repair import SelfRepair
 from makoredis.admin.start import member
 from makoredis.admin.start.data_path import directory_in_use, expanded
 from makoredis.admin.start.serving import start
@@ -169,10 +170,18 @@ class _UptimeClock(trio.abc.Clock):
 class Engine(CommandTransport):
     """The transport to a node of this process, which it starts and stops."""
 
-    def __init__(self, config: Config, settings: NodeSettings, *, is_temporary: bool = False) -> None:
+    def __init__(
+        self,
+        config: Config,
+        settings: NodeSettings,
+        reconfigure: Callable[[], tuple[Config, NodeSettings]],
+        *,
+        is_temporary: bool = False,
+    ) -> None:
         """Returns when the data is loaded. Raises: DatabaseError.
 
         Args:
+            reconfigure: reads the configuration again, for the restart in a repair.
             is_temporary: the directory is deleted when the node stops.
         """
         options = {"connection_class": _Connection, "engine": self, "path": config.directory, "socket_timeout": None}
@@ -183,6 +192,7 @@ class Engine(CommandTransport):
         self._web: Web | None = None
         self._session_ends: WeakSet[socket.socket] = WeakSet()
         self._directory = os.path.realpath(config.directory)
+        self._reconfigure = reconfigure
         self._is_temporary = is_temporary
         self._pid = os.getpid()
         self._is_stopping = False
@@ -216,10 +226,11 @@ class Engine(CommandTransport):
         """Raises: OSError if the node has stopped."""
         if self._pid != os.getpid():
             raise DatabaseError("the database was opened before fork(); a child process has to connect() to a port")
+        token = self._token.result()
         ours, other = socket.socketpair()
         theirs = _NodeEnd(fileno=other.detach())
         try:
-            self._token.result().run_sync_soon(self._adopt, theirs)
+            token.run_sync_soon(self._adopt, theirs)
         except trio.RunFinishedError:
             ours.close()
             theirs.close()
@@ -240,10 +251,10 @@ class Engine(CommandTransport):
 
     def _stop(self) -> None:
         self._is_stopping = True
-        server = self._server
+        token, server = self._token, self._server
         if server is not None:
             with suppress(trio.RunFinishedError):
-                self._token.result().run_sync_soon(Stopping(server, server.stop_event.set).begin)
+                token.result().run_sync_soon(Stopping(server, server.stop_event.set).begin)
         self._thread.join()
 
     def _descriptors(self) -> Iterator[int]:
@@ -258,39 +269,53 @@ class Engine(CommandTransport):
     # -- in the node's thread
 
     def _run(self, config: Config, settings: NodeSettings) -> None:
+        first_start = self._token
         try:
             # numpy's setting belongs to this thread. Vectors may hold any value, and that is no reason for a warning.
             with self._awake, _logged(), numpy.errstate(all="ignore"), ExitStack() as stack:
                 stack.enter_context(kept_from_children(self._descriptors))
                 if self._is_temporary:
                     stack.callback(shutil.rmtree, self._directory, ignore_errors=True)
-                DataDirectory(Path(config.directory)).close()
-                server, recorder, web = start(config, settings)
-                self._web = web
-                if self._is_temporary:
-                    server.saves_at_stop = False
-                stack.callback(server.close)
-                if web is not None:
-                    stack.callback(web.close)
-                    web.attach(server, recorder)
-                instruments = [_LockWhileAwake(self._awake)]
-                try:
-                    trio.run(self._serve, server, recorder, clock=_UptimeClock(), instruments=instruments)
-                except BaseException:
-                    server.saves_at_stop = False
-                    raise
+                while self._run_node(config, settings):
+                    config, settings = self._reconfigure()
         except BaseException as error:  # noqa: BLE001 - the node ends here, and the program must learn why
             self._failure = error
-            if self._token.done():
+            if first_start.done():
                 _LOG.error("the node in %s has stopped", config.directory, exc_info=error)
-            else:
+            if not self._token.done():
                 self._token.set_exception(_translated(error))
+
+    def _run_node(self, config: Config, settings: NodeSettings) -> bool:
+        """Returns whether the node has to start again, because a repair has replaced its store."""
+        repair = SelfRepair(config, settings, stops_with_stdin=False)
+        with ExitStack() as stack:
+            DataDirectory(Path(config.directory)).close()
+            server, recorder, web = start(config, settings)
+            self._web = web
+            if self._is_temporary:
+                server.saves_at_stop = False
+            stack.callback(server.close)
+            if web is not None:
+                stack.callback(web.close)
+                web.attach(server, recorder)
+            repair.watch(None, server)
+            instruments = [_LockWhileAwake(self._awake)]
+            try:
+                trio.run(self._serve, server, recorder, clock=_UptimeClock(), instruments=instruments)
+            except BaseException:
+                server.saves_at_stop = False
+                raise
+            if not repair.damage or self._is_stopping:
+                return False
+            server.saves_at_stop = False
+            self._token = Future()  # new sessions wait for the next start
+        repair.replace_store()
+        return True
 
     async def _serve(self, server: Server, recorder: Recorder) -> None:
         server.reactor.visit_seconds = 0  # else it would wait for requests with the lock held
         host, port, has_tls = server.listeners.bound_address()
         self.url = f"{'rediss' if has_tls else 'redis'}://{address_text(host, port)}" if port else None
-        server.polls.add(lambda: _warn_if_removed(server))
         self._server = server
         self._token.set_result(trio.lowlevel.current_trio_token())
         try:
@@ -321,18 +346,7 @@ def temporary_engine(
     except BaseException:
         os.rmdir(path)
         raise
-    return Engine(config, settings, is_temporary=True)
-
-
-def _warn_if_removed(server: Server) -> bool:
-    """Returns whether the cluster has removed the node for its repair. Only the command can restart a process."""
-    if server.node.repairs.is_removed:
-        _LOG.error(
-            "the cluster has removed the damaged node in %s; close this database, and run the node with the "
-            "makoredis command until the cluster is healthy",
-            server.config.directory,
-        )
-    return server.node.repairs.is_removed
+    return Engine(config, settings, lambda: (config, settings), is_temporary=True)
 
 
 _NOT_NOW: Final = object()

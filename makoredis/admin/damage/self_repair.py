@@ -60,7 +60,7 @@ class SelfRepair:
         if verdict.is_final:
             console.log("error", f"this node cannot be repaired: {verdict.obstacle}")
         try:
-            watch = partial(self._watch, before_clients)
+            watch = partial(self.watch, before_clients)
             return serve(self._config, self._settings, watch, stops_with_stdin=self._stops_with_stdin)
         except StorageError as error:
             cause = _damage_behind(error)
@@ -69,7 +69,7 @@ class SelfRepair:
             self.damage = f"{cause.place}: {cause.what}"
             return 1
 
-    def _watch(self, then: Callable[[Server], None] | None, server: Server) -> None:
+    def watch(self, then: Callable[[Server], None] | None, server: Server) -> None:
         """Makes a running node stop once the cluster has removed it for its repair."""
         node = server.node
 
@@ -108,12 +108,21 @@ class SelfRepair:
             settings = with_noted_peers(self._directory, self._settings)
             waiting = Waiting(settings, identity, self._directory, damage, self._note_peers)
             verdict = waiting.run(stops_with_stdin=self._stops_with_stdin, gives_up_at=gives_up_at)
-            if not verdict.is_removed:
-                return verdict
-            DiskSpace(self._directory).release_ballast()
-            aside = directory.put_store_aside(successor_of(identity))
-        console.log("info", f"the old data is in {aside} now; keep it until the cluster is healthy")
+            if verdict.is_removed:
+                self._put_aside(directory, identity)
         return verdict
+
+    def replace_store(self) -> None:
+        """Replaces the store of a node that `watch` has stopped, in a process that stays. Raises: Fatal, OSError."""
+        with closing(DataDirectory(self._directory)) as directory:
+            if (identity := self._identity()) is None:
+                raise Fatal(f"{self.damage}; run the node once with the makoredis command and --repair")
+            self._put_aside(directory, identity)
+
+    def _put_aside(self, directory: DataDirectory, identity: Identity) -> None:
+        DiskSpace(self._directory).release_ballast()
+        aside = directory.put_store_aside(successor_of(identity))
+        console.log("info", f"the old data is in {aside} now; keep it until the cluster is healthy")
 
     def _note_peers(self, addresses: Mapping[NodeId, Address]) -> None:
         """Writes the peers' addresses to the member file. A removed node has to dial, and its store is unreadable."""
