@@ -13,6 +13,7 @@ from makoredis.cluster.state.definitions import CHANGES
 from makoredis.data.access import Access
 from makoredis.data.effects import DeleteDefinition, DeleteLibrary, Effect, PutDefinition, PutLibrary
 from makoredis.data.keyspace import Keyspace
+from makoredis.search.catalog import index_entry
 from makoredis.server.sessions.request import Request
 from makoredis.txn.shard.definition_times import DefinitionTimes
 
@@ -82,4 +83,6 @@ def _may_skip(space: Keyspace, change: Effect) -> bool:
         return space.libraries.get(change.name) == change.source
     if isinstance(change, PutDefinition):
         return space.catalog.get(change.name) == change.content
+    if isinstance(change, DeleteDefinition):  # a dictionary that was changed still has the deleted words
+        return change.name.startswith(index_entry(b"")) or change.name not in space.catalog
     return not isinstance(change, DeleteLibrary) or change.name not in space.libraries
