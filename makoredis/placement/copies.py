@@ -6,7 +6,7 @@ The planner and `--repair` give copies up while the cluster runs, so the rest mu
 
 from collections.abc import Collection, Iterable
 
-from makoredis.placement.steps import Group, group_name
+from makoredis.placement.steps import Cluster, Group, group_name
 
 
 def why_needed(
@@ -32,6 +32,15 @@ def why_needed(
         nodes = ", ".join(map(str, sorted(others - able)))
         return f"{name} would have no majority, because these nodes are down, behind or full: {nodes}"
     return ""
+
+
+def is_last_undamaged(cluster: Cluster, voters: Collection[int], node: int) -> bool:
+    """Returns whether a group would be left to damaged replicas without a node's, which is not known to be damaged.
+
+    The other nodes that are down do not count, because they cannot report damage.
+    """
+    up = {*voters} - {node} - cluster.down
+    return node in voters and node not in cluster.damaged and bool(up) and up <= cluster.damaged
 
 
 def lost_groups(groups: Iterable[int], kept: Collection[int], founding: Collection[int]) -> list[int]:

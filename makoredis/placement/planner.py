@@ -5,10 +5,12 @@ It keeps no state, so any metadata leader continues where the last one stopped. 
 for leaders is left to plan.
 """
 
+from collections.abc import Collection
 from dataclasses import replace
 
 from makoredis.base.errors import ClientError
 from makoredis.base.record import changed
+from makoredis.placement.copies import is_last_undamaged
 from makoredis.placement.leaders import assign_leaders
 from makoredis.placement.replicas import Round
 from makoredis.placement.spread import METADATA, NO_RANK, Domains
@@ -77,6 +79,7 @@ def check_removal(cluster: Cluster, node: int) -> None:
         nodes = after.wanted(shard)
         if node in nodes:
             name = group_name(shard)
+            _check_undamaged(cluster, shard, nodes, node)
             if nodes == [node] and node in cluster.down:
                 raise ClientError(f"ERR node {node} has the last copy of {name}, and is down; start it first")
             if shard not in cluster.groups:
@@ -91,6 +94,22 @@ def check_removal(cluster: Cluster, node: int) -> None:
                 f"ERR the replica of {name} on node {node} cannot move: these nodes are down or full: {unable}; "
                 "start or remove them, or add a node first"
             )
+
+
+def check_drop(cluster: Cluster, node: int, staying: Collection[int]) -> None:
+    """Checks a removal without a replication factor, which moves no replica. Raises: ClientError."""
+    for shard in [*cluster.shards, METADATA]:
+        voters = cluster.groups[shard].voters if shard in cluster.groups else cluster.wanted(shard)
+        _check_undamaged(cluster, shard, [each for each in voters if each in staying], node)
+
+
+def _check_undamaged(cluster: Cluster, shard: int, voters: Collection[int], node: int) -> None:
+    if is_last_undamaged(cluster, voters, node):
+        damaged = ", ".join(map(str, sorted(cluster.damaged.intersection(voters))))
+        raise ClientError(
+            f"ERR node {node} has the last undamaged replica of {group_name(shard)}; keep it running until these nodes "
+            f"are repaired: {damaged}; if it is lost for good, salvage one of them with --alone"
+        )
 
 
 def _moves(cluster: Cluster, moves_max: int, incoming_max: int, promoted: int = 0) -> list[Step]:

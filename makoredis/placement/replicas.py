@@ -2,7 +2,7 @@
 
 * A group gets one move at a time, and only while a majority of both its old and its new voters is up.
 * A replica is dropped without a replacement only if the group has one on every machine that stays, or more than the
-  factor, or if its node is leaving and either down or being repaired.
+  factor, or if its node is leaving and either down or being repaired. The last undamaged one never is.
 * Repairs come first, those of groups with the fewest live copies before the others.
 * A move for spread lowers a group's `Cost`. A move for balance keeps it, and lowers the sum of the nodes' squared
   loads by a margin. So the moves come to an end, and sizes that vary by less than the margin cause none.
@@ -11,6 +11,7 @@
 from collections import Counter
 from collections.abc import Collection
 
+from makoredis.placement.copies import is_last_undamaged
 from makoredis.placement.spread import METADATA, Cost, Domains, voter_count
 from makoredis.placement.steps import Cluster, Move, Promote, Step
 
@@ -97,7 +98,9 @@ class Round:
                 move = self._drop(shard, good, bad[0])
             else:
                 move = self._surplus(shard) if len(nodes) > count else None
-            if move is not None and self._keeps_quorum(move):
+            if move is None or not self._keeps_quorum(move):
+                continue
+            if move.added or not is_last_undamaged(self.cluster, nodes, move.removed[0]):
                 self._is_repair_waiting |= not self._begin(move)
 
     def spread(self) -> None:
@@ -153,17 +156,17 @@ class Round:
         return Move(shard, (target,), tuple(source), self._fate(source[0]) if source else "too few replicas")
 
     def _drop(self, shard: int, good: list[int], source: int) -> Move | None:
-        """Drops a replica unless it may be the last undamaged one: a damaged node reports like a full one."""
+        """Drops a replica unless its node is the only one of the group that is fit to lead."""
         doubtful = self.cluster.down.union(self.cluster.full, self.cluster.placement.repairs)
         if source not in doubtful and doubtful.issuperset(good):
             return None
         return Move(shard, (), (source,), self._fate(source))
 
     def _surplus(self, shard: int) -> Move:
-        """Drops a replica that is down, or else one that is full: a damaged node reports like a full one."""
-        nodes, down, full = self._wanted[shard], self.cluster.down, self.cluster.full
+        """Drops a replica that is down, or else one that is damaged, or else one that is full."""
+        nodes, unfit = self._wanted[shard], (self.cluster.down, self.cluster.damaged, self.cluster.full)
         *_, source = min(
-            (node not in down, node not in full, self.domains.cost({*nodes} - {node}), -self._loads[node], node)
+            ([node not in each for each in unfit], self.domains.cost({*nodes} - {node}), -self._loads[node], node)
             for node in nodes
         )
         return Move(shard, (), (source,), "too many replicas")

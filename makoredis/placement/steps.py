@@ -45,6 +45,8 @@ class Cluster:
     preference: Preference = field(default_factory=Preference)
     unlabelled: frozenset[int] = frozenset()
     """New members that have yet to report. They get no replica, but each counts as a machine that stays."""
+    damaged: frozenset[int] = frozenset()
+    """Nodes that report damage. They are among the `full` ones too."""
 
     def wanted(self, shard: int) -> list[int]:
         """The nodes that are to be a group's voters."""

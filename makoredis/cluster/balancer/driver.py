@@ -55,6 +55,8 @@ class Balancer:
         """Whether the node is about to stop. It reports like a full one, which gets no leadership and no replica."""
         self.is_damaged = False
         """Whether the node waits for its repair. It reports like a full one too."""
+        self.damaged_nodes: Callable[[], set[NodeId]] = set
+        """Returns the nodes that report damage. `Repairs` sets it."""
         self._log = log
         self._at_rest: tuple[Cluster, Placement] | None = None
         """The last state for which the planner had no step, and the placement that was recorded then."""
@@ -153,6 +155,7 @@ class Balancer:
             pinned=notes.pinned,
             preference=self.preference(placement),
             unlabelled=frozenset(configuration.members().difference(configuration.witnesses, placement.labels)),
+            damaged=frozenset(self.damaged_nodes()),
         )
 
 

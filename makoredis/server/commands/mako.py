@@ -30,6 +30,7 @@ from makoredis.cluster.membership.members import (
     replaced,
     spread_pins,
     wanted_group,
+    wanted_members,
     with_placement,
     with_shards,
     without_repair,
@@ -39,7 +40,7 @@ from makoredis.commands.arguments import SYNTAX_ERROR, unsigned
 from makoredis.consensus.core import ChangeRefused, Status
 from makoredis.consensus.types import Configuration
 from makoredis.placement.model import SETTABLE, Placement
-from makoredis.placement.planner import check_removal, even_leaders, healing, outlook, plan
+from makoredis.placement.planner import check_drop, check_removal, even_leaders, healing, outlook, plan
 from makoredis.server.commands.replication import users_to_compare
 from makoredis.server.info.cluster import reaches, warnings
 from makoredis.server.info.placement import PlacementView, leavers
@@ -253,6 +254,7 @@ def _without(server: "Server", current: Configuration, node: NodeId) -> Configur
         check_removal(server.node.balancer.cluster(current), node)
         return with_placement(current, changed(placement, leaving=sorted([*placement.leaving, node])))
     _check_majority(server, current, node)
+    check_drop(server.node.balancer.cluster(current), node, wanted_members(current))
     return leaving(current, node)
 
 

@@ -21,3 +21,12 @@ def test_a_removal_waits_if_the_damage_is_reported_later():
 
 def test_one_undamaged_replica_is_enough():
     check_removal(started(zoned(3), 2, full=frozenset([3])), 1)
+
+
+@pytest.mark.parametrize("state", [{"full": frozenset([1, 2, 3])}, {"full": frozenset([2, 3]), "down": frozenset([1])}])
+def test_the_last_undamaged_replica_stays_while_its_node_is_full_or_down(state):
+    cluster = started(zoned(3), 2, damaged=frozenset([2, 3]), **state)
+    with pytest.raises(ClientError, match="last undamaged replica"):
+        check_removal(cluster, 1)
+    assert not moves(plan(placed(cluster, leaving=[1])))
+    assert all(1 not in move.removed for move in moves(plan(placed(cluster, replication_factor=1))))
