@@ -69,9 +69,11 @@ def _splice(
     arrays = inner_first(matches, list)
     check_copies(len(arrays), raw)
     sizes: list[int | None] = [None] * len(matches)
-    for number, (place, array) in arrays:
+    for _, (place, array) in arrays:  # an error does not roll back, so all are checked before the first change
         if not fits(raw, elements, len(place)):
             raise TOO_DEEP
+        splice(array)
+    for number, (place, array) in arrays:
         places = [(place, start, removed) for start, removed in splice(array)]
         access.apply(JsonSplice(access.database.id, key, places, raw))
         sizes[number] = len(array)

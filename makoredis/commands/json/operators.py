@@ -118,7 +118,7 @@ def _set_relation(combine: Callable[[Iterable[bool]], bool]) -> Operator:
 
 
 def _has_size(value: Operand, size: Operand) -> bool:
-    return is_number(size) and isinstance(value, _SIZED) and len(value) == math.trunc(size)
+    return is_number(size) and math.isfinite(size) and isinstance(value, _SIZED) and len(value) == math.trunc(size)
 
 
 def _is_empty(value: Operand, expected: Operand) -> bool:

@@ -201,7 +201,10 @@ def applied(compute: Callable[..., Operand], arguments: Sequence[Expression]) ->
     def evaluate(current: Json, search: Search) -> Operand:
         operands = [argument(current, search) for argument in arguments]
         search.spend(steps(compute, operands))
-        return compute(*operands)
+        try:
+            return compute(*operands)
+        except (OverflowError, ValueError):  # a number is too large, infinite or NaN
+            return NOTHING
 
     return evaluate
 
