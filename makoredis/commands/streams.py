@@ -3,7 +3,7 @@
 from collections.abc import Sequence
 
 from makoredis.base.errors import ClientError
-from makoredis.commands.arguments import SYNTAX_ERROR, int64, wrong_arity
+from makoredis.commands.arguments import INT64_MAX, SYNTAX_ERROR, int64, wrong_arity
 from makoredis.commands.keys import NO_SUCH_KEY
 from makoredis.commands.long_ranges import check_stream
 from makoredis.commands.registry import command
@@ -85,6 +85,9 @@ def xadd(access: Access, key: bytes, *rest: bytes) -> Reply:
     id = _next_id(access, stream, options)
     if sum(map(len, fields)) > NODE_BYTES_MAX:
         raise ClientError("ERR Elements are too large to be stored")
+    if stream is not None and stream.entries_added >= INT64_MAX:  # XSETID has set it this high, and it stays there
+        last_id, deleted_id = pack_id(stream.last_id), pack_id(stream.max_deleted_id)
+        access.apply(StreamPutInfo(access.database.id, key, last_id, INT64_MAX - 1, deleted_id))
     access.apply(StreamAdd(access.database.id, key, pack_id(id), fields))
     access.notify(events.STREAM, b"xadd", key)
     if options.trim is not None:

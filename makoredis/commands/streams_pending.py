@@ -20,7 +20,7 @@ from makoredis.data.access import Access
 from makoredis.data.effects import StreamDeletePending, StreamPutConsumer, StreamPutGroup, StreamPutPending
 from makoredis.data.values import Stream
 from makoredis.data.values.stream import StreamId, id_text, pack_id
-from makoredis.data.values.stream_group import NEVER_ACTIVE, Group
+from makoredis.data.values.stream_group import NEVER_ACTIVE, Group, incremented
 from resp.numbers import parse_integer
 from resp.replies import NULL_ARRAY, Reply
 
@@ -151,7 +151,7 @@ class _Claim:
         if self.retry_count is not None:
             count = self.retry_count
         elif not self.just_ids:
-            count += 1
+            count = incremented(count)
         self.counts[id] = count
         self.reply.append(id_text(id) if self.just_ids else entry_reply((id, fields)))
 

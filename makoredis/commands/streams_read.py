@@ -17,7 +17,7 @@ from makoredis.data.access import Access
 from makoredis.data.effects import StreamPutConsumer, StreamPutGroup, StreamPutPending
 from makoredis.data.values import Stream
 from makoredis.data.values.stream import ID_MAX, StreamId, id_text, pack_id
-from makoredis.data.values.stream_group import NEVER_ACTIVE, UNKNOWN_READ, Group, Reader
+from makoredis.data.values.stream_group import NEVER_ACTIVE, UNKNOWN_READ, Group, Reader, incremented
 from resp.replies import NULL_ARRAY, Map, Reply
 
 NEW_ENTRIES = b">"
@@ -153,7 +153,7 @@ def _claim(
         fields, pending = stream.get(id), group.pending.entries[id]
         assert fields is not None
         reply.append([id_text(id), list(fields), access.now_ms - pending.delivered_ms, pending.delivery_count])
-        counts.append(pending.delivery_count + 1)
+        counts.append(incremented(pending.delivery_count))
     db, packed = access.database.id, [pack_id(id) for id in ids]
     access.apply(StreamPutPending(db, key, request.group, request.consumer, packed, access.now_ms, counts))
     return reply
@@ -209,7 +209,7 @@ def entries_read_after(stream: Stream, group: Group, ids: list[StreamId]) -> int
     read = group.entries_read
     for id in ids:
         if read != UNKNOWN_READ and not stream.has_tombstone_from(id):
-            read += 1
+            read = incremented(read)
         elif stream.entries_added:
             read = stream.entries_before(id)
     return read
@@ -236,7 +236,7 @@ def _deliver_again(
         else:
             reply.append(entry_reply((id, fields)))
             ids.append(pack_id(id))
-            counts.append(pending.entries[id].delivery_count + 1)
+            counts.append(incremented(pending.entries[id].delivery_count))
         if len(reply) == request.count:
             break
     if ids:

@@ -28,6 +28,11 @@ _INSERTED_MAX = 64
 """Sorting everything, which is nearly in order, takes no longer than inserting more ids than this."""
 
 
+def incremented(count: int) -> int:
+    """Returns the next value of a counter. Clients can set one to the largest 64-bit integer, and it stays there."""
+    return min(count + 1, 0x7FFFFFFFFFFFFFFF)
+
+
 class Pending(msgspec.Struct, frozen=True, gc=False):
     """An entry that was delivered and not acknowledged."""
 
