@@ -8,7 +8,7 @@ from makoredis.commands.registry import command
 from makoredis.commands.time_series.options import place_of
 from makoredis.commands.time_series.query import Query, parse_query
 from makoredis.commands.time_series.replies import Row, row_reply, rows_reply
-from makoredis.commands.time_series.rows import rows
+from makoredis.commands.time_series.rows import GapBudget, rows
 from makoredis.commands.time_series.rules import latest_of, series_at
 from makoredis.data.access import Access
 from makoredis.data.aggregation import BY_NAME
@@ -30,15 +30,17 @@ def revrange(access: Access, key: bytes, *words: bytes) -> Reply:
 def _range(access: Access, key: bytes, words: tuple[bytes, ...], *, is_reversed: bool) -> Reply:
     series = series_at(access, key)
     query = parse_query(words, "TS.REVRANGE" if is_reversed else "TS.RANGE")
-    return rows_reply(answer(access, key, series, query, is_reversed=is_reversed), access.protocol)
+    return rows_reply(answer(access, key, series, query, GapBudget(), is_reversed=is_reversed), access.protocol)
 
 
-def answer(access: Access, key: bytes, series: TimeSeries, query: Query, *, is_reversed: bool) -> list[Row]:
+def answer(
+    access: Access, key: bytes, series: TimeSeries, query: Query, gaps: GapBudget, *, is_reversed: bool
+) -> list[Row]:
     """The rows of a series. Raises: ClientError."""
     start, stop = series.places(query.first, query.last)
     access.space.begins_long(stop - start)
     latest = latest_of(access, key, series) if query.is_latest and query.last > series.last_timestamp else None
-    return list(rows(series, query, latest, is_reversed=is_reversed))
+    return list(rows(series, query, latest, gaps, is_reversed=is_reversed))
 
 
 @command("TS.NRANGE", "Queries a range of several time series in forward direction: a row for each timestamp.")
@@ -59,8 +61,10 @@ def _nrange(access: Access, words: tuple[bytes, ...], name: str, *, is_reversed:
         raise wrong_arity(name)
     keys = words[1 : key_count + 1]
     queries = [parse_query(each, name) for each in _apart(words[key_count + 1 :], key_count)]
+    gaps = GapBudget()
     columns = [
-        answer(access, key, series_at(access, key), query, is_reversed=is_reversed) for key, query in zip(keys, queries)
+        answer(access, key, series_at(access, key), query, gaps, is_reversed=is_reversed)
+        for key, query in zip(keys, queries)
     ]
     widths = [len(query.aggregations) or 1 for query in queries]
     found: dict[int, list[float]] = {}

@@ -26,7 +26,22 @@ Samples = tuple[Sequence[int], Sequence[float]]
 """Timestamps and values."""
 
 
-def rows(series: TimeSeries, query: Query, latest: tuple[int, float] | None, *, is_reversed: bool) -> Iterator[Row]:
+class GapBudget:
+    """Counts the empty buckets of one command, over all its series."""
+
+    def __init__(self) -> None:
+        self._count = 0
+
+    def spend(self) -> None:
+        """Counts one bucket. Raises: ClientError above the limit."""
+        self._count += 1
+        if self._count > GAP_BUCKETS_MAX:
+            raise _TOO_MANY_GAPS
+
+
+def rows(
+    series: TimeSeries, query: Query, latest: tuple[int, float] | None, gaps: GapBudget, *, is_reversed: bool
+) -> Iterator[Row]:
     """The rows that answer a query, at most `query.count`.
 
     Args:
@@ -36,7 +51,7 @@ def rows(series: TimeSeries, query: Query, latest: tuple[int, float] | None, *, 
     """
     samples = _samples(series, query, latest)
     if query.aggregations:
-        found = _Buckets(query, *samples).rows(is_reversed=is_reversed)
+        found = _Buckets(query, *samples).rows(gaps, is_reversed=is_reversed)
     else:
         found = _plain(query, *samples, is_reversed=is_reversed)
     return islice(found, query.count)
@@ -89,10 +104,10 @@ class _Buckets:
     def _start_of(self, timestamp: int) -> int:
         return bucket_start(timestamp, self.query.bucket_ms, self.query.alignment_ms)
 
-    def rows(self, *, is_reversed: bool) -> Iterator[Row]:
+    def rows(self, gaps: GapBudget, *, is_reversed: bool) -> Iterator[Row]:
         """A row for each bucket."""
         if self.query.fills_gaps:
-            return self._with_gaps(is_reversed=is_reversed)
+            return self._with_gaps(gaps, is_reversed=is_reversed)
         found = self._backwards() if is_reversed else self._forwards()
         rows = (self._row(start, places) for start, places in found)
         return (row for row in rows if row is not None)
@@ -114,7 +129,7 @@ class _Buckets:
             yield start, range(first, place)
             place = first
 
-    def _with_gaps(self, *, is_reversed: bool) -> Iterator[Row]:
+    def _with_gaps(self, gaps: GapBudget, *, is_reversed: bool) -> Iterator[Row]:
         """All buckets from the first to the last, but for those before the first sample of all or behind the last."""
         start, stop, query = self.start, self.stop, self.query
         has_earlier, has_later = start > 0, stop < len(self.timestamps)
@@ -122,16 +137,13 @@ class _Buckets:
             return
         first = self._start_of(query.first if has_earlier else self.timestamps[start])
         last = self._start_of(query.last if has_later else self.timestamps[stop - 1])
-        gaps = 0
         step = query.bucket_ms
         for begin in range(last, first - 1, -step) if is_reversed else range(first, last + 1, step):
             place = bisect_left(self.timestamps, max(begin, 0), start, stop)
             places = range(place, bisect_left(self.timestamps, begin + step, place, stop))
             row = self._row(begin, places) if places else None
             if row is None:
-                gaps += 1
-                if gaps > GAP_BUCKETS_MAX:
-                    raise _TOO_MANY_GAPS
+                gaps.spend()
                 row = self._shown_at(begin), [self._of_gap(each, begin) for each in query.aggregations]
             yield row
 

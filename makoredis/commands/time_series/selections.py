@@ -20,6 +20,7 @@ from makoredis.commands.time_series.options import place_of
 from makoredis.commands.time_series.query import Query, parse_query
 from makoredis.commands.time_series.ranges import answer
 from makoredis.commands.time_series.replies import Pair, pairs_reply, row_reply, rows_reply
+from makoredis.commands.time_series.rows import GapBudget
 from makoredis.commands.time_series.series import last_row
 from makoredis.data.access import Access
 from makoredis.data.aggregation import AGGREGATIONS, BY_NAME, Aggregation
@@ -178,13 +179,14 @@ def find(access: Access, selection: Selection) -> list[Found]:
         for key, value in slot.items()
         if type(value) is TimeSeries and matches(value.settings.labels)
     ]
-    return [_found(access, selection, key, series) for key, series in chosen if access.is_live(key)]
+    gaps = GapBudget()
+    return [_found(access, selection, key, series, gaps) for key, series in chosen if access.is_live(key)]
 
 
-def _found(access: Access, selection: Selection, key: bytes, series: TimeSeries) -> Found:
+def _found(access: Access, selection: Selection, key: bytes, series: TimeSeries, gaps: GapBudget) -> Found:
     rows: list[Any] = []
     if selection.query is not None:
-        rows = answer(access, key, series, selection.query, is_reversed=selection.is_reversed)
+        rows = answer(access, key, series, selection.query, gaps, is_reversed=selection.is_reversed)
     elif selection.name == "TS.MGET":
         row = last_row(access, key, series, is_latest=selection.is_latest)
         rows = [] if row is None else [row]
