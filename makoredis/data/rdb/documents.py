@@ -109,7 +109,7 @@ class _Cbor:
             return -1 - number
         if major == _TEXT:
             return self.take(number).decode()
-        if major == _TAG:
+        if major == _TAG and level < DEPTH_MAX:
             return self.numbers(number)
         if major not in (_LIST, _MAP) or level == DEPTH_MAX:
             raise ValueError("a value of an unknown kind, or nested too deeply")

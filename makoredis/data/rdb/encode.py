@@ -26,8 +26,12 @@ def type_of(value: Value, config: DataConfig) -> int:
     if isinstance(value, Hash):
         if value.deadlines is not None and value.deadlines.by_name:
             return types.HASH_DEADLINES
+        if config.hash_max_listpack_value >= listpack.DISPUTED_MIN and listpack.has_disputed(value.flat()):
+            return types.HASH
         return types.HASH if value.encoding(config) == b"hashtable" else types.HASH_LISTPACK
     if isinstance(value, SortedSet):
+        if config.zset_max_listpack_value >= listpack.DISPUTED_MIN and listpack.has_disputed(value):
+            return types.SORTED_SET
         return types.SORTED_SET if value.encoding(config) == b"skiplist" else types.SORTED_SET_LISTPACK
     return types.MODULE if isinstance(value, ModuleValue) else types.STREAM_2
 

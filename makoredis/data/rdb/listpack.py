@@ -23,12 +23,17 @@ COUNT_UNKNOWN: Final = 0xFFFF
 """In the header when there are as many elements or more; then they have to be counted."""
 _SIZE_ESTIMATE_OVERHEAD: Final = 8
 """What Redis reckons an element to take besides its data when it asks whether a list's node is full."""
-_DISPUTED_MIN: Final = 16_378
-_DISPUTED_LENGTHS: Final = (_DISPUTED_MIN, 2_097_146, 268_435_450)
+DISPUTED_MIN: Final = 16_378
+_DISPUTED_LENGTHS: Final = (DISPUTED_MIN, 2_097_146, 268_435_450)
 """Redis 7.0 gives such a string a longer trailer than Redis 8.8 and Valkey 9.1 do, which refuse that one."""
 
 _HEADER: Final = Struct("<IH")
 _NINE: Final = ord("9")
+
+
+def has_disputed(texts: Iterable[bytes]) -> bool:
+    """Returns whether some versions of Redis would refuse a listpack with these strings."""
+    return any(len(text) in _DISPUTED_LENGTHS for text in texts)
 
 
 def encode(elements: Iterable[bytes | int]) -> bytes:
@@ -43,7 +48,7 @@ def encode_nodes(elements: Iterable[bytes], list_max_listpack_size: int) -> list
     size = HEADER_BYTES
     for element in elements:
         needed = size + 1 + len(element) + _SIZE_ESTIMATE_OVERHEAD
-        is_plain = len(element) >= _DISPUTED_MIN and len(element) in _DISPUTED_LENGTHS
+        is_plain = len(element) >= DISPUTED_MIN and len(element) in _DISPUTED_LENGTHS
         if len(entries) > 0 and (is_plain or exceeds_limit(list_max_listpack_size, needed, len(entries) + 1)):
             nodes.append((QUICKLIST_PACKED, _finished(entries)))
             entries, size = [], HEADER_BYTES
