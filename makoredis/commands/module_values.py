@@ -2,7 +2,7 @@
 
 from typing import TypeVar
 
-from makoredis.base.errors import ClientError
+from makoredis.base.errors import ClientError, TooLarge
 from makoredis.data.access import WRONG_TYPE, Access
 from makoredis.data.values import ModuleValue
 
@@ -26,3 +26,15 @@ def existing(access: Access, key: bytes, kind: type[Kind], missing: ClientError)
     if value is None:
         raise missing
     return value
+
+
+def exceeds_maxmemory(access: Access, table_bytes: int) -> bool:
+    """Returns whether a filter or sketch of this size would not fit even if all other keys were evicted."""
+    return 0 < access.space.config.maxmemory_bytes < table_bytes
+
+
+def check_table_size(access: Access, table_bytes: int) -> None:
+    """Refuses such a table before it is allocated. Raises: ClientError; with cold values TooLarge, as any write."""
+    if exceeds_maxmemory(access, table_bytes):
+        text = f"Insufficient memory: the value would take {table_bytes:,} bytes, which is more than maxmemory"
+        raise TooLarge(text) if access.space.config.value_bytes_max else ClientError(f"ERR {text}")

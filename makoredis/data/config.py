@@ -57,6 +57,8 @@ class DataConfig:
     """Whether values that a checkpoint holds may be dropped from memory, and are not loaded at a start."""
     drops_values: bool = False
     """Whether they are dropped now, so that they cost no key."""
+    maxmemory_bytes: int = 0
+    """No command allocates a larger filter or sketch; 0: no limit."""
     value_bytes_max: int = 0
     """With such values, a command may not grow one beyond this unless it is a list or a stream; 0: no limit."""
     query_bytes_max: int = 0

@@ -5,7 +5,7 @@ from typing import Final
 
 from makoredis.base.errors import ClientError
 from makoredis.commands.arguments import double, int64, ranged, wrong_arity
-from makoredis.commands.module_values import existing, get
+from makoredis.commands.module_values import check_table_size, exceeds_maxmemory, existing, get
 from makoredis.commands.publishing import publish
 from makoredis.commands.registry import command
 from makoredis.data.access import Access
@@ -53,6 +53,7 @@ def _create(access: Access, key: bytes, options: _Options) -> None:
     described = BloomFilter.described(options.capacity, error_rate, options.expansion, scales)
     if described.byte_count > TABLE_BYTES_MAX:
         raise _NO_MEMORY
+    check_table_size(access, described.byte_count)
     access.apply(BloomCreate(access.database.id, key, described.header()))
 
 
@@ -165,12 +166,19 @@ def _insert(
     replies: list[Boolean | ClientError] = []
     added: list[tuple[int, int]] = []
     changes: list[tuple[list[int], bool]] = []
+    grown_bytes = 0
     access.database.will_change(value)
     for item in items:
         hashes = value.hashes(item)
         if value.holds(hashes):
             replies.append(_NO)
-        elif not value.is_full or (value.scales and value.next_sub_filter() is not None):
+            continue
+        following = value.next_sub_filter() if value.is_full and value.scales else None
+        if following is not None:
+            grown_bytes = value.byte_count + following.bit_count // 8
+            if exceeds_maxmemory(access, grown_bytes):
+                break
+        if following is not None or not value.is_full:
             added.append(hashes)
             changes.append(value.add(hashes))
             replies.append(_YES)
@@ -184,6 +192,7 @@ def _insert(
         access.note(BloomAdd(db, key, added), TakeBackItems(db, key, changes))
         if access.space.config.is_followed:
             publish(access, key, [b"BF.MADD", key, *(item for item, reply in zip(items, replies) if reply is _YES)])
+    check_table_size(access, grown_bytes)  # after `note`, because the earlier items have been added
     return replies
 
 
@@ -268,7 +277,7 @@ def load_chunk(access: Access, key: bytes, iterator: bytes, data: bytes) -> Repl
         if at != 1:
             raise _NOT_FOUND
         try:
-            BloomFilter.of_header(data)
+            check_table_size(access, BloomFilter.of_header(data).byte_count)
         except BadHeader:
             raise _BAD_DATA from None
         access.apply(BloomCreate(access.database.id, key, data))

@@ -5,7 +5,7 @@ from struct import Struct
 
 from makoredis.base.errors import ClientError
 from makoredis.commands.arguments import INT64_MAX, INT64_MIN, double, int64, wrong_arity
-from makoredis.commands.module_values import existing
+from makoredis.commands.module_values import check_table_size, existing
 from makoredis.commands.registry import command
 from makoredis.data.access import Access
 from makoredis.data.effects import CountMinAdd, CountMinCreate, PutValue
@@ -72,6 +72,7 @@ def _create(access: Access, key: bytes, width: int, depth: int) -> Reply:
         raise _BAD_SIZE
     if depth > ROWS_MAX or width * depth * 4 > TABLE_BYTES_MAX:
         raise ClientError("CMS: Insufficient memory to create the key")
+    check_table_size(access, width * depth * 4)
     access.apply(CountMinCreate(access.database.id, key, width, depth))
     return OK
 

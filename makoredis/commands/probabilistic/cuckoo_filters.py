@@ -3,7 +3,7 @@
 from makoredis.base.errors import ClientError
 from makoredis.base.record import record
 from makoredis.commands.arguments import INT64_MAX, int64, ranged, wrong_arity
-from makoredis.commands.module_values import existing, get
+from makoredis.commands.module_values import check_table_size, exceeds_maxmemory, existing, get
 from makoredis.commands.publishing import publish
 from makoredis.commands.registry import command
 from makoredis.data.access import Access
@@ -15,6 +15,7 @@ from makoredis.data.values.cuckoo_filter import (
     EXPANSION_MAX,
     HEADER_BYTES,
     ITERATIONS_MAX,
+    SUB_FILTERS_MAX,
     CuckooFilter,
 )
 from makoredis.data.values.module import BYTES_PER_ELEMENT
@@ -33,6 +34,7 @@ def _create(access: Access, key: bytes, created: CuckooFilter) -> None:
     """Raises: ClientError if it would be too large."""
     if not created.can_grow():
         raise ClientError("ERR Insufficient memory to create filter")
+    check_table_size(access, created.next_bytes())
     access.apply(CuckooCreate(access.database.id, key, created.header(1)))
 
 
@@ -162,12 +164,18 @@ def _insert(
     undo = RestoreCuckoo.of(db, key, value)
     added, added_items = [], []
     replies = []
+    grown_bytes = 0
     for item in items:
         hash = value.hash(item)
         if is_unique and value.count(hash):
             replies.append(outcomes.exists)
             continue
-        changes = value.add(hash, sub_filters_max)
+        changes = value.add(hash, len(value.arrays))
+        if changes is None and value.expansion and value.can_grow(sub_filters_max):
+            grown_bytes = value.byte_count + value.next_bytes()
+            if exceeds_maxmemory(access, grown_bytes):
+                break
+            changes = value.add(hash, sub_filters_max)
         if changes is None:
             replies.append(outcomes.fails)
             continue
@@ -178,6 +186,7 @@ def _insert(
     if added:
         access.note(CuckooAdd(db, key, added), undo)
         publish(access, key, [b"CF.INSERT", key, b"NOCREATE", b"ITEMS", *added_items])
+    check_table_size(access, grown_bytes)  # after `note`, because the earlier items have been added
     return replies
 
 
@@ -275,9 +284,12 @@ def load_chunk(access: Access, key: bytes, iterator: bytes, data: bytes) -> Repl
         if len(data) != HEADER_BYTES:
             raise ClientError("Invalid header")
         try:
-            CuckooFilter.of_header(data)
+            described, sub_filters = CuckooFilter.of_header(data)
+            if sub_filters > SUB_FILTERS_MAX:  # not in `of_header`, because the log of an older release may have more
+                raise BadHeader
         except BadHeader:
             raise ClientError("Couldn't create filter!") from None
+        check_table_size(access, described.planned_bytes(sub_filters))
         access.apply(CuckooCreate(access.database.id, key, data))
         return OK
     if value is None:

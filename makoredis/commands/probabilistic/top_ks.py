@@ -2,7 +2,7 @@
 
 from makoredis.base.errors import ClientError
 from makoredis.commands.arguments import double, ranged, wrong_arity
-from makoredis.commands.module_values import existing
+from makoredis.commands.module_values import check_table_size, existing
 from makoredis.commands.publishing import publish_value
 from makoredis.commands.registry import command
 from makoredis.data.access import Access
@@ -42,6 +42,7 @@ def reserve(access: Access, key: bytes, k: bytes, *sizes: bytes) -> Reply:
         raise _BAD_DECAY
     if depth > ROWS_MAX or TopK.byte_count(count, width, depth) > TABLE_BYTES_MAX:
         raise ClientError("ERR Insufficient memory to create topk data structure")
+    check_table_size(access, TopK.byte_count(count, width, depth))
     access.apply(TopKCreate(access.database.id, key, count, width, depth, decay))
     return OK
 

@@ -209,13 +209,14 @@ class CuckooFilter(ModuleValue):
         found._check()
         if not count or (not expansion and count > 1) or bucket_count & (bucket_count - 1):
             raise BadHeader
-        total, factor = 0, 1
-        for _ in range(count):
-            total += bucket_count * factor * bucket_bytes
-            factor *= expansion
-            if total > TABLE_BYTES_MAX:
-                raise BadHeader
+        if found.planned_bytes(count) > TABLE_BYTES_MAX:
+            raise BadHeader
         return found, count
+
+    def planned_bytes(self, count: int) -> int:
+        """Returns the size of the first `count` sub-filters, or any size above the limit if they exceed it."""
+        factor = count if self.expansion == 1 else sum([self.expansion**index for index in range(min(count, 64))])
+        return int(factor) * self.bucket_count * self.bucket_bytes
 
     def _check(self) -> None:
         """Raises: BadHeader when the sizes make no sense."""

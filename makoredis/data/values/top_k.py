@@ -27,6 +27,9 @@ _SLOT = Struct("<IIQI4x")
 _STEP: Final = 256
 """Buckets or slots that are written at once."""
 _FINGERPRINT_SEED: Final = 1919
+_BATCH_MIN: Final = 32
+_BATCH_DRIFT: Final = 0.1
+"""At least so many decrements are made at once, at their mean cost, if the chance changes by at most this fraction."""
 _CHANCE_MIN: Final = 1e-20
 """Nobody lives to see something succeed that is less likely."""
 
@@ -103,6 +106,13 @@ class TopK(ModuleValue):
             chance = self.decay**count
             if chance < _CHANCE_MIN:
                 break
+            batch = min(count - 1, int(attempts * chance) // 2)
+            if batch * (1 - self.decay) > _BATCH_DRIFT:
+                batch = int(_BATCH_DRIFT / (1 - self.decay))
+            if batch >= _BATCH_MIN:
+                attempts -= round(batch / self.decay ** (count - batch // 2))
+                count -= batch
+                continue
             if chance < 1:
                 attempts -= int(math.log(1 - rng.random()) / math.log1p(-chance))  # so many fail before
                 if attempts <= 0:

@@ -117,6 +117,7 @@ class Config:
         data.search_affix_min = table.integer("search-min-prefix")
         data.search_expansions_max = table.integer("search-max-prefix-expansions")
         data.cold_values = table["cold-values"] != "no"
+        data.maxmemory_bytes = self.maxmemory_bytes
         data.counts_uses = table["maxmemory-policy"].endswith("-lfu")
         data.shares_integers = not self.maxmemory_bytes or not table["maxmemory-policy"].endswith(("-lru", "-lfu"))
         wanted = parse_notify(table["notify-keyspace-events"])
