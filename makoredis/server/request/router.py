@@ -360,7 +360,7 @@ class Router:
                     session.watch_marks.setdefault(name, 0 if is_dirty else ts)
             if not is_shown:
                 monitors.feed(session, route.row, argv)
-        if session.tracking is not None and len(session.routes) == 1 and session.kinds & SCRIPT:
+        if session.tracking is not None and session.is_noted and len(session.routes) == 1 and session.kinds & SCRIPT:
             self.tracking.script_ended(session)
 
     def _start_again(self, session: Session) -> None:
