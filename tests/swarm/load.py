@@ -3,6 +3,7 @@
 A fault that meets no request shows little, and requests far from every fault cost the same CPU time.
 """
 
+from itertools import count
 from math import inf
 
 STUCK_SECONDS = 0.2
@@ -46,7 +47,7 @@ class Load:
         Args:
             new_client: returns a function that sends one batch, or cleans up if it is called with True.
         """
-        tasks, busy_since, now = [], {}, self.driver.now
+        tasks, busy_since, now, numbers = [], {}, self.driver.now, count()
 
         def free_count():
             return sum(now() - since < STUCK_SECONDS for since in busy_since.values())
@@ -62,8 +63,8 @@ class Load:
 
         def add():
             for _ in range(min(size - free_count(), 3 * size - len(busy_since))):
-                busy_since[len(tasks)] = inf
-                tasks.append(self.driver.spawn(work, len(tasks), new_client()))
+                busy_since[number := next(numbers)] = inf  # another burst may begin while this client connects
+                tasks.append(self.driver.spawn(work, number, new_client()))
 
         add()
         self.on_burst.append(add)
