@@ -127,7 +127,13 @@ class SearchIndex:
         for number, values in enumerate(document.values):
             if values:
                 self._present[number, place] = True
-                self.columns[number].put(place, values)
+                try:
+                    self.columns[number].put(place, values)
+                except (MemoryError, OSError, ImportError):
+                    raise
+                except Exception as error:  # noqa: BLE001 - one value must not end every node that indexes it
+                    self.refuse(document.key, number, f"{type(error).__name__}: {error}")
+                    return
 
     def remove(self, key: bytes) -> None:
         """Forgets a document, if it is there."""

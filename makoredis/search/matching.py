@@ -80,6 +80,11 @@ def _union(matching: Matching, node: nodes.Union) -> Mask:
     return found
 
 
+def _optional(matching: Matching, node: nodes.Optional) -> Mask:
+    matching.mask(node.node)  # every shard has to know the same distances, whether or not it computes scores
+    return matching.index.everything()
+
+
 def _keys(matching: Matching, node: nodes.Keys) -> Mask:
     found, places = matching.nothing(), matching.index.places
     found[[places[key] for key in node.keys if key in places]] = True
@@ -91,7 +96,7 @@ _MEANINGS: dict[type, Callable[[Matching, Any], Mask]] = {
     nodes.Nothing: lambda matching, node: matching.nothing(),
     nodes.Union: _union,
     nodes.Not: lambda matching, node: ~matching.mask(node.node),
-    nodes.Optional: lambda matching, node: matching.index.everything(),
+    nodes.Optional: _optional,
     nodes.Keys: _keys,
     **MEANINGS,
     **TEXT_MEANINGS,

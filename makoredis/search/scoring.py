@@ -72,7 +72,8 @@ def scores(matching: Matching, node: Node, places: Places, yardstick: Yardstick 
     """
     if not len(places):
         return np.zeros(0)
-    return SCORERS[yardstick.scorer].scores(_look(matching, node, places, yardstick))
+    found = SCORERS[yardstick.scorer].scores(_look(matching, node, places, yardstick))
+    return np.where(np.isnan(found), 0.0, found)  # an infinite weight times 0 has no place in an order
 
 
 def explain(matching: Matching, node: Node, place: int, yardstick: Yardstick = USUAL) -> Explanation:

@@ -115,6 +115,6 @@ def _fields(access: Access, definition: Definition, key: bytes) -> Reply:
     value = access.get(key)
     if not isinstance(value, Hash):
         return None
-    hidden = (definition.language_field, definition.score_field, definition.payload_field)
+    hidden = {definition.language_field, definition.score_field, definition.payload_field} - {b""}
     fields = access.unexpired(value).fields
     return [each for name, content in fields.items() if name not in hidden for each in (name, content)]

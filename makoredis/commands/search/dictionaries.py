@@ -19,7 +19,8 @@ def dictadd(access: Access, name: bytes, *words: bytes) -> int:
 @command("FT.DICTDEL", "Removes words from a dictionary.")
 def dictdel(access: Access, name: bytes, *words: bytes) -> int:
     known = dictionary(access.space.catalog, name)
-    left = [word for word in known if word not in words]
+    removed = set(words)
+    left = [word for word in known if word not in removed]
     if not left and known:
         access.apply(DeleteDefinition(dictionary_entry(name)))
     elif len(left) < len(known):

@@ -12,7 +12,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from itertools import islice
 from typing import TYPE_CHECKING, Any, Final
 
-from makoredis.base.errors import ClientError
+from makoredis.base.errors import BadValue, ClientError
 from makoredis.base.record import changed
 from makoredis.commands.search.documents import Unfit, reader_of, texts_reader
 from makoredis.data.access import Access
@@ -100,27 +100,33 @@ class _Kept:
 
     def read(self, access: Access, count: int) -> None:
         """Reads up to so many of the keys that wait."""
-        kind = self.kind
         if count >= self.waiting:
             self.is_building = self.is_awaited = False
         for _ in range(min(count, self.waiting)):
             if not self._next:
                 self._next, self._noted = [*reversed(self._noted)], {}
-            key = self._next.pop()
-            content = access.find(key)
-            if isinstance(content, Hash) and kind is Hash:
-                value: Value | None = access.unexpired(content, self._fields)
-            else:
-                value = access.scan(key) if content is not None and kind_of(content) is kind else None
-            try:
-                document = self._read_document(key, value) if type(value) is kind else None
-            except Unfit as error:
-                self.index.refuse(key, error.number, error.text)
-                continue
+            self._update(access, self._next[-1])
+            self._next.pop()  # only now, because a read from the disk may fail
+
+    def _update(self, access: Access, key: bytes) -> None:
+        try:
+            value = self._value(access, key)
+            document = self._read_document(key, value) if type(value) is self.kind else None
+        except Unfit as error:
+            self.index.refuse(key, error.number, error.text)
+        except BadValue as error:
+            self.index.refuse(key, 0, str(error))
+        else:
             if document is None:
                 self.index.remove(key)
             else:
                 self.index.put(document)
+
+    def _value(self, access: Access, key: bytes) -> Value | None:
+        content = access.find(key)
+        if isinstance(content, Hash) and self.kind is Hash:
+            return access.unexpired(content, self._fields)
+        return access.scan(key) if content is not None and kind_of(content) is self.kind else None
 
 
 class SearchEngine:
@@ -173,7 +179,7 @@ class SearchEngine:
         if shows_progress and kept.is_building and kept.lacking > _SHOWN_MIN and not access.has_own_indexes():
             return kept
         changed = {effect.key: None for effect in access.effects if effect.key is not None and effect.db == database.id}
-        passing = [*changed, *database.due_keys(access.now_ms)]
+        passing = [*changed, *database.due_keys(access.now_ms), *database.marked]
         if may_wait and (kept.unlisted is not None or kept.waiting > _AT_ONCE_MAX + len(passing)):
             kept.is_awaited = access.lacks_index = True
             self._busy = {kept: None} | self._busy
@@ -182,10 +188,12 @@ class SearchEngine:
         self._sizes.pop(kept, None)
         kept.note(passing)
         read_count = kept.waiting
-        kept.read(view, read_count)
+        try:
+            kept.read(view, read_count)
+        finally:
+            kept.note(passing)  # whatever becomes of this transaction, the next one reads them again
+            self._busy[kept] = None
         access.space.begins_long(read_count)  # for the query
-        kept.note(passing)  # whatever becomes of this transaction, the next one reads them again
-        self._busy[kept] = None
         return kept
 
     def work(self, access: Access, definitions: Iterable[Definition], count: int) -> bool:

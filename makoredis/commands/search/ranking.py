@@ -40,7 +40,7 @@ def payload_reader(access: Access, definition: Definition) -> Callable[[bytes], 
     """What reads the payload of a key's document; only hashes have one."""
 
     def read(key: bytes) -> bytes:
-        value = access.scan(key)
+        value = access.scan(key) if definition.payload_field else None
         return (value.get(definition.payload_field) or b"") if isinstance(value, Hash) else b""
 
     return read

@@ -50,7 +50,7 @@ class Results:
         self._everything = table.places.get(EVERYTHING)
         self._further: dict[bytes, None] = {}
         """Fields that only some documents have, in the order in which they were met."""
-        self._hidden |= table.places.keys()
+        self._hidden = (self._hidden | table.places.keys()) - {b""}  # a hash may have a field without a name
 
     def read(self, count: int | None, protocol: int) -> Reply:
         """The reply with the next rows. Raises: ClientError if there is none because of a fault."""

@@ -162,13 +162,13 @@ def _reader(pattern: str) -> tuple["re.Pattern[str]", str] | None:
     for found in re.finditer(r"%[EO]?(.)|(\s+)|(.)", pattern, re.DOTALL):
         letter = found[1]
         if letter is None or letter in "nt%":
-            parts.append(r"\s*" if found[2] or letter in ("n", "t") else re.escape(found[3] or "%"))
+            parts.append(r"\s*+" if found[2] or letter in ("n", "t") else re.escape(found[3] or "%"))
         elif letter in _PATTERNS:
             letters += letter
-            parts.append(rf"\s*({_PATTERNS[letter]})")
+            parts.append(rf"\s*+((?>{_PATTERNS[letter]}))")  # backtracking would take exponential time
         else:
             return None
-    return re.compile("".join(parts), re.IGNORECASE), letters
+    return re.compile("".join(parts), re.IGNORECASE | re.ASCII), letters
 
 
 def parse_date(text: str, pattern: str) -> int | None:

@@ -130,14 +130,20 @@ class Table:
         self.read: set[int] = set()
 
     def put(self, name: bytes, source: Source | None = None) -> int:
-        """A new place for a property. Another one of that name is not seen any more."""
+        """A new place for a property. Another one of that name is not seen any more. Raises: ClientError."""
+        if name in (EVERYTHING, MATCHED_TERMS):
+            raise ClientError(f"Invalid property name `{printable(name)}`")
+        return self.put_internal(name, source)
+
+    def put_internal(self, name: bytes, source: Source | None) -> int:
+        """Adds a property, also under a name that requests may not use."""
         self.places[name] = len(self.sources)
         self.sources.append(source)
         return self.places[name]
 
     def load(self, path: bytes, name: bytes) -> int:
         """Where the document's own value is."""
-        if name in self.places:
+        if name in self.places and name != EVERYTHING:
             source = self.sources[self.places[name]]
             if source is None or source.origin is not Origin.SORTED:
                 return self.places[name]
@@ -146,10 +152,12 @@ class Table:
 
     def find(self, name: bytes) -> int | None:
         """Where a property is that was loaded or computed, or that the index has because it is sortable."""
+        if name == EVERYTHING:
+            return None
         if name in self.places:
             return self.places[name]
         if name == MATCHED_TERMS:
-            return self.put(name, Source(Origin.QUERY, name) if self.definition else None)
+            return self.put_internal(name, Source(Origin.QUERY, name) if self.definition else None)
         if self.definition is None:
             return None
         attribute = self.definition.attribute(name)
@@ -199,7 +207,7 @@ class Load:
         if self.fields is None and table.definition.is_json:
             table.load(b"$", b"$")
         elif self.fields is None and EVERYTHING not in table.places:
-            table.put(EVERYTHING, Source(Origin.EVERYTHING))
+            table.put_internal(EVERYTHING, Source(Origin.EVERYTHING))
             table.show_as_written()
         return table, lambda rows, progress: rows
 

@@ -64,7 +64,7 @@ class Tags:
     def having(self, tag: str) -> Places:
         """Where there is a tag."""
         places = self.places.get(self.normalized(tag))
-        return np.empty(0, np.intp) if places is None else seen(places)
+        return np.empty(0, np.intp) if places is None else seen(places).copy()  # a traceback may keep it
 
     def matching(self, matches: Callable[[str], object]) -> Places:
         """Where there are tags that match."""

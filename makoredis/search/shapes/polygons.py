@@ -71,12 +71,25 @@ def is_within(first: Edges, second: Edges) -> bool:
 def _touches(first: Edges, second: Edges) -> Iterator[tuple[int, NDArray[np.bool_]]]:
     """For some edges of the first at a time: where they begin, and which of the second each of them touches."""
     step = max(_PAIRS_AT_ONCE // len(second), 1)
-    margin = _tolerance(second)
-    low, high = second.min(axis=1) - margin, second.max(axis=1) + margin
+    boxes, other_boxes = _boxes(first), _boxes(second, _tolerance(second))
     for at in range(0, len(first), step):
-        some = first[at : at + step, None]
-        is_near = ((some.min(axis=2) <= high) & (some.max(axis=2) >= low)).all(axis=2)
-        yield at, is_near & _are_parted(some, second[None]) & _are_parted(second[None], some)
+        touches = _overlap(boxes[:, at : at + step, None], other_boxes)
+        rows, columns = np.nonzero(touches)
+        some, others = first[at + rows], second[columns]
+        touches[rows, columns] = _are_parted(some, others) & _are_parted(others, some)
+        yield at, touches
+
+
+def _boxes(edges: Edges, margin: float = 0.0) -> NDArray[np.float64]:
+    """Returns the bounding boxes of edges in four rows: the least x and y, and the greatest."""
+    return np.hstack((edges.min(axis=1) - margin, edges.max(axis=1) + margin)).T.copy()
+
+
+def _overlap(some: NDArray[np.float64], others: NDArray[np.float64]) -> NDArray[np.bool_]:
+    """Returns which boxes have a point in common."""
+    found: NDArray[np.bool_] = (some[0] <= others[2]) & (some[2] >= others[0])
+    found &= (some[1] <= others[3]) & (some[3] >= others[1])
+    return found
 
 
 def _are_parted(lines: Edges, edges: Edges) -> NDArray[np.bool_]:
@@ -153,8 +166,9 @@ def fault(rings: Sequence[Coordinates], written: Sequence[Coordinates]) -> str:
     outer, holes = edges_of(rings[:1]), rings[1:]
     if any((sides(hole, outer) == OUTSIDE).any() for hole in holes):
         return "Geometry has interior rings defined outside the outer boundary"
+    boxes = np.array([[*hole.min(axis=0), *hole.max(axis=0)] for hole in holes]).T
     for number, hole in enumerate(holes):
-        others = [other for place, other in enumerate(holes) if place != number]
+        others = [holes[place] for place in np.flatnonzero(_overlap(boxes[:, number], boxes)) if place != number]
         if others and (sides(hole, edges_of(others)) == INSIDE).any():
             return "Geometry has nested interior rings"
     return ""
@@ -174,7 +188,9 @@ def _spikes(ring: Coordinates) -> NDArray[np.intp]:
 def _proper_crossings(edges: Edges) -> Iterator[NDArray[np.bool_]]:
     """Which edges cross each other, and do not only touch."""
     step = max(_PAIRS_AT_ONCE // len(edges), 1)
+    boxes = _boxes(edges)
     for at in range(0, len(edges), step):
-        some, others = edges[at : at + step, None], edges[None]
+        rows, columns = np.nonzero(_overlap(boxes[:, at : at + step, None], boxes[:, at:]))
+        some, others = edges[at + rows], edges[at + columns]
         parted = _turn(some, others[..., 0, :]) * _turn(some, others[..., 1, :]) < 0
         yield parted & (_turn(others, some[..., 0, :]) * _turn(others, some[..., 1, :]) < 0)

@@ -4,6 +4,8 @@ import re
 from collections.abc import Callable, Iterable, Iterator
 from typing import TypeAlias, TypeGuard
 
+import numpy as np
+
 from makoredis.search.index import SearchIndex
 from makoredis.search.patterns import byte_length
 from makoredis.search.query import nodes
@@ -49,11 +51,28 @@ def _similar(index: SearchIndex, node: nodes.Affix | nodes.Wildcard | nodes.Fuzz
     if isinstance(node, nodes.Affix) and byte_length(node.text) < index.affix_min:
         return []
     method, arguments = _question(node)
-    found = []
+    looks = []
     for column in text_columns(index, node.fields):
         finds_stems = isinstance(node, nodes.Fuzzy) or not column.attribute.has_suffixes
-        found.append(column.vocabulary.first(Look(method, arguments, index.expansions_max + 1, finds_stems)))
+        looks.append((column, Look(method, arguments, index.expansions_max + 1, finds_stems)))
+    found = [column.vocabulary.first(look) for column, look in looks]
+    if len(index) < index.size and sum(map(len, found)) > index.expansions_max:
+        found = [_living(index, column, look) for column, look in looks]
     return found[0] if len(found) == 1 else sorted({entry for each in found for entry in each})
+
+
+def _living(index: SearchIndex, column: TextColumn, look: Look) -> list[str]:
+    """Returns the first entries that a current document has. Those of dead documents must not use up the limit."""
+    wanted = look.words_max
+    while True:
+        entries = column.vocabulary.first(look)
+        pairs = [(entry, form) for entry in entries for form in column.forms(entry)]
+        places, which = index.texts.occurrences([form for _, form in pairs])
+        used = np.flatnonzero(np.bincount(which[index.everything()[places]]))
+        living = list(dict.fromkeys(pairs[at][0] for at in used.tolist()))
+        if len(living) >= wanted or len(entries) < look.words_max:
+            return living[:wanted]
+        look = look._replace(words_max=2 * look.words_max)
 
 
 def forms_of(index: SearchIndex, entries: Iterable[str], fields: tuple[bytes, ...] | None) -> list[int]:

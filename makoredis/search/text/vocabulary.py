@@ -58,6 +58,8 @@ class Lexicon:
 
     def containing(self, text: str, is_end: bool) -> Iterator[str]:
         """Words that have a text somewhere, or end with it."""
+        if not text or _ENDS in text:
+            return
         joined = self._join()
         sought = text + _ENDS if is_end else text
         found = joined.find(sought)
