@@ -94,6 +94,8 @@ class ShardState:
         """The transactions over several shards that are neither committed nor aborted here."""
         self.postponed: dict[Undecided, Callable[[], None]] = {}
         """Those that wait for places to be fixed or to end, each with what checks whether it may go on."""
+        self._check_count = 0
+        """The number of calls of `check_postponed` that its loop has yet to serve."""
         self.outcomes: dict[TransactionId, PendingTransaction] = {}
         """Committed ones that somebody may still ask about: those that are neither final nor void."""
         self.decisions: dict[TransactionId, Commit | Answer] = {}
@@ -313,9 +315,21 @@ class ShardState:
         self.check_postponed()
 
     def check_postponed(self) -> None:
-        for transaction, check in list(self.postponed.items()) if len(self.postponed) > 0 else ():
-            if transaction in self.postponed:
-                check()
+        """Resumes the postponed transactions that may go on. A nested call only requests another pass."""
+        if len(self.postponed) == 0:
+            return
+        self._check_count += 1
+        if self._check_count > 1:  # each refusal leads here, and recursion would limit the queue
+            return
+        try:
+            while self._check_count > 0:
+                self._check_count = 1
+                for transaction, check in list(self.postponed.items()):
+                    if transaction in self.postponed:
+                        check()
+                self._check_count -= 1
+        finally:
+            self._check_count = 0
 
     # -- the end of a transaction over several shards
 

@@ -3,6 +3,7 @@
 import pytest
 
 from makoredis.txn.messages import KeyLock, Part, Prepare, Proposed, Refused, Way
+from makoredis.txn.timing import PLACES_PATIENCE_US
 from tests.unit.txn.test_replica import follower, leader
 
 COUNT = 400
@@ -20,3 +21,15 @@ def test_each_waiter_passes_the_lock_on_at_once(way, response):
     participant.unlock("holder")
     sent = [(type(message), message.id) for _, message in participant.take_output().to_nodes]
     assert sent == [(response, (1, number)) for number in range(COUNT)] and participant.locks.is_empty()
+
+
+def test_loans_that_wait_for_a_place_are_refused_one_after_the_other():
+    participant = leader(*follower(shards=2))
+    epochs, queued, lent = [(0, participant.epoch)], Part(b"", [], names=[(0, b"k")]), [KeyLock(0, b"k", True)]
+    participant.step(Prepare((2, 0), 1, epochs, 1, queued, False, False, way=Way.QUEUE, is_independent=True))
+    for number in range(COUNT):
+        participant.step(Prepare((1, number), 1, epochs, 1, Part(b"", lent), False, True, way=Way.LEND))
+    participant.take_output()
+    participant.tick(participant.now_us + PLACES_PATIENCE_US + 1)
+    sent = [(type(message), message.id) for _, message in participant.take_output().to_nodes]
+    assert sent == [(Refused, (1, number)) for number in range(COUNT)] and not participant.postponed
