@@ -236,6 +236,8 @@ class Execution:
 
     def _stop(self, request: Request, at: int, nanos: list[int]) -> None:
         """A step has not run. A command that would block waits only at the front of a request."""
+        if self.watching is not None:
+            self.watching.restore(request, at)
         block, self._block = self._block, None
         if block is None:
             is_elsewhere = self.is_shared and self._bounds is not None and self._bounds.is_elsewhere

@@ -23,6 +23,8 @@ class Watching:
         self._written: dict[tuple[int, bytes | None], int] = {}
         """By key, how many effects there were behind its last write."""
         self._seen_count = 0
+        self._consumed: dict[tuple[Request, int], dict[Name, int]] = {}
+        """By request and position, what a block has taken out of `_watched`."""
 
     def follow(self, request: Request, route: Route, argv: list[bytes], own_incarnation: int) -> None:
         """Runs WATCH or UNWATCH."""
@@ -37,13 +39,20 @@ class Watching:
 
     def allows_exec(self, request: Request, at: int) -> bool:
         """Whether the keys that are watched for the block at a position are unchanged. They are watched no longer."""
-        if self._changed(self._watched.pop(request, {})):
+        watched = self._consumed[request, at] = self._watched.pop(request, {})
+        if self._changed(watched):
             return False
         watches = request.watches
         if not watches or any(route.kind & (EXEC | UNWATCH) for route in request.routes[:at]):
             return True
         is_written = self._changed({(watch.db, watch.key): 0 for watch in watches})
         return not is_written and self._participant.watches_hold(watches)
+
+    def restore(self, request: Request, at: int) -> None:
+        """Watches the keys of a block again that was rolled back, and will run in a later transaction."""
+        watched = self._consumed.pop((request, at), None)
+        if watched is not None:
+            self._watched[request] = watched
 
     def end(self) -> None:
         """The transaction is complete: tells each request which of its watched keys have changed already."""
