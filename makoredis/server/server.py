@@ -221,8 +221,8 @@ class Server(Stages):
         self.router = router = Router(
             node, clients, conditions, tracking, accounts, leader, snapshot, scheduler, requests, metadata, long_replies
         )
-        self.transactions = Transactions(acl, handlers, settings, router)
         self.waiting = Waiting(clock, timer, conditions, router)
+        self.transactions = Transactions(acl, handlers, settings, self.waiting)
         self.client_info = ClientInfo(clock, routes, self.waiting, self.transactions)
         self.pause = Pause(clock, timer, clients, conditions, scripting)
         self.drain = Drain(self.pause, self.waiting)

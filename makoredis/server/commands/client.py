@@ -103,13 +103,16 @@ def client_kill(server: "Server", session: Session, *options: bytes) -> Reply:
 def _after_recall(
     server: "Server", session: Session, targets: list[Session], reply: Reply, then: Callable[[], None]
 ) -> Reply:
-    """Calls `then` and replies once no leader can serve the targets' blocking commands. EXEC cannot wait for that."""
+    """Calls `then` and replies once no leader can serve the targets' blocking commands. In a block, EXEC waits."""
 
     def answer() -> None:
         then()
         server.clients.reply(session, encode(reply, session.protocol))
 
-    if not session.in_exec and server.waiting.after_end(targets, answer):
+    if session.in_exec and any(each.id in server.waiting.waiters for each in targets):
+        session.recalls.append((targets, then))
+        return reply
+    if server.waiting.after_end(targets, answer):
         server.clients.hold(session)
         return NO_REPLY
     then()

@@ -29,6 +29,7 @@ from makoredis.server.notify.tracking import TrackingTable
 from makoredis.server.request.accounts import NULLS
 from makoredis.server.request.cutter import watches_of
 from makoredis.server.request.router import Router
+from makoredis.server.request.waiting import Waiting
 from makoredis.server.sessions.request import ALONE, NO_NANOS, NO_STOP
 from makoredis.server.sessions.session import Session
 from makoredis.server.settings.replication import SharedSettings
@@ -100,11 +101,12 @@ def look_for_record(
 class Transactions:
     """Those of this node's clients."""
 
-    def __init__(self, acl: AccessControl, handlers: Handlers, settings: SharedSettings, router: Router) -> None:
+    def __init__(self, acl: AccessControl, handlers: Handlers, settings: SharedSettings, waiting: Waiting) -> None:
         self.acl = acl
         self.handlers = handlers
         self.settings = settings
-        self.router = router
+        self.waiting = waiting
+        self.router = router = waiting.router
         self.node = router.node
         self.shards = router.shards
 
@@ -321,6 +323,19 @@ class _Block:
             data = b"*%d\r\n%b" % (len(replies), b"".join(replies))
         if session.hears_after_ts and not self.owner.shards.slots.sole_shard():
             router.clients.defer(partial(setattr, session, "hears_after_ts", 0))  # other shards have other clocks
+        reply = partial(self._reply, data, has_run, session.close_after_reply)
+        if self.owner.waiting.after_end([each for targets, _ in session.recalls for each in targets], reply):
+            session.close_after_reply = False
+            router.clients.hold(session)
+        else:
+            reply()
+
+    def _reply(self, data: bytes, has_run: bool, closes: bool) -> None:
+        """Sends EXEC's reply, once no leader can serve the blocking commands that the block has ended."""
+        session, router = self.session, self.owner.router
+        session.close_after_reply = session.close_after_reply or closes
+        while session.recalls:
+            session.recalls.pop()[1]()
         if session.id in self.owner.settings.in_exec:
             self.owner.settings.reply_to_exec(session, data)
         else:

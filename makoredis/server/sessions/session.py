@@ -234,6 +234,8 @@ class Session(Request):
         """Why the block cannot run. It is queued all the same, because the record of its MAKO ONCE may answer it."""
         self.in_exec = 0
         """How many queued commands EXEC is running, whose replies are elements of one array; 0: it is not."""
+        self.recalls: list[tuple[list[Session], Callable[[], None]]] = []
+        """For each command of its block that ends blocking commands: their sessions, and what follows their end."""
         self.is_monitor = False
         self.no_evict = False
         self.is_tool = False
