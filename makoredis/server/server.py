@@ -499,6 +499,7 @@ class Server(Stages):
     def tick(self) -> None:
         """Ten times a second, less often while nothing happens."""
         before, calls = set(self.node.shards.replicas.values()), self.routes.call_count()
+        self.deadlines.note_progress()
         self.node.tick()
         self.leases.tick()
         if self.node.shards.replicas and before.isdisjoint(self.node.shards.replicas.values()):

@@ -27,7 +27,7 @@ from makoredis.server.execute.leader import Leader
 from makoredis.server.sessions.clients import ClientTable
 from makoredis.server.sessions.request import NO_NANOS
 from makoredis.server.sessions.session import Session, State
-from makoredis.txn.coordinator.attempt import Finished, Verdict
+from makoredis.txn.coordinator.attempt import Finished, Plan, Verdict
 from makoredis.txn.messages import Part, TransactionId
 from makoredis.txn.shard.slot_routing import decode_moved
 from resp.encode import encode
@@ -119,6 +119,16 @@ class Scheduler:
         for member in members:
             if member.is_live():
                 self._enter(member)
+
+    def postpone(self, delays_us: dict[int, int]) -> None:
+        """Moves the deadlines of transactions as far as those of their requests have moved, by session id."""
+
+        def delay_us(plan: Plan) -> int:
+            ticket = plan.ticket
+            ids = [member.session.id for member in ticket.members] if isinstance(ticket, Group) else [plan.author]
+            return max([delays_us.get(id, 0) for id in ids], default=0)
+
+        self.coordinator.postpone(delay_us)
 
     def give_up(self, overdue: list[Session], end: Callable[[Session, bool], None]) -> None:
         """Calls `end` for the overdue requests that may end now, with whether they may have taken effect.

@@ -4,11 +4,12 @@ The deadline is `request-timeout-ms` after `Session.since`. Nothing here asks wh
 moves the deadline:
 
 * The time starts again when a step of the request has its result, or a leader reports that an index is being built.
-* The time stands still while this node's loop is blocked, while the request's leader executes a long command, while a
+* The time stands still while this node's loop is blocked, while one of its leaders executes a long command, while a
   long value is in transit, and while a checkpoint that writers wait for is being written.
 """
 
 from makoredis.base.ids import ShardId
+from makoredis.server.lookup.keys import shards_for
 from makoredis.server.request.router import Router
 from makoredis.server.sessions.session import ENDINGS, Ending, Session, State, Wait
 
@@ -24,28 +25,44 @@ class Deadlines:
         self._ticked_at = router.node.now()
         self._write_count = 0
 
-    def tick(self) -> None:
-        node, clients, now = self._node, self._clients, self._node.now()
+    def note_progress(self) -> None:
+        """Moves the deadlines. It precedes the node's tick, in which the coordinator looks at its own."""
+        node, now = self._node, self._node.now()
         elapsed, self._ticked_at = now - self._ticked_at, now
         blocked_seconds = max(0.0, elapsed - 2 * node.settings.tick_seconds)
         working = {int(peer) for peer, until in node.inbox.working_until.items() if until >= now}
-        clients.parked = {session: wait for session, wait in clients.parked.items() if session.blocked is wait}
-        overdue: list[Session] = []
-        for session in [*clients.parked, *self._requests.in_flight()]:
+        delays_us: dict[int, int] = {}
+        for session in self._sessions():
             excused = elapsed if self._progresses(session, working) else blocked_seconds
-            session.since = min(now, (session.since or now) + excused)
-            if self._requests.is_overdue(session, now):
-                overdue.append(session)
+            before = session.since or now
+            session.since = min(now, before + excused)
+            if session.state is State.SCHEDULED and session.since > before:
+                delays_us[session.id] = int(1e6 * (session.since - before))
         self._write_count = node.disk.write_count
+        if delays_us:
+            self._scheduler.postpone(delays_us)
+
+    def tick(self) -> None:
+        """Ends the requests that were overdue at `note_progress`."""
+        overdue = [each for each in self._sessions() if self._requests.is_overdue(each, self._ticked_at)]
         self._scheduler.give_up([each for each in overdue if each.state is State.SCHEDULED], self._requests.time_out)
         for session in overdue:
             self._end(session)
+
+    def _sessions(self) -> list[Session]:
+        clients = self._clients
+        clients.parked = {session: wait for session, wait in clients.parked.items() if session.blocked is wait}
+        return [*clients.parked, *self._requests.in_flight()]
 
     def _progresses(self, session: Session, working: set[int]) -> bool:
         if session.state is State.PARKED:  # it waits for keys, as its client has asked
             return self._node.shards.leaders.is_there(session.leader)
         if session.state is State.SENT:
             return session.leader in working
+        if session.state is State.SCHEDULED and len(working) > 0:
+            leaders, needed = self._node.shards.leaders, shards_for(self._node.shards.slots, session.names())
+            others = [shard for shard in needed if leaders.of(shard)[0] not in working]
+            return len(others) < len(needed) and all(leaders.answers(shard) for shard in others)
         if session.blocked is Wait.MEMORY:
             return self._node.disk.write_count != self._write_count
         return session.blocked is Wait.LONG_VALUE and len(working) > 0

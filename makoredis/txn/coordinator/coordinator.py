@@ -246,6 +246,11 @@ class Coordinator:
         """Returns what the oldest attempt waits for, as a phrase for the log; empty if there is none."""
         return next((attempt.describe() for attempt in self._by_id.values()), "")
 
+    def postpone(self, delay_us: Callable[[Plan], int]) -> None:
+        """Moves the deadline of each unfinished transaction."""
+        for attempt in self._by_id.values():
+            attempt.postpone(delay_us(attempt.plan))
+
     def decided_tickets(self) -> set[Hashable]:
         """Returns the tickets of the unfinished transactions that may have written."""
         return {attempt.plan.ticket for attempt in self._by_id.values() if attempt.may_have_written()}
