@@ -113,6 +113,7 @@ class Guards:
             if not all(self._holds(access, at) for at in condition_positions(self._exec_words) or ()):
                 return encode(NULL_ARRAY, access.protocol)
         except ClientError as error:
+            error.__traceback__ = None  # a constant would keep the frames of every call
             raise aborted(error.text) from None
         if refusal is not None and self._once_at >= 0:
             raise aborted(refusal)

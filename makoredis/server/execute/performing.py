@@ -310,6 +310,7 @@ def look(handlers: Handlers, access: Access, operation: Look) -> Looked:
     try:
         looked = _look(handlers, access, operation)
     except ClientError as error:
+        error.__traceback__ = None  # a constant would keep the frames of every call
         looked = Looked([], 0, to_wire_text(as_sent(error, operation.words).text))
     except Unreadable as damage:
         looked = Looked([], 0, to_wire_text(f"{damage.code} {damage}"))

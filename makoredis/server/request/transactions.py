@@ -11,7 +11,6 @@ that only its record can answer it.
 """
 
 from collections.abc import Callable
-from contextlib import suppress
 from functools import partial
 from time import perf_counter_ns
 from typing import Final
@@ -53,8 +52,10 @@ def _behind(session: Session, route: Route, argv: list[bytes]) -> Session:
     copy.caller, copy.authenticated = session.caller, session.authenticated
     copy.database, copy.protocol = session.database, session.protocol
     copy.name, copy.last_command = session.name, session.last_command
-    with suppress(ClientError):
+    try:
         route.handler(copy, *argv[route.skip :])
+    except ClientError as error:
+        error.__traceback__ = None  # a constant would keep the frames of every call
     return copy
 
 
