@@ -319,6 +319,8 @@ async def _run(server: Server, recorder: Recorder, announce: Callable[[], None],
     for number in (signal.SIGINT, signal.SIGTERM) if server.node.durability is Durability.MEMORY else ():
         signal.signal(number, signal.SIG_IGN)  # trio restores this, so no further signal ends the last checkpoint
     with trio.open_signal_receiver(signal.SIGINT, signal.SIGTERM) as signals:
+        for number in (signal.SIGINT, signal.SIGTERM):
+            signal.signal(number, partial(_note_signal, server, signal.getsignal(number)))
         # Only now does a signal stop the server in order, so only now is it ready.
         announce()
         async with trio.open_nursery() as nursery:
@@ -332,6 +334,13 @@ async def _run(server: Server, recorder: Recorder, announce: Callable[[], None],
             if not server.node.repairs.is_removed:  # that process goes on, and systemd would end it
                 tell_systemd("STOPPING=1")
             nursery.cancel_scope.cancel()
+
+
+def _note_signal(server: Server, trio_handler: object, number: int, frame: object) -> None:
+    """Has a long script end, which would keep `_stop_on_signal` from running."""
+    server.scripting.is_signalled = True
+    assert callable(trio_handler)
+    trio_handler(number, frame)
 
 
 async def _stop_on_signal(server: Server, signals: AsyncIterator[int], has_parent: bool) -> None:

@@ -207,7 +207,7 @@ class Execution:
             return self._call(request, at, nanos)
         except Unreadable as damage:
             error = reply_of(ClientError(f"{damage.code} {damage}"), request.own_notes().errors)
-        except (Fatal, ServerStops):
+        except Fatal:
             raise
         except Exception:  # noqa: BLE001 - a command ends here: what it ran into must not end the node
             console.log("error", f"{request.routes[at].name} failed:\n{traceback.format_exc()}")
@@ -279,7 +279,9 @@ class Execution:
                 error = ClientError(f"{damage.code} {damage}")
         except NeedsConnection:
             pass
-        except (Fatal, ServerStops, Undeclared):
+        except ServerStops:
+            error = ClientError("ERR the server is stopping; the script was rolled back")
+        except (Fatal, Undeclared):
             raise
         except ClientError as refusal:
             error = refusal

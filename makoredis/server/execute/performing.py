@@ -42,7 +42,6 @@ from makoredis.server.execute.values import delta_of, fetch, has_large, survey
 from makoredis.server.execute.wire import requests_in
 from makoredis.server.notify.pubsub import PubSub
 from makoredis.server.scripts.libraries import SameLibraries
-from makoredis.server.scripts.scripting import ServerStops
 from makoredis.server.sessions.caller import ADMITTED, SERVER
 from makoredis.server.sessions.request import NO_NANOS, WHOLE, Request
 from makoredis.server.state.conditions import Conditions
@@ -121,8 +120,6 @@ class Performer:
             error = self.handlers.stats.error_reply(ClientError(f"{damage.code} {damage}"))
         except Fatal:
             raise
-        except ServerStops:
-            pass
         except ClientError as refusal:  # too large; or a command that only a newer version knows
             error = self.handlers.stats.error_reply(refusal)
         except Exception:  # noqa: BLE001 - a request ends here: what it ran into must not end the node

@@ -51,7 +51,7 @@ class Drain:
     def cancel(self) -> None:
         """Serves clients again, because the stop was refused."""
         self._began = self._lingers_since = inf
-        self._router.leader.is_stopping = self._pause.is_for_stop = False
+        self._router.leader.is_stopping = self._router.scripting.is_signalled = self._pause.is_for_stop = False
         self._pause.end()
 
     def has_answered_clients(self) -> bool:

@@ -41,6 +41,8 @@ from resp.replies import OK, Error, Reply
 _VOID_SECONDS_MAX: Final = 0.05
 """After this long a script ends that has touched keys which it did not name, and comes upon no others: it saw what is
 not so, and may loop."""
+_STOP_SECONDS_MAX: Final = 5.0
+"""After a stop signal, a script may run for so long in all, or until `busy-reply-threshold` if that is less."""
 _LOAD_SECONDS_MAX: Final = 0.5
 """How long FUNCTION LOAD may run a library's code, which only has to register functions."""
 
@@ -62,7 +64,7 @@ _READ_MODES: Final = ("READONLY", "READWRITE")
 
 
 class ServerStops(Exception):
-    """SHUTDOWN while a script runs: the transaction that it is part of is taken back, as nobody heard of it yet."""
+    """SHUTDOWN or a signal ends a script. Its command or MULTI block is rolled back, and answered with an error."""
 
 
 class Limits:
@@ -111,6 +113,8 @@ class Scripting(Surroundings):
         self.conditions = conditions
         self.tracking = tracking
         self.stop_event = stop_event
+        self.is_signalled = False
+        """Whether SIGTERM or SIGINT has come. The signal's handler sets it, because no task runs during a script."""
         self.serve_others = serve_others
         self.run_of_now: ScriptRun | None = None
         self.kind = RunKind.SCRIPT
@@ -238,6 +242,10 @@ class Scripting(Surroundings):
         earlier, self._lacking = self._lacking, self.run_of_now.lacking()
         if elapsed > _VOID_SECONDS_MAX and 0 < self._lacking == earlier:
             raise RunEnded("ERR the keys that it has touched come first")  # nobody gets to see this
+        # `is_set` is not compiled, so pending signal handlers run in it.
+        is_stopping = self.stop_event.is_set() or self.is_signalled
+        if is_stopping and (self.conditions.is_busy or elapsed > _STOP_SECONDS_MAX):
+            raise ServerStops
         threshold_ms = self.config.table.integer("busy-reply-threshold")
         if threshold_ms <= 0 or elapsed * 1000 < threshold_ms:
             return
