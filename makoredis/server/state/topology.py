@@ -198,4 +198,5 @@ def live_peers(group: ShardReplica) -> int:
     """How many other replicas answer a group's leader, which is on this node. One that is being filled is none yet."""
     status = group.core.status()
     learners = status.configuration.learners
-    return sum(peer.is_live and (peer.is_caught_up or node not in learners) for node, peer in status.peers.items())
+    peers = [(node, peer) for node, peer in status.peers.items() if node not in status.configuration.witnesses]
+    return sum(peer.is_live and (peer.is_caught_up or node not in learners) for node, peer in peers)
