@@ -22,5 +22,5 @@ def test_sigterm_ends_an_endless_script(tmp_path, shards):
             node.stop()
             assert b"rolled back" in connection.recv(200)
         assert "Traceback" not in node.output()
-        node.start()
+        cluster.start(node)
         assert [node.client().strlen(key) for key in "ac"] == [1, 1]
