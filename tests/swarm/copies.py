@@ -336,6 +336,9 @@ def standby(run, rng):
     while True:
         _catch_up(run, rng, service, other, "a standby catches up", service.has_lost_log)
         if service.has_lost_log():
+            if run.has_new_history:  # only a promoted standby is replaced by another cluster at its source's address
+                site.await_calm()
+                run.ctl(rng, "promote-standby", "--force", node=other, seconds=30)
             words.append("--replace")
             service.restart()
             _catch_up(run, rng, service, other, "a standby is copied again")
