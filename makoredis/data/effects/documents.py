@@ -5,8 +5,10 @@ of an effect exist when its turn comes, but for those where JsonSet adds a membe
 """
 
 from collections import Counter
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from functools import partial
+from itertools import compress, islice
+from operator import indexOf
 from typing import Final
 
 from makoredis.base.record import Wire, record
@@ -20,7 +22,7 @@ from makoredis.data.values.document import TEXT_BYTES_PER_ELEMENT, measure
 Place = tuple[str | int, ...]
 
 _ORDERED_MAX: Final = 128
-"""Of an object with more members, the order that clients see does not survive a removal that is taken back."""
+"""In an object with more members, the last one does not take the place of a removed one."""
 
 _Steps = list[Callable[[], object]]
 """What takes changes back, one by one and the last one first."""
@@ -118,8 +120,23 @@ class _Change:
         kept = [element for at, element in enumerate(array[first:end], first) if at not in gone]
         self.splice(array, first, end - first, kept)
 
+    def save_order(self, members: dict[str, Json], removed: Iterable[str | int], added_max: int = 0) -> None:
+        """Notes the positions of members before they are removed, in one scan of a large object.
+
+        A rollback has to restore their order, because the replicas never see the removal.
+        """
+        if len(members) + added_max <= _ORDERED_MAX:
+            return
+        names = {str(name) for name in removed if name in members}
+        if len(names) == 1:  # this scan is several times faster
+            positions = [(indexOf(members, name), name) for name in names]
+        else:
+            positions = list(islice(compress(enumerate(members), map(names.__contains__, members)), len(names)))
+        if positions:
+            self.steps.append(partial(_move_members, members, positions))
+
     def remove_member(self, members: dict[str, Json], name: str) -> None:
-        """Removes a member. The last one takes its place, as in RedisJSON."""
+        """Removes a member, after `save_order`. The last one takes its place, as in RedisJSON."""
         self.document.will_change(members)
         old = members[name]
         if len(members) > _ORDERED_MAX:
@@ -138,6 +155,7 @@ class _Change:
 
     def merge(self, members: dict[str, Json], patch: dict[str, Json]) -> None:
         """Merges a patch into an object, as in RFC 7396: null removes a member."""
+        self.save_order(members, (name for name, value in patch.items() if value is None), len(patch))
         for name, value in patch.items():
             old = members.get(name)
             if type(value) is dict and type(old) is dict:
@@ -163,6 +181,18 @@ def _without_nulls(patch: Json) -> Json:
 def _refill(members: dict[str, Json], items: list[tuple[str, Json]]) -> None:
     members.clear()
     members.update(items)
+
+
+def _move_members(members: dict[str, Json], positions: list[tuple[int, str]]) -> None:
+    """Moves members to ascending positions. The others keep their order."""
+    others = members.copy()
+    moved = [(at, name, others.pop(name)) for at, name in positions]
+    rest = iter(others.items())
+    members.clear()
+    for at, name, value in moved:
+        members.update(islice(rest, at - len(members)))
+        members[name] = value
+    members.update(rest)
 
 
 class JsonSet(Wire, tag=90):
@@ -212,6 +242,7 @@ class JsonRemove(Wire, tag=91):
             if type(parent) is list:
                 change.remove_elements(parent, steps)  # type: ignore[arg-type]
                 continue
+            change.save_order(parent, steps)
             for name in steps:
                 change.remove_member(parent, name)  # type: ignore[arg-type]
         return change.undo(self.db)
