@@ -29,8 +29,12 @@ def existing(access: Access, key: bytes, kind: type[Kind], missing: ClientError)
 
 
 def exceeds_maxmemory(access: Access, table_bytes: int) -> bool:
-    """Returns whether a filter or sketch of this size would not fit even if all other keys were evicted."""
-    return 0 < access.space.config.maxmemory_bytes < table_bytes
+    """Returns whether a filter or sketch of this size would not fit even if all other keys were evicted.
+
+    A standby has no such limit, because it has to take whatever its source has accepted.
+    """
+    config = access.space.config
+    return 0 < config.maxmemory_bytes < table_bytes and not config.is_standby
 
 
 def check_table_size(access: Access, table_bytes: int) -> None:
