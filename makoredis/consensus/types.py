@@ -97,6 +97,10 @@ class Configuration(Wire):
         """Every node that gets the log."""
         return frozenset(self.voters).union(self.outgoing, self.learners)
 
+    def full_replicas(self) -> frozenset[NodeId]:
+        """Returns the members that store the data, which log witnesses do not."""
+        return self.members().difference(self.witnesses)
+
     def votes(self, node: NodeId) -> bool:
         """Whether this node's vote counts."""
         return node in self.voters or node in self.outgoing

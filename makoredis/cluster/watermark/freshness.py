@@ -111,7 +111,7 @@ class Freshness:
         shards, counts = self.shards, [inf]
         for shard in shards.slots.shards:
             if leader := shards.leaders.reachable(shard)[0]:
-                others = shards.members_of(shard).members() - {NodeId(leader)}
+                others = shards.members_of(shard).full_replicas() - {NodeId(leader)}
                 counts.append(sum(node == shards.node or self._floors.get(node, 0) >= ts for node in others))
         return min(counts)
 

@@ -112,7 +112,8 @@ class Replicated:
             return None
         status = replica.core.status()
         index = request.index if request.term == status.term else status.last_index
-        peers = status.peers.values()
+        full = status.configuration.full_replicas()
+        peers = [peer for node, peer in status.peers.items() if node in full]
         count = sum((peer.synced_index if request.are_synced else peer.match_index) >= index for peer in peers)
         return ReplicaCount(request.shard, request.number, status.term, index, count, replica.synced.index >= index)
 

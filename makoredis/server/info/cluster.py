@@ -84,7 +84,9 @@ def _leader(server: "Server", shard: ShardId, has_tls: bool) -> Lines:
     peers, transport = _shown_peers(server, shard), server.node.transport
     live = sum(peer.is_live for peer in peers.values())
     lines: Lines = {"role": "master", "connected_slaves": min(live, _fewest_followers(server))}
-    for number, (node, peer) in enumerate(sorted(peers.items(), key=lambda each: (not each[1].is_live, each[0]))):
+    witnesses = server.node.shards.members_of(shard).witnesses if peers else ()
+    ordered = sorted(peers.items(), key=lambda each: (not each[1].is_live, each[0] in witnesses, each[0]))
+    for number, (node, peer) in enumerate(ordered):
         host, port = _address(server, node, has_tls)
         state = _LINK_STATES[peer.state] if peer.is_live else "disconnected"
         lag = 0 if peer.is_live or transport is None else int(transport.callers.silent_seconds(node))
@@ -95,7 +97,8 @@ def _leader(server: "Server", shard: ShardId, has_tls: bool) -> Lines:
 def _fewest_followers(server: "Server") -> int:
     """How many live replicas every shard has beside its leader."""
     alive, groups = alive_nodes(server.node), server.node.shards
-    return max(0, min(len(alive.intersection(groups.members_of(each).members())) for each in groups.slots.shards) - 1)
+    counts = [len(alive.intersection(groups.members_of(each).full_replicas())) for each in groups.slots.shards]
+    return max(0, min(counts) - 1)
 
 
 def _shown_peers(server: "Server", shard: ShardId) -> dict[NodeId, PeerStatus]:

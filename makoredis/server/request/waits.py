@@ -72,7 +72,8 @@ class Waits:
         if needs_sync:
             return 0
         shards, summaries = self.node.shards, self.node.summaries
-        return min(summaries.voters(shard) for shard in shards.slots.shards) // 2
+        counts = [summaries.voters(each) // 2 - len(shards.members_of(each).witnesses) for each in shards.slots.shards]
+        return max(0, min(counts))
 
     def is_on_disk(self, waiting: Waiting) -> bool:
         """Whether this node's disk has what the client has written; of a shard that it does not hold, the leader's."""
