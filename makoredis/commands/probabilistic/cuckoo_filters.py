@@ -135,6 +135,12 @@ def _insert_many(
     return _insert(access, key, value, words[at:], outcomes, is_unique=is_unique)
 
 
+def _sub_filters_max(access: Access) -> int:
+    """Returns `cf-max-expansions`. A standby ignores its own value, because its source may have a higher one."""
+    config = access.space.config
+    return SUB_FILTERS_MAX if config.is_standby else config.filters.cf_max_expansions
+
+
 def _to_insert(access: Access, key: bytes, capacity: int, *, creates: bool) -> CuckooFilter:
     """The filter that a key holds; a new one if there is none.
 
@@ -148,7 +154,7 @@ def _to_insert(access: Access, key: bytes, capacity: int, *, creates: bool) -> C
         value = get(access, key, CuckooFilter)
     if value is None:
         raise _NOT_FOUND
-    if len(value.arrays) >= config.cf_max_expansions:
+    if len(value.arrays) >= _sub_filters_max(access):
         raise ClientError("Maximum expansions reached")
     return value
 
@@ -158,7 +164,7 @@ def _insert(
 ) -> list[Reply]:
     """Adds items one after the other. Returns: the outcome for each."""
     db = access.database.id
-    sub_filters_max = access.space.config.filters.cf_max_expansions
+    sub_filters_max = _sub_filters_max(access)
     access.space.begins_long(value.next_bytes() // BYTES_PER_ELEMENT)
     access.database.will_change(value)
     undo = RestoreCuckoo.of(db, key, value)

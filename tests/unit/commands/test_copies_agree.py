@@ -44,3 +44,10 @@ def test_a_standby_creates_and_grows_tables_above_maxmemory(kind):
     run(access, f"{kind}.RESERVE k {'0.01' if kind == 'BF' else ''} 8 EXPANSION 32768")
     run(access, f"{kind}.INSERT k ITEMS", *[b"%d" % number for number in range(50)])
     assert access.get(b"k").byte_count > 100_000
+
+
+def test_a_standby_ignores_its_own_limit_on_sub_filters():
+    access = Access(Keyspace(1, DataConfig(is_standby=True)), Random(1))
+    run(access, "CF.RESERVE k 4")
+    for _ in range(2):
+        assert run(access, "CF.INSERT k ITEMS", *[b"%d" % number for number in range(200)]) == [1] * 200
