@@ -50,7 +50,7 @@ def read_backup(pieces: Iterator[bytes]) -> tuple[BackupHead, Iterator[tuple[int
     return decoded_head(*next(frames), NotABackup), frames
 
 
-def begin_behind(wire: Wire, history: str, metadata_index: int) -> None:
+def begin_behind(wire: Wire, history: str, metadata_index: int, seconds: float = BEGIN_SECONDS) -> None:
     """Begins a backup. It does not say how far its node's metadata replica was, so that is checked beforehand.
 
     Raises: Refused.
@@ -60,7 +60,7 @@ def begin_behind(wire: Wire, history: str, metadata_index: int) -> None:
         if time.monotonic() >= deadline:
             raise Refused("its metadata replica is behind")
         time.sleep(0.05)
-    begin_backup(wire, time.monotonic() + BEGIN_SECONDS)
+    begin_backup(wire, time.monotonic() + seconds)
     wire.set_timeout(READ_SECONDS)
 
 

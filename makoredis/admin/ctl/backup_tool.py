@@ -111,6 +111,7 @@ def _prepare(wire: Wire, deadline: float) -> None:
 def _ask_patiently(wire: Wire, words: Words, deadline: float, reason: str) -> Any:
     """Retries while the cluster cannot take a request. If that takes long, the last reason is printed."""
     reasons = deque([reason], maxlen=1)
+    halfway = (time.monotonic() + deadline) / 2  # a backup can do without the checkpoint, by a longer log
 
     def tell() -> None:
         limit = f"waiting for up to {seconds_left(deadline):.0f} s (--timeout)"
@@ -118,7 +119,7 @@ def _ask_patiently(wire: Wire, words: Words, deadline: float, reason: str) -> An
 
     def ask() -> Any:
         wire.set_timeout(seconds_left(deadline))
-        if (reply := wire.ask(*words)) == 0 and (words, reason) == (_PREPARE, _WRITING):
+        if (reply := wire.ask(*words)) == 0 and (words, reason) == (_PREPARE, _WRITING) and time.monotonic() < halfway:
             raise Refused(f"TRYAGAIN {_WRITING}")
         return plain(reply)
 

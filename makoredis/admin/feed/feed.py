@@ -22,7 +22,7 @@ from typing import cast
 from makoredis.admin.archive.archive import Stopped
 from makoredis.admin.archive.follower import Follower, Gap, first_cursor, hold_at
 from makoredis.admin.archive.format import Cursor
-from makoredis.admin.archive.full_backups import begin_behind
+from makoredis.admin.archive.full_backups import BEGIN_SECONDS, begin_behind
 from makoredis.admin.archive.nodes import (
     REPLY_SECONDS,
     Answers,
@@ -46,7 +46,11 @@ from makoredis.base.levels import CHANGE_FEED
 from makoredis.base.record import changed, record
 from makoredis.cluster.directory.shard_set import METADATA
 from makoredis.commands.glob import matcher
+from makoredis.data.effects import Effect
 from makoredis.data.keyspace import Keyspace
+from makoredis.server.settings.model import Entries, decode_settings
+from makoredis.server.settings.replication import KEY as SETTINGS_KEY
+from makoredis.server.state.takeovers import TAKEOVERS
 from makoredis.server.transfer.archives import OTHER_HISTORY, HoldRequest
 
 ROUND_SECONDS = 0.04
@@ -64,6 +68,10 @@ TEMPORARY_US = 300_000_000
 LOG_BYTES_DEFAULT = 1 << 30
 MEMBERS_SECONDS = 2.0
 """A new feed waits so long for all members to take its hold."""
+FIRST_BEGIN_SECONDS = 30.0
+"""Each of several nodes has this time to begin a snapshot, before any gets more. So a hung disk is passed over."""
+SET_TAKEOVERS = "TAKEOVERS"
+"""This is no server's command. Its argument is the source's encoded records of takeovers from Redis."""
 _NAME = re.compile(r"\w[\w.:-]{0,63}", re.ASCII)
 _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 
@@ -74,6 +82,10 @@ class Lost(Failed):
     def __init__(self, reason: str) -> None:
         super().__init__(f"{reason}; start again with a snapshot, and name the consumer so that nodes keep the log")
         self.reason = reason
+
+
+class OtherCluster(Lost):
+    """The address leads to another history than that of the position."""
 
 
 class Unreachable(Failed):
@@ -107,6 +119,8 @@ class Subscription:
     """The prefix of keys that are left out."""
     keeps_user: bool = False
     """Whether it reads in place of a consumer that may log in as another user."""
+    has_takeovers: bool = False
+    """If this is set, the changes include `SET_TAKEOVERS`."""
 
 
 @record
@@ -136,6 +150,9 @@ class Feed:
         """For how long no node may respond."""
         self.position = ""
         """Behind all that was returned."""
+        self.takeovers: bytes | None = None
+        """These are the source's encoded records of takeovers at `position`; None until the feed has met them."""
+        self._report = report
         self._subscription = subscription
         self._name = subscription.consumer or f"~{secrets.token_hex(4)}"
         self._wanted = _matcher(subscription.patterns)
@@ -201,6 +218,8 @@ class Feed:
                 commands = commands_of(effects, self._wanted, self._subscription.hidden)
             except NotPublished as error:
                 raise Lost(f"the position is too old: {error.args[0]!r} has changed while it was not held") from None
+            if self._track_takeovers(effects.get(METADATA, ())) and self._subscription.has_takeovers:
+                commands.append((SET_TAKEOVERS, self.takeovers or b""))
             if commands:
                 changes.append(Change(position_text(ts, logs), ts, commands))
         ts = int(min(self._timeline.ts, until_ts))
@@ -210,6 +229,22 @@ class Feed:
         if changes:
             self._progress_due = time.monotonic() + PROGRESS_SECONDS
         return changes
+
+    def _track_takeovers(self, of_metadata: Iterable[Effect]) -> bool:
+        """Returns whether a transaction has changed `takeovers`."""
+        before = self.takeovers
+        for effect in of_metadata:
+            if effect.key == SETTINGS_KEY:
+                effect.apply(space := Keyspace(1))
+                if isinstance(logged := space.by_id[0].get(SETTINGS_KEY), bytes):
+                    self._note_takeovers(decode_settings(logged).entries)
+        return self.takeovers != before
+
+    def _note_takeovers(self, settings: Entries) -> None:
+        before, self.takeovers = self.takeovers, b"".join(settings.get(TAKEOVERS) or ())
+        if self.takeovers and not before:
+            late = "until it ends, keys may be missing, and deadlines may be about 1,584 years late"
+            self._report("warning", f"the source has an unfinished takeover from Redis; {late}")
 
     def renew(self) -> None:
         """Keeps the hold alive while the consumer is busy."""
@@ -399,7 +434,8 @@ class Feed:
         with closing(Spool()) as spool:
             replay = Replay(spool, 0, lambda size: self.renew())
             self._download(replay)
-            definitions = replay.definitions()[0]
+            definitions, settings, _ = replay.definitions()
+            self._note_takeovers(settings)
             self._skip_to(replay.head.ts, definitions)
             yield Snapshot(
                 definitions,
@@ -412,15 +448,18 @@ class Feed:
         deadline, attempt = time.monotonic() + self.patience_seconds, 0
         while True:
             able = [link for link, each in self._hold(closes_logs=True).items() if METADATA in each.logs]
+            is_brief = len(able) > max(1, attempt)
+            seconds = FIRST_BEGIN_SECONDS if is_brief else BEGIN_SECONDS
             try:
                 address = able[attempt % len(able)].address if able else self._nodes.seed.address
-                with closing(Wire(address)) as wire:
-                    begin_behind(wire, self._history, self._trail[0][1].positions[METADATA].index)
+                with closing(Wire(address, FIRST_BEGIN_SECONDS)) as wire:
+                    begin_behind(wire, self._history, self._trail[0][1].positions[METADATA].index, seconds)
                     replay.take_backup_alone(self._pieces(wire))
                 if replay.head.ts >= self.ts:
                     return
             except (Refused, NotABackup) as error:
-                if str(error).startswith(("NOPERM", "NOAUTH", "WRONGPASS")) or time.monotonic() > deadline:
+                is_late = time.monotonic() > deadline and not is_brief
+                if str(error).startswith(("NOPERM", "NOAUTH", "WRONGPASS")) or is_late:
                     raise Refused(f"the snapshot has failed: {error}") from None
             attempt += 1
             self._pause(min(attempt * IDLE_ROUND_SECONDS, PROGRESS_SECONDS))
@@ -436,6 +475,7 @@ class Feed:
         while True:
             for _, effects in (item for item in self._ready if item[0] <= ts):
                 apply_again(definitions, effects.get(METADATA, ()))
+                self._track_takeovers(effects.get(METADATA, ()))
             self._ready = [item for item in self._ready if item[0] > ts]
             if self._timeline.ts >= ts:
                 break
@@ -446,7 +486,7 @@ class Feed:
 
 
 def _other_cluster(refusal: str) -> Lost:
-    return Lost(f"the position is of another cluster: this one is{refusal.removeprefix(OTHER_HISTORY)[1:]}")
+    return OtherCluster(f"the position is of another cluster: this one is{refusal.removeprefix(OTHER_HISTORY)[1:]}")
 
 
 def _matcher(patterns: tuple[bytes, ...]) -> Wanted | None:

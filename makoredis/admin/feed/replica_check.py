@@ -18,6 +18,7 @@ from makoredis.admin.feed.feed import Feed, Subscription
 from makoredis.admin.feed.replica_forms import RECEIPT_CHANNEL, Receipt
 from makoredis.admin.from_redis.replica_feed import info_of
 from makoredis.admin.loader.target import Target
+from makoredis.admin.standby.catching_up import check_no_takeover
 from resp.replies import Error
 
 POLL_SECONDS = 0.1
@@ -31,6 +32,7 @@ def wait_for_replica(cluster: Address, replica: Address, patience_seconds: float
         raise Failed(f"{replica.place} is not a replica; send it REPLICAOF with the address of `serve-replicas`")
     with closing(Feed(cluster, Subscription(), patience_seconds, report)) as feed:
         feed.check_cluster()
+        check_no_takeover(feed.members(), f"the copy at {replica.place} is not complete")
         ts = feed.present_ts()
     receipt = _receipt(cluster, replica, ts, deadline)
     if problems := _problems(replica, receipt):

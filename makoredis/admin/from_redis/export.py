@@ -27,7 +27,7 @@ from makoredis.admin.common.wire import (
     plain,
     shown,
 )
-from makoredis.admin.ctl.backup_tool import begin_backup, download
+from makoredis.admin.ctl.backup_tool import PIECE_SECONDS_MIN, begin_backup, download
 from makoredis.admin.from_redis.definitions import catalog_of
 from makoredis.admin.from_redis.held_deadlines import field_deadlines
 from makoredis.admin.loader.backup_file import BackupFile, NotABackup
@@ -73,16 +73,17 @@ def export_file(address: Address, path: Path, *, pauses: bool, seconds: float = 
     """Writes all keys and function libraries of a server to a file, which replaces an older one when it is whole.
 
     Args:
-        seconds: how long to wait until a backup can begin.
+        seconds: how long to wait until a backup can begin, and for each reply.
     Returns: what it did.
     Raises: Failed, Refused, OSError.
     """
-    wire = Wire(address)
+    reply_seconds = max(seconds, PIECE_SECONDS_MIN)
+    wire = Wire(address, reply_seconds)
     try:
         with (
             written_beside(path) as temporary,
             open_large(temporary) as file,
-            _writes_held(address) if pauses else nullcontext(),
+            _writes_held(address, reply_seconds) if pauses else nullcontext(),
         ):
             definitions = Keyspace(1)
             definitions.libraries.update((b"%d" % number, each) for number, each in enumerate(libraries_of(wire)))
@@ -105,14 +106,14 @@ def _from_backup(wire: Wire, file: IO[bytes], folder: Path, seconds: float) -> s
     with TemporaryFile(dir=folder) as stored:
         try:
             compresses = begin_backup(wire, time.monotonic() + seconds).get("rdbcompression") != 0
-            wire.set_timeout(BACKUP_SECONDS)
+            wire.set_timeout(max(seconds, PIECE_SECONDS_MIN))
             download(wire, stored)
         except Refused as error:
             if not str(error).startswith(("NOPERM", "ERR", "MISCONF")):
                 raise
             if not str(error).startswith(("NOPERM", "ERR unknown")):
                 print(f"makoredis: warning: reading key by key, because a backup failed: {error}", file=sys.stderr)
-            wire.set_timeout(BACKUP_SECONDS)
+            wire.set_timeout(max(seconds, PIECE_SECONDS_MIN))
             return ""
         try:
             backup = BackupFile(stored)
@@ -145,12 +146,12 @@ def _check_has_all(wire: Wire) -> None:
 
 
 @contextmanager
-def _writes_held(address: Address) -> Iterator[None]:
+def _writes_held(address: Address, reply_seconds: float = BACKUP_SECONDS) -> Iterator[None]:
     """Those of all clients. By a connection of its own, since the other's may be waiting for a long reply.
 
     Raises: Failed in the end if some may have been let through.
     """
-    wire = Wire(address)
+    wire = Wire(address, reply_seconds)
     is_over, has_lapsed = Event(), Event()
     try:
         held_at = _hold(wire)

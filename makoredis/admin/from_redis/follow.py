@@ -109,7 +109,8 @@ class Follower:
         self._keys = folder / "keys.rdb"
         self._feed = ReplicaFeed(source, folder)
         self._replay = Replay(target, self._name)
-        self._claim = self._replay.claim = Claim(self._replay.target, source, restart_seconds)
+        self._claim = Claim(self._replay.target, source, restart_seconds, lambda: self._feed.is_linked)
+        self._replay.claim = self._claim
         self._parser = history_parser()
         self._progress = Progress(sys.stderr, 0)
         self._is_following = False

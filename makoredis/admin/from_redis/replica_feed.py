@@ -163,6 +163,8 @@ class ReplicaFeed:
         self.received = 0
         self.history = ""
         """Redis's replication id: its name for the sequence of writes that positions are in."""
+        self.is_linked = True
+        """This is False from the loss of the connection until the Redis continues."""
         self.end = ""
         """Why nothing will come any more."""
         self._name = source.place
@@ -197,7 +199,9 @@ class ReplicaFeed:
             try:
                 self.end = self._receive_writes()
             except (OSError, Failed):
+                self.is_linked = False
                 self.end = self._resume()
+                self.is_linked = not self.end
         self._link.close()
 
     def _receive_writes(self) -> str:

@@ -10,25 +10,20 @@ import time
 from collections.abc import Callable
 from itertools import islice
 from pathlib import Path
-from typing import cast
 
-from makoredis.admin.common.cluster import attempts
 from makoredis.admin.common.progress import write_quietly
-from makoredis.admin.common.wire import Address, Failed, Refused, shown
+from makoredis.admin.common.wire import Address, Failed, shown
 from makoredis.admin.from_redis import scope
 from makoredis.admin.from_redis.evictions import Evictions
 from makoredis.admin.from_redis.held_deadlines import release_keys
 from makoredis.admin.from_redis.replica_feed import info_of, when_ready
 from makoredis.admin.from_redis.scope import ALL_SLOTS, Name, mask_of, only_keys
-from makoredis.admin.loader.target import PATIENCE_SECONDS, Target
-from makoredis.base.record import changed, wire_encode
-from makoredis.server.state.takeovers import Takeover, takeovers_of
+from makoredis.admin.loader.takeover_records import CHECK_SECONDS, Records
+from makoredis.admin.loader.target import Target, as_dict
+from makoredis.base.record import changed
+from makoredis.server.state.takeovers import Takeover
 from resp.parser import Request
 
-CHECK_SECONDS = 1.0
-"""A process sends no write later than this after it has read its record."""
-FENCE_SECONDS = 2 * CHECK_SECONDS
-"""A process that takes a record away waits so long for the previous one to stop."""
 KEPT_MAX = 1000
 """A record lists at most so many names. With more, the next run refuses instead of deleting."""
 _BEGIN_AGAIN = "stop every follow, run FLUSHALL on the target if it has no other data, and begin again"
@@ -38,52 +33,16 @@ class Superseded(Failed):
     """The target no longer has this process's record, so this process must not write to it any more."""
 
 
-class Records:
-    """This is the target's list of unfinished takeovers. Methods raise Refused."""
-
-    def __init__(self, target: Target) -> None:
-        self._target = target
-        self.refusal = ""
-        """This says why the target keeps no records. The list is then in this process alone."""
-        self._unstored: list[Takeover] = []
-        try:
-            self.read()
-        except Refused as error:
-            if not str(error).startswith(("ERR", "NOPERM")):
-                raise
-            is_denied = str(error).startswith("NOPERM")
-            self.refusal = "the user lacks +mako|standby" if is_denied else "it is below feature level 8"
-
-    def read(self) -> list[Takeover]:
-        return self._unstored if self.refusal else takeovers_of(self._ask(b"TAKEOVERS"))
-
-    def update(self, change: Callable[[list[Takeover]], list[Takeover]]) -> None:
-        """Applies a change until the list has it. An attempt is dropped if it overlaps with another process's."""
-        if self.refusal:
-            self._unstored = change(self._unstored)
-            return
-        stored = self._ask(b"TAKEOVERS")
-        for _ in attempts(PATIENCE_SECONDS):
-            new = change(takeovers_of(stored))
-            self._ask(b"SETTAKEOVERS", stored, wire_encode(new) if new else b"")
-            stored = self._ask(b"TAKEOVERS")
-            if change(takeovers_of(stored)) == takeovers_of(stored):
-                return
-        raise Refused(f"{self._target.address.place} has not stored the record of the takeover")
-
-    def _ask(self, *words: bytes) -> bytes:
-        return cast(bytes, self._target.ask(b"MAKO", b"STANDBY", *words))
-
-
 class Claim:
     """A claim is one process's takeover: `prepare`, `begin`, then `end`. Methods raise Failed and Refused."""
 
-    def __init__(self, target: Target, source: Address, restart_seconds: float) -> None:
+    def __init__(self, target: Target, source: Address, restart_seconds: float, is_linked: Callable[[], bool]) -> None:
         self.is_begun = False
         self.kept: set[Name] = set()
         """The target had these in the scope, and the source did not."""
         self._target = target
         self._source = source
+        self._is_linked = is_linked
         self._restart_seconds = restart_seconds
         self._evictions = Evictions(target)
         self._records = Records(target)
@@ -137,17 +96,15 @@ class Claim:
 
     def begin(self, snapshot: Path) -> None:
         """Writes the record, and deletes what an earlier run has copied and the source has deleted since."""
-        _fence(self._records, self._is_earlier)
+        self._identify_others(snapshot)
+        self._records.fence(self._is_earlier)
         extra = self.kept = scope.names_beside(self._target, self._own.slots, snapshot)
         for other in self._records.read():
             if self._is_earlier(other) and other.kept is not None and self._replaces:
                 digests = set(other.kept)
                 self.kept = {name for name in self.kept if scope.digest(name) in digests}
             elif other.has_failed and self._overlaps(other) and (keys := only_keys(extra)):
-                raise Failed(
-                    f"{self._described(keys)}, and the failed takeover from {other.source} may have left them; "
-                    f"{_BEGIN_AGAIN}, or keep them with `makoredis follow {other.source} --abandon`"
-                )
+                raise self._left_by(other, keys, "failed")
         is_listed = len(self.kept) <= KEPT_MAX and not self._own.is_shared
         self._own = changed(self._own, kept=sorted(map(scope.digest, self.kept)) if is_listed else None)
         self._records.update(self._with_own)
@@ -158,9 +115,32 @@ class Claim:
             self._target.ask_all([*map(scope.deletion, stale)])
         if keys := only_keys(self.kept):
             _warn(f"{self._described(keys)}; they stay")
-            for other in self._records.read():
-                if other.token != self._own.token and self._overlaps(other):
-                    _warn(f"if {other.source} was the same Redis, those keys may be stale: {_BEGIN_AGAIN}")
+
+    def _identify_others(self, snapshot: Path) -> None:
+        """Refuses to guess whether an unfinished takeover with another replication id is from the same Redis.
+
+        Its source is another server if its process still follows it. Otherwise its keys may be stale ones.
+        """
+        own, records = self._own, self._records
+        others = filter(self._overlaps, records.read())
+        tokens = {each.token for each in others if each.history != own.history and not each.has_failed}
+        silent = records.unresponsive(tokens)
+        for other in (each for each in records.read() if each.token in tokens and not each.has_failed):
+            if other.token not in silent and self._is_earlier(other):
+                raise Failed(
+                    f"another process follows {other.source} under another replication id; stop it if that is the same "
+                    "Redis, and otherwise let it finish first, or name each server by an address of its own"
+                )
+            is_unknown = other.token in silent and not self._is_earlier(other)
+            if is_unknown and (keys := only_keys(scope.names_beside(self._target, own.slots, snapshot))):
+                raise self._left_by(other, keys, "unresponsive")
+        records.fence(lambda each: each.token in silent)
+
+    def _left_by(self, other: Takeover, keys: list[Name], state: str) -> Failed:
+        return Failed(
+            f"{self._described(keys)}, and the {state} takeover from {other.source} may have left them; "
+            f"{_BEGIN_AGAIN}, or keep them with `makoredis follow {other.source} --abandon`"
+        )
 
     def _with_own(self, records: list[Takeover]) -> list[Takeover]:
         """Failed takeovers within this scope go too: `begin` has found that nothing is left of them."""
@@ -197,6 +177,8 @@ class Claim:
             causes = "another process has repeated or abandoned it, or the target has lost its data"
             raise Superseded(f"{self._target.address.place} no longer has this takeover: {causes}")
         self._own = own
+        if own.is_probed and self._is_linked():
+            self._records.set_probed({own.token}, is_probed=False)
 
     def check_restore(self, request: Request) -> None:
         """Raises Failed if the key may come from another source, whose DEL would remove it here."""
@@ -284,9 +266,11 @@ def abandon(target: Target, source: str) -> str:
     records = Records(target)
     if records.refusal:
         raise Failed(f"{target.address.place} has no record of takeovers, because {records.refusal}")
+    if as_dict(target.look(b"MAKO", b"STATUS", b"LOCAL") or []).get("standby"):
+        raise Failed(f"{target.address.place} is a standby; end the takeover at its source, or promote it first")
     listed = records.read()
-    # A promoted standby has the held deadlines of its source's takeover, but not the record.
-    if not listed and (count := release_keys(target, ((name, True) for name in scope.keys_in(target, ALL_SLOTS)))):
+    # A copy that was made below feature level 8 may have held deadlines, but no record.
+    if not listed and (count := _release_slots(target, ALL_SLOTS)):
         return f"{count:,} deadlines of an unrecorded takeover were corrected; the copy may be incomplete"
     if not (meant := [each for each in listed if each.source == source]):
         others = "".join(f"; it has one from {each.source}" for each in listed)
@@ -296,18 +280,25 @@ def abandon(target: Target, source: str) -> str:
         """Deadlines are released by slot, so another source in these slots cannot go on either."""
         return other.source == source or any(mask_of(other.slots) & mask_of(each.slots) for each in meant)
 
-    _fence(records, is_affected)
+    records.fence(is_affected)
     for each in meant:
-        release_keys(target, ((name, True) for name in scope.keys_in(target, each.slots)))
+        _release_slots(target, each.slots)
     records.update(lambda present: [each for each in present if each.source != source])
     return f"the takeover from {source} is abandoned; its keys stay and expire, and the copy may be incomplete"
 
 
-def _fence(records: Records, is_meant: Callable[[Takeover], bool]) -> None:
-    """Ends the processes that may still run some takeovers."""
-    if any(is_meant(each) and not each.has_failed for each in records.read()):
-        records.update(lambda all: [changed(r, token=b"", has_failed=True) if is_meant(r) else r for r in all])
-        time.sleep(FENCE_SECONDS)
+def fail_copied_takeovers(target: Target) -> list[str]:
+    """Gives a standby's keys their true deadlines before its promotion. Returns the sources of its takeovers."""
+    records = Records(target)
+    if listed := records.read():
+        for slots in {each.slots for each in listed}:
+            _release_slots(target, slots)
+        records.update(lambda all: [changed(each, token=b"", has_failed=True) for each in all])
+    return [each.source for each in listed]
+
+
+def _release_slots(target: Target, slots: bytes) -> int:
+    return release_keys(target, ((name, True) for name in scope.keys_in(target, slots)))
 
 
 def _warn(text: str) -> None:

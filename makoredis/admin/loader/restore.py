@@ -18,7 +18,8 @@ from makoredis.admin.loader import settings
 from makoredis.admin.loader.bulk import Bulk, Item
 from makoredis.admin.loader.load import Existing, Load, ending_with
 from makoredis.admin.loader.selection import Selection
-from makoredis.admin.loader.target import Request, Target
+from makoredis.admin.loader.takeover_records import Records
+from makoredis.admin.loader.target import Request, Target, as_dict
 from makoredis.base.record import record
 from makoredis.data.keyspace import Keyspace
 from makoredis.search.catalog import definitions as indexes_of
@@ -67,6 +68,8 @@ class Restore:
         self._before: list[Words] = []
         self._settings: Entries = {}
         self._libraries = 0
+        self._takeovers: Records | None = None
+        """The target has these records, and a whole restore ends them."""
         self._warnings: list[str] = []
         try:
             self._deleted = self._count_present()
@@ -115,6 +118,7 @@ class Restore:
     def check(self, definitions: Keyspace, entries: Entries, of_files: Entries) -> None:
         """Takes the backup's libraries, indexes, users and parameters, and checks all that remains."""
         if self._is_whole:
+            self._check_takeovers()
             self._libraries = len(definitions.libraries)
             self._before = [
                 *([(b"FLUSHALL",), (b"FUNCTION", b"FLUSH")] if self._wanted.replaces else ()),
@@ -141,6 +145,17 @@ class Restore:
             del self._settings[key]
             self._warnings.append(f"the backup's {key.decode()} is left out: {reason}")
         self._deleted = self._count_present()  # clients may have written during a long download
+
+    def _check_takeovers(self) -> None:
+        """A record that stayed would make the next `follow --replace` delete the restored keys as stale."""
+        if sources := as_dict(self._target.look(b"MAKO", b"STATUS", b"LOCAL") or []).get("takeovers"):
+            self._takeovers = Records(self._target)
+            unfinished = f"the target's unfinished takeover from {', '.join(sources)}"
+            if self._takeovers.refusal:
+                raise Failed(f"{unfinished} cannot be ended, because {self._takeovers.refusal}")
+            if not self._wanted.replaces:
+                raise Failed(f"{unfinished} may still write; --replace ends it")
+            self._warnings.append(f"the restore ends {unfinished}")
 
     def _missing_definitions(self, catalog: dict[bytes, bytes]) -> list[Words]:
         """The commands that create the indexes and dictionaries which the target lacks, if all their keys are selected.
@@ -211,8 +226,12 @@ class Restore:
         print(f"makoctl: writing {load.total:,} keys; if this is killed, {self._advice()}", file=sys.stderr, flush=True)
         limits = {key: value for key, value in self._settings.items() if settings.is_encoding_limit(key)}
         with ending_with(lambda: f"the restore is partial, and {self._advice()}"):
+            if self._takeovers is not None:
+                self._takeovers.fence(lambda each: True)
             for words in self._before:
                 target.ask(*words)
+            if self._takeovers is not None:
+                self._takeovers.update(lambda all: [])
             settings.apply(settings.commands_of(limits, target), target)
             load.write(requests)
             if self._is_whole:

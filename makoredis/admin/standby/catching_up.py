@@ -8,14 +8,14 @@ from makoredis.admin.archive.archive import report
 from makoredis.admin.common.cluster import LIST_SECONDS
 from makoredis.admin.common.wire import Address, Failed, Refused, Wire, plain
 from makoredis.admin.feed.core_types import Command
-from makoredis.admin.feed.feed import Change, Feed, Lost, Subscription, Unreachable
+from makoredis.admin.feed.feed import SET_TAKEOVERS, Change, Feed, Lost, Subscription, Unreachable
 from makoredis.admin.standby.writer import Writer
 from makoredis.server.transfer.standby_position import POSITION_KEY
 
 
 def open_feed(source: Address, consumer: str, log_bytes: int, patience_seconds: float, *, keeps_user: bool) -> Feed:
     """Returns a standby's feed, which has every key but the source's own position."""
-    subscription = Subscription(consumer, log_bytes=log_bytes, hidden=POSITION_KEY, keeps_user=keeps_user)
+    subscription = Subscription(consumer, (), log_bytes, hidden=POSITION_KEY, keeps_user=keeps_user, has_takeovers=True)
     return Feed(source, subscription, patience_seconds, report)
 
 
@@ -24,13 +24,13 @@ def places_of(feed: Feed) -> list[str]:
     return [each.place for each in feed.members() if each.port]
 
 
-def check_no_takeover(members: list[Address]) -> None:
-    """Raises Failed if the source may have held deadlines, which a promoted standby would keep."""
+def check_no_takeover(members: list[Address], outcome: str = "the standby is not promoted") -> None:
+    """Raises Failed if the source may have held deadlines, and lack keys of a Redis."""
     for address in members:
         with suppress(Refused), closing(Wire(address, LIST_SECONDS)) as wire:
             wire.ask(b"HELLO", b"3")
             if sources := plain(wire.ask(b"MAKO", b"STATUS", b"LOCAL")).get("takeovers"):
-                remedy = "the standby is not promoted, because its keys might never expire; end that takeover first"
+                remedy = f"{outcome}, because its keys might never expire; end that takeover first"
                 raise Failed(f"{address.place} has an unfinished takeover from {sources[0]}; {remedy}")
             return
 
@@ -69,4 +69,4 @@ def commands_up_to(feed: Feed, ts: int) -> Iterator[Command]:
     """Yields what the source has written behind the feed's position, without applying it."""
     for changes in changes_up_to(feed, ts):
         for change in changes:
-            yield from change.commands
+            yield from (each for each in change.commands if each[0] != SET_TAKEOVERS)

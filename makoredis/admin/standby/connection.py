@@ -87,6 +87,10 @@ class Standby:
             if self.role.mark is mark:
                 self.role = changed(self.role, mark=noted)
 
+    def has_takeovers(self) -> bool:
+        """Returns whether it has records of takeovers from Redis. That needs feature level 8."""
+        return bool(self._ask(b"TAKEOVERS"))
+
     def forget_source(self) -> None:
         """Ends the hold from when the source was this cluster's standby. Version 0.4.0 cannot."""
         with suppress(Failed):

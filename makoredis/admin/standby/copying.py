@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import cast
 
 from makoredis.admin.common.wire import Failed, Words, database_sizes
-from makoredis.admin.feed.feed import Feed, Snapshot
+from makoredis.admin.feed.feed import SET_TAKEOVERS, Feed, Snapshot
 from makoredis.admin.from_redis.verify import verify
 from makoredis.admin.loader.bulk import Bulk, Item, entries_of
 from makoredis.admin.loader.load import Existing, Load
@@ -46,6 +46,8 @@ def copy(feed: Feed, standby: Standby, mark: Mark, users: Users, *, replaces: bo
             users.copy()  # before there is data to protect
             for words in commands:
                 target.ask(*words)
+            with closing(Writer(standby, standby.patience_seconds)) as writer:
+                writer.define((SET_TAKEOVERS, feed.takeovers or b""))
             load.write(load.requests(_items(snapshot)))
     with closing(Writer(standby, standby.patience_seconds)) as writer:
         writer.commit([], feed.position)

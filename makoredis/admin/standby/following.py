@@ -18,7 +18,8 @@ from makoredis.admin.archive.moments import moment_text
 from makoredis.admin.archive.nodes import MEMBERS_SECONDS
 from makoredis.admin.common.progress import Progress
 from makoredis.admin.common.wire import Address, Failed, Refused, Wire, plain
-from makoredis.admin.feed.feed import Feed, Lost, Subscription, Unreachable
+from makoredis.admin.feed.feed import Feed, Lost, OtherCluster, Subscription, Unreachable
+from makoredis.admin.feed.position import parse_position
 from makoredis.admin.standby import copying
 from makoredis.admin.standby.catching_up import (
     apply_up_to,
@@ -198,6 +199,8 @@ class Following:
                     apply_up_to(self._feed, writer, self._feed.present_ts())
             except Lost as lost:
                 writer.close()
+                if isinstance(lost, OtherCluster) and name in (mark.source, *writer.places):
+                    self._check_descent(writer.position)
                 if not replaces:
                     raise
                 report("warning", f"{lost.reason}; copying the source again")
@@ -210,6 +213,16 @@ class Following:
         writer = self._new_writer()
         self._announce(f"copied the keys of {name} ({count:,}); replicating its writes")
         return writer
+
+    def _check_descent(self, position: str) -> None:
+        """Refuses a new cluster at the source's address, because the standby may have the only copy of the old one."""
+        with closing(self._new_feed()) as feed:
+            history = feed.check_cluster()
+        if history.rpartition("/")[2] != parse_position(position)[1].history.rpartition("/")[2]:
+            raise Failed(
+                f"{self._source.place} now belongs to another cluster ({history}), and the standby may have the only "
+                "copy of the old one; `makoctl promote-standby` keeps that data, and only then does --replace delete it"
+            )
 
     def _announce(self, text: str) -> None:
         self._standby.forget_source()

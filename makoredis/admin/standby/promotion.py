@@ -2,12 +2,15 @@
 
 from contextlib import closing
 
+from makoredis.admin.archive.archive import report
 from makoredis.admin.archive.moments import moment_text
 from makoredis.admin.common.wire import Address, Failed, Outcome, Refused, error_text
+from makoredis.admin.from_redis.takeover import fail_copied_takeovers
 from makoredis.admin.loader.target import Target
 from makoredis.admin.standby.connection import Standby
 from makoredis.admin.standby.overview import user_lines
 from makoredis.admin.standby.writer import Writer
+from makoredis.base.levels import TAKEOVER
 from makoredis.server.transfer.standby_position import POSITION_KEY, ts_of
 from resp.replies import Error, Reply
 
@@ -41,6 +44,11 @@ def promote(standby: Standby) -> int:
     standby.set_mark(mark)
     with closing(Writer(standby, standby.patience_seconds)) as writer:
         writer.take_over()
+    if standby.role.level >= TAKEOVER and not mark.is_switching and standby.has_takeovers():
+        with closing(Target(standby.address, standby.patience_seconds)) as target:
+            for source in fail_copied_takeovers(target):
+                state = "its deadlines are corrected, but keys of that Redis may be missing; see `makoctl health`"
+                report("warning", f"the standby has an unfinished takeover from {source}: {state}")
     standby.set_mark(None)
     delete_position(standby, mark.database)
     return 0 if mark.is_copying else ts_of(writer.position.encode())

@@ -18,7 +18,7 @@ from makoredis.admin.archive.archive import REPORT_SECONDS, report
 from makoredis.admin.common.cluster import TRANSIENT_FOR_SERVICES, ClusterClient, retried
 from makoredis.admin.common.wire import Failed, Refused, Wire, Words, error_text, plain, shown
 from makoredis.admin.feed.core_types import Command, databases_needed
-from makoredis.admin.feed.feed import Change
+from makoredis.admin.feed.feed import SET_TAKEOVERS, Change
 from makoredis.admin.standby.connection import REPLY_SECONDS, Fenced, Standby
 from makoredis.data.excerpts import COPY_REFUSAL
 from makoredis.data.slots import slot_of
@@ -32,7 +32,7 @@ SEND_COMMANDS = 2000
 TIMEOUT_SECONDS_MAX = 600.0
 _ABORTED = "EXECABORT Transaction discarded because of: "
 _RESTORE = (b"MAKO", b"RESTORE", b"OVERCOMMIT")
-_ON_DEFINITIONS = ("FUNCTION", "MAKO")
+_ON_DEFINITIONS = ("FUNCTION", "MAKO", SET_TAKEOVERS)
 _BETWEEN_KEYS = ("RENAME", "COPY", "MOVE")
 """The feed has them only for large values."""
 
@@ -80,7 +80,7 @@ class Writer:
             position = change.position
             if is_definition:
                 for command in (each for each in batch if each[0] in _ON_DEFINITIONS):
-                    self._define(command)
+                    self.define(command)
                 self.commit([each for each in batch if each[0] not in _ON_DEFINITIONS], position)
                 batch = []
             elif is_alone:
@@ -107,12 +107,14 @@ class Writer:
         self._stored, self.position = value, position
         self.writes += len(commands)
 
-    def _define(self, command: Command) -> None:
+    def define(self, command: Command) -> None:
         """A node that hangs may forward its attempt behind later changes, so a retry ends with a new token."""
         attempts = count()
 
         def attempt() -> bool:
             next(attempts)
+            if command[0] == SET_TAKEOVERS:
+                return self._try_set_takeovers(command[1])
             (reply,) = self._connection().ask_all([(command[0].encode(), *command[1:])])
             return reply == Error(b"ERR Library not found") or bool(_check([reply]))
 
@@ -120,6 +122,19 @@ class Writer:
         if next(attempts) > 1:
             self._standby.set_mark(self._standby.mark)
             self.close()
+
+    def _try_set_takeovers(self, encoded: bytes) -> bool:
+        wire, read = self._connection(), (b"MAKO", b"STANDBY", b"TAKEOVERS")
+        (stored,) = wire.ask_all([read])
+        if isinstance(stored, Error) and stored.text.startswith(b"ERR"):
+            if encoded:
+                remedy = "if it is promoted meanwhile, run `makoredis follow REDIS:PORT --abandon` there at level 8"
+                report("warning", f"the standby cannot record its source's takeover below feature level 8; {remedy}")
+        elif _check([stored]) != [encoded]:
+            _check(wire.ask_all([(b"MAKO", b"STANDBY", b"SETTAKEOVERS", cast(bytes, stored), encoded)]))
+            if _check(wire.ask_all([read])) != [encoded]:
+                raise Refused("it has not stored the record of its source's takeover")
+        return True
 
     def _value(self, position: str) -> bytes:
         return b" ".join([position.encode(), self._standby.mark.token, *map(str.encode, self.places)])

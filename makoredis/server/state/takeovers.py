@@ -34,6 +34,8 @@ class Takeover(Wire):
     is_shared: bool = False
     """Another source has been followed into the same slots meanwhile."""
     has_failed: bool = False
+    is_probed: bool = False
+    """Another process sets this flag, and the owner clears it to show that it still follows its source."""
 
 
 decode_takeovers: Callable[[bytes], list[Takeover]] = wire_decoder(list[Takeover])

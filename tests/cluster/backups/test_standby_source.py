@@ -4,8 +4,10 @@ import signal
 
 import pytest
 
+from tests.cluster.archiving import ctl
 from tests.cluster.backups.test_standby import catch_up, following, stop
 from tests.cluster.processes import WAIT_SECONDS, Cluster, wait_for
+from tools.ports import free_ports
 
 
 @pytest.fixture
@@ -41,3 +43,16 @@ def test_another_source_is_noticed_while_the_first_is_running(tmp_path, cluster,
     with following(tmp_path, second, standby, "--replace") as follow:
         assert stop(follow, signal.SIGINT) == 0
     assert standby.client().keys() == [b"second"]
+
+
+def test_a_new_server_at_the_sources_address_does_not_replace_the_only_copy(tmp_path, new_server):
+    source, standby = new_server(port=free_ports(1)[0]).start(), new_server().start()
+    source.client().set("only", 1)
+    with following(tmp_path, source, standby):
+        source.kill()
+    empty = new_server(port=source.port).start()
+    with following(tmp_path, empty, standby, "--replace") as follow:
+        assert standby.client().exists("only") and "promote-standby" in follow.output()
+    ctl("-p", standby.port, "promote-standby")
+    with following(tmp_path, empty, standby, "--replace"):
+        assert not standby.client().exists("only")

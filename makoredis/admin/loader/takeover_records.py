@@ -1,0 +1,73 @@
+"""Reads and changes a cluster's records of unfinished takeovers from Redis (docs/adr/0220)."""
+
+import time
+from collections.abc import Callable
+from typing import cast
+
+from makoredis.admin.common.cluster import attempts
+from makoredis.admin.common.wire import Refused
+from makoredis.admin.loader.target import PATIENCE_SECONDS, Target
+from makoredis.base.record import changed, wire_encode
+from makoredis.server.state.takeovers import Takeover, takeovers_of
+
+CHECK_SECONDS = 1.0
+"""A process sends no write later than this after it has read its record."""
+FENCE_SECONDS = 2 * CHECK_SECONDS
+"""A process that takes a record away waits so long for the previous one to stop."""
+PROBE_SECONDS = 10 * CHECK_SECONDS
+"""A process has this time to show that it still follows its source."""
+
+
+class Records:
+    """This is the target's list of unfinished takeovers. Methods raise Refused."""
+
+    def __init__(self, target: Target) -> None:
+        self._target = target
+        self.refusal = ""
+        """This says why the target keeps no records. The list is then in this process alone."""
+        self._unstored: list[Takeover] = []
+        try:
+            self.read()
+        except Refused as error:
+            if not str(error).startswith(("ERR", "NOPERM")):
+                raise
+            is_denied = str(error).startswith("NOPERM")
+            self.refusal = "the user lacks +mako|standby" if is_denied else "it is below feature level 8"
+
+    def read(self) -> list[Takeover]:
+        return self._unstored if self.refusal else takeovers_of(self._ask(b"TAKEOVERS"))
+
+    def update(self, change: Callable[[list[Takeover]], list[Takeover]]) -> None:
+        """Applies a change until the list has it. An attempt is dropped if it overlaps with another process's."""
+        if self.refusal:
+            self._unstored = change(self._unstored)
+            return
+        stored = self._ask(b"TAKEOVERS")
+        for _ in attempts(PATIENCE_SECONDS):
+            new = change(takeovers_of(stored))
+            self._ask(b"SETTAKEOVERS", stored, wire_encode(new) if new else b"")
+            stored = self._ask(b"TAKEOVERS")
+            if change(takeovers_of(stored)) == takeovers_of(stored):
+                return
+        raise Refused(f"{self._target.address.place} has not stored the record of the takeover")
+
+    def fence(self, is_meant: Callable[[Takeover], bool]) -> None:
+        """Ends the processes that may still run some takeovers."""
+        if any(is_meant(each) and not each.has_failed for each in self.read()):
+            self.update(lambda all: [changed(r, token=b"", has_failed=True) if is_meant(r) else r for r in all])
+            time.sleep(FENCE_SECONDS)
+
+    def unresponsive(self, tokens: set[bytes]) -> set[bytes]:
+        """Probes the processes with these tokens, and returns those that neither respond nor end."""
+        if tokens:
+            self.set_probed(tokens, is_probed=True)
+        for _ in attempts(PROBE_SECONDS):
+            if not (tokens := tokens & {each.token for each in self.read() if each.is_probed and not each.has_failed}):
+                break
+        return tokens
+
+    def set_probed(self, tokens: set[bytes], *, is_probed: bool) -> None:
+        self.update(lambda all: [changed(r, is_probed=is_probed) if r.token in tokens else r for r in all])
+
+    def _ask(self, *words: bytes) -> bytes:
+        return cast(bytes, self._target.ask(b"MAKO", b"STANDBY", *words))
