@@ -473,7 +473,7 @@ function builtins.xpcall(...)
     argument_error(2, "value expected")
   end
   return xpcall(body, function(failure)
-    if is_aborting then
+    if is_aborting or failure == "not enough memory" then
       return failure
     end
     return handler(failure)

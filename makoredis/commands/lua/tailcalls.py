@@ -6,15 +6,13 @@ redis.call(…)`, the most common last line of a script) leaves the caller's fra
 instruction TAILCALL becomes CALL where a library function is called; the RETURN that the compiler puts behind it makes
 the two equivalent. Tail calls of the script's own functions stay, so deep tail recursion works.
 
-What is called is traced from the register of the call: a global, a field with a library function's name, or a local
-or upvalue that was assigned one. The format is that of Lua 5.1 (`lundump.c`, `lopcodes.h`) on 64-bit little-endian
-machines; other headers are left alone, which only costs the line in such errors.
+What is called is traced through registers and upvalues. Scripts cannot set globals, so a global belongs to the library.
+So does a field with a library function's name, if its table is a global or the script defines no field of that name.
+The format is that of Lua 5.1 (`lundump.c`, `lopcodes.h`) on 64-bit little-endian machines; other headers are left
+alone, which only costs the line in such errors.
 """
 
-import re
 from collections.abc import Callable, Iterator
-from dataclasses import field
-from typing import Final
 
 from makoredis.base.record import record
 
@@ -25,8 +23,10 @@ _SETLIST = 34
 """If its operand C is 0, the next word is a number and no instruction."""
 _CONSTANT_BIT = 256
 """Set in an operand that means a constant instead of a register."""
-_IS_TAILCALL: Final = re.compile(b"[%b]" % re.escape(bytes(_TAILCALL | high << 6 for high in range(4))))
-"""The lowest byte of such an instruction: two bits of it belong to the operands."""
+_LOADK, _LOADNIL, _SETTABLE, _JMP = 1, 3, 9, 22
+_JUMP_BIAS = 131071
+_KEEP_REGISTER_A = frozenset((7, 8, _SETTABLE, 23, 24, 25, 26, 30, _SETLIST, 35))
+"""These write no register: the four SET instructions, EQ, LT, LE, TEST, RETURN and CLOSE."""
 
 _LIBRARY_FIELDS = frozenset(
     b"call pcall acl_check_cmd sha1hex error_reply status_reply setresp set_repl log encode decode pack unpack rep "
@@ -47,99 +47,103 @@ class _Prototype:
     constants: list[bytes | None]
     """The strings; other constants are None."""
     children: list["_Prototype"]
-    parent: "_Prototype | None"
-    held: dict[int, bool] = field(default_factory=dict)
-    """By register: what `_holds_library` has found, which looks at all of the code."""
-    captured: dict[int, bool] = field(default_factory=dict)
-    """By number of the upvalue: the same of `_upvalue_holds_library`."""
+    upvalue_count: int
 
 
 def keep_library_frames(binary: bytes) -> bytes:
     """Returns a dumped chunk in which calls of library functions are no tail calls."""
-    return _replace_tail_calls(binary, _is_library_call)
+    return _replace_tail_calls(binary, lambda root: _library_calls(root, 0, _LIBRARY_FIELDS - set(_own_names(root))))
 
 
 def keep_all_frames(binary: bytes) -> bytes:
     """Returns a dumped chunk without tail calls: for the library itself, whose functions errors call by name."""
-    return _replace_tail_calls(binary, lambda prototype, index: True)
+    return _replace_tail_calls(binary, _tail_calls)
 
 
-def _replace_tail_calls(binary: bytes, is_chosen: Callable[["_Prototype", int], bool]) -> bytes:
+def _replace_tail_calls(binary: bytes, choose: Callable[[_Prototype], Iterator[int]]) -> bytes:
     if not binary.startswith(_HEADER):
         return binary
     patched = bytearray(binary)
-    root, _ = _read_prototype(binary, len(_HEADER), None)
-    prototypes = [root]
-    for prototype in prototypes:
-        prototypes += prototype.children
-        for index in _tail_calls(binary, prototype):
-            if is_chosen(prototype, index):
-                patched[prototype.code_at + 4 * index] += _CALL - _TAILCALL
+    for offset in choose(_read_prototype(binary, len(_HEADER))[0]):
+        patched[offset] += _CALL - _TAILCALL
     return bytes(patched)
 
 
-def _tail_calls(binary: bytes, prototype: _Prototype) -> Iterator[int]:
-    lowest_bytes = binary[prototype.code_at : prototype.code_at + 4 * len(prototype.code) : 4]
-    for match in _IS_TAILCALL.finditer(lowest_bytes):
-        previous = prototype.code[match.start() - 1]
-        if previous & 63 != _SETLIST or _c(previous) != 0:
-            yield match.start()
+def _instructions(prototype: _Prototype) -> Iterator[tuple[int, int]]:
+    """Yields the instructions with their indexes, and skips the words that are operands of SETLIST or CLOSURE."""
+    code, index = prototype.code, 0
+    while index < len(code):
+        instruction = code[index]
+        yield index, instruction
+        index += 1
+        if instruction & 63 == _CLOSURE:
+            index += prototype.children[instruction >> 14].upvalue_count
+        elif instruction & 63 == _SETLIST and _c(instruction) == 0:
+            index += 1
 
 
-def _is_library_call(prototype: _Prototype, index: int) -> bool:
-    """Whether the call at an index is of a library function: looks at what last loaded its register."""
-    register = _a(prototype.code[index])
-    for earlier in range(index - 1, -1, -1):
-        instruction = prototype.code[earlier]
-        if _a(instruction) == register:
-            return _loads_library(prototype, instruction)
-    return False
+def _tail_calls(prototype: _Prototype) -> Iterator[int]:
+    """Yields the offsets in the dump of all tail calls, including those of nested functions."""
+    yield from (prototype.code_at + 4 * index for index, each in _instructions(prototype) if each & 63 == _TAILCALL)
+    for child in prototype.children:
+        yield from _tail_calls(child)
 
 
-def _loads_library(prototype: _Prototype, instruction: int) -> bool:
-    operation = instruction & 63
-    if operation == _GETGLOBAL:
-        return True
-    if operation in (_GETTABLE, _SELF):
-        key = _c(instruction)
-        return key >= _CONSTANT_BIT and prototype.constants[key - _CONSTANT_BIT] in _LIBRARY_FIELDS
-    if operation == _MOVE:
-        return _holds_library(prototype, _b(instruction))
-    return operation == _GETUPVAL and _upvalue_holds_library(prototype, _b(instruction))
+def _own_names(prototype: _Prototype) -> Iterator[bytes | None]:
+    """Yields constants that the script may use as keys of its tables, among them all names of library functions."""
+    if not _LIBRARY_FIELDS.isdisjoint(prototype.constants):
+        for _, instruction in _instructions(prototype):
+            if instruction & 63 == _SETTABLE:
+                yield _constant(prototype, _b(instruction))
+            elif instruction & 63 == _LOADK:
+                yield prototype.constants[instruction >> 14]
+    for child in prototype.children:
+        yield from _own_names(child)
 
 
-def _holds_library(prototype: _Prototype, register: int) -> bool:
-    """Whether a local variable is ever assigned a library function, and never a function of the script.
+def _library_calls(prototype: _Prototype, upvalues: int, unshadowed: frozenset[bytes]) -> Iterator[int]:
+    """Yields the offsets in the dump of the tail calls of library functions, including those in nested functions.
 
-    Registers are reused. In doubt the tail call stays: that costs an error its line, but cannot overflow the stack.
+    `upvalues` and `registers` have a bit for each one that holds a part of the library. Where branches meet, it must
+    do so in all of them. In doubt the tail call stays: that costs an error its line, but cannot overflow the stack.
     """
-    found = prototype.held.get(register)
-    if found is None:
-        loads = [each for each in prototype.code if _a(each) == register and each & 63 != _MOVE]
-        is_own = any(each & 63 == _CLOSURE for each in loads)
-        found = prototype.held[register] = not is_own and any(_loads_library(prototype, each) for each in loads)
-    return found
+    registers, at_target = 0, dict[int, int]()
+    for index, instruction in _instructions(prototype):
+        registers &= at_target.pop(index, -1)
+        operation, register = instruction & 63, _a(instruction)
+        if operation == _TAILCALL and registers >> register & 1:
+            yield prototype.code_at + 4 * index
+        if operation == _JMP:
+            target = index + 1 + (instruction >> 14) - _JUMP_BIAS
+            at_target[target] = at_target.get(target, -1) & registers
+        elif operation == _CALL:  # It overwrites the registers from its own upward.
+            registers &= (1 << register) - 1
+        elif operation == _LOADNIL:
+            registers &= ~((2 << _b(instruction)) - (1 << register))
+        elif operation not in _KEEP_REGISTER_A:
+            is_library = _loads_library(prototype, instruction, registers, upvalues, unshadowed)
+            registers = registers & ~(1 << register) | is_library << register
+        if operation == _CLOSURE:
+            child = prototype.children[instruction >> 14]
+            captures = enumerate(prototype.code[index + 1 : index + 1 + child.upvalue_count])
+            held = sum(_loads_library(prototype, each, registers, upvalues, unshadowed) << at for at, each in captures)
+            yield from _library_calls(child, held, unshadowed)
 
 
-def _upvalue_holds_library(prototype: _Prototype, number: int) -> bool:
-    found = prototype.captured.get(number)
-    if found is None:
-        found = prototype.captured[number] = _captures_library(prototype, number)
-    return found
+def _loads_library(
+    prototype: _Prototype, instruction: int, registers: int, upvalues: int, unshadowed: frozenset[bytes]
+) -> bool:
+    operation = instruction & 63
+    if operation in (_GETTABLE, _SELF):
+        names = _LIBRARY_FIELDS if registers >> _b(instruction) & 1 else unshadowed
+        return _constant(prototype, _c(instruction)) in names
+    if operation in (_MOVE, _GETUPVAL):
+        return bool((registers if operation == _MOVE else upvalues) >> _b(instruction) & 1)
+    return operation == _GETGLOBAL
 
 
-def _captures_library(prototype: _Prototype, number: int) -> bool:
-    """Follows an upvalue to the local variable that it is, through the pseudo-instructions behind CLOSURE."""
-    parent = prototype.parent
-    if parent is None:
-        return False
-    for index, instruction in enumerate(parent.code):
-        if instruction & 63 == _CLOSURE and parent.children[instruction >> 14] is prototype:
-            captured = parent.code[index + 1 + number]
-            if captured & 63 == _MOVE:
-                return _holds_library(parent, _b(captured))
-            return _upvalue_holds_library(parent, _b(captured))
-    return False
+def _constant(prototype: _Prototype, operand: int) -> bytes | None:
+    return prototype.constants[operand - _CONSTANT_BIT] if operand >= _CONSTANT_BIT else None
 
 
 def _a(instruction: int) -> int:
@@ -154,17 +158,18 @@ def _c(instruction: int) -> int:
     return instruction >> 14 & 511
 
 
-def _read_prototype(binary: bytes, at: int, parent: _Prototype | None) -> tuple[_Prototype, int]:
+def _read_prototype(binary: bytes, at: int) -> tuple[_Prototype, int]:
     """Reads the function that starts at an offset. Returns it and the offset behind it."""
     _, at = _read_string(binary, at)
+    upvalue_count = binary[at + 8]
     at += 4 + 4 + 4  # the lines where it is defined; counts of upvalues, parameters, registers
     count, at = _read_int(binary, at)
     code = memoryview(binary)[at : at + 4 * count].cast("I")
-    prototype = _Prototype(code, at, [], [], parent)
+    prototype = _Prototype(code, at, [], [], upvalue_count)
     at = _read_constants(binary, at + 4 * count, prototype.constants)
     count, at = _read_int(binary, at)
     for _ in range(count):
-        child, at = _read_prototype(binary, at, prototype)
+        child, at = _read_prototype(binary, at)
         prototype.children.append(child)
     return prototype, _skip_debug(binary, at)
 

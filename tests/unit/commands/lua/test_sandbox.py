@@ -142,7 +142,7 @@ def test_library_code_uses_no_globals() -> None:
     dump, load = runtime.eval(b"string.dump"), runtime.eval(b"loadstring")
     get_global, set_global = 5, 7
     for name in module.LIBRARY_CHUNKS:
-        root, _ = _read_prototype(dump(load(module.library_source(name))), 12, None)
+        root, _ = _read_prototype(dump(load(module.library_source(name))), 12)
         pending = list(root.children)
         for prototype in pending:
             pending += prototype.children
