@@ -81,7 +81,7 @@ def _parse(words: tuple[bytes, ...], may_store: bool) -> _Options:
         elif following >= 1 and (word in (b"BY", b"GET") or (word == b"STORE" and may_store)):
             at += 1
             if word == b"BY":
-                by = words[at]
+                by = words[at] if by is None or b"*" in by else by  # A constant overrides all patterns.
             elif word == b"GET":
                 gets.append(words[at])
             else:
