@@ -61,7 +61,8 @@ class Capacity:
         self.shards = [[range(a, b + 1) for a, b in zip(each["slots"][::2], each["slots"][1::2])] for each in shards]
         """The slots of each."""
         replicas = [[as_dict(replica) for replica in shard["replicas"]] for shard in shards]
-        self.followers = min((len(each) - 1 for each in replicas), default=None)
+        holders = [{each["node"] for each in group if each["role"] != "witness"} for group in replicas]
+        self.followers = min((len(each) - 1 for each in holders), default=None)
         """Of the shard that has the fewest."""
         own = info_of(target.wire(), target)
         self.is_known = bool(own)
@@ -69,7 +70,6 @@ class Capacity:
         self._hint = "" if status else " (it is taken to hold all shards, because MAKO STATUS was refused)"
         self._nodes: list[Node] = []
         for node in map(as_dict, status.get("nodes", ())):
-            holders = [{each["node"] for each in group if each["role"] != "witness"} for group in replicas]
             slots = [run for runs, ids in zip(self.shards, holders) if node["id"] in ids for run in runs]
             if slots and len(status["nodes"]) > 1:
                 self._nodes.append(Node(f"node {node['id']}", slots, self._info_of(node) or own))
