@@ -79,6 +79,7 @@ class Successors:
         self._asked: dict[NodeId, int] = {}
         """The number of the last attempt with each node."""
         self._next_at = 0.0
+        self._pause_seconds = 1.0
 
     def next(self, able: Sequence[NodeId], now: float) -> NodeId | None:
         """Who is to be asked now, if anybody.
@@ -92,7 +93,8 @@ class Successors:
         node = min(able, key=lambda each: (self._asked.get(each, 0), each))
         self._count += 1
         self._asked[node] = self._count
-        self._next_at = now + min(ASK_SECONDS_MAX, 2.0**self._count)
+        self._pause_seconds = min(ASK_SECONDS_MAX, 2 * self._pause_seconds)
+        self._next_at = now + self._pause_seconds
         return node
 
 

@@ -111,3 +111,8 @@ def test_deletions_wait_for_one_recovery_only(failed) -> None:
     wait_for(failed.disk, lambda: failed.disk.failure is not first)
     failed.full_disk.look(2)
     assert failed.full_disk.refusal == DISK_FULL_TEXT
+
+
+def test_a_successor_is_still_found_after_hours_with_a_full_disk():
+    successors = Successors()
+    assert all(successors.next([2], 16.0 * attempt) == 2 for attempt in range(2000))
