@@ -25,9 +25,9 @@ from pathlib import Path
 
 import msgspec
 
-from makoredis.base.console import Console
+from makoredis.base.console import Console, log
 from makoredis.base.errors import StorageError
-from makoredis.base.files import copy_owner, sync_directory
+from makoredis.base.files import copy_owner, replace_file, sync_directory
 from makoredis.base.ids import NodeId
 from makoredis.base.levels import FIRST_LEVEL, LEVEL_MAX, REPAIR
 from makoredis.base.record import record
@@ -139,15 +139,26 @@ class DataDirectory:
 
     def change_identity(self, identity: Identity) -> None:
         """Replaces the identity of a directory that is in use. Other layers call `Store`'s named changes."""
+        is_new = not os.path.lexists(self.path / NEW_IDENTITY_FILE)
         try:
             self._write_identity(identity)
         except OSError as error:
+            if is_new:  # should the identity be lost, this file would make a start clear the directory
+                with suppress(OSError):
+                    (self.path / NEW_IDENTITY_FILE).unlink()
             raise failure(error, f"{self.path}: {error.strerror}; cannot write {IDENTITY_FILE}") from error
         self.finish_initialising()
 
+    def restore_identity(self, identity: Identity) -> None:
+        """Writes a deleted identity file again. It avoids `identity.new`, which alone marks the data as unused."""
+        file = self.path / IDENTITY_FILE
+        with suppress(OSError):  # the next check retries
+            if not file.exists():
+                replace_file(file, _encode(identity).encode())
+                log("warning", f"{file} was deleted, and is restored; keep clean-up jobs away from the data directory")
+
     def _write_identity(self, identity: Identity) -> None:
-        fields = {name: getattr(identity, name) for name in Identity.__slots__}  # type: ignore[attr-defined]
-        _write_synced(self.path / NEW_IDENTITY_FILE, json.dumps(fields, indent=2) + "\n")
+        _write_synced(self.path / NEW_IDENTITY_FILE, _encode(identity))
         copy_owner(self.path / IDENTITY_FILE, self.path / NEW_IDENTITY_FILE)  # `keeping_owner` goes by it
 
     def begin_initialising(self, identity: Identity) -> None:
@@ -271,6 +282,11 @@ class DataDirectory:
         if self._lock is not None:
             os.close(self._lock)
             self._lock = None
+
+
+def _encode(identity: Identity) -> str:
+    fields = {name: getattr(identity, name) for name in Identity.__slots__}  # type: ignore[attr-defined]
+    return json.dumps(fields, indent=2) + "\n"
 
 
 def read_identity(path: Path) -> Identity | None:

@@ -330,6 +330,7 @@ class DiskThread(Generic[T]):
         try:
             if self.state is DiskState.RUNNING:
                 self._store.engine.check_files()
+                self._store.restore_identity()
         except DiskFull as error:
             self._stop_writing(error)
         self._check_at = time.monotonic() + max(CHECK_SECONDS, CHECK_SHARE * (time.thread_time() - started))

@@ -42,7 +42,7 @@ from makoredis.storage.leveldb import binding
 from makoredis.storage.pins import Pins
 from makoredis.storage.replaced_tables import release_tables
 from makoredis.storage.searches import Searcher
-from makoredis.storage.wal import WriteAheadLog, names_in
+from makoredis.storage.wal import AppendedFile, WriteAheadLog, names_in
 
 if TYPE_CHECKING:
     import plyvel
@@ -395,6 +395,7 @@ class LevelDbEngine:
                 bloom_filter_bits=BLOOM_BITS_PER_KEY,
                 compression=None,
             )
+        self._manifests = [AppendedFile(each) for each in path.glob("MANIFEST-*") if not each.suffix]
         try:
             self._protect_split_deletions()
         except StorageError:
@@ -545,12 +546,14 @@ class LevelDbEngine:
             return  # for example, no descriptor is free
         if "CURRENT" not in names or not any(name.startswith("MANIFEST-") for name in names):
             raise FilesDeleted(self.place, "the manifest")
+        if any(each.is_changed() for each in self._manifests):
+            raise FilesDeleted(self.place, "the content of the manifest")
         missing = {number for number in tables if f"{number:06}.ldb" not in names}
         if missing and (missing := missing & self._table_numbers()):  # a compaction may have replaced them
             raise FilesDeleted(self.place, f"the table {min(missing):06}.ldb")
         if not any(name.endswith(".log") for name in names):
             self.sync()
-        elif self._wal.is_emptied():
+        elif self._wal.is_changed():
             self._replace_log()
 
     def snapshot(self) -> _LevelDbView:
@@ -683,6 +686,6 @@ def _refused_if_locked(place: str) -> Iterator[None]:
     try:
         yield
     except binding().IOError as error:
-        if "lock" not in _text(error).lower():
+        if not _text(error).startswith("IO error: lock "):
             raise
         raise DirectoryRefused(f"{place}: another process has this database open; stop it first") from error

@@ -6,6 +6,7 @@ Order of opening: lock, identity, store, batch number against the synced mark. E
 from collections.abc import Callable, Sequence
 from dataclasses import replace
 from pathlib import Path
+from threading import Lock
 from typing import Any
 
 from makoredis.base.errors import StorageError
@@ -45,6 +46,7 @@ class Store:
     ) -> None:
         self.directory = directory
         self.identity = identity
+        self._identity_lock = Lock()
         self.space = space
         self._open_engine = open_engine
         self._mark = SyncedMark(directory.path / MARK_FILE)
@@ -168,8 +170,14 @@ class Store:
     def _change_identity(self, **fields: Any) -> None:
         """Returns when the change is on the disk."""
         identity = replace(self.identity, **fields)
-        self.directory.change_identity(identity)
-        self.identity = identity
+        with self._identity_lock:
+            self.directory.change_identity(identity)
+            self.identity = identity
+
+    def restore_identity(self) -> None:
+        """Writes the identity file again if another program has deleted it. Any thread may call it."""
+        with self._identity_lock:
+            self.directory.restore_identity(self.identity)
 
     def disk_bytes(self) -> tuple[int, int]:
         """What the store's files take, and how much of that is its journal, which is in no table yet."""

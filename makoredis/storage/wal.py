@@ -14,6 +14,33 @@ from makoredis.storage.errors import FilesDeleted, failure
 
 _HEADER_BYTES = 7
 """A record begins with a header of this size, which is never all zeros."""
+_END_BYTES = 64
+
+
+class AppendedFile:
+    """Watches a file that LevelDB keeps open and only appends to."""
+
+    def __init__(self, path: Path) -> None:
+        self.path = path
+        self._inode = self._end_at = 0
+        self._end = b""
+        """The last bytes at the previous check. After a truncation they are missing, or read as zeros."""
+        self.is_changed()
+
+    def is_changed(self) -> bool:
+        """Returns whether another program has replaced the file, or has cut off bytes that an earlier call saw."""
+        try:
+            with self.path.open("rb", buffering=0) as file:
+                status = os.fstat(file.fileno())
+                end_at = max(0, status.st_size - _END_BYTES)
+                end = os.pread(file.fileno(), status.st_size - end_at, end_at)
+                old_end = os.pread(file.fileno(), len(self._end), self._end_at)
+        except OSError:
+            return False  # a missing or unreadable file has other checks
+        if old_end != self._end or self._inode not in (0, status.st_ino):
+            return True
+        self._inode, self._end_at, self._end = status.st_ino, end_at, end
+        return False
 
 
 class WriteAheadLog:
@@ -29,6 +56,7 @@ class WriteAheadLog:
         self._seen = self._filled = ""
         """The newest file at the last listing, and a file that must have records for as long as it is the newest."""
         self._flush: BufferFlush | None = None
+        self._watched: AppendedFile | None = None
 
     def close(self) -> None:
         """Releases the files of a flush that is under way."""
@@ -47,8 +75,8 @@ class WriteAheadLog:
         except OSError:
             return 0  # the next sync reports it
 
-    def is_emptied(self) -> bool:
-        """Returns whether another program has truncated the newest file, or has replaced it with an empty one."""
+    def is_changed(self) -> bool:
+        """Returns whether another program has truncated the newest file, or has replaced it."""
         filled = self._filled
         try:
             newest = self.files()[-1]
@@ -58,7 +86,13 @@ class WriteAheadLog:
             return False
         self._seen = str(newest)
         # LevelDB goes on writing at its old offset, which leaves zeros at the start of a truncated file.
-        return header == bytes(_HEADER_BYTES) or (not header and self._seen == filled)
+        is_emptied = header == bytes(_HEADER_BYTES) or (not header and self._seen == filled)
+        return is_emptied or self._watch(newest).is_changed()
+
+    def _watch(self, newest: Path) -> AppendedFile:
+        if self._watched is None or self._watched.path != newest:
+            self._watched = AppendedFile(newest)
+        return self._watched
 
     def sync(self) -> None:
         """Makes every write durable that has returned. Another thread may go on writing.
@@ -101,6 +135,7 @@ class WriteAheadLog:
             if files[-1].name != self._durable_name:
                 sync_directory(self._directory)
                 self._durable_name = files[-1].name
+                self._watch(files[-1])
                 if len(files) > 1:
                     self._flush = BufferFlush(files[-2], files[-1])
         except OSError as error:
