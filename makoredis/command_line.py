@@ -92,7 +92,7 @@ def main(arguments: list[str] | None = None) -> int:
         options, file = _read(words)
         if len(file.nodes) > 1 and options.node is None and not options.check_config:
             _refuse_for_all(options)
-            return launch(file, Path(options.config))
+            return launch(file, Path(options.config), stops_with_stdin=options.stop_with_stdin)
         return _run_node(words, options, file)
     except Damaged as error:
         is_member = any(each.joinpath(MEMBER_FILE).exists() for each in Path(error.place).parents)
@@ -259,6 +259,9 @@ def _read(words: list[str]) -> tuple[argparse.Namespace, FileConfig]:
     """The command line, and the file that it names: one of makoredis (`.yml`) or a redis.conf. Raises: ConfigError."""
     words, lines = split_command_line(words)
     options = _parser().parse_args(words)
+    for name, given in (("--dir", options.dir), ("--config", options.config)):
+        if given == "":  # an unset shell variable must not select the defaults
+            raise ConfigError(f"{name} is empty; give a path, or leave the option out")
     if options.file and options.config:
         raise ConfigError(f"two configuration files given: {options.file} and {options.config}; use one")
     path = options.config = options.config or options.file

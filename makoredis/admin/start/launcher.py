@@ -15,24 +15,26 @@ from pathlib import Path
 
 import trio
 
+from makoredis.admin.start.serving import wait_for_end_of_stdin
 from makoredis.base import console
 from makoredis.base.config import FileConfig
 
 STOP_SECONDS_MAX = 15.0
 """For a node to end after SIGTERM; then it is killed."""
 _READY = re.compile(rb" info: makoredis \S+: ready on ")
+OnReady = Callable[[dict[str, int]], None]
 
 
-def launch(file: FileConfig, path: Path, on_ready: Callable[[dict[str, int]], None] | None = None) -> int:
+def launch(file: FileConfig, path: Path, on_ready: OnReady | None = None, *, stops_with_stdin: bool = False) -> int:
     """Runs every node of the file until Ctrl-C or until all have ended. Returns the exit status.
 
     Args:
         on_ready: gets the process ids by node name, once all nodes are ready.
     """
-    return trio.run(_launch, file, path, on_ready)
+    return trio.run(_launch, file, path, on_ready, stops_with_stdin)
 
 
-async def _launch(file: FileConfig, path: Path, on_ready: Callable[[dict[str, int]], None] | None) -> int:
+async def _launch(file: FileConfig, path: Path, on_ready: OnReady | None, stops_with_stdin: bool) -> int:
     names = [node.name for node in file.nodes]
     width = max(map(len, names))
     stopping = trio.Event()
@@ -48,6 +50,8 @@ async def _launch(file: FileConfig, path: Path, on_ready: Callable[[dict[str, in
         children = {name: await _start(path, name) for name in names}
         async with trio.open_nursery() as nursery:
             nursery.start_soon(_stop_on_signal, children, signals, stopping)
+            if stops_with_stdin:
+                nursery.start_soon(_stop_with_stdin, children, stopping)
             async with trio.open_nursery() as readers:
                 for name, child in children.items():
                     readers.start_soon(_show_output, name.ljust(width), child, stopping, partial(note_ready, name))
@@ -98,6 +102,13 @@ async def _stop_on_signal(children: dict[str, trio.Process], signals: AsyncItera
             else:
                 stopping.set()
                 nursery.start_soon(_stop, children)
+
+
+async def _stop_with_stdin(children: dict[str, trio.Process], stopping: trio.Event) -> None:
+    await wait_for_end_of_stdin()
+    if not stopping.is_set():
+        stopping.set()
+        await _stop(children)
 
 
 async def _stop(children: dict[str, trio.Process]) -> None:

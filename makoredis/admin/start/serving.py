@@ -356,11 +356,15 @@ async def _stop_on_signal(server: Server, signals: AsyncIterator[int], has_paren
             Stopping(server, server.stop_event.set).begin()
 
 
-async def _stop_with_stdin(server: Server) -> None:
-    """Whoever started this node has its standard input, and is gone when that ends: killed, for example."""
+async def wait_for_end_of_stdin() -> None:
+    """Returns when standard input closes, for example because the parent process was killed."""
     with suppress(PermissionError):  # epoll refuses a file and /dev/null, whose end is there at once
         await trio.lowlevel.wait_readable(STDIN)
         while os.read(STDIN, READ_BYTES):
             await trio.lowlevel.wait_readable(STDIN)
     console.log("info", "standard input closed: stopping")
+
+
+async def _stop_with_stdin(server: Server) -> None:
+    await wait_for_end_of_stdin()
     Stopping(server, server.stop_event.set).begin()

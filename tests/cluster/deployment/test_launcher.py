@@ -103,3 +103,9 @@ def test_a_port_that_is_taken_is_named(tmp_path: Path, key: str) -> None:
         )
     assert refused.returncode == 1
     assert re.fullmatch(rf"makoredis: cannot listen .*port {port}: Address already in use\n", refused.stderr)
+
+
+def test_the_end_of_standard_input_stops_all_nodes(tmp_path: Path) -> None:
+    words = [*server_command(), "--config", str(Cluster(tmp_path)[1].config), "--stop-with-stdin"]
+    done = subprocess.run(words, input=b"", capture_output=True, cwd=ROOT, timeout=60, check=True)
+    assert done.stdout.count(b" exited ") == 3
