@@ -260,6 +260,9 @@ parameters](#rediss-parameters) there are `include`, `user` and `rename-command`
 * `save ""` without an append-only file is `memory`;
 * anything else is `sync`: nothing acknowledged is lost.
 
+If a changed `save`, `appendonly` or `appendfsync` would make the next start less durable than the running server,
+`CONFIG REWRITE` also writes a `durability` line. Remove that line to lower the durability or to give the file to Redis.
+
 `replicaof`, `cluster-enabled` and `loadmodule` (except for Redis 8's built-in modules) are refused. The data is in
 `makoredis-data` below `dir`. The first start [loads Redis's files](moving-from-redis.md) from `dir`. Directives of
 other versions of Redis and of Valkey are accepted, and the log names those that have no effect.

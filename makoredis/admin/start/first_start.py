@@ -63,6 +63,7 @@ def take_place_of_redis(config: Config, conf: RedisConf, workers: int | None = N
     signal.signal(signal.SIGCHLD, signal.SIG_DFL)  # if it is ignored, the exit status of a dump is lost
     config.redis_directory = directory.absolute()
     config.table.set_at_start("dir", str(config.redis_directory))  # backup jobs ask for it, and add `dbfilename`
+    config.table.defaults["save"] = REDIS_SAVE_POINTS
     config.table.set_at_start("save", conf.parameters.get("save", REDIS_SAVE_POINTS))
 
 

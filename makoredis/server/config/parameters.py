@@ -149,7 +149,7 @@ def _compactions(parameter: Parameter, value: str) -> str:
 
 
 def _file_name(parameter: Parameter, value: str) -> str:
-    if "/" in value or value in ("", ".", ".."):
+    if "/" in value or "\0" in value or value in ("", ".", ".."):
         raise BadValue(f"{parameter.name} can't be a path, just a filename")
     return value
 
@@ -175,6 +175,8 @@ def _percentiles(parameter: Parameter, value: str) -> str:
 
 
 def _text(parameter: Parameter, value: str) -> str:
+    if parameter.name.endswith(("-announce-ip", "-announce-hostname")) and not value.isprintable():
+        raise BadValue("argument must be an address or a host name")
     return value
 
 
@@ -228,6 +230,8 @@ class ParameterTable:
 
     def __init__(self) -> None:
         self.values: dict[str, str] = {name: parameter.default for name, parameter in PARAMETERS.items()}
+        self.defaults = dict(self.values)
+        """A start takes these values for the parameters that its file does not name."""
 
     def __getitem__(self, name: str) -> str:
         return self.values[name]

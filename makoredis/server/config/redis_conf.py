@@ -21,6 +21,8 @@ _GATHERED = ("save", "client-output-buffer-limit")
 """A second line adds to the first."""
 _LISTS = (*_GATHERED, "bind", "latency-tracking-info-percentiles", "oom-score-adj-values")
 """Several words, which Redis reads as several arguments."""
+_PERSISTENCE = ("appendonly", "appendfsync", "save")
+"""These decide the durability of a file that does not state it."""
 _REFUSED = {
     "cluster-enabled": "conf/3shard.yml describes a cluster of makoredis",
     "loadmodule": "modules cannot be loaded; those of Redis 8 are built in",
@@ -142,12 +144,16 @@ def rewrite(name: str, table: ParameterTable, users: list[bytes], *, resets_defa
         for each, parameter in PARAMETERS.items()
         if parameter.access in ("mutable", "protected")
         and each != "dir"  # the file says what the data directory is in
-        and table[each] != there.parameters.get(each, parameter.default)
+        and table[each] != there.parameters.get(each, table.defaults[each])
     }
-    rest = dict(changed)
+    if not changed.keys().isdisjoint(_PERSISTENCE) and _is_less_durable(there, table):
+        changed["durability"] = directive_line("durability", table["durability"])
     lines: list[bytes] = []
     old = as_utf8(Path(name).read_bytes()).splitlines()
     last_include = max((at for at, line in enumerate(old) if _directive(line) == "include"), default=-1)
+    if last_include >= 0 and "save" in changed and table["save"]:  # the line would add to an included file's points
+        changed["save"] = directive_line("save", "") + b"\n" + changed["save"]
+    rest = dict(changed)
     included = [each[0] for each in there.users] + [b"default"] * resets_default
     for at, line in enumerate(old):
         directive = _directive(line)
@@ -161,6 +167,14 @@ def rewrite(name: str, table: ParameterTable, users: list[bytes], *, resets_defa
     if added and MARK not in lines:
         lines.append(MARK)
     replace_file(Path(name), b"".join(line + b"\n" for line in (*lines, *added)))
+
+
+def _is_less_durable(file: RedisConf, table: ParameterTable) -> bool:
+    """Returns whether a start from the rewritten file would be less durable than the running server."""
+    rewritten = RedisConf()
+    rewritten.parameters = {name: table[name] for name in _PERSISTENCE}
+    rank = ("memory", "interval", "sync").index
+    return rank(file.parameters.get("durability") or rewritten.durability() or "sync") < rank(table["durability"])
 
 
 def _user_lines(users: list[bytes], included: list[bytes]) -> list[bytes]:
