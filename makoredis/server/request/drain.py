@@ -51,8 +51,8 @@ class Drain:
     def cancel(self) -> None:
         """Serves clients again, because the stop was refused."""
         self._began = self._lingers_since = inf
-        self._router.leader.is_stopping = self._router.scripting.is_signalled = self._pause.is_for_stop = False
-        self._pause.end()
+        self._router.leader.is_stopping = self._router.scripting.is_signalled = False
+        self._pause.cancel_stop()
 
     def has_answered_clients(self) -> bool:
         """Returns whether the first step is over."""

@@ -35,6 +35,7 @@ class Pause:
         self.scripting = scripting
         self.writes_only = False
         self.is_for_stop = False
+        self._before_stop: tuple[int, bool] = (0, False)
         self._parked: list[Session] = []
 
     def start(self, until_ms: int, *, writes_only: bool) -> None:
@@ -49,7 +50,16 @@ class Pause:
     def start_for_stop(self) -> None:
         """Begins a pause of all commands, which CLIENT UNPAUSE does not end."""
         self.is_for_stop = True
+        self._before_stop = (self.conditions.paused_until_ms, self.writes_only)
         self.start(self.clock.steady_ms + _STOP_MS, writes_only=False)
+
+    def cancel_stop(self) -> None:
+        """Returns to the CLIENT PAUSE that the stop has replaced. The requests that it holds are parked again."""
+        self.is_for_stop = False
+        until_ms, writes_only = self._before_stop
+        self.end()
+        if until_ms > self.clock.steady_ms:
+            self.start(until_ms, writes_only=writes_only)
 
     def count(self) -> int:
         """How many clients wait for its end."""

@@ -93,3 +93,18 @@ def test_a_refused_stop_lets_blocked_clients_wait_again():
     process.deliver(process.server.drain.cancel)
     world.run(50)
     assert replies(worker) == [["q", "job"]]
+
+
+def test_a_refused_stop_keeps_a_client_pause():
+    world = World(size=1)
+    process = world.node(1)
+    world.send(1, "CLIENT PAUSE 2000 WRITE")
+    world.run(10)
+    process.deliver(process.server.drain.begin)
+    writer, reader = world.send(1, "INCR n"), world.send(1, "EXISTS n")
+    world.run(10)
+    process.deliver(process.server.drain.cancel)
+    world.run(50)
+    assert not writer.replies and replies(reader) == [0]
+    world.run(2500)
+    assert replies(writer) == [1]
