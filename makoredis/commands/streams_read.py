@@ -255,7 +255,8 @@ def readers_in(name: str, argv: list[bytes]) -> list[Reader] | None:
         return [] if name == "XREAD" else None
     try:
         request = _parse("xreadgroup", tuple(argv[1:]))
-    except ClientError:
+    except ClientError as error:
+        error.__traceback__ = None  # a constant would keep the frames of every call
         return []
     if request.idle_ms_min is not None:
         return None

@@ -58,7 +58,8 @@ def ranges_of(row: CommandRow, argv: Sequence[bytes], database: int) -> list[Wan
         return []
     try:
         return [(database, command.key_range(argv[1 + row.name.count("|") :]))]
-    except ClientError:
+    except ClientError as error:
+        error.__traceback__ = None  # a constant would keep the frames of every call
         return []
 
 

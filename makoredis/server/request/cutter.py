@@ -211,5 +211,6 @@ def _database_of(route: Route, argv: list[bytes]) -> int:
     """What a SELECT selects; -1 if it fails."""
     try:
         return database_number(argv[1], route.databases())
-    except ClientError:
+    except ClientError as error:
+        error.__traceback__ = None  # a constant would keep the frames of every call
         return -1
