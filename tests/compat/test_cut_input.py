@@ -112,6 +112,23 @@ def test_around_a_login_and_in_a_pause(theirs: Path, tmp_path: Path, seed: int) 
 
 
 @pytest.mark.parametrize("seed", SEEDS)
+def test_around_the_query_buffer_limit(redis_server: Path, tmp_path: Path, seed: int) -> None:
+    """The sizes keep a distance, because the two servers count an unfinished request differently."""
+    name, limit, rng = "client-query-buffer-limit", 1 << 20, Random(seed)
+    server = ServerProcess(tmp_path, durability="interval", parameters={name: limit})
+    with server, redis.Redis(unix_socket_path=str(redis_server)) as admin:
+        admin.config_set(name, limit)
+        try:
+            for size, count in [(limit - 1000, 1), (limit - 1000, 3), (READ_BYTES, 20), (3 * limit, 1)] * 2:
+                data = encode_command([b"SET", b"v", b"v" * near(rng, size)]) * count + b"STRLEN v\r\nQUIT\r\n"
+                send_cut(rng, sock := server.connect(), data)
+                assert read_all(sock) == expected(redis_server, data), (size, count)
+        finally:
+            admin.config_set(name, "1gb")
+            admin.flushall()
+
+
+@pytest.mark.parametrize("seed", SEEDS)
 def test_while_a_restarted_node_awaits_its_majority(theirs: Path, tmp_path: Path, seed: int) -> None:
     parameters = {"requirepass": PASSWORD, "proto-max-bulk-len": BULK_BYTES_MAX, "request-timeout-ms": 120_000}
     with Cluster(tmp_path, durability="interval", parameters=parameters) as cluster, ThreadPoolExecutor(16) as pool:
