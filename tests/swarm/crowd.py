@@ -226,6 +226,16 @@ class Member:
             self._complete(request, operations, replies)
         if request.lengths and self._does("waits", 0.2):
             self._wait_for_replicas(*request.of_kind("append")[-1])
+        if request.is_given_up and (written := request.of_kind("append")):
+            self._try_to_overtake(written[-1][0])
+
+    def _try_to_overtake(self, key: str) -> None:
+        """Appends to one key of a write that got UNKNOWN, while that write may still wait for its other keys."""
+        operations = [("append", key, next(self.crowd.numbers))]
+        request = self._invoke("alone", operations)
+        self.session.send(self._words("alone", operations))
+        reply = self.session.receive()
+        self._complete(request, operations, [reply if isinstance(reply, Error) else [reply]])
 
     def _complete(self, request: Request, operations: list[Operation], replies: list[Any]) -> None:
         """Notes an outcome. The last reply is an error, or has a result for each operation."""

@@ -1,8 +1,9 @@
 """The table of faults. Each ends by itself, and several may overlap, also on one node."""
 
 from contextlib import suppress
+from functools import partial
 
-from tests.swarm.connection import Unavailable, ask, try_to_ask
+from tests.swarm.connection import Connection, Unavailable, ask, try_to_ask
 from tests.swarm.contents import ABSOLUTE_MS
 from tests.swarm.crowd import disaster
 from tests.swarm.events import Events, When
@@ -160,13 +161,41 @@ def partition(run, rng):
 @FAULTS.row(0.15)
 def isolate(run, rng):
     """A node is cut off from all others, and goes on executing what its clients send."""
+    _for_a_while(run, rng, partial(_set_links, run, None), partial(_set_links, run, 0), all_share=0)
 
-    def set_links(node, seconds):
-        for other in (each for each in run.nodes() if each is not node):
-            run.driver.set_link(node, other, seconds)
-            run.driver.set_link(other, node, seconds)
 
-    _for_a_while(run, rng, lambda node: set_links(node, None), lambda node: set_links(node, 0), all_share=0)
+def _set_links(run, seconds, node):
+    for other in (each for each in run.nodes() if each is not node):
+        run.driver.set_link(node, other, seconds)
+        run.driver.set_link(other, node, seconds)
+
+
+@FAULTS.row(0.25, When.REST)
+def abandoned_pops(run, rng):
+    """Blocked workers give up on a node that hangs or is cut off. No job that is pushed afterwards may be lost.
+
+    In a storm, some other vanished worker would nearly always excuse such a loss.
+    """
+    if len(run.voters()) < 3 or any(node.is_old for node in run.nodes()):
+        return False
+    silent, other = rng.sample(run.voters(), 2)
+    workers = {f"{{{tag}}}abandoned": Connection(silent) for tag in "abc"}
+    for key, worker in workers.items():
+        worker.send([f"BLPOP {key} {rng.choice((0, 60))}"])
+    run.driver.sleep(rng.choice((0.1, 0.1, 2)) * run.driver.stretch)
+    silent.pause() if rng.random() < 0.7 else _set_links(run, None, silent)
+    for worker in workers.values():
+        worker.close()
+    run.driver.sleep(run.driver.lag_seconds)
+    pushed = [key for key in workers if try_to_ask(other, f"RPUSH {key} job")]
+    silent.resume()
+    _set_links(run, 0, silent)
+    run.await_late_writes()
+    for key in pushed:
+        is_kept = run.insist(lambda key=key: [ask(other, f"LLEN {key}")], "a queue is read") == [1]
+        assert is_kept or run.excuses.grant("evicted key"), f"a job is lost to a silent node: {silent.id}, {key}"
+    run.insist(lambda: ask(other, f"DEL {' '.join(workers)}", "PING"), "the queues are deleted")
+    return bool(pushed)
 
 
 @FAULTS.row(0.15)

@@ -187,7 +187,7 @@ def impossible(plan):
             slow-link broken-link stranger add join remove replace set recover alone replica-reads isolate lost-tail
             chase crowd-waits""",
         ),
-        (nodes < 3, "Fewer than three nodes have none to spare.", "witness replication_factor"),
+        (nodes < 3, "Fewer than three nodes have none to spare.", "witness replication_factor abandoned-pops"),
         (nodes - ("witness" in plan) < 3, "It needs two other copies.", "empty-disk damaged-disk wrong-value"),
         (nodes - ("witness" in plan) < 3 and "grow" not in plan, "It needs two other copies.", "repair"),
         (nodes == 1 and "grow" not in plan, "It needs peers.", "transfer drain"),
