@@ -259,9 +259,6 @@ def _read(words: list[str]) -> tuple[argparse.Namespace, FileConfig]:
     """The command line, and the file that it names: one of makoredis (`.yml`) or a redis.conf. Raises: ConfigError."""
     words, lines = split_command_line(words)
     options = _parser().parse_args(words)
-    for name, given in (("--dir", options.dir), ("--config", options.config)):
-        if given == "":  # an unset shell variable must not select the defaults
-            raise ConfigError(f"{name} is empty; give a path, or leave the option out")
     if options.file and options.config:
         raise ConfigError(f"two configuration files given: {options.file} and {options.config}; use one")
     path = options.config = options.config or options.file

@@ -46,9 +46,8 @@ def test_a_rewrite_keeps_them(tmp_path: Path, text: str, changes: dict[str, str]
 
 
 @pytest.mark.parametrize("option", ["--dir", "--config"])
-def test_an_empty_path_is_refused(option: str, capsys: pytest.CaptureFixture[str]) -> None:
-    assert main([option, "", "--check-config"]) == 1
-    assert f"{option} is empty" in capsys.readouterr().err
+def test_an_empty_path_selects_the_default(option: str) -> None:
+    assert main([option, "", "--check-config"]) == 0
 
 
 @pytest.mark.parametrize(("name", "value"), [("dbfilename", "a\0b"), ("cluster-announce-ip", "\udcff")])
