@@ -168,7 +168,7 @@ def fault(rings: Sequence[Coordinates], written: Sequence[Coordinates]) -> str:
         return "Geometry has interior rings defined outside the outer boundary"
     boxes = np.array([[*hole.min(axis=0), *hole.max(axis=0)] for hole in holes]).T
     for number, hole in enumerate(holes):
-        others = [holes[place] for place in np.flatnonzero(_overlap(boxes[:, number], boxes)) if place != number]
+        others = [holes[int(at)] for at in np.flatnonzero(_overlap(boxes[:, number], boxes)) if at != number]
         if others and (sides(hole, edges_of(others)) == INSIDE).any():
             return "Geometry has nested interior rings"
     return ""
