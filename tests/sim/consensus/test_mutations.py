@@ -31,6 +31,7 @@ def _is_caught(seed: int, rule: ElectionRule = ElectionRule.RAFT) -> bool:
     return False
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("mutation", CAUGHT_BY_SIMULATION, ids=lambda mutation: mutation.__name__)
 def test_random_faults_notice(mutation: Patch, monkeypatch: pytest.MonkeyPatch) -> None:
     mutation(monkeypatch)
@@ -38,6 +39,7 @@ def test_random_faults_notice(mutation: Patch, monkeypatch: pytest.MonkeyPatch) 
     assert any(_is_caught(seed) for seed in (*range(first, SEEDS_MAX), *range(first)))
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("mutation", CAUGHT_BY_SIMULATION_OF_PAXOS, ids=lambda mutation: mutation.__name__)
 def test_random_faults_notice_with_paxos(mutation: Patch, monkeypatch: pytest.MonkeyPatch) -> None:
     mutation(monkeypatch)

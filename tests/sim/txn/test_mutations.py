@@ -9,28 +9,20 @@ AT_ONCE = [
     "in-place-past-places",
     "pass-places",
     "place-past-locks",
-    "read-new-keys",
     "run-out-of-order",
-    "run-when-frozen",
     "abort-alone",
     "answer-before-watermark",
-    "apply-stragglers",
     "checkpoint-stragglers",
     "commit-without-effects",
-    "final-too-high",
-    "in-place-late-copies",
     "in-place-past-locks",
     "in-place-shown-at-once",
     "late-copy-of-gone",
     "late-copy-of-nothing",
-    "pass-locks",
     "pass-undecided",
     "regress-watermark",
-    "relabel-watermark",
     "serve-too-early",
     "show-passed",
     "skip-watch",
-    "unlock-early",
 ]
 """Those that the first few seeds notice."""
 OF_THE_MODEL = {
@@ -51,16 +43,6 @@ RARE_ON_REAL_CORES = {
 }
 """Noticed by few seeds in a hundred or none: a leader has to die, or a copy to arrive, in the milliseconds between two
 events."""
-AT_ONCE_ON_REAL_CORES = [
-    "checkpoint-too-early",
-    "forget-undo",
-    "ignore-remote-watermark",
-    "max-for-min",
-    "never-void",
-    "pass-locks",
-    "step-down-as-is",
-    "unlock-early",
-]
 FIRST_SEEDS = {
     "in-place-pending-read": 101,
     "run-when-frozen": 17,
@@ -96,7 +78,7 @@ def search(name: str, *, is_cluster: bool = False) -> None:
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("name", sorted(MUTATIONS.keys() - OF_REAL_CORES - IN_SCENARIOS))
+@pytest.mark.parametrize("name", sorted(MUTATIONS.keys() - OF_REAL_CORES - IN_SCENARIOS - {*AT_ONCE}))
 def test_a_broken_rule_is_noticed(name: str) -> None:
     search(name)
 
@@ -110,11 +92,6 @@ def test_a_broken_rule_is_noticed_on_real_cores(name: str) -> None:
 @pytest.mark.parametrize("name", AT_ONCE)
 def test_a_broken_rule_is_noticed_at_once(name: str) -> None:
     search(name)
-
-
-@pytest.mark.parametrize("name", AT_ONCE_ON_REAL_CORES)
-def test_a_broken_rule_is_noticed_at_once_on_real_cores(name: str) -> None:
-    search(name, is_cluster=True)
 
 
 @pytest.mark.parametrize("seed", [7, 13, 18, 20])

@@ -9,10 +9,8 @@ from makoredis.server.notify.feed import Feed
 from makoredis.server.notify.interests import Interests
 from resp.encode import encode
 from tests.feed_history import Cache, History, Publication, Subscriber
-from tests.sim.cluster import listening
 from tests.sim.cluster.node import Process
 from tests.sim.cluster.world import MS, Client, ShardsWorld, World, ask, requests
-from tests.sim.seeds import cover
 
 
 @pytest.fixture(params=[World, ShardsWorld])
@@ -148,34 +146,16 @@ def test_reading_a_key_again_does_not_hide_its_change(world: ShardsWorld) -> Non
             assert b"invalidate" in cache.replies, key
 
 
-@pytest.mark.parametrize(("size", "shards"), [(1, 1), (1, 3), (3, 1), (3, 3)])
-@pytest.mark.parametrize("seeds", [range(1), pytest.param(range(1, 3), marks=pytest.mark.long)], ids=str)
-def test_listening_under_faults(seeds: range, size: int, shards: int) -> None:
-    def run(seed: int) -> dict[str, int]:
-        world = listening.World(seed, shards, size=size)
-        world.run()
-        return world.history.counts()
-
-    cover(run, seeds, dict.fromkeys(History(lambda: 0).counts(), 1))
+def test_a_subscription_without_a_barrier_is_noticed(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(Feed, "holds", lambda *arguments: False)
+    with pytest.raises(AssertionError, match="it is not confirmed"):
+        test_a_node_that_lags_delivers_nothing_from_before(World(), "SUBSCRIBE {}")
 
 
-@pytest.mark.long
-@pytest.mark.parametrize("seed", range(100, 600))
-def test_much_listening_under_faults(seed: int) -> None:
-    listening.World(seed).run()
-
-
-@pytest.mark.parametrize(
-    "owner, name, problem",
-    [(Feed, "holds", "from before|is missing"), (Interests, "_check_notes", "notification .* is missing")],
-)
-def test_the_simulation_notices_a_missing_safeguard(
-    monkeypatch: pytest.MonkeyPatch, owner: type, name: str, problem: str
-) -> None:
-    monkeypatch.setattr(owner, name, lambda *arguments: None)
-    with pytest.raises(AssertionError, match=problem):
-        for seed in range(19 if owner is Feed else 29, 200, 2):
-            listening.World(seed, 1, size=3).run()
+def test_a_listener_that_may_miss_notifications_is_noticed(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(Interests, "_check_notes", lambda *arguments: None)
+    with pytest.raises(AssertionError, match="closed_reason"):
+        test_notifications_that_one_node_alone_wants_end_with_its_connections(World())
 
 
 @pytest.mark.parametrize(

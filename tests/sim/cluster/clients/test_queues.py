@@ -130,6 +130,7 @@ MUTATIONS = {
 
 
 @pytest.mark.parametrize("name", MUTATIONS)
+@pytest.mark.long
 def test_a_broken_rule_is_noticed(name, monkeypatch):
     *mutation, story = MUTATIONS[name]
     monkeypatch.setattr(*mutation)

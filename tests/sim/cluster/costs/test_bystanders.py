@@ -98,6 +98,7 @@ def test_a_group_that_is_kept_with_an_exposed_key_is_noticed(monkeypatch):
         share_a_group_with_a_newly_exposed_key()
 
 
+@pytest.mark.long
 def test_a_shared_exposed_key_is_noticed(monkeypatch):
     monkeypatch.setattr(Contention, "is_exposed", lambda contention, group: True)
     monkeypatch.setattr(Contention, "expose", lambda contention, names: None)

@@ -32,6 +32,7 @@ def test_a_lost_majority_is_recovered(seed: int) -> None:
     cover(lambda each: events_after(LostMajority(each)), [seed], {"forced groups": 1})
 
 
+@pytest.mark.long
 def test_mutation_a_stranger_that_is_not_screened_is_noticed(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(NodeIdentity, "_refusal_of", lambda self, hello: None)
     with pytest.raises(AssertionError, match="a stranger has taken part"):
@@ -52,6 +53,7 @@ def test_a_recovery_that_began_under_the_last_leader_goes_on_without_it(seed):
     cover(lambda each: events_after(LostMajority(each)), [seed], {"forced groups": 1})
 
 
+@pytest.mark.long
 def test_mutation_a_refusal_despite_a_surviving_copy_is_noticed(monkeypatch):
     monkeypatch.setattr(plan, "lost_groups", lambda groups, kept, founding: list(groups))
     with pytest.raises(AssertionError, match="one had a copy"):

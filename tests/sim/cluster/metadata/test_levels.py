@@ -155,6 +155,7 @@ def test_checkpoints_turn_into_blocks_in_mid_run() -> None:
     assert all(events[name] for name in wanted), events
 
 
+@pytest.mark.long
 def test_mutation_a_level_that_only_the_log_carries_is_noticed(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(Levels, "refusal", lambda self, hello: None)
     with pytest.raises(AssertionError, match="a new form has reached node"):

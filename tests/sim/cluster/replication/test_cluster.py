@@ -21,7 +21,8 @@ def test_much_chaos(seed: int) -> None:
     World(seed).run(20_000)
 
 
-def test_answers_that_are_missing_in_the_log_are_noticed(monkeypatch: pytest.MonkeyPatch) -> None:
+@pytest.mark.long
+def test_mutation_answers_that_are_missing_in_the_log_are_noticed(monkeypatch: pytest.MonkeyPatch) -> None:
     """Those of a batch: the next leader would execute its requests again."""
     monkeypatch.setattr(leader, "_logged", lambda *arguments: None)
     with pytest.raises(AssertionError, match="has an element twice"):

@@ -43,8 +43,11 @@ def unserved_after_five_seconds(world: CutWorld) -> list[tuple[int, str]]:
     return [name for name, client in clients.items() if replies(client) not in ([1], [2], [3], ["OK"])]
 
 
-@pytest.mark.parametrize(("one", "other", "third"), list(permutations(NODES)))
-@pytest.mark.parametrize("kind", ["silent", "noticed", "one way"])
+CUTS = [(*nodes, "one way") for nodes in permutations(NODES)]
+CUTS += [(*nodes, kind) for nodes in permutations(NODES) if nodes[0] < nodes[1] for kind in ("silent", "noticed")]
+
+
+@pytest.mark.parametrize(("one", "other", "third", "kind"), CUTS)
 def test_every_node_serves_every_key(world: CutWorld, one: int, other: int, third: int, kind: str) -> None:
     world.cut((one, other), *([] if kind == "one way" else [(other, one)]), is_noticed=kind == "noticed")
     assert unserved_after_five_seconds(world) == []

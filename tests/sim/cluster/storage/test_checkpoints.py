@@ -4,6 +4,8 @@ import pytest
 
 from makoredis.txn.shard.participant import Participant
 from tests.sim.cluster import checkpoints
+from tests.sim.cluster.restarts import RestartChecker
+from tests.sim.cluster.storage.test_row_times import Story
 
 
 @pytest.mark.parametrize("seed", range(2))
@@ -21,7 +23,16 @@ def row_by_write_time(participant, db, key):
     return min([participant.written.of(db, key), *[ts - 1 for ts in queued]])
 
 
-def test_random_seeds_find_a_row_that_claims_too_much(monkeypatch):
+def test_a_row_that_claims_too_much_is_noticed(monkeypatch):
+    monkeypatch.setattr(Participant, "row_ts", row_by_write_time)
+    world = Story(monkeypatch)
+    world.let_run(world.overtake_script_and_capture())
+    with pytest.raises(AssertionError, match="would load other data"):
+        RestartChecker(world.node(1)).look()
+
+
+@pytest.mark.long
+def test_mutation_random_seeds_find_a_row_that_claims_too_much(monkeypatch):
     monkeypatch.setattr(Participant, "row_ts", row_by_write_time)
     with pytest.raises(AssertionError, match="would load other data"):
         for seed in range(9, 49):

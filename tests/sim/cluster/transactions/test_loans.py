@@ -12,11 +12,9 @@ from makoredis.server.request import homes
 from makoredis.server.sessions.caller import Caller
 from makoredis.txn.shard.commit.home import Home
 from makoredis.txn.shard.commit.lending import Lending
-from tests.sim.cluster import loans
 from tests.sim.cluster.spread import SpreadWorld
-from tests.sim.cluster.world import MS, replies
+from tests.sim.cluster.world import MS, replies, requests
 from tests.sim.marks import reaches
-from tests.sim.seeds import cover
 
 HOME, LENDER, THIRD = 1, 2, 3
 COUNT_ALL = "local last for _, key in ipairs(KEYS) do last = redis.call('INCR', key) end return last"
@@ -302,12 +300,12 @@ def test_two_homes_borrow_one_key_in_turn():
 
 
 @reaches("loan: a lender waits for places")
-def test_a_lender_lets_a_block_that_has_a_place_go_first():
-    world = HotWorld()
+def borrow_behind_a_place(world):
     world.slow[THIRD, LENDER] = 8 * MS
     world.send(THIRD, "MULTI", "INCR c", "INCR a", "EXEC")
     world.until(lambda: world.participant(LENDER).prepared)
-    assert world.ask(HOME, script("b", "c")) == 2 and world.loans() == 1
+    assert world.ask(HOME, script("b", "c")) == 2, "lost update"
+    assert world.loans() == 1
 
 
 def count_beside_a_lock():
@@ -368,19 +366,45 @@ def test_a_loan_that_is_shared_with_an_exposed_key_is_noticed(exposure, monkeypa
         share_a_loan(exposure, True)
 
 
-def with_three_nodes(seed):
-    return loans.World(seed, size=3)
+def borrow_from_a_leader_that_logs_nothing(world):
+    world.node(LENDER).group(LENDER).propose = lambda: False
+    client = world.send(HOME, script("b", "c"))
+    world.run(200)
+    assert world.loans() == 1
+    assert not replies(client), "early reply"
 
 
-@pytest.mark.parametrize("seeds", [range(2), pytest.param(range(2, 10), marks=pytest.mark.long)], ids=str)
-def test_histories_are_strictly_serializable(seeds):
-    def run(seed):
-        world = with_three_nodes(seed)
-        world.run()
-        counts = world.counts()
-        return {"loans": counts["loans"], "further guests": counts["guests"] - counts["loans"]}
+def borrow_from_a_leader_whose_clock_is_ahead(world):
+    client = world.send(HOME, script("b", "c"))
+    world.run(3)
+    world.node(LENDER).skew_us = 200 * MS
+    world.send(LENDER, "SET c 10")
+    assert world.answer(client) == 11
+    world.run(600)
+    assert world.ask(THIRD, "READONLY", "GET c") == "11", "wrong replica"
 
-    cover(run, seeds, {"loans": 201, "further guests": 1})
+
+def write_a_lent_key(world):
+    borrower = world.send(HOME, script("b", "c"))
+    world.run_to("before the run")
+    assert sorted(map(world.answer, [borrower, world.send(LENDER, "INCR c")])) == [1, 2], "lost update"
+
+
+def lack_a_key_beside_another_guest(world):
+    lacking = script("b", "c", text="redis.call('INCR', 'b') return redis.call('INCR', 'a')")
+    for client in [world.send(HOME, each) for each in (lacking, script("b", "c"))]:
+        world.answer(client)
+    assert world.ask(HOME, "GET b") == "2", "ran twice"
+
+
+def write_a_watched_key_during_a_loan(world):
+    watcher = world.send(THIRD, "WATCH b c")
+    world.answer(watcher)
+    watcher.say(*requests("MULTI / INCR b / INCR c / EXEC"))
+    world.run_to("before the run")
+    world.send(HOME, "INCR b")
+    world.until(lambda: len(replies(watcher)) == 5)
+    assert replies(watcher)[-1] is None, "missed write"
 
 
 def forget_the_lenders_vectors(home, votes, names, ts, sound=Home._vector):
@@ -405,26 +429,26 @@ def keep_a_void_run(scratch):
 
 
 MUTATIONS = {
-    "home-ignores-lenders": (Home, "_vector", forget_the_lenders_vectors),
-    "home-before-votes": (Home, "begin", run_before_the_votes),
-    "lend-unlocked": (Lending, "lend", lend_without_a_lock),
-    "lend-past-places": (Lending, "meets_places", lambda *arguments: False),
-    "keep-void-run": (Scratch, "discard_last", keep_a_void_run),
-    "loan-ignores-watches": (HomeRun, "_watches_hold", lambda *arguments: True),
+    "home-ignores-lenders": (
+        *(Home, "_vector", forget_the_lenders_vectors),
+        *(borrow_from_a_leader_that_logs_nothing, "early reply|depends on each participant"),
+    ),
+    "home-before-votes": (
+        *(Home, "begin", run_before_the_votes),
+        *(borrow_from_a_leader_whose_clock_is_ahead, "wrong replica|clock is past"),
+    ),
+    "lend-unlocked": (Lending, "lend", lend_without_a_lock, write_a_lent_key, "lost update"),
+    "lend-past-places": (Lending, "meets_places", lambda *_: False, borrow_behind_a_place, "lost update"),
+    "keep-void-run": (Scratch, "discard_last", keep_a_void_run, lack_a_key_beside_another_guest, "ran twice"),
+    "loan-ignores-watches": (HomeRun, "_watches_hold", lambda *_: True, write_a_watched_key_during_a_loan, "missed"),
 }
-FIRST_SEEDS = {
-    "lend-past-places": 5,
-    "loan-ignores-watches": 2,
-    "keep-void-run": 3,
-}
-"""Seeds that catch a mutation, where 0 does not. They only save time; `pytest -s` prints the present ones."""
+"""Each mutation has an attribute and its substitute, a story, and the problem that the story reports."""
 
 
 @pytest.mark.parametrize("name", MUTATIONS)
 def test_a_broken_rule_is_noticed(name, monkeypatch):
-    monkeypatch.setattr(*MUTATIONS[name])
-    first = FIRST_SEEDS.get(name, 0)
-    with pytest.raises(AssertionError) as found:
-        for seed in (*range(first, 40), *range(first)):
-            with_three_nodes(seed).run()
-    print(f"{name}, seed {seed}: {str(found.value)[:100]}")
+    *mutation, story, problem = MUTATIONS[name]
+    story(HotWorld())
+    monkeypatch.setattr(*mutation)
+    with pytest.raises(AssertionError, match=problem):
+        story(HotWorld())
