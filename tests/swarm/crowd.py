@@ -19,7 +19,10 @@ from tests.swarm.replies import Error
 
 MANNERS = {"crowd-watches": 0.5, "crowd-pipelines": 0.5, "crowd-snapshots": 0.5, "crowd-caches": 0.35}
 MANNERS |= {"crowd-rights": 0.4, "crowd-resends": 0.25, "crowd-vanishes": 0.3, "crowd-waits": 0.25}
+MANNERS |= {"crowd-throngs": 0.2}
 """With each of these rows, some members of the crowd do more than send commands, blocks and scripts."""
+MOMENT_SECONDS = 0.02
+"""A throng sends at multiples of this time, mostly through one node, so that its requests share commits."""
 RIGHTS = "~*}list* ~*}text* ~*}once* %R~*{a}secret +@all"
 Operation = tuple[str, str, Any]
 
@@ -49,9 +52,14 @@ class Crowd:
 
         readers: list[Any] = []
         self.run.load.on_hang = read_late
-        self.run.load.employ(lambda: Member(self).act, self.rng.choice((6, 12, 24)), self.rng, 0.25)
+        size, batches = (40, 0.12) if "crowd-throngs" in self.run.plan else (self.rng.choice((6, 12, 24)), 0.25)
+        self.run.load.employ(lambda: Member(self).act, size, self.rng, batches)
         for task in readers:
             task.get()
+
+    def pick_node(self, rng: Random) -> Any:
+        nodes = [self.run.any_node(rng) for _ in range(4 if "crowd-throngs" in self.run.plan else 1)]
+        return min(nodes, key=lambda node: node.id)
 
     def now_us(self) -> int:
         return int(self.run.driver.now() * 1e6)
@@ -98,7 +106,7 @@ class Session(Connection):
 
     def __init__(self, crowd: Crowd, rng: Random, node: Any = None) -> None:
         """A session at a given node is a plain one."""
-        super().__init__(node or crowd.run.any_node(rng))
+        super().__init__(node or crowd.pick_node(rng))
         self.process, self.cache = next(crowd.numbers), dict[str, list[int]]()
         self.is_limited, self.is_readonly, self.is_caching = (
             not node and f"crowd-{name}" in crowd.run.plan and rng.random() < 0.3
@@ -153,6 +161,8 @@ class Member:
         if self.session.socket is None:
             self.run.driver.sleep(0.03)
             return
+        if self._does("throngs", 0.95):
+            self.run.driver.sleep(-self.run.driver.now() % MOMENT_SECONDS)
         form = rng.choice(self.forms)
         try:
             if form == "watch":

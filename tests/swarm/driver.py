@@ -23,6 +23,8 @@ class Driver:
         self.folder = Path(tempfile.mkdtemp(prefix=f"makoredis-{plan.driver}-{plan.seed}-"))
         self._numbers = count(1)
         self.sites = [self]
+        self.leaving = set()
+        """These are the ids of the nodes that an operator has begun to remove."""
 
     def open_site(self, plan):
         """Returns the driver of a second cluster, which shares this one's clock, tasks and folder."""

@@ -56,7 +56,8 @@ def _new_history(run: Any, sent: float) -> bool:
 _OUTAGE = either(during(), _failover)
 _OWN_KEYS = ("once", "crowd-resends", "subscribers", "leases")
 _LOST_LOG = rows(
-    *["full-disk", "remove-shard", "empty-disk", "damaged-disk", "repair", "death", "remove", "replace", "salvage"]
+    *["full-disk", "remove-shard", "empty-disk", "damaged-disk", "repair", "death", "remove", "replace", "salvage"],
+    *["unattended-death", "move-replica"],
 )
 REFUSALS: dict[str, Cause] = {
     "CLUSTERDOWN": either(_OUTAGE, _short_timeout),

@@ -15,10 +15,11 @@ from tests.swarm.crowd import MANNERS
 from tests.swarm.events import When
 from tests.swarm.faults import FAULTS
 from tests.swarm.forced import FORCED
+from tests.swarm.placement import PLACEMENT
 from tests.swarm.settings import FILE_KEYS, LIMITS, MUTABLE, SETTINGS
 
 CORE = ("strings", "lists", "hashes", "sets", "sorted-sets", "streams")
-EVENTS = ACTIONS | COPIES | FAULTS
+EVENTS = ACTIONS | COPIES | FAULTS | PLACEMENT
 CHANCES = {
     **{name: 0.35 if name in CORE else 0.2 if name in TYPED else 0.55 for name in SECTIONS},
     **SHAPES,
@@ -50,6 +51,8 @@ CONDITIONS = [
     "add-shard",
     "shards",
     "replication_factor",
+    "dead_after_ms",
+    "set",
     "observer",
     "archive",
     "standby",
@@ -195,6 +198,10 @@ def impossible(plan):
         ("replication_factor" in plan, "No node may have all data.", "recover alone"),
         ("replication_factor" not in plan, "It needs a placement.", "dead_after_ms balancer death"),
         ("witness" in plan, "A witness cannot return empty, and needs both full replicas.", "recover remove replace"),
+        ("replication_factor" not in plan or plan.driver != "sim", "It needs a simulated planner.", "move-replica"),
+        ("dead_after_ms" not in plan or plan.driver != "sim", "It needs a simulated planner.", "unattended-death"),
+        ("set" in plan, "The action `set` may restore the default of `dead_after_ms`.", "unattended-death"),
+        (nodes == 1 or plan.driver != "sim", "It needs simulated peers.", "lone-notifier"),
         ("archive" not in plan, "It needs an archive.", "full-backup"),
         ("standby" not in plan, "It needs a standby.", "standby-faults"),
         ("witness" not in plan, "It needs a witness.", "remove-witness"),

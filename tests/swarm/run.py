@@ -27,6 +27,7 @@ from tests.swarm.leases import Leases
 from tests.swarm.listeners import listen
 from tests.swarm.load import Load
 from tests.swarm.model import Model
+from tests.swarm.placement import await_convergence
 from tests.swarm.plan import EVENTS
 from tests.swarm.queues import Queues
 from tests.swarm.subscribers import Subscribers
@@ -324,6 +325,8 @@ class Run:
     def _check_copies(self):
         while self.at_rest:
             self.at_rest.pop()()
+        if "replication_factor" in self.plan and self.plan.driver == "sim":
+            await_convergence(self)
         self.insist(self._is_idle, "no transaction or lock remains")
         self.insist(self._is_verified, "all replicas are compared")
         for node in self.nodes() if "nodes" in self.plan and not self.has_new_history else ():
@@ -470,6 +473,7 @@ class Run:
             self.ctl(rng, *words, node=node)
             return False
 
+        self.driver.leaving.update([gone.id] if gone else [])
         self.insist(is_done, f"a change of members ends: {words}")
         if new is not None:
             new.role = "voter"

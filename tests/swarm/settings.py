@@ -18,6 +18,7 @@ DEPLOYMENTS = {
     "crowd": (0.35, (True,)),
     "queues": (0.2, (True,)),
     "subscribers": (0.15, (True,)),
+    "lone-notifier": (0.4, (True,)),
     "leases": (0.12, (True,)),
     "faulty-loads": (0.6, (True,)),
     "write-buffer": (0.6, (1 << 16, 1 << 16, 1 << 19)),
@@ -29,7 +30,7 @@ DEPLOYMENTS = {
 """A chase has its number of strikes, and a chance that gives it half of the CPU time.
 A long fault has its seconds: 45 outlast a request's timeout, a replica's staleness, and the memory of committed
 transactions. A slow checkpoint has the milliseconds of its longest pause. With a small write buffer, little data makes
-LevelDB switch its logs and compact."""
+LevelDB switch its logs and compact. A lone notifier is the only node whose file has `notify-keyspace-events`."""
 FILE_KEYS = {
     "shards": (0.6, (2, 2, 2, 3, 3, 4)),
     "first_shards": (0.05, (1,)),

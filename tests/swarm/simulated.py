@@ -52,6 +52,7 @@ from tests.swarm.connection import try_to_ask
 from tests.swarm.contents import ABSOLUTE_MS
 from tests.swarm.driver import SECOND_SITE_ID, Driver, Tool
 from tests.swarm.forced import FORCED, force
+from tests.swarm.quorums import Quorums
 from tests.swarm.tasks import Event, Program, Task, substitute_threads
 
 for _module in walk_packages(admin.__path__, "makoredis.admin."):  # the tools import some only when they need them
@@ -225,6 +226,8 @@ class Node:
         process.turn_us = rng.choice(((10, 300), (100, 2_000)))
         process.owner, process.durability = self, driver.plan["durability"] or "sync"
         self.plan = self._started_with = driver.plan
+        if "lone-notifier" in self.plan and self.id != 2:
+            self.plan = self.plan.edited({"notify-keyspace-events": None})
 
     @property
     def is_up(self):
@@ -259,6 +262,7 @@ class Node:
             self._turns_to_skip = (self._restarts.count - count) * len(self.process.rows.by_key) // 2  # bounds the cost
             self.driver.spent["turns"] += self._turns_to_skip
         self._row_times.look()
+        self.driver.quorums.look(self.process)
         self._check_logs(node)
         if self.process.durability == "interval" and node.disk.is_idle and not self.process.rows.delay_us:
             node.disk._turn(None)  # its thread would wake up for the periodic sync
@@ -299,7 +303,7 @@ class Node:
         counts = Counter(coordinated=self.coordinated())
         for each in self.process.node.shards.replicas.values() if self.is_up else ():
             status = each.participant.status() if each.participant else {}
-            counts.update({name: status.get(name, 0) for name in ("prepared", "locks", "waiting")})
+            counts.update({name: status.get(name, 0) for name in ("prepared", "locks", "waiting", "outcomes")})
         return +counts
 
     def leftovers(self):
@@ -486,7 +490,7 @@ class Simulated(Driver):
         shutil.rmtree(self.folder)
 
     def begin(self):
-        roles = settings.roles(self.plan)
+        roles, self.quorums = settings.roles(self.plan), Quorums(self)
         self.nodes = [Node(self, process, role) for process, role in zip(self.network.processes.values(), roles)]
 
     def found_beside(self):

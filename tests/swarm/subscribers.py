@@ -41,7 +41,11 @@ class Subscribers:
 
     def _connect(self, kind: Any, seconds: float) -> tuple[Peer, Connection]:
         self.run.driver.sleep(seconds * self.rng.random())
-        connection = Connection(self.run.any_node(self.rng))
+        node = self.run.any_node(self.rng)
+        if kind in self.kinds[4:] and "lone-notifier" in self.run.plan:
+            notifiers = [each for each in self.run.nodes() if each.plan["notify-keyspace-events"]]
+            node, kind = (notifiers[0], kind) if notifiers else (node, Subscriber)
+        connection = Connection(node)
         try:
             connection.ask("PING")
         except Unavailable:
