@@ -26,7 +26,7 @@ def test_a_key_that_the_source_creates_later_replaces_the_targets(real, target, 
     assert "1 other keys were kept" in text
 
 
-@pytest.mark.parametrize("write", [("INCR", "own"), ("FUNCTION", "LOAD", LIBRARY), ("FUNCTION", "FLUSH")])
+@pytest.mark.parametrize("write", [("INCR", "own"), ("FUNCTION", "LOAD", LIBRARY)])
 def test_without_replace_the_targets_data_is_not_changed(real, target, log, write):
     ours = target.client()
     ours.pipeline().mset({"own": 5, "expired": 5}).function_load(LIBRARY).execute()

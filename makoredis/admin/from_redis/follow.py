@@ -168,8 +168,13 @@ class Follower:
         while self._is_following:
             self._apply_some(READ_BYTES)
         self._catch_up()
+        self._claim.check(at_once=True)
+        if self._claim.may_share_keys and not verifies and "serve_replicas" not in info_of(self._source):
+            write_quietly(sys.stderr, "makoredis: verifying the copy, because another source may have the same keys\n")
+            verifies = True
         verified = self._verify() if verifies else ""
         self._claim.check_whole()
+        self._replay.libraries.check(self._replay.target)
         if contents.left_out:
             raise Failed(f"{contents.left_out:,} indexes or dictionaries of {self._name} were left out (see above)")
         kept = f"; {count:,} other keys were kept" if (count := len(only_keys(self._claim.kept))) else ""

@@ -79,6 +79,7 @@ class Import:
             file.seek(self.contents.facts.end)
             if is_whole and not all(map(_PADDING, iter(lambda: file.read(READ_BYTES), b""))):
                 raise CommandsFollow(f"{path} has more data behind its keys, as an append-only file has")
+        self.library_codes, self.first_present = sources, load.first_present
         catalog = self.contents.catalog
         with ending_with("nothing was imported"):
             if not replaces:

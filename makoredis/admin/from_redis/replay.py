@@ -12,6 +12,7 @@ from pathlib import Path
 from makoredis.admin.common.progress import write_quietly
 from makoredis.admin.common.wire import BATCH_BYTES, BATCH_KEYS, Address, Failed, error_text
 from makoredis.admin.from_redis.held_deadlines import HeldDeadlines, without_comparison
+from makoredis.admin.from_redis.libraries import SourceLibraries
 from makoredis.admin.from_redis.logged_forms import client_form
 from makoredis.admin.from_redis.rdb_import import Contents, Import
 from makoredis.admin.from_redis.takeover import Claim
@@ -42,6 +43,7 @@ class Replay:
 
     def __init__(self, target: Address, source_name: str) -> None:
         self.held = HeldDeadlines()
+        self.libraries = SourceLibraries([])
         self.writes = 0
         """Commands that were applied."""
         self.target = Target(target)
@@ -60,7 +62,8 @@ class Replay:
         """Imports an RDB file. Raises: Failed, Refused, OSError."""
         checked = Import(self.target, path, 0, replaces=replaces, is_whole=False)
         if self.claim is not None:
-            self.claim.begin(path)
+            self.claim.begin(path, checked.first_present)
+            self.libraries = SourceLibraries(checked.library_codes)
         checked.write(self._prepared)
         return checked.contents
 
@@ -79,7 +82,9 @@ class Replay:
         for step in self._steps(requests):
             for request in step:
                 try:
-                    self._add(request, is_in_transaction=len(step) > 1)
+                    is_divided = request[0] == b"FUNCTION" and self.claim is not None
+                    for each in self.libraries.one_by_one(request) if is_divided else (request,):
+                        self._add(each, is_in_transaction=len(step) > 1)
                 except (ValueError, IndexError):
                     raise self._failure(request, "its arguments cannot be read") from None
             if len(self._batch) >= BATCH_KEYS or self._batch_bytes >= BATCH_BYTES:

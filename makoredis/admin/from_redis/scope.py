@@ -71,13 +71,12 @@ def keys_in(target: Target, slots: bytes, databases: Iterable[int] | None = None
 def names_beside(target: Target, slots: bytes, snapshot: Path) -> set[Name]:
     """Returns what the target has in a scope and a snapshot lacks. Raises: Refused, OSError.
 
-    Functions and indexes are in no slot, so they count only for a source that may have any key.
+    Libraries count in every scope, and indexes only for a source that may have any key.
     """
     names = set(keys_in(target, slots))
-    if not slots:
-        names |= {(LIBRARIES, as_dict(row)["library_name"].encode()) for row in target.look(b"FUNCTION", b"LIST") or ()}
-        if target.look(b"MAKO", b"DEFINITIONS"):
-            names |= {(DEFINITIONS, name) for name in target.repeatable(catalog_of)}
+    names |= {(LIBRARIES, as_dict(row)["library_name"].encode()) for row in target.look(b"FUNCTION", b"LIST") or ()}
+    if not slots and target.look(b"MAKO", b"DEFINITIONS"):
+        names |= {(DEFINITIONS, name) for name in target.repeatable(catalog_of)}
     for batch in batches_of(snapshot) if names else ():
         for item in batch:
             if isinstance(item, Entry):
@@ -92,8 +91,6 @@ def names_beside(target: Target, slots: bytes, snapshot: Path) -> set[Name]:
 def reached_by(db: int, write: list[bytes], names: set[Name]) -> set[Name]:
     """Returns the keys and libraries among some names that a write uses. Raises: ValueError, IndexError."""
     if write[0] == b"FUNCTION":
-        if b"FLUSH" in (write[1].upper(), *map(bytes.upper, write[3:])):  # RESTORE has that as an option
-            return {name for name in names if name[0] == LIBRARIES}
         return names & {(LIBRARIES, library_name(write[-1]))}
     if write[0] == b"MOVE":
         return names & {(int(write[2]), write[1])}

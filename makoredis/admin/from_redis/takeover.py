@@ -15,18 +15,22 @@ from makoredis.admin.common.progress import write_quietly
 from makoredis.admin.common.wire import Address, Failed, shown
 from makoredis.admin.from_redis import scope
 from makoredis.admin.from_redis.evictions import Evictions
+from makoredis.admin.from_redis.export import libraries_of
 from makoredis.admin.from_redis.held_deadlines import release_keys
 from makoredis.admin.from_redis.replica_feed import info_of, when_ready
 from makoredis.admin.from_redis.scope import ALL_SLOTS, Name, mask_of, only_keys
 from makoredis.admin.loader.takeover_records import CHECK_SECONDS, Records
 from makoredis.admin.loader.target import Target, as_dict
 from makoredis.base.record import changed
+from makoredis.data.rdb.file import Entry
 from makoredis.server.state.takeovers import Takeover
 from resp.parser import Request
 
 KEPT_MAX = 1000
 """A record lists at most so many names. With more, the next run refuses instead of deleting."""
-_BEGIN_AGAIN = "stop every follow, run FLUSHALL on the target if it has no other data, and begin again"
+_BEGIN_AGAIN = (
+    "stop every follow, run FLUSHALL and FUNCTION FLUSH on the target if it has no other data, and begin again"
+)
 
 
 class Superseded(Failed):
@@ -55,6 +59,11 @@ class Claim:
     def is_exclusive(self) -> bool:
         """Returns whether all keys of the target are the source's."""
         return not (self._own.slots or self._own.is_shared or only_keys(self.kept))
+
+    @property
+    def may_share_keys(self) -> bool:
+        """Returns whether an independent server has been followed into the same slots."""
+        return self._own.is_shared and bool(self._own.slots or not self._is_cluster)
 
     def advice(self) -> str:
         """Returns how to get a whole copy after a failure."""
@@ -94,7 +103,7 @@ class Claim:
     def _overlaps(self, other: Takeover) -> bool:
         return bool(mask_of(other.slots) & mask_of(self._own.slots))
 
-    def begin(self, snapshot: Path) -> None:
+    def begin(self, snapshot: Path, overwritten: Entry | None) -> None:
         """Writes the record, and deletes what an earlier run has copied and the source has deleted since."""
         self._identify_others(snapshot)
         self._records.fence(self._is_earlier)
@@ -105,6 +114,11 @@ class Claim:
                 self.kept = {name for name in self.kept if scope.digest(name) in digests}
             elif other.has_failed and self._overlaps(other) and (keys := only_keys(extra)):
                 raise self._left_by(other, keys, "failed")
+            elif overwritten and self._overlaps(other) and not (other.has_failed or self._is_cluster):
+                key = f"{shown(overwritten.key)} in database {overwritten.db}"
+                raise Failed(f"{key} exists already, and may be from {other.source}; two sources must not share a key")
+            if other.has_failed and self._overlaps(other):  # in a Redis Cluster, a library may be another master's
+                self._check_no_stale_library(other, extra if self._own.slots else self.kept)
         is_listed = len(self.kept) <= KEPT_MAX and not self._own.is_shared
         self._own = changed(self._own, kept=sorted(map(scope.digest, self.kept)) if is_listed else None)
         self._records.update(self._with_own)
@@ -115,6 +129,15 @@ class Claim:
             self._target.ask_all([*map(scope.deletion, stale)])
         if keys := only_keys(self.kept):
             _warn(f"{self._described(keys)}; they stay")
+
+    def _check_no_stale_library(self, failed: Takeover, names: set[Name]) -> None:
+        for name in sorted(each for each in names if each[0] == scope.LIBRARIES):
+            if scope.digest(name) not in (failed.kept or ()):
+                raise Failed(
+                    f"the failed takeover from {failed.source} may have left the function library {shown(name[1])}, "
+                    f"which {self._own.source} lacks; run FUNCTION DELETE on the target, "
+                    f"or keep all that was copied with `makoredis follow {failed.source} --abandon`"
+                )
 
     def _identify_others(self, snapshot: Path) -> None:
         """Refuses to guess whether an unfinished takeover with another replication id is from the same Redis.
@@ -192,14 +215,16 @@ class Claim:
         for key in scope.matched_by_sort(db, request, self.kept) if request[0] == b"SORT" and not is_shared else ():
             used = f"{shown(key)}, which the target had before; delete such keys there"
             raise Failed(f"SORT on {self._own.source} was not repeated: it may read {used}")
-        if not names or (is_shared and request[0] == b"FUNCTION"):  # several sources may have the same libraries
+        if not names:
             return
+        may_be_common = request[0] == b"FUNCTION" and (is_shared or self._is_cluster)
+        conflicts = set() if may_be_common and request[-1] in libraries_of(self._target.wire()) else names
         may_be_another_sources = is_shared and not self._is_cluster
         if self._replaces and not may_be_another_sources:
             self.check()
-            self._target.ask_all([*map(scope.deletion, names)])
+            self._target.ask_all([*map(scope.deletion, conflicts)])
         else:
-            for number, word in sorted(names):
+            for number, word in sorted(conflicts):
                 if number == scope.LIBRARIES or self._target.ask_all([(number, (b"EXISTS", word))]) != [0]:
                     used = f"{shown(word)}, which the target had before"
                     raise Failed(f"{request[0].decode()} on {self._own.source} was not repeated: it uses {used}")
@@ -219,6 +244,9 @@ class Claim:
         has_others = any(databases is None or each in databases for each, _ in only_keys(self.kept))
         if has_others or self._own.is_shared or (self._own.slots and name == b"SWAPDB"):
             raise Failed(f"{name.decode()} on {source} was not repeated, because the target has other keys as well")
+        drops_indexes = name == b"FLUSHALL" or (name == b"FLUSHDB" and db == 0)
+        if drops_indexes and any(each == scope.DEFINITIONS for each, _ in self.kept):
+            raise Failed(f"{name.decode()} on {source} was not repeated, because the target has indexes of its own")
         return not self._own.slots
 
     def flush(self, db: int | None) -> None:

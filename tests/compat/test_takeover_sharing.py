@@ -1,0 +1,100 @@
+"""A takeover spares the libraries, indexes and keys that are not its source's, or it fails."""
+
+import pytest
+
+from tests.cluster.processes import wait_for
+from tests.compat import test_takeover, test_takeover_identity
+from tests.compat.takeovers import real_cluster
+from tests.compat.test_follow import following
+from tests.compat.test_follow_completeness import stop
+from tests.compat.test_takeover import follow_once
+
+real, target, log = test_takeover.real, test_takeover.target, test_takeover.log
+other = test_takeover_identity.other
+
+
+def library(name, result=1):
+    return f"#!lua name={name}\nredis.register_function('{name}', function() return {result} end)"
+
+
+def names(client):
+    return sorted(row[b"library_name"] if isinstance(row, dict) else row[1] for row in client.function_list())
+
+
+def test_a_flush_deletes_only_the_sources_libraries(real, target, log):
+    ours = target.client()
+    ours.function_load(library("own"))
+    real.function_load(library("restored"))
+    payload = real.function_dump()
+    real.function_load(library("first"))
+    with following(real, target, log, "--replace") as process:
+        real.pipeline().function_flush().function_load(library("second")).function_restore(payload, "FLUSH").execute()
+        status, text = stop(process, log)
+    assert (status, names(ours)) == (0, [b"own", b"restored"]), text
+
+
+def test_a_restore_does_not_overwrite_the_targets_library(real, target, log):
+    target.client().function_load(library("own"))
+    real.function_load(library("own", 2))
+    payload = real.function_dump()
+    real.function_flush()
+    with following(real, target, log) as process:
+        real.function_restore(payload, "REPLACE")
+        status, text = stop(process, log)
+    assert (status, target.client().fcall("own", 0)) == (1, 1), text
+
+
+def test_a_flush_spares_the_targets_index(real, target, log):
+    target.client().execute_command("FT.CREATE", "own", "SCHEMA", "title", "TEXT")
+    with following(real, target, log) as process:
+        real.flushall()
+        status, text = stop(process, log)
+    assert (status, len(target.client().execute_command("FT._LIST"))) == (1, 1), text
+
+
+def test_a_stale_library_is_refused_after_flushall(real, target, log):
+    ours = target.client()
+    ours.pipeline().set("own", 1).function_load(library("own")).execute()
+    real.function_load(library("stale"))
+    with following(real, target, log) as process:
+        real.flushall()
+        assert process.wait(60) == 1
+    real.function_flush()
+    ours.flushall()
+    status, text = follow_once(real, target, log)
+    assert status == 1 and "'stale'" in text and "FUNCTION DELETE" in text, text
+    ours.function_delete("stale")
+    assert (follow_once(real, target, log)[0], names(ours)) == (0, [b"own"])
+
+
+@pytest.mark.long
+def test_the_libraries_of_a_redis_cluster(target, log, tmp_path):
+    ours, second_log = target.client(), tmp_path / "second"
+    ours.function_load(library("own"))
+    with real_cluster(tmp_path) as (first, second):
+        for master in first, second:
+            master.function_load(library("shared"))
+        with following(first, target, log) as one, following(second, target, second_log) as two:
+            first.function_flush()
+            assert (stop(one, log)[0], names(ours)) == (0, [b"own"])
+            status, text = stop(two, second_log)
+            assert status == 1 and "'shared'" in text, text
+        assert (follow_once(second, target, log, "--replace")[0], names(ours)) == (0, [b"own", b"shared"])
+        with following(first, target, log) as one:
+            first.pipeline().function_load(library("shared")).function_load(library("own", 2)).execute()
+            status, text = stop(one, log)
+        assert (status, ours.fcall("own", 0)) == (1, 1) and "'own'" in text, text
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("when", ["snapshot", "later", "never"])
+def test_independent_sources_that_share_a_key(real, other, target, log, tmp_path, when):
+    ours, second_log = target.client(), tmp_path / "second"
+    real.set("snapshot", "first")
+    other.set("snapshot" if when == "snapshot" else "another", "second")
+    with following(real, target, log) as one, following(other, target, second_log, "--replace") as two:
+        real.set("later", "first")
+        wait_for(lambda: ours.exists("later"), "the first write is here")
+        other.set(when, "second")
+        statuses = stop(two, second_log)[0], stop(one, log)[0]
+    assert statuses == {"snapshot": (1, 0), "later": (0, 1), "never": (0, 0)}[when], log.read_text()
