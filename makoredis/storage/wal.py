@@ -22,24 +22,24 @@ class AppendedFile:
 
     def __init__(self, path: Path) -> None:
         self.path = path
-        self._inode = self._end_at = 0
-        self._end = b""
-        """The last bytes at the previous check. After a truncation they are missing, or read as zeros."""
+        self._previous: tuple[int, int, bytes] = (0, 0, b"")
+        """The previous check saw this inode, and these last bytes at this offset. Two threads may check at once."""
         self.is_changed()
 
     def is_changed(self) -> bool:
         """Returns whether another program has replaced the file, or has cut off bytes that an earlier call saw."""
+        inode, seen_at, seen = self._previous
         try:
             with self.path.open("rb", buffering=0) as file:
                 status = os.fstat(file.fileno())
                 end_at = max(0, status.st_size - _END_BYTES)
                 end = os.pread(file.fileno(), status.st_size - end_at, end_at)
-                old_end = os.pread(file.fileno(), len(self._end), self._end_at)
+                old_end = os.pread(file.fileno(), len(seen), seen_at)
         except OSError:
             return False  # a missing or unreadable file has other checks
-        if old_end != self._end or self._inode not in (0, status.st_ino):
+        if old_end != seen or inode not in (0, status.st_ino):
             return True
-        self._inode, self._end_at, self._end = status.st_ino, end_at, end
+        self._previous = status.st_ino, end_at, end
         return False
 
 

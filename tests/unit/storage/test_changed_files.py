@@ -12,6 +12,7 @@ from makoredis.storage.disk import DiskThread, Durability
 from makoredis.storage.engine import LevelDbEngine
 from makoredis.storage.errors import DiskFull, FilesDeleted
 from makoredis.storage.store import open_store
+from makoredis.storage.wal import AppendedFile
 
 
 def halve(path):
@@ -47,6 +48,24 @@ def test_a_changed_manifest_stops_writes(tmp_path, change):
         change(*tmp_path.glob("MANIFEST-*"))
         with pytest.raises(FilesDeleted):
             engine.check_files()
+
+
+def test_overlapping_checks_do_not_take_an_append_for_a_change(tmp_path, monkeypatch):
+    path = tmp_path / "file"
+    path.write_bytes(b"first")
+    watched, pread, reads = AppendedFile(path), os.pread, []
+
+    def read_and_switch_threads(*arguments):
+        reads.append(content := pread(*arguments))
+        if len(reads) == 2:
+            with path.open("ab") as file:
+                file.write(b"second")
+            assert not watched.is_changed()
+        return content
+
+    monkeypatch.setattr(os, "pread", read_and_switch_threads)
+    assert not watched.is_changed()
+    assert len(reads) == 4
 
 
 def test_a_deleted_identity_is_restored(tmp_path):
