@@ -24,15 +24,10 @@ from tests.sim.cluster import (
     bystanders,
     chaos,
     checkpoints,
-    crowd,
     disasters,
     fast_path,
     foretold,
     large_keys,
-    listening,
-    loans,
-    once,
-    placed,
     resizing,
     upgrades,
 )
@@ -44,17 +39,10 @@ from tests.swarm import hunt
 
 SERVERS = {
     "foretold": foretold.World,
-    "crowd": crowd.World,
-    "throng": crowd.Throng,
-    "tagged": crowd.Tagged,
-    "loans": loans.World,
     "checkpoints": checkpoints.World,
     "bystanders": bystanders.AnySeed,
-    "listening": listening.World,
     "replicas": chaos.World,
     "resizing": resizing.World,
-    "placed": placed.Crowd,
-    "once": once.World,
     "mistakes": disasters.Crowd,
     "lost-majority": disasters.LostMajority,
     "restarted": disasters.Restarted,
@@ -65,11 +53,19 @@ SERVERS = {
 }
 KINDS = ("swarm", "model", "cluster", *SERVERS)
 SWARM_WEIGHT = 2 * (len(KINDS) - 1)
-_PLACED = "nodes=5,replication_factor,dead_after_ms,zone,add,remove,death"
+_PLACED = "nodes=5,replication_factor,dead_after_ms,zone,add,remove,death,unattended-death,move-replica"
+_CROWD = "nodes=3,shards,crowd,crowd-throngs"
 PRESETS = {
     "swarm": "",
     "chase": "chase",
     "deadlines": "nodes,leases,skew",
+    "crowd": f"{_CROWD},values.WEIGHT_MIN=0,values.ELEMENTS_PER_CHANGE=0",
+    "throng": f"{_CROWD},chase,crowd-pipelines",
+    "tagged": f"{_CROWD},crowd-watches",
+    "loans": f"{_CROWD},crowd-watches,homes.HOT_COUNT=0,homes.RIVAL_SHARE_MAX=2.0",
+    "once": "crowd,crowd-resends,once,atomic",
+    "listening": "subscribers,notify-keyspace-events=KEA",
+    "placed": f"{_PLACED},crowd",
     "placed-replicas": f"{_PLACED},crowd,pipelines",
     "placed-foretold": _PLACED,
     "placed-listening": f"{_PLACED},listeners",

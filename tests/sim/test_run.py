@@ -18,11 +18,11 @@ def test_several_processes_give_the_outcomes_of_one() -> None:
 def test_a_world_that_cannot_start_fails_and_the_other_seeds_run(
     monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    monkeypatch.setitem(run.SERVERS, "crowd", lambda seed, shards: 1 / 0)
-    assert run.main(["--kind", "crowd", "--first", "7", "--seeds", "2", "--jobs", "1"]) == 1
+    monkeypatch.setitem(run.SERVERS, "foretold", lambda seed, shards: 1 / 0)
+    assert run.main(["--kind", "foretold", "--first", "7", "--seeds", "2", "--jobs", "1"]) == 1
     output = capsys.readouterr().out
-    assert "ZeroDivisionError" in output and "make sim SEED=8 ARGS='--kind crowd --sources'" in output
-    assert "crowd: 2 runs, 2 failed" in output
+    assert "ZeroDivisionError" in output and "make sim SEED=8 ARGS='--kind foretold --sources'" in output
+    assert "foretold: 2 runs, 2 failed" in output
 
 
 @pytest.fixture
@@ -42,8 +42,8 @@ def ran(monkeypatch: pytest.MonkeyPatch) -> list[tuple[int, str]]:
 
 
 def test_kinds_share_half_an_hour(ran: list[tuple[int, str]], capsys: pytest.CaptureFixture[str]) -> None:
-    assert run.main(["--kind", "model", "--kind", "crowd", "--jobs", "1"]) == 0
-    assert Counter(kind for _, kind in ran) == {"model": 900, "crowd": 100}
+    assert run.main(["--kind", "model", "--kind", "foretold", "--jobs", "1"]) == 0
+    assert Counter(kind for _, kind in ran) == {"model": 900, "foretold": 100}
     assert "all: 1000 runs, 0 failed" in capsys.readouterr().out
 
 
@@ -55,5 +55,5 @@ def test_seeds_are_fresh_and_every_kind_runs(ran: list[tuple[int, str]]) -> None
 
 
 def test_a_count_of_seeds_starts_at_zero_and_has_no_time_limit(ran: list[tuple[int, str]]) -> None:
-    run.main(["--kind", "crowd", "--seeds", "300", "--jobs", "1"])
-    assert ran == [(seed, "crowd") for seed in range(300)]
+    run.main(["--kind", "foretold", "--seeds", "300", "--jobs", "1"])
+    assert ran == [(seed, "foretold") for seed in range(300)]

@@ -4,7 +4,6 @@ In `foretold` no two clients have a key in common. Here all do, so that requests
 values that others have just changed. The history has to be strictly serializable (`tests.sim.txn.checkers`).
 """
 
-from collections import Counter
 from functools import partial
 from random import Random
 from typing import Any
@@ -12,7 +11,6 @@ from unittest.mock import patch
 
 import hiredis
 
-from makoredis.server.crossshard.scheduler import Scheduler
 from makoredis.server.execute import values
 from tests.sim.cluster import faults
 from tests.sim.cluster.faults import MOMENT_US, connect
@@ -50,7 +48,6 @@ class Client:
         if process is None:
             self.world.clock.after(100 * MS, self.connect)
             return
-        self.world.coordinators.add(process.server.scheduler)
         self.life = self.world.next_number()
         self.reader = hiredis.Reader()
         self.connection = connect(process, partial(self._hear, self.life), self.rng)
@@ -122,32 +119,6 @@ class Client:
         self._think()
 
 
-class Optimist(Client):
-    """Reads what it watches, and then appends in a MULTI; from the start again if that is refused."""
-
-    def _requests(self, operations: list[Operation]) -> list[Words]:
-        operations.sort(key=lambda operation: operation[0] != "r")
-        watched = [key.encode() for kind, key, _ in operations if kind == "r"]
-        self._found: list[Any] = []
-        if len(watched) in (0, len(operations)):
-            return super()._requests(operations)
-        return [[b"WATCH", *watched], *([b"LRANGE", key, b"0", b"-1"] for key in watched)]
-
-    def _answered(self) -> None:
-        assert self.event is not None
-        operations = self.event.operations
-        if self.requests[0][0] == b"WATCH":
-            self._found = self.replies[1:]
-            appends = [[b"RPUSH", key.encode(), b"%d" % value] for _, key, value in operations[len(self._found) :]]
-            self._send([[b"MULTI"], *appends, [b"EXEC"]])
-        elif not self._found:
-            super()._answered()
-        elif self.replies[-1] is None:
-            self._send(self._requests(operations))
-        else:
-            self._complete(self._found + self.replies[-1])
-
-
 class World(faults.World):
     """One run."""
 
@@ -160,8 +131,6 @@ class World(faults.World):
         self.history = History()
         self.places: dict[int, int] = {}
         """By element, the length that RPUSH has answered."""
-        self.coordinators: set[Scheduler] = set()
-        """Of all lives of all nodes that had clients."""
         self._number = 0
 
     def keys_for(self, rng: Random) -> list[str]:
@@ -176,14 +145,6 @@ class World(faults.World):
         """All lists count as large."""
         with patch.multiple(values, WEIGHT_MIN=1, ELEMENTS_PER_CHANGE=0):
             super().run(milliseconds)
-
-    def counts(self) -> Counter[str]:
-        """What the nodes did."""
-        found: Counter[str] = Counter()
-        for scheduler in self.coordinators:
-            found["borrowed"] += scheduler.fetching.borrowing.borrowed
-            found["joined"] += scheduler.committed_requests - scheduler.committed_groups
-        return found
 
     def _make_clients(self) -> list[Any]:
         return [Client(self, number) for number in range(self.rng.choice((6, 20)))]
@@ -225,20 +186,3 @@ class Throng(World):
 
     def _make_clients(self) -> list[Any]:
         return [Client(self, number) for number in range(60)]
-
-
-class Tagged(Throng):
-    """Most transactions keep to the keys of one tag, so that MULTI, scripts and WATCH are in mixed series."""
-
-    plain_share = 0.1
-
-    def __init__(self, seed: int, shards: int | None = None, **focus: Any) -> None:
-        super().__init__(seed, shards, **focus)
-        self.groups = [[f"list:{{{tag}}}{number}" for number in range(len(self.keys) // 3)] for tag in "abc"]
-        self.keys = [key for group in self.groups for key in group]
-
-    def keys_for(self, rng: Random) -> list[str]:
-        return self.keys if rng.random() < 0.1 else rng.choice(self.groups)
-
-    def _make_clients(self) -> list[Any]:
-        return [(Optimist if number % 2 else Client)(self, number) for number in range(40)]

@@ -1,0 +1,143 @@
+"""The presets of `make sim` reach what they are for, and their checks notice broken rules."""
+
+import re
+from collections import Counter
+from functools import partial
+from types import SimpleNamespace
+
+import pytest
+
+from makoredis.base.errors import ClientError
+from makoredis.cluster.membership import driver
+from makoredis.commands.guards import Guards
+from makoredis.consensus.progress import Progress
+from makoredis.server.crossshard.delta_fetch import Borrowing
+from makoredis.server.crossshard.scheduler import Scheduler
+from makoredis.server.execute.leader import Leader
+from makoredis.txn.shard.commit.home import Home
+from tests.feed_history import History
+from tests.sim.cluster.system import System
+from tests.sim.cluster.world import MS, Client
+from tests.sim.run import PRESETS
+from tests.sim.seeds import cover
+from tests.swarm.connection import Connection
+from tests.swarm.hunt import play
+from tests.swarm.placement import move_replica
+from tests.swarm.plan import draw
+from tests.swarm.test_findings import tell
+from tests.swarm.test_seeds import check, first_failure
+
+CHASE = "strings,nodes=3,shards=3,chase=3,isolate,kill"
+PLACED = "strings,nodes=4,shards=2,replication_factor=3,zone=abc,chase=3,kill,move-replica"
+WANTED = {
+    "crowd": {"borrowed": 20, "joined": 20},
+    "throng": {"parts beside locks": 3, "parts by shards": 3},
+    "loans": {"loans": 20},
+    "once": {"once": 1, "crowd": 1},
+    "listening": dict.fromkeys(History(lambda: 0).counts(), 1),
+}
+
+
+@pytest.fixture
+def counts(monkeypatch):
+    """Counts how often requests have shared some work."""
+
+    def spy(owner, name, count):
+        def call(*arguments):
+            found.update(count(*arguments))
+            return real(*arguments)
+
+        real = getattr(owner, name)
+        monkeypatch.setattr(owner, name, call)
+
+    def count_parts(leader, participant, batch, others, writes):
+        in_place = participant.in_place
+        is_free = [in_place.is_free(each.names(), is_exclusive=each.is_write) for each in others]
+        awaited = {frozenset().union(*in_place.awaited_shards(each.names()).values()) for each in [*others, *writes]}
+        is_split = not all(is_free) and (any(is_free) or bool(writes))
+        return {"parts beside locks": is_split, "parts by shards": len(awaited) > 1}
+
+    found = Counter()
+    spy(Leader, "_run_others", count_parts)
+    spy(Borrowing, "_borrow", lambda *_: {"borrowed": 1})
+    spy(Home, "commit", lambda *_: {"loans": 1})
+    spy(Scheduler, "_combine", lambda _, group, results: {"joined": len(group.members[1:])})
+    return found
+
+
+@pytest.mark.parametrize("kind", PRESETS)
+def test_a_preset_has_all_its_rows(kind):
+    names = {each.partition("=")[0] for each in PRESETS[kind].split(",") if each}
+    assert all(names <= draw(seed, "sim", PRESETS[kind]).rows.keys() for seed in range(2))
+
+
+@pytest.mark.parametrize("kind", WANTED)
+def test_a_preset_reaches_its_subject(kind, counts):
+    def run(seed):
+        counts.clear()
+        return check(draw(seed, "sim", f"{PRESETS[kind]},{CHASE}", is_exact=True)).succeeded + counts
+
+    cover(run, [0], WANTED[kind])
+
+
+def test_replicas_move_and_a_dead_node_is_replaced():
+    rows = f"{PLACED},dead_after_ms=1500,unattended-death"
+    cover(lambda seed: check(draw(seed, "sim", rows, is_exact=True)).succeeded, [0], {"unattended-death": 1})
+
+
+@pytest.mark.long
+def test_a_dead_node_that_keeps_its_replicas_is_noticed():
+    plan = draw(0, "sim", f"{PLACED},shards=4,dead_after_ms=1000000,unattended-death", is_exact=True)
+    assert "the placement converges" in play(plan).problem
+
+
+def test_a_vote_for_a_replica_that_has_not_caught_up_is_noticed(monkeypatch):
+    def story(run, *nodes):
+        next(each for each in nodes if not each.process.has_group(1)).kill()
+        for _ in range(10):
+            move_replica(run, run.rng)
+
+    monkeypatch.setattr(Progress, "is_caught_up", lambda *arguments: True)
+    monkeypatch.setattr(driver, "_caught_up", lambda status: [*status.peers])
+    with pytest.raises(AssertionError, match="before it has caught up"):
+        tell("strings,nodes=4,replication_factor=3", story)
+
+
+def test_a_record_that_is_stored_in_a_second_commit_is_noticed(monkeypatch):
+    def store_later(guards, access, replies, store=Guards._store):
+        def keep(effect, process=System.current):
+            request = [b"SET", effect.key, effect.value, b"EX", b"600"]
+            process.world.clock.after(10 * MS, lambda: process.is_up and Client(process, [request]))
+
+        view = {"find": access.find, "protocol": access.protocol, "database": access.database}
+        store(guards, SimpleNamespace(**view, apply=keep), replies)
+
+    monkeypatch.setattr(Guards, "_store", store_later)
+    assert re.search("twice|duplicate", first_failure("strings,crowd,crowd-resends").problem)
+
+
+def test_a_shard_that_keeps_its_part_of_a_failed_block_is_noticed(monkeypatch):
+    def note_start(guards, access, refusal, answer=Guards.answer):
+        guards.roll_back = partial(access.rollback_to, len(access.effects), len(access.undo))
+        guards.start = len(access.effects)
+        return answer(guards, access, refusal)
+
+    def keep_a_part(guards, access, replies, finish=Guards.finish):
+        try:
+            finish(guards, access, replies)
+        except ClientError as error:
+            kept = [each for each in access.effects[guards.start :] if b"{b}" in each.key]
+            guards.roll_back()
+            for effect in kept:
+                access.apply(effect)
+            replies[0] = b"-%b\r\n" % error.text.encode()
+
+    def receive_as_aborted(connection, seconds=None, receive=Connection.receive):
+        """The client hears the right error, so only the data shows the fault."""
+        reply = receive(connection, seconds)
+        return reply[0] if isinstance(reply, list) and "EXECABORT" in repr(reply[:1]) else reply
+
+    monkeypatch.setattr(Guards, "answer", note_start)
+    monkeypatch.setattr(Guards, "finish", keep_a_part)
+    monkeypatch.setattr(Connection, "receive", receive_as_aborted)
+    assert re.search("G1a|duplicate", first_failure("strings,shards=3,crowd,crowd-resends").problem)
