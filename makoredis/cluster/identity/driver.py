@@ -243,7 +243,7 @@ class NodeIdentity:
         if refusal.is_lost:
             raise Fatal(
                 f"node {node} reports that the cluster has declared this node lost; move its directory away to let it "
-                "rejoin as a new replica"
+                "rejoin as a new replica, start it, and add it with `makoctl add`"
             )
         if refusal.reason and self._may_follow_stranger():
             self._has_met_data = True

@@ -59,7 +59,7 @@ def marks_of(path: Path) -> list[str]:
 
 def load_advice(dump: Path) -> str:
     command = f"makoredis import --replace {shlex.quote(str(dump))}"
-    return f"to load its keys, run `{command}` with this server's --port"
+    return f"to load its keys, run `{command}` with this server's --port; that overwrites newer values"
 
 
 def read_known(data_directory: Path) -> dict[str, list[str]]:
