@@ -113,6 +113,7 @@ def json_mset(access: Access, *triplets: bytes) -> Reply:
         where = parse_query(text(path))
         places = _places(where, document(access, key, where))
         puts.append((key, places, json(access, raw), raw))
+        check_copies(len(places), raw)  # an error does not roll back, so it has to precede the first change
     are_all_put = True
     for key, places, value, raw in puts:
         are_all_put &= _put(access, key, document(access, key), places, value, raw, b"json.mset")

@@ -11,6 +11,7 @@ from itertools import islice
 from typing import Final
 
 from makoredis.base.errors import ClientError
+from makoredis.commands.arguments import INT64_MAX
 from makoredis.commands.time_series.query import Query
 from makoredis.commands.time_series.replies import Row
 from makoredis.data.aggregation import AGGREGATIONS, TIME_WEIGHTED, Aggregation, bucket_start
@@ -148,7 +149,7 @@ class _Buckets:
             yield row
 
     def _shown_at(self, start: int) -> int:
-        return max(start, 0) + self.query.shift_ms
+        return min(max(start, 0) + self.query.shift_ms, INT64_MAX)
 
     def _row(self, start: int, places: range) -> Row | None:
         """The row of a bucket with samples, None if none of them counts."""
@@ -215,7 +216,7 @@ class _Buckets:
         if aggregation is not _TIME_WEIGHTED:
             return aggregation.of_nothing
         before, after = self._before(first), self._after(last)
-        if before is None or after is None:
+        if before is None or after is None or before == after:  # an inverted range can enclose one sample
             return math.nan
         slope = (after[1] - before[1]) / (after[0] - before[0])
         return before[1] + slope * ((first + last) / 2 - before[0])
