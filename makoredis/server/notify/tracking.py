@@ -160,7 +160,10 @@ class TrackingTable:
         tracking.reading, tracking.stale, tracking.reread = {}, set(), set()
         tracking.may_change, tracking.meanwhile = False, {}
         tracking.script_reads, tracking.is_alone, tracking.is_cached = set(), len(commands) == 1, False
-        tracking.written = _written_by(commands)
+        tracking.written, tracking.asked_ts = _written_by(commands), session.seen_ts
+        tracking.keeps_reads = tracking.no_loop and (
+            tracking.written is None or sum(route.is_write for route, _ in commands) > 1
+        )
         cached = cached or [tracking.caches()] * len(commands)
         if not any(cached):
             return
@@ -206,7 +209,8 @@ class TrackingTable:
             if readers is None or session.id not in readers:
                 continue
             seen = ts - (tracking.may_change and key in tracking.stale)
-            readers[session.id] = (min(readers[session.id][0] or seen, seen), ts if key in tracking.reread else seen)
+            last = max(ts if key in tracking.reread or tracking.keeps_reads else seen, tracking.asked_ts)
+            readers[session.id] = (min(readers[session.id][0] or seen, seen), last)
             if tracking.meanwhile.get(key, 0) > ts:
                 self._forget(key, readers, session.id)
                 self._send(session, [key])

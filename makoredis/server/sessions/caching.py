@@ -29,6 +29,11 @@ class Tracking:
     """Those of its keys that the client may hold from before, or that are read ahead of being changed."""
     reread: set[bytes] = field(default_factory=set)
     """Those that are read behind all changes of the same request: they stay remembered."""
+    keeps_reads: bool = False
+    """All of them stay remembered. With NOLOOP, a client may keep what it has read between two writes, because the
+    second one may change nothing."""
+    asked_ts: int = 0
+    """The client had seen this timestamp before the request. Its reads count as no older, even if the request fails."""
     provisional: list[bytes] = field(default_factory=list)
     """Those of the script or blocking command that is being run there that were not remembered before."""
     script_reads: set[bytes] = field(default_factory=set)

@@ -38,3 +38,30 @@ def test_a_woken_command_leaves_the_reads_of_its_pipeline_tracked(node):
         world.ask(1, push)
         world.until(lambda: b"job" in client.replies)
         assert is_invalidated(world, client)
+
+
+@pytest.mark.parametrize(
+    "steps",
+    [
+        ["WATCH c", "SET c 1", "SET b 1", "GET b", "MULTI / GET b / EXEC"],
+        ["WATCH {b}x", "SET {b}x 1", "SET b 1", "GET b", "MULTI / GET b / SET b 2 / EXEC"],
+        ["SET b 1", "GET b", "MGET a b"],
+        ["MULTI / EVAL return(redis.call('SET','b',1)) 1 b / GET b / EXEC"],
+        ["MULTI / SET b 1 / GET b / SETNX b 2 / EXEC"],
+        ["SET b 1", "MULTI / GET b / SETNX b 2 / EXEC"],
+    ],
+    ids=["aborted read", "aborted write", "timeout", "read behind a script", "between writes", "no change"],
+)
+def test_noloop_keeps_a_read_whose_own_earlier_write_is_announced_late(steps):
+    world = SpreadWorld()
+    world.ask(1, "CONFIG SET request-timeout-ms 100")
+    client = world.send(1, "HELLO 3", "CLIENT TRACKING ON NOLOOP", "GET b")
+    world.run(200)
+    world.node(3).pause()  # its shard holds back the announcements of all shards
+    for step in steps:
+        client.say(*requests(step))
+        world.run(30)
+    world.run(200)
+    world.node(3).resume()
+    world.run(500)
+    assert is_invalidated(world, client)
