@@ -169,6 +169,12 @@ class Follower:
             self._apply_some(READ_BYTES)
         self._catch_up()
         self._claim.check(at_once=True)
+        if self._replay.has_dropped_items:
+            cause = "a cuckoo filter had no room for an item; the target's cf-max-expansions may be too low"
+            if "serve_replicas" in info_of(self._source):  # it sends only the items that it has added
+                raise Failed(cause)
+            write_quietly(sys.stderr, f"makoredis: verifying the copy, because {cause}\n")
+            verifies = True
         if self._claim.may_share_keys and not verifies and "serve_replicas" not in info_of(self._source):
             write_quietly(sys.stderr, "makoredis: verifying the copy, because another source may have the same keys\n")
             verifies = True

@@ -16,6 +16,7 @@ import trio
 from makoredis.admin.common.wire import Address
 from makoredis.admin.from_redis.replay import UNLIMITED
 from makoredis.cluster.settings import NodeSettings
+from makoredis.data.values.cuckoo_filter import SUB_FILTERS_MAX
 from makoredis.server.config.config import Config
 from makoredis.server.config.parameters import PARAMETERS, ParameterTable
 from makoredis.server.config.places import Places
@@ -73,6 +74,7 @@ def _config(like: Config, directory: Path, limit: int) -> Config:
     parameters |= {"dir": str(directory), "bind": "127.0.0.1", "port": "0", "requirepass": secrets.token_hex()}
     parameters |= dict.fromkeys(("proto-max-bulk-len", "client-query-buffer-limit"), str(UNLIMITED))
     parameters |= {"save": "", "durability": "memory"}
+    parameters["cf-max-expansions"] = str(SUB_FILTERS_MAX)  # one CF.INSERT in Redis may exceed its own limit
     if limit:
         parameters |= {"durability": "interval", "cold-values": "yes", "maxmemory": str(limit)}
     table = ParameterTable()

@@ -29,6 +29,7 @@ _OF_INDEXES = re.compile(rb"_?(FT\.(?!SUG).*)").fullmatch
 _WITHOUT_DATA = (b"PUBLISH", b"SPUBLISH", b"SCRIPT")
 """These commands change no data, so they are left out if the target refuses them."""
 _ON_DATABASES = (b"FLUSHALL", b"FLUSHDB", b"SWAPDB")
+_CUCKOO_INSERTS = (b"CF.INSERT", b"CF.INSERTNX")
 _NO_LIBRARY = Error(b"ERR Library not found")
 UNLIMITED = 1 << 62
 
@@ -46,6 +47,8 @@ class Replay:
         self.libraries = SourceLibraries([])
         self.writes = 0
         """Commands that were applied."""
+        self.has_dropped_items = False
+        """A cuckoo filter had no room for an item. It may have had none on the source either."""
         self.target = Target(target)
         self.claim: Claim | None = None
         """A private server needs none."""
@@ -166,10 +169,12 @@ class Replay:
             self.claim.check()
         batch, db = self._batch, self._batch_db
         self._batch, self._batch_bytes, self._batch_db = [], 0, self._db
-        for request, reply in zip(batch, self.target.send_in_order(db, batch) if batch else ()):
+        replies = self.target.send_in_order(db, batch) if batch else []
+        for request, reply in zip(batch, replies):
             # Each master of a Redis Cluster deletes the same library.
             if (error := _error_in(reply)) is not None and (request[0], error) != (b"FUNCTION", _NO_LIBRARY):
                 raise self._failure(request, self.target.explained(error_text(error)))
+        self.has_dropped_items |= _has_dropped_items(batch, replies)
         self.writes += len(batch)
 
     def _failure(self, request: Request, reason: str) -> Failed:
@@ -178,6 +183,17 @@ class Replay:
 
 def _is_definition(request: Request) -> bool:
     return request[0] == b"FUNCTION" or _OF_INDEXES(request[0]) is not None
+
+
+def _has_dropped_items(batch: list[Request], replies: list[Reply]) -> bool:
+    """Returns whether a cuckoo filter has replied -1 for an item, also inside a transaction."""
+    for at, reply in enumerate(replies):
+        if isinstance(reply, list):
+            if batch[at][0] in _CUCKOO_INSERTS and -1 in reply:
+                return True
+            if batch[at][0] == b"EXEC" and _has_dropped_items(batch[at - len(reply) : at], reply):
+                return True
+    return False
 
 
 def _error_in(reply: Reply) -> Error | None:

@@ -15,6 +15,7 @@ from makoredis.base.ids import SLOT_COUNT
 from makoredis.commands.table import TABLE
 from makoredis.data.rdb.file import Entry, Library
 from makoredis.data.slots import slot_of
+from makoredis.search.catalog import index_entry
 
 Name = tuple[int, bytes]
 """This is a key with the number of its database, or another name with one of the next two numbers."""
@@ -89,9 +90,11 @@ def names_beside(target: Target, slots: bytes, snapshot: Path) -> set[Name]:
 
 
 def reached_by(db: int, write: list[bytes], names: set[Name]) -> set[Name]:
-    """Returns the keys and libraries among some names that a write uses. Raises: ValueError, IndexError."""
+    """Returns the keys, libraries and indexes among some names that a write uses. Raises: ValueError, IndexError."""
     if write[0] == b"FUNCTION":
         return names & {(LIBRARIES, library_name(write[-1]))}
+    if write[0] in (b"FT.CREATE", b"FT._CREATEIFNX"):
+        return names & {(DEFINITIONS, index_entry(write[1]))}
     if write[0] == b"MOVE":
         return names & {(int(write[2]), write[1])}
     if write[0] == b"COPY" and b"DB" in (options := [word.upper() for word in write[3:]]):

@@ -215,7 +215,7 @@ class Claim:
         for key in scope.matched_by_sort(db, request, self.kept) if request[0] == b"SORT" and not is_shared else ():
             used = f"{shown(key)}, which the target had before; delete such keys there"
             raise Failed(f"SORT on {self._own.source} was not repeated: it may read {used}")
-        if not names:
+        if not names or (is_shared and request[0] == b"FT._CREATEIFNX"):  # several sources may have the same index
             return
         may_be_common = request[0] == b"FUNCTION" and (is_shared or self._is_cluster)
         conflicts = set() if may_be_common and request[-1] in libraries_of(self._target.wire()) else names
@@ -225,8 +225,8 @@ class Claim:
             self._target.ask_all([*map(scope.deletion, conflicts)])
         else:
             for number, word in sorted(conflicts):
-                if number == scope.LIBRARIES or self._target.ask_all([(number, (b"EXISTS", word))]) != [0]:
-                    used = f"{shown(word)}, which the target had before"
+                if number < 0 or self._target.ask_all([(number, (b"EXISTS", word))]) != [0]:
+                    used = f"{shown(request[1] if number == scope.DEFINITIONS else word)}, which the target had before"
                     raise Failed(f"{request[0].decode()} on {self._own.source} was not repeated: it uses {used}")
         self.kept -= names
         if self._own.kept is not None:
