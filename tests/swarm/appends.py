@@ -42,6 +42,15 @@ def lists_of(entries: dict[tuple[int, bytes], Any]) -> Lists:
     return {key.decode(): elements(content) for (_, key), (_, content, _) in entries.items()}
 
 
+def has_only_numbers(entries: dict[tuple[int, bytes], Any]) -> bool:
+    """Returns whether `lists_of` can read a copy. After the next rest, other clients write anything to the family."""
+    try:
+        lists_of(entries)
+    except (TypeError, ValueError):
+        return False
+    return True
+
+
 class Appends:
     def __init__(self, requests: list[Request], final: Lists, excuses: Excuses) -> None:
         self.requests, self.final, self.excuses = requests, defaultdict(list, final), excuses
@@ -104,6 +113,8 @@ class Appends:
         for name, (kind, _, deadline) in found.items():
             if name not in final or (kind, deadline) != final[name][::2]:
                 return f"it has {name} as a {kind} with the deadline {deadline}"
+        if not has_only_numbers(found):
+            return "it has an element that is no number"
         return self._cut_problem({key.decode(): [] for _, key in final} | lists_of(found), since, until)
 
     def _cut_problem(self, cut: Lists, since: float, until: float) -> str:

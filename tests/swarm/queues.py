@@ -10,7 +10,7 @@ from math import inf
 from random import Random
 from typing import Any, NamedTuple
 
-from tests.swarm.appends import lists_of
+from tests.swarm.appends import has_only_numbers, lists_of
 from tests.swarm.connection import Connection, Unavailable, try_to_ask
 from tests.swarm.contents import Contents
 from tests.swarm.replies import Error
@@ -133,6 +133,10 @@ class Queues:
         return False
 
     def _judge_copy(self, found: dict, final: dict, since: float, until: float) -> str:
+        if not found.keys() <= {(0, key.encode()) for key in (*self.keys, self.done)} or not has_only_numbers(found):
+            return "it has something other than the queues and their jobs"
         numbers = [number for values in lists_of(found).values() for number in values]
-        is_right = len({*numbers}) == len(numbers) and all(self.jobs[each].sent <= until for each in numbers)
+        is_right = len({*numbers}) == len(numbers) and all(
+            each in self.jobs and self.jobs[each].sent <= until for each in numbers
+        )
         return "" if is_right else f"it has a job twice, or too early: {lists_of(found)}"
