@@ -184,7 +184,10 @@ class Node(Host):
         status, first = self.metadata.core.status(), {*settings.members, *settings.witnesses}
         check_members(status.configuration, settings.id, first, is_alone=not self.is_replicated)
         self.membership = Membership(settings, shards, AddressBook(settings, self.outbox), self._dial)
-        self.balancer = Balancer(settings, shards, self.keepers, self.membership, self.connectivity, console.log)
+        self.balancer = Balancer(
+            settings, shards, self.keepers, self.membership, self.connectivity, console.log,
+            lambda: self.repairs.damaged_nodes(),
+        )  # fmt: skip
         self.repairs = Repairs(self.store, self.balancer, self.outbox, self.now)
         replicas = LocalReplicas(loader, self.jobs)
         self.resizer = Resizer(settings, shards, self.membership, replicas, self._has_caught_up)

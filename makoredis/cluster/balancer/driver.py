@@ -44,6 +44,7 @@ class Balancer:
         membership: Membership,
         connectivity: Connectivity,
         log: Callable[[str, str], None],
+        damaged_nodes: Callable[[], set[NodeId]],
     ) -> None:
         self.settings = settings
         self.shards = shards
@@ -55,8 +56,7 @@ class Balancer:
         """Whether the node is about to stop. It reports like a full one, which gets no leadership and no replica."""
         self.is_damaged = False
         """Whether the node waits for its repair. It reports like a full one too."""
-        self.damaged_nodes: Callable[[], set[NodeId]] = set
-        """Returns the nodes that report damage. `Repairs` sets it."""
+        self._damaged_nodes = damaged_nodes
         self._log = log
         self._at_rest: tuple[Cluster, Placement] | None = None
         """The last state for which the planner had no step, and the placement that was recorded then."""
@@ -155,7 +155,7 @@ class Balancer:
             pinned=notes.pinned,
             preference=self.preference(placement),
             unlabelled=frozenset(configuration.members().difference(configuration.witnesses, placement.labels)),
-            damaged=frozenset(self.damaged_nodes()),
+            damaged=frozenset(self._damaged_nodes()),
         )
 
 

@@ -65,7 +65,6 @@ class Repairs:
         """By node: its last report, the id of its directory, and when the report arrived."""
         self._decides_at = 0.0
         self._successors: dict[ShardId, Successors] = {}
-        balancer.damaged_nodes = self.damaged_nodes
 
     def report(self, reason: str) -> None:
         """Declares this node's data damaged, also across restarts. All its replicas are replaced when that is safe.

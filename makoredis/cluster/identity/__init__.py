@@ -5,4 +5,5 @@ member. `screening` refuses strangers and copies, and `addresses` chooses where 
 After a lost majority, `plan` chooses the replicas to continue from, and `recovery` is each survivor's part;
 `evidence` reads from its logs how far the lost replicas had come.
 `levels` keeps the cluster's active feature level, which travels in the same handshake.
+`changed_settings` handles a restart with another election timeout or more databases.
 """
