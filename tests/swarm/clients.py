@@ -49,6 +49,11 @@ def is_write(transaction):
     return any(row_of(words).is_write for words in transaction.commands)
 
 
+def ends_watches(words):
+    """As in Redis, PFCOUNT stores its estimate in the key."""
+    return row_of(words).is_write or name_of(words) == "PFCOUNT"
+
+
 class Clients:
     """Holds what the clients of a run share."""
 
@@ -195,7 +200,8 @@ class Client:
             shared.are_indexes_stale |= is_flush
         for pipeline in pipelines:
             for each in pipeline:
-                each.has_rival = any(any(map(is_write, other)) for other in pipelines if other is not pipeline)
+                rivals = [rival for other in pipelines if other is not pipeline for rival in other]
+                each.has_rival = any(ends_watches(words) for rival in rivals for words in rival.commands)
                 self._prepare(each, is_wide=is_wide)
         tasks = [self.driver.spawn(self._exchange, pipeline, at) for at, pipeline in enumerate(pipelines)]
         if self._settle([each for task in tasks for each in task.get()], families) and is_wide:
@@ -271,7 +277,7 @@ class Client:
         match transaction.form:
             case "alone":
                 return commands
-            case "watch" if not row_of(commands[0]).is_write and row_of(commands[0]).names_all_keys:
+            case "watch" if not ends_watches(commands[0]) and row_of(commands[0]).names_all_keys:
                 return [[b"WATCH", *keys], commands[0], "MULTI", *commands[1:], "EXEC"]
             case "multi" | "watch":
                 transaction.form = "multi"
