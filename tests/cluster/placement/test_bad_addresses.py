@@ -23,10 +23,11 @@ def test_the_cluster_goes_on(tmp_path):
             assert wait_for(lambda host=host: command("ADD", 4, f"{host}:1"), "a reply") == "refused"
         wait_for(lambda: command("ADD", 4, "[::1%" + "x" * 70 + "]:1") == "OK", "the node is added")
         wait_for(lambda: all("cannot dial node 4" in node.output() for node in cluster.nodes), "all have dialled")
-        for value, shown in ((b"\xff", "?"), (b"a" * 20_000, "a" * 255)):
-            assert cluster[2].client().config_set("replica-announce-ip", value)
-            address = f"{shown}:{cluster[2].port}"
-            wait_for(lambda at=address: command("STATUS", "LOCAL")["nodes"][1]["client_address"] == at, "a new hello")
+        with pytest.raises(redis.ResponseError, match="must be an address"):
+            cluster[2].client().config_set("replica-announce-ip", b"\xff")
+        assert cluster[2].client().config_set("replica-announce-ip", "a" * 20_000)
+        address = f"{'a' * 255}:{cluster[2].port}"
+        wait_for(lambda: command("STATUS", "LOCAL")["nodes"][1]["client_address"] == address, "a new hello")
         assert all(node.client().set("key", "value") for node in cluster.nodes)
 
 
