@@ -29,18 +29,24 @@ def free_ports(count: int, host: str = "127.0.0.1") -> list[int]:
     found: list[int] = []
     while len(found) < count:
         port = _chance.randrange(_LOWEST, highest)
-        probe = socket.socket()
-        try:
-            probe.bind((host, port))
-        except OSError:
-            probe.close()
-            continue
-        probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-        if len(_reserved) == _RESERVED_MAX:
-            _reserved.popleft().close()
-        _reserved.append(probe)
-        found.append(port)
+        if reserve(port, host):
+            found.append(port)
     return found
+
+
+def reserve(port: int, host: str = "127.0.0.1") -> bool:
+    """Keeps a port for a server, as `free_ports` does. Returns False if the port is taken."""
+    probe = socket.socket()
+    try:
+        probe.bind((host, port))
+    except OSError:
+        probe.close()
+        return False
+    probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+    if len(_reserved) == _RESERVED_MAX:
+        _reserved.popleft().close()
+    _reserved.append(probe)
+    return True
 
 
 def _first_of_callers() -> int:
