@@ -1,12 +1,10 @@
 """Nodes restart one at a time with a setting on which their peers rely."""
 
 from dataclasses import replace
-from types import SimpleNamespace
 
 import pytest
 from msgspec import structs
 
-from makoredis.cluster.identity import changed_settings
 from makoredis.server.config.parameters import PARAMETERS
 from tests.sim.cluster.world import World, replies
 
@@ -16,7 +14,6 @@ USES = ("SELECT 20", "MOVE k 20", "COPY k k DB 20", "SWAPDB 0 20", "EVAL return(
 @pytest.mark.parametrize("ticks", [30, 60])
 def test_a_lower_election_timeout_keeps_the_promise_of_the_old_one(ticks, monkeypatch):
     waits = [0]
-    monkeypatch.setattr(changed_settings, "time", SimpleNamespace(sleep=waits.append))
     world = World(election_ticks=ticks, quiesce_seconds=0.0)
     leader = world.leader()
     followers = [each for each in world.up() if each is not leader]
@@ -25,7 +22,9 @@ def test_a_lower_election_timeout_keeps_the_promise_of_the_old_one(ticks, monkey
     for each in followers:
         each.crash()
         each.settings = replace(each.settings, election_ticks=10)
-        each.start()
+        with monkeypatch.context() as patch:
+            patch.setattr(each, "stall", waits.append)
+            each.start()
         each.pause()  # the world cannot run within a node's start
     world.run(round(1000 * max(waits)))
     for each in followers:
