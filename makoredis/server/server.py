@@ -189,7 +189,7 @@ class Server(Stages):
         self.monitors = Monitors()
         self.leases = PeerLeases(node)
         self.conditions = Conditions(node, config, self.clock, self.monitors)
-        self.routes = Routes(config.renamed, config.usable_databases, self)
+        self.routes = Routes(config.renamed, self.usable_databases, self)
         self.routes.require_level = node.levels.require
 
     def _build_request_path(self, config: Config, node: Node) -> None:
@@ -347,6 +347,10 @@ class Server(Stages):
         self.conditions.refresh()
 
     # -- callbacks
+
+    def usable_databases(self) -> int:
+        """Returns how many databases a client may select."""
+        return min(self.config.databases, self.config.data.databases)
 
     def _close_session(self, session: Session, reason: str) -> None:
         self.reactor.close(session, reason)

@@ -24,7 +24,7 @@ _BAD_CLIENT_NAME = ClientError("ERR Client names cannot contain spaces, newlines
 
 @session_command("SELECT", "Changes the selected database.")
 def select(server: "Server", session: Session, number: bytes) -> Reply:
-    session.database = database_number(number, server.config.usable_databases())
+    session.database = database_number(number, server.usable_databases())
     return OK
 
 

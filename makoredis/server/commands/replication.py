@@ -144,7 +144,7 @@ def mako_standby(server: "Server", session: Session, action: bytes, *words: byte
         node = server.node
         ids = [each for each in (node.identity.cluster_id, node.identity.directory_id) if each]
         members = sorted(map(int, node.metadata.core.status().configuration.members()))
-        facts = min(server.config.usable_databases(), DATABASES_MAX), node.levels.active, node.settings.id, members
+        facts = min(server.usable_databases(), DATABASES_MAX), node.levels.active, node.settings.id, members
         return wire_encode(Role(server.standby.mark, ids, *facts))
     if form == (b"ATTACH", 1):
         server.standby.attach(session, words[0])
@@ -167,7 +167,7 @@ def _set_mark(server: "Server", session: Session, token: bytes, encoded: bytes) 
     """
     local, present = server.settings.local, server.standby.mark
     try:
-        if encoded and not 0 <= decode_mark(encoded).database < server.config.usable_databases():
+        if encoded and not 0 <= decode_mark(encoded).database < server.usable_databases():
             raise ClientError("ERR DB index is out of range")
     except (msgspec.DecodeError, UnicodeDecodeError):
         raise ClientError("ERR invalid standby mark") from None

@@ -78,10 +78,6 @@ class Config:
         self._refresh_data()
         table.values["client-output-buffer-limit"] = self.set_output_limits(table["client-output-buffer-limit"])
 
-    def usable_databases(self) -> int:
-        """Returns how many databases a client may select."""
-        return min(self.databases, self.data.databases)
-
     def _refresh_data(self) -> None:
         table, data = self.table, self.data
         data.hash_max_listpack_entries = table.integer("hash-max-listpack-entries")
