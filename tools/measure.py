@@ -1,10 +1,9 @@
 """Prints the tables of docs/performance.md that `makobench` has no command for.
 
-    python -m tools.measure followers | packed | full-cache
+    python -m tools.measure followers | packed
 """
 
 import argparse
-import subprocess
 import time
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack
@@ -14,14 +13,12 @@ from statistics import median, quantiles
 from typing import Any
 
 from makobench.costs import side_by_side
-from makobench.machine import cpu_seconds
 from makobench.report import table
 from makobench.servers import Deployment, start_makoredis, topology_of
 from tools.server_command import server_command
 
 WRITES = 45
 PACKED_KEYS = 500
-CACHE_WRITES = 80_000
 
 
 def followers() -> str:
@@ -90,35 +87,7 @@ def packed() -> str:
     return table(("collection", "makoredis", "redis-server"), rows)
 
 
-def full_cache() -> str:
-    """Returns the CPU time of a write that evicts, and its ratio to a write with room."""
-    rows = []
-    for policy in ("allkeys-lru", "allkeys-lfu", "allkeys-random", "volatile-lru", "volatile-ttl"):
-        with side_by_side("sync", server_command()) as deployments:
-            rows.append([policy, *(_eviction_cost(each, policy) for each in deployments)])
-    return table(("policy", "one node", "redis-server"), rows)
-
-
-def _eviction_cost(deployment: Deployment, policy: str) -> str:
-    node = deployment.nodes[0]
-    command = f"redis-benchmark -h {node.address[0]} -p {node.address[1]} -c 16 -P 16 -n {CACHE_WRITES} -r 2000000000"
-
-    def write_us() -> float:
-        before = cpu_seconds(node.process.pid)
-        words = f"{command} SET k:__rand_int__ {'v' * 100} EX 9999".split()
-        subprocess.run(words, check=True, stdout=subprocess.DEVNULL)
-        return 1e6 * (cpu_seconds(node.process.pid) - before) / CACHE_WRITES
-
-    with deployment.target.client() as client:
-        with_room = write_us()
-        client.config_set("maxmemory-policy", policy, "maxmemory", "40mb")
-        while not client.info("stats")["evicted_keys"]:
-            write_us()
-    full = write_us()
-    return f"{full:.0f} · {full / with_room:.1f}"
-
-
-TABLES = {"followers": followers, "packed": packed, "full-cache": full_cache}
+TABLES = {"followers": followers, "packed": packed}
 
 if __name__ == "__main__":
     parser = argparse.ArgumentParser(description=__doc__)
