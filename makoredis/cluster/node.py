@@ -469,7 +469,8 @@ class Node(Host):
                 for core in self.cores().values():
                     core.note_alive(peer, int(seconds / self.settings.tick_seconds))
                 self.shards.note_alive(peer)
-                self.inbox.note_working(peer, 0)
+                for message in self.transport.long_messages(peer):
+                    self.inbox.note_working(peer, message, 0)
         if self.is_replicated and self.disk.state is DiskState.RUNNING:
             self._marks.tick(self.shards, self.now(), self._mark_age_seconds())
         self.account_time()

@@ -3,6 +3,6 @@
 * `transport` dials, `inbound` accepts; `names` resolves hosts, `clocks` refuses a peer whose clock is far ahead
 * `inbox` hands on what arrives, and `outbox` batches what leaves: `messages`, `batch_messages`, `feed_messages`,
   `verify_messages`
-* large messages: `chunked_stream`, `long_values`
+* large messages: `chunked_stream`, `long_values`; `long_work` times them, and the peers' long commands
 * `own_address` is the one announced to clients
 """

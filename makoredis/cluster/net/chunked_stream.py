@@ -319,6 +319,10 @@ class Assembly:
         for pieces in self._pieces.values():
             yield from pieces
 
+    def unfinished(self) -> list[int]:
+        """Returns the numbers of the messages and values of which only some pieces have come."""
+        return list(self._pieces)
+
     def take(self, frame: list[bytes]) -> bytes | None:
         """Keeps a piece. Returns the message that it was the last one of, if so.
 

@@ -1,12 +1,13 @@
 """What peers say to a node, and what their connections tell it. `outbox` is the other way."""
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Hashable, Sequence
 from typing import TYPE_CHECKING, Any, Final, get_args
 
 from makoredis.base import console
 from makoredis.base.ids import NodeId, ShardId
 from makoredis.cluster.directory.shard_set import METADATA
 from makoredis.cluster.net.batch_messages import BatchMessage
+from makoredis.cluster.net.long_work import COMMAND, LongWork
 from makoredis.cluster.net.messages import (
     Advance,
     Announced,
@@ -47,8 +48,7 @@ class Inbox:
         """The one table of what handles each type of message. The server adds its own."""
         self.heard_at = 0.0
         """When the leader was last heard of; monotonic seconds."""
-        self.working_until: dict[NodeId, float] = {}
-        """Until when each peer is known to execute a long command, or to exchange a long message with this node."""
+        self.long_work = LongWork()
         self.recency = Recency()
         """Of what the metadata group has applied."""
 
@@ -90,16 +90,19 @@ class Inbox:
         node = self.node
         if type(message) is TimeoutNow and node.full_disk.refusal is not None:
             return  # it could not lead, and with all disks full nobody would
-        if type(message) is Heartbeat and not (message.round or message.commit):  # a sign of life
-            self.note_working(sender, message.patience)
+        if type(message) is Heartbeat:
+            if message.round:  # the peer's loop has ticked
+                self.long_work.end(sender, COMMAND)
+            elif not message.commit:  # a sign of life
+                self.note_working(sender, COMMAND, message.patience)
         if shard == METADATA and sender == node.metadata.leader:
             self._hear_leader(message)
         if shard in node.shards.groups:
             node.shards.groups[shard].step(sender, message)
 
-    def note_working(self, peer: NodeId, ticks: int) -> None:
+    def note_working(self, peer: NodeId, work: Hashable, ticks: int) -> None:
         """Notes that a peer is busy with long work, and has announced this many ticks of silence."""
-        self.working_until[peer] = self.node.now() + (ticks + WORKING_TICKS) * self.node.settings.tick_seconds
+        self.long_work.note(peer, work, self.node.now(), (ticks + WORKING_TICKS) * self.node.settings.tick_seconds)
 
     def _hear_leader(self, message: Message) -> None:
         """Takes note of it, and of how much there is, where it says that."""

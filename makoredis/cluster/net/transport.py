@@ -513,6 +513,12 @@ class Transport:
         moving, self.moving = self.moving, set()
         return moving
 
+    def long_messages(self, node: NodeId) -> list[tuple[bool, int]]:
+        """Returns the unfinished messages to and from a peer: whether each is incoming, and its number."""
+        link = self.links.get(node)
+        outgoing = [] if link is None else [(False, lane[0].number) for lane in link.lanes.by_name.values()]
+        return outgoing + [(True, number) for number in self.callers.assembly(node).unfinished()]
+
     def is_complete(self) -> bool:
         """Whether everybody is connected, and nothing waits to be sent."""
         links = self.links.values()

@@ -6,12 +6,19 @@ moves the deadline:
 * The time starts again when a step of the request has its result, or a leader reports that an index is being built.
 * The time stands still while this node's loop is blocked, while one of its leaders executes a long command, while a
   long value is in transit, and while a checkpoint that writers wait for is being written.
+
+A pause, a command or a transfer is *long* if it alone lasts for `LONG_SHARE` of the timeout. Shorter ones are the
+ordinary load of a busy or starved node, and would otherwise add up to a deadline that never comes.
 """
+
+from typing import Final
 
 from makoredis.base.ids import ShardId
 from makoredis.server.lookup.keys import shards_for
 from makoredis.server.request.router import Router
 from makoredis.server.sessions.session import ENDINGS, Ending, Session, State, Wait
+
+LONG_SHARE: Final = 0.1
 
 
 class Deadlines:
@@ -29,8 +36,9 @@ class Deadlines:
         """Moves the deadlines. It precedes the node's tick, in which the coordinator looks at its own."""
         node, now = self._node, self._node.now()
         elapsed, self._ticked_at = now - self._ticked_at, now
-        blocked_seconds = max(0.0, elapsed - 2 * node.settings.tick_seconds)
-        working = {int(peer) for peer, until in node.inbox.working_until.items() if until >= now}
+        long_seconds = LONG_SHARE * self._requests.config.request_timeout_seconds
+        blocked_seconds = max(0.0, elapsed - max(long_seconds, 2 * node.settings.tick_seconds))
+        working = node.inbox.long_work.busy_peers(now, long_seconds)
         delays_us: dict[int, int] = {}
         for session in self._sessions():
             excused = elapsed if self._progresses(session, working) else blocked_seconds

@@ -3,6 +3,7 @@
 import pytest
 
 from makoredis.cluster.group.replica import ShardReplica
+from makoredis.cluster.net.batch_messages import RangePiece
 from makoredis.server.sessions.session import ENDINGS, Ending, Wait
 from tests.sim.cluster.system import System
 from tests.sim.cluster.world import MS, World, replies
@@ -94,3 +95,35 @@ def test_time_does_not_count_while_the_leader_runs_a_long_script():
     leader.resume()
     world.until(lambda: client.replies)
     assert replies(client) == [1]
+
+
+def be_starved(world, node):
+    node.pause()
+    world.run(200)
+    node.resume()
+    world.run(5)
+
+
+def run_a_command_on_many_elements(world, node):
+    System.current = world.leader()
+    world.leader().node.outbox.begin_long_command(6000)
+    world.run(20)
+
+
+def exchange_a_message_in_pieces(world, node):
+    System.current = world.leader()
+    world.leader().node.outbox.send(node.id, RangePiece(b"x" * 100_000, 0))
+    world.leader().node.outbox.flush()
+    world.run(20)
+
+
+@pytest.mark.parametrize("other_work", [be_starved, run_a_command_on_many_elements, exchange_a_message_in_pieces])
+def test_many_short_delays_are_no_progress(other_work, monkeypatch):
+    world = impatient_world()
+    node = world.follower()
+    world.ask(node.id, f"CONFIG SET request-timeout-ms {2 * TIMEOUT_MS}")
+    monkeypatch.setattr(ShardReplica, "propose", lambda replica: False)
+    client, ends = world.send(node.id, "INCR a"), world.clock.now + (2 * TIMEOUT_MS + LATE_MS) * MS
+    while world.clock.now < ends:
+        other_work(world, node)
+    assert [str(reply).split()[0] for reply in replies(client)] == ["UNKNOWN"]
