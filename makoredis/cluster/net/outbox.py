@@ -4,7 +4,7 @@ patient because this node will be busy."""
 from collections.abc import Callable
 from typing import Final
 
-from makoredis.base.ids import NodeId, ShardId
+from makoredis.base.ids import Index, NodeId, ShardId, Term
 from makoredis.cluster.directory.shard_set import METADATA
 from makoredis.cluster.group.log_owner import Written
 from makoredis.cluster.group.replica import ShardReplica
@@ -35,6 +35,8 @@ BYTE_SECONDS = 200e-9
 _APPEND: Final = AppendRequest
 WAKING_SIGN: Final = 3
 """With this sign of life in a row, the quiesced groups that the node leads wake up: it cannot vouch for them now."""
+_SIGN_OF_NODE: Final = Consensus(-1, encode_message(Heartbeat(Term(0), Index(0), 0, Index(0), 0)))
+"""This sign of life is for no group, so it also reaches peers that have waiting clients and share no group."""
 
 
 class Outbox:
@@ -164,6 +166,8 @@ class Outbox:
                 group.announce()
                 group.core.wake()
         self._give_signs()  # what was announced holds
+        for peer in self.transport.connected() if self._sign_count >= WAKING_SIGN else []:
+            self.transport.send(peer, _SIGN_OF_NODE)
         self.hurry()
 
     def begin_long(self, seconds: float) -> None:

@@ -2,6 +2,7 @@
 
 import pytest
 
+from makoredis.cluster.directory.shard_set import METADATA
 from makoredis.cluster.group.replica import ShardReplica
 from makoredis.cluster.net.batch_messages import RangePiece
 from makoredis.server.sessions.session import ENDINGS, Ending, Wait
@@ -83,9 +84,14 @@ def test_a_pipeline_waits_once_for_leaders_that_are_heard_and_commit_nothing(sha
     assert [len(replies(client)) for client in clients] == [300] * len(clients)
 
 
-def test_time_does_not_count_while_the_leader_runs_a_long_script():
-    world = impatient_world()
-    leader, client = world.leader(), world.send(world.follower().id, "INCR a")
+@pytest.mark.parametrize("has_replica", [True, False])
+def test_time_does_not_count_while_the_leader_runs_a_long_script(has_replica):
+    world = impatient_world(size=4, shards=2, replication_factor=3)
+    shard = next(each for each in (1, 2) if world.leader(each) is not world.leader(METADATA))
+    leader, node = world.leader(shard), world.follower(shard) if has_replica else world.stranger(shard)
+    key = next(key for key in "abcdefgh" if leader.node.shards.slots.shard_of(key.encode()) == shard)
+    assert [each.shard for each in leader.node.shards.groups.values() if each.is_leader] == [shard]
+    client = world.send(node.id, f"INCR {key}")
     leader.pause()
     for _ in range(3 * TIMEOUT_MS // 60):
         System.current = leader
