@@ -152,12 +152,6 @@ class Attempt:
         """Whether a lender may wait for its keys: only while the loan holds nothing, so there is no deadlock."""
         return self.way is Way.LEND and len(self.votes) == 0 and self.asked_first == {shard}
 
-    def postpone(self, delay_us: int) -> None:
-        """Moves the transaction's deadline, and with it the end of a phase that lasts until then."""
-        if self.phase_ends_us == self.plan.give_up_us:
-            self.phase_ends_us += delay_us
-        self.plan.give_up_us += delay_us
-
     def may_have_written(self) -> bool:
         return self.phase >= Phase.COMMITTING and not self.plan.is_read_only
 

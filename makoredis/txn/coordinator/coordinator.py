@@ -36,6 +36,7 @@ from makoredis.txn.coordinator.liveness import Liveness
 from makoredis.txn.coordinator.timeouts import (
     GIVE_UP_AFTER_US,
     LOAN_CONFLICTS_MAX,
+    NEVER_US,
     PATIENCE_MAX_US,
     RETRY_AFTER_US,
     Timeouts,
@@ -249,7 +250,7 @@ class Coordinator:
     def postpone(self, delay_us: Callable[[Plan], int]) -> None:
         """Moves the deadline of each unfinished transaction."""
         for attempt in self._by_id.values():
-            attempt.postpone(delay_us(attempt.plan))
+            attempt.plan.give_up_us += delay_us(attempt.plan)
 
     def decided_tickets(self) -> set[Hashable]:
         """Returns the tickets of the unfinished transactions that may have written."""
@@ -665,10 +666,10 @@ class Coordinator:
         if not plan.is_read_only:
             assert all(vector.get(each) == attempt.ts for each in attempt.epochs), "a write depends on each participant"
             assert max(vector.values()) == attempt.ts, "all that it has seen has a lower timestamp"
-        ends_us = plan.give_up_us
+        ends_us = NEVER_US
         if plan.is_read_only and phase is not Phase.RUNNING:
             # It has no effect; that no participant can say any more whether its locks were good, is no reason to wait.
-            ends_us = min(ends_us, self.now_us + self.timeouts.phase_us(plan, is_queued=False))
+            ends_us = self.now_us + self.timeouts.phase_us(plan, is_queued=False)
         attempt.enter(phase, ends_us)
         attempt.vector, attempt.dependencies, attempt.facts_seen = vector, to_wire(vector), -1
         attempt.awaited, attempt.effects = list(attempt.dependencies), []

@@ -14,6 +14,8 @@ QUEUED_PATIENCE: Final = 8
 """So many times as long if it waits in queues: what it waits for moves on, and its place would be lost."""
 GIVE_UP_AFTER_US: Final = 2_000_000
 """A transaction that has no outcome by then is answered as failed, or as unknown if it may have committed."""
+NEVER_US: Final = 1 << 61
+"""The end of a phase that must not be retried. Only the transaction's deadline ends such a phase."""
 PATIENCE_PER_KEY_US: Final = 100
 """So much longer everybody waits, coordinator and participants, for every key that a transaction locks beyond the few
 that are usual: fetching and sending many values takes time, and a retry would take it again."""

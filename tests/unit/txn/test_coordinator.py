@@ -328,3 +328,20 @@ def test_participants_wait_for_long_effects_of_short_votes() -> None:
     prepared(coordinator, 2)
     messages, _ = coordinator.take_output()
     assert [each.patience_us for _, each in messages if isinstance(each, Prepare)] == [sending_us(3 << 20)] * 2
+
+
+def test_a_decided_write_is_not_retried_when_its_deadline_moves() -> None:
+    """A long message arrives shortly before the deadline, and then a long script keeps the request's clock stopped."""
+    coordinator = Coordinator(1, 7, in_first_epoch([1, 2]), give_up_after_us=200_000)
+    coordinator.tick(1_000_000)
+    coordinator.begin("ticket", PARTS, is_read_only=False, is_independent=True)
+    proposed(coordinator, 1)
+    proposed(coordinator, 2)
+    coordinator.take_output()
+    coordinator.wait_for([2])
+    for _ in range(10):
+        coordinator.postpone(lambda plan: 100_000)
+        coordinator.tick(coordinator.now_us + 100_000)
+        assert set(sent(coordinator)) == {(1, Commit), (2, Commit)}
+    coordinator.tick(coordinator.now_us + 200_000)
+    assert [each.verdict for each in coordinator.take_output()[1]] == [Verdict.UNKNOWN]
