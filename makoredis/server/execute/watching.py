@@ -34,7 +34,9 @@ class Watching:
             return
         for key in argv[1:]:
             # `peek` deletes a key that has expired, which must not count as a change later.
-            self._participant.written.watch(access.number, key, origin, is_missing=access.find(key) is None)
+            # A key that cannot be deleted now is not missing, because its flush has to end the earlier watches.
+            is_missing = access.find(key) is None and access.database.stored(key) is None
+            self._participant.written.watch(access.number, key, origin, is_missing=is_missing)
             self._watched.setdefault(request, {}).setdefault((access.number, key), len(access.effects))
 
     def allows_exec(self, request: Request, at: int) -> bool:

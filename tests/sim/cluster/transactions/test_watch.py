@@ -3,7 +3,7 @@
 import pytest
 
 from makoredis.txn.shard import write_times
-from tests.sim.cluster.world import Client, World, replies
+from tests.sim.cluster.world import Client, World, replies, requests
 
 GUARDED = [[b"MULTI"], [b"SET", b"k", b"guarded"], [b"EXEC"]]
 
@@ -144,3 +144,20 @@ def test_a_former_leader_forgets_the_watched_keys():
     world.run(50)
     world.transfer(world.follower())
     world.until(lambda: written.watched_bytes() == 0, 3000)
+
+
+def test_another_watch_of_an_expired_key_does_not_hide_its_flush():
+    """No key is deleted during the pause, so the second WATCH leaves the expired one in place."""
+    world = World()
+    leader = world.leader()
+    client = Client(leader, requests("SET k old PX 200 / WATCH k"))
+    world.run(100)
+    leader.server.expiry.is_on = False
+    other = Client(leader, requests("CLIENT PAUSE 300 WRITE"))
+    for command in ("WATCH k", "FLUSHDB"):
+        world.run(200)
+        other.say(*requests(command))
+    world.run(100)
+    client.say(*GUARDED)
+    world.run(100)
+    assert replies(client)[-1] is None
