@@ -269,6 +269,10 @@ class Raft:
         """Whether this leader hands over at the moment, so that a proposal would be refused."""
         return self.state.transfer_to is not None
 
+    def has_tried_transfer(self) -> bool:
+        """Returns whether this leader has begun a leadership transfer in its term."""
+        return self.state.transfer_since > 0
+
     def wake(self) -> None:
         """Somebody wants this group: ends a quiesced state, here and on the peers."""
         if self.state.is_quiesced:

@@ -13,13 +13,13 @@ from makoredis.cluster.group.replica import ShardReplica
 
 
 def end_epoch_if_in_doubt(replica: ShardReplica) -> None:
-    """Transfers the leadership, or has it elected again if no other replica can take it."""
+    """Transfers the leadership, or has it elected again if no other replica can take it, or a transfer has failed."""
     participant, core = replica.participant, replica.core
-    if participant is None or not participant.two_phase.is_in_doubt():
+    if participant is None or not participant.two_phase.is_in_doubt() or core.is_transferring():
         return
     status = core.status()
     able = [node for node, peer in status.peers.items() if peer.is_live and status.configuration.may_lead(node)]
-    if able:
+    if able and not core.has_tried_transfer():
         rare_branch("in doubt: the leadership is transferred")
         with suppress(Retryable):
             replica.transfer_leadership(max(able, key=lambda node: status.peers[node].match_index))

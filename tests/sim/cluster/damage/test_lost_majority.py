@@ -4,6 +4,7 @@ from itertools import count
 
 import pytest
 
+from makoredis.cluster.full_disk import DISK_LOW_TEXT
 from makoredis.data.sizes import LARGE_LENGTH
 from makoredis.txn.state.follower import PATIENCE_SECONDS
 from tests.sim.cluster.world import Client, World, in_turn, replies
@@ -185,3 +186,18 @@ def test_a_transaction_in_doubt_does_not_hold_back_the_watermark(world):
     origin.crash()
     world.run(4000)
     assert world.ask(world.up()[0].id, f"MSETNX {kept} 2 {other} 2") == 1
+
+
+def test_the_epoch_of_a_transaction_in_doubt_ends_although_the_transfer_fails(world):
+    """A node with little disk space ignores the request to campaign."""
+    lost, kept, own = key_in(world, LOST), key_in(world, KEPT), key_in(world, KEPT, "own")
+    origin, leader = world.leader(LOST), world.leader(KEPT)
+    full = world.leader(OTHER).node.full_disk
+    full.refusal, full.look = DISK_LOW_TEXT, lambda now: None
+    world.send(origin.id, f"MSET {lost} 1 {kept} 1")
+    world.until(lambda: local(leader).prepared)
+    epoch = local(leader).epoch
+    lose_majority(world)
+    origin.crash()
+    world.until(lambda: leader.group(KEPT).term > epoch and leader.group(KEPT).is_settled(), 8000)
+    assert world.ask(leader.id, f"DEL {kept} {own}") == 0
