@@ -362,6 +362,7 @@ class ShardState:
         self.refused.add(id, started_ts)
         transaction = self.prepared.get(id)
         if transaction is not None:
+            self.refused.ended.add(id)
             self.end(transaction)
 
     def end(self, transaction: Undecided) -> None:

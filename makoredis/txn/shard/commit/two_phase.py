@@ -125,12 +125,10 @@ class TwoPhaseCommit:
             return
         if state.has_committed(id):
             self.results.send_logged(message)
-        elif id in state.refused:
-            state.send(message.coordinator, Aborted(id, state.shard))
-        elif message.epoch == state.epoch and id[0] not in state.refused.floors:
+        elif message.epoch == state.epoch and id not in state.refused and id[0] not in state.refused.floors:
             # This leader has voted for it, and what it gave up it remembers.
             self.results.send_logged(message)
-        elif message.epoch <= state.epoch and message.ts > state.replica.committed_floor:
+        elif id in state.refused.ended or (message.epoch <= state.epoch and message.ts > state.replica.committed_floor):
             # Whatever is committed that late is known; what is not known is committed nowhere, or void.
             state.send(message.coordinator, Aborted(id, state.shard))
 

@@ -153,6 +153,8 @@ class Refusals:
     def __init__(self) -> None:
         self.floors: dict[int, int] = {}
         """By coordinator, since the time is its own: what has started before is refused, remembered or not."""
+        self.ended: set[TransactionId] = set()
+        """The attempts that were undecided here when they were refused. Any other may be a forgotten commit."""
         self._started: OrderedDict[TransactionId, int] = OrderedDict()
 
     def __contains__(self, id: TransactionId) -> bool:
@@ -162,5 +164,6 @@ class Refusals:
         """Remembers one, in place of the oldest if there are too many."""
         self._started[id] = started_ts
         if len(self._started) > REFUSED_MAX:
-            (incarnation, _), oldest_ts = self._started.popitem(last=False)
-            self.floors[incarnation] = max(self.floors.get(incarnation, 0), oldest_ts)
+            oldest, oldest_ts = self._started.popitem(last=False)
+            self.ended.discard(oldest)
+            self.floors[oldest[0]] = max(self.floors.get(oldest[0], 0), oldest_ts)
