@@ -7,8 +7,6 @@ of an effect exist when its turn comes, but for those where JsonSet adds a membe
 from collections import Counter
 from collections.abc import Callable, Iterable
 from functools import partial
-from itertools import compress, islice
-from operator import indexOf
 from typing import Final
 
 from makoredis.base.record import Wire, record
@@ -56,6 +54,7 @@ class _Restore:
         space.by_id[self.db].will_change(self.document)
         for step in reversed(self.steps):
             step()
+        self.document.forget_orders()
         self.document.text_bytes, self.document.tree_bytes = self.sizes
 
 
@@ -77,6 +76,8 @@ class _Change:
         text_bytes, tree_bytes = measure(value)
         self.document.text_bytes += sign * text_bytes
         self.document.tree_bytes += sign * tree_bytes
+        if sign < 0:
+            self.document.forget_orders_in(value)
 
     def put(self, place: Place, value: Json) -> None:
         """Replaces what is at a place, or adds a member there."""
@@ -86,6 +87,7 @@ class _Change:
         else:
             self.steps.append(partial(setattr, document, "root", document.root))
             document.root = value
+            document.forget_orders()
             document.text_bytes, document.tree_bytes = measure(value)
 
     def put_in(self, parent: Json, last: str | int, value: Json) -> None:
@@ -94,6 +96,7 @@ class _Change:
         if type(parent) is dict and last not in parent:
             last = shared_name(str(last))
             self.steps.append(partial(parent.pop, last))
+            self.document.note_added(parent, last)
             self.document.text_bytes += _name_bytes(last, parent)
             self.document.tree_bytes += member_bytes(last, parent)
         else:
@@ -120,20 +123,14 @@ class _Change:
         kept = [element for at, element in enumerate(array[first:end], first) if at not in gone]
         self.splice(array, first, end - first, kept)
 
-    def save_order(self, members: dict[str, Json], removed: Iterable[str | int], added_max: int = 0) -> None:
-        """Notes the positions of members before they are removed, in one scan of a large object.
+    def save_order(self, members: dict[str, Json], added_max: int = 0) -> None:
+        """Notes the order of a large object before members are removed.
 
-        A rollback has to restore their order, because the replicas never see the removal.
+        A rollback has to restore that order, because the replicas never see the removal.
         """
-        if len(members) + added_max <= _ORDERED_MAX:
-            return
-        names = {str(name) for name in removed if name in members}
-        if len(names) == 1:  # this scan is several times faster
-            positions = [(indexOf(members, name), name) for name in names]
-        else:
-            positions = list(islice(compress(enumerate(members), map(names.__contains__, members)), len(names)))
-        if positions:
-            self.steps.append(partial(_move_members, members, positions))
+        if len(members) + added_max > _ORDERED_MAX:
+            names = self.document.order_of(members)
+            self.steps.append(partial(_restore_order, members, names, len(names)))
 
     def remove_member(self, members: dict[str, Json], name: str) -> None:
         """Removes a member, after `save_order`. The last one takes its place, as in RedisJSON."""
@@ -149,13 +146,15 @@ class _Change:
             self.steps.append(partial(_refill, members, before))
             *others, last = before
             _refill(members, [last if each[0] == name else each for each in others])
+        self.document.note_removed(members, is_reordered=len(members) < _ORDERED_MAX)
         self._count(old, -1)
         self.document.text_bytes -= _name_bytes(name, members)
         self.document.tree_bytes -= member_bytes(name, members)
 
     def merge(self, members: dict[str, Json], patch: dict[str, Json]) -> None:
         """Merges a patch into an object, as in RFC 7396: null removes a member."""
-        self.save_order(members, (name for name, value in patch.items() if value is None), len(patch))
+        if any(value is None and name in members for name, value in patch.items()):
+            self.save_order(members, len(patch))
         for name, value in patch.items():
             old = members.get(name)
             if type(value) is dict and type(old) is dict:
@@ -178,21 +177,15 @@ def _without_nulls(patch: Json) -> Json:
     return {name: _without_nulls(value) for name, value in patch.items() if value is not None}
 
 
-def _refill(members: dict[str, Json], items: list[tuple[str, Json]]) -> None:
+def _refill(members: dict[str, Json], items: Iterable[tuple[str, Json]]) -> None:
     members.clear()
     members.update(items)
 
 
-def _move_members(members: dict[str, Json], positions: list[tuple[int, str]]) -> None:
-    """Moves members to ascending positions. The others keep their order."""
-    others = members.copy()
-    moved = [(at, name, others.pop(name)) for at, name in positions]
-    rest = iter(others.items())
-    members.clear()
-    for at, name, value in moved:
-        members.update(islice(rest, at - len(members)))
-        members[name] = value
-    members.update(rest)
+def _restore_order(members: dict[str, Json], names: list[str], count: int) -> None:
+    """Orders the members by their last places among the first `count` names of `Document.order_of`."""
+    backwards = {name: members[name] for name in reversed(names[:count]) if name in members}
+    _refill(members, reversed(backwards.items()))
 
 
 class JsonSet(Wire, tag=90):
@@ -242,7 +235,7 @@ class JsonRemove(Wire, tag=91):
             if type(parent) is list:
                 change.remove_elements(parent, steps)  # type: ignore[arg-type]
                 continue
-            change.save_order(parent, steps)
+            change.save_order(parent)
             for name in steps:
                 change.remove_member(parent, name)  # type: ignore[arg-type]
         return change.undo(self.db)

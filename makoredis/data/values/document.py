@@ -24,6 +24,17 @@ _VERSION_WITH_INDEX: Final = 2
 """Behind the text there may be what an early RediSearch kept."""
 
 
+class _Extras:
+    """What only large documents need. It shares one slot, so that a `Document` stays within 64 bytes."""
+
+    __slots__ = ("orders", "views")
+
+    def __init__(self) -> None:
+        self.views: WeakSet[FrozenJson] = WeakSet()
+        self.orders: dict[int, tuple[Json, list[str]]] = {}
+        """The results of `Document.order_of`, by the object's id. The reference keeps that id from being reused."""
+
+
 class Document(ModuleValue):
     """A tree of dicts, lists and plain values. An object's order of members is that in which they came.
 
@@ -33,7 +44,7 @@ class Document(ModuleValue):
         tree_bytes: the memory of its objects (`measure`). Effects keep it too.
     """
 
-    __slots__ = ("_views", "root", "text_bytes", "tree_bytes")
+    __slots__ = ("_extras", "root", "text_bytes", "tree_bytes")
 
     name = b"ReJSON-RL"
     version = 3
@@ -41,7 +52,7 @@ class Document(ModuleValue):
     def __init__(self, root: Json = None) -> None:
         self.root = root
         self.text_bytes, self.tree_bytes = measure(root)
-        self._views: WeakSet[FrozenJson] | None = None
+        self._extras: _Extras | None = None
 
     def __len__(self) -> int:
         return 1 + self.text_bytes // TEXT_BYTES_PER_ELEMENT
@@ -57,15 +68,53 @@ class Document(ModuleValue):
 
     def save_in_steps(self, writer: "ModuleWriter") -> Iterator[None]:
         view = FrozenJson(self.root)
-        if self._views is None:
-            self._views = WeakSet()
-        self._views.add(view)
+        self._own_extras().views.add(view)
         return writer.string_in_steps(self.text_bytes, view.pieces())
 
     def will_change(self, container: Json) -> None:
         """Effects name each array or object before they change it."""
-        for view in self._views or ():
+        for view in () if self._extras is None else self._extras.views:
             view.note(container)
+
+    def _own_extras(self) -> _Extras:
+        if self._extras is None:
+            self._extras = _Extras()
+        return self._extras
+
+    # -- the order of a large object, for rollbacks
+
+    def order_of(self, members: dict[str, Json]) -> list[str]:
+        """Returns an object's names in the order in which they were added, with some that were removed.
+
+        A dict cannot tell a member's position without a scan. This list is built once and then only grows, so its
+        length records the present order in constant time.
+        """
+        orders = self._own_extras().orders
+        if id(members) not in orders:
+            orders[id(members)] = members, list(members)
+        return orders[id(members)][1]
+
+    def note_added(self, members: dict[str, Json], name: str) -> None:
+        if self._extras is not None and id(members) in self._extras.orders:
+            self._extras.orders[id(members)][1].append(name)
+
+    def note_removed(self, members: dict[str, Json], *, is_reordered: bool) -> None:
+        """Drops an object's list of names if it is wrong now, or if a fifth of them are removed ones."""
+        if self._extras is not None and id(members) in self._extras.orders:
+            orders = self._extras.orders
+            if is_reordered or 4 * len(orders[id(members)][1]) > 5 * len(members):
+                del orders[id(members)]
+
+    def forget_orders_in(self, value: Json) -> None:
+        """Drops the lists of names of all objects in a value that has left the document."""
+        if self._extras is not None and self._extras.orders and type(value) in (dict, list):
+            self._extras.orders.pop(id(value), None)
+            for child in value.values() if type(value) is dict else value:
+                self.forget_orders_in(child)
+
+    def forget_orders(self) -> None:
+        if self._extras is not None:
+            self._extras.orders.clear()
 
     @classmethod
     def load(cls, reader: "ModuleReader", version: int) -> Self:

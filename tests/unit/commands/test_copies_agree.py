@@ -51,3 +51,21 @@ def test_a_standby_ignores_its_own_limit_on_sub_filters():
     run(access, "CF.RESERVE k 4")
     for _ in range(2):
         assert run(access, "CF.INSERT k ITEMS", *[b"%d" % number for number in range(200)]) == [1] * 200
+
+
+@pytest.mark.parametrize("size", [130, 200])
+def test_a_rollback_restores_the_order_after_earlier_changes(size):
+    space, replica, rng = Keyspace(1, DataConfig()), Keyspace(1, DataConfig()), Random(size)
+    for each in (space, replica):
+        run(Access(each, rng), "JSON.SET k $", encode({f"m{at}": at for at in range(size)}))
+    for _ in range(150):
+        access = Access(space, rng)
+        for _ in range(rng.randint(1, 4)):
+            name, other = (f"m{rng.randrange(size + 10)}" for _ in range(2))
+            lines = [f"JSON.DEL k $.{name}", f'JSON.MERGE k $ {{"{name}":null,"{other}":1}}']
+            run(access, rng.choice([*lines, *[f"JSON.SET k $.{name} 2"] * 3]))
+        if rng.random() < 0.2:
+            access.rollback()
+        for effect in access.effects:
+            effect.apply(replica)
+        assert run(access, "JSON.GET k") == run(Access(replica, rng), "JSON.GET k")

@@ -1,0 +1,56 @@
+"""A command on a module's type costs what it reads and changes, and announces only the long work that it does."""
+
+import tracemalloc
+from array import array
+from random import Random
+from time import process_time
+
+import pytest
+
+from makoredis.base.errors import ClientError
+from makoredis.commands.json import selectors
+from makoredis.commands.registry import load
+from makoredis.data.access import Access
+from makoredis.data.json_text import encode
+from makoredis.data.keyspace import Keyspace
+
+COMMANDS = load()
+
+
+@pytest.fixture
+def access():
+    return Access(Keyspace(), Random(1))
+
+
+def run(access, *lines):
+    for line in lines:
+        name, *words = line.encode().split()
+        reply = COMMANDS[name.decode()].handler(access, *words)
+    return reply
+
+
+def seconds(access, *lines):
+    began = process_time()
+    run(access, *lines)
+    return process_time() - began
+
+
+def members(count):
+    return encode({f"m{at}": at for at in range(count)}).decode()
+
+
+@pytest.mark.parametrize("line", ["JSON.DEL j $.{}.m{}", 'JSON.MERGE j $.{} {{"m{}":null}}'])
+def test_removing_a_member_does_not_scan_its_object(access, line):
+    def cost(size):
+        run(access, f'JSON.SET j $ {{"a":{members(size)},"b":{members(size)}}}', "JSON.DEL j $.*.m0")
+        return min(seconds(access, *[line.format(name, size - at) for name in "ab"]) for at in range(1, 20))
+
+    assert cost(20_000) < 3 * cost(1000)
+
+
+@pytest.mark.parametrize("line", ["JSON.SET j $ 1", "JSON.SET j $.a 1", "JSON.ARRPOP j $.a", "JSON.DEL j $.a[0].*"])
+def test_the_names_of_removed_members_are_freed(access, line):
+    run(access, f'JSON.SET j $ {{"a":[{members(300)}]}}', "JSON.DEL j $.a[0].m0")
+    assert access.get(b"j")._extras.orders
+    run(access, line)
+    assert not access.get(b"j")._extras.orders
