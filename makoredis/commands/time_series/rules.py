@@ -6,7 +6,7 @@ the result when the next bucket begins. What changes an earlier bucket has that 
 
 from bisect import bisect_left, bisect_right
 from collections.abc import Sequence
-from math import isfinite, isinf, isnan
+from math import isfinite, isinf, isnan, nan
 
 from makoredis.base.errors import ClientError
 from makoredis.commands.arguments import wrong_arity
@@ -227,6 +227,8 @@ def _compute(access: Access, key: bytes, series: TimeSeries, place: int, rule: R
         _advance(access, key, place, *((-1, ()) if state is None else (max(start, 0), state)))
     elif state is not None:
         _put_result(access, rule, max(start, 0), AGGREGATIONS[rule.aggregation].result(state))
+    elif AGGREGATIONS[rule.aggregation].takes(nan):  # a number has replaced the bucket's last NaN
+        _remove_results(access, rule, start, start)
 
 
 _TRIMMED_MIN = 256

@@ -123,3 +123,9 @@ def test_a_run_of_nans_is_not_walked_for_each_bucket(access, monkeypatch, aggreg
     monkeypatch.setattr(math, "isnan", lambda value: tested.append(value) or isnan(value))
     assert repr(run(access, f"TS.RANGE t - + AGGREGATION {aggregation} 1 EMPTY")).count("+7") == 301
     assert len(tested) < 3000
+
+
+def test_a_bucket_whose_last_nan_is_replaced_has_no_count(access):
+    run(access, "TS.CREATE t DUPLICATE_POLICY LAST", "TS.CREATE c", "TS.CREATERULE t c AGGREGATION countnan 10")
+    run(access, "TS.MADD t 1 nan t 11 nan t 21 1", "TS.ADD t 1 5")
+    assert run(access, "TS.RANGE c - +") == run(access, "TS.RANGE t - + AGGREGATION countnan 10")
