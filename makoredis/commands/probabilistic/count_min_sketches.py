@@ -85,6 +85,7 @@ def incr_by(access: Access, key: bytes, *words: bytes) -> Reply:
     value = existing(access, key, CountMinSketch, _MISSING)
     amounts = list(zip(words[::2], map(_amount, words[1::2])))
     counts, changes = [], []
+    access.database.will_change(value)
     for item, amount in amounts:
         count, old = value.add(item, amount)
         counts.append(count)

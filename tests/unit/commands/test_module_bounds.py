@@ -129,3 +129,11 @@ def test_a_bucket_whose_last_nan_is_replaced_has_no_count(access):
     run(access, "TS.CREATE t DUPLICATE_POLICY LAST", "TS.CREATE c", "TS.CREATERULE t c AGGREGATION countnan 10")
     run(access, "TS.MADD t 1 nan t 11 nan t 21 1", "TS.ADD t 1 5")
     assert run(access, "TS.RANGE c - +") == run(access, "TS.RANGE t - + AGGREGATION countnan 10")
+
+
+def test_a_sketch_is_not_refused_for_the_growth_of_another_value(access):
+    run(access, "CMS.INITBYDIM s 2 2", "HSET h a " + "x" * 10_000 + " b " + "x" * 10_000)
+    access.space.config.value_bytes_max = 5000
+    run(other := Access(access.space, Random(1)), "HDEL h a")
+    other.rollback()
+    assert run(access, "CMS.INCRBY s a 1") == [1]
