@@ -165,7 +165,9 @@ class _Parser:
         if self.text.startswith("*", self.at):
             return self.star(), None
         if self.take("?"):
-            return filtered(condition(self.operation(_OR))), None
+            start_at = self.at
+            test = condition(self.operation(_OR))
+            return filtered(test, self.at - start_at), None
         if bounds := self.match(_SLICE):
             start, end, step = [None if bound is None else _saturated(bound) for bound in bounds.groups()]
             return slice_of(start or 0, end, step or 1), None

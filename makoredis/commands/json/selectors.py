@@ -23,6 +23,8 @@ text. To look at everything in it, with several conditions, takes up to two for 
 _KEYS_PER_STEP: Final = 8
 
 _REPEATED_BYTES_PER_STEP: Final = 16
+_FREE_FILTER_LENGTH: Final = 256
+_FILTER_LENGTH_PER_STEP: Final = 64
 
 
 class Search:
@@ -181,8 +183,12 @@ def slice_of(start: int, end: int | None, step: int) -> Selector:
     return select
 
 
-def filtered(test: Expression) -> Selector:
+def filtered(test: Expression, length: int) -> Selector:
+    """Returns a filter. A long one costs steps by the `length` of its text, because not all its parts count theirs."""
+    cost = max(length - _FREE_FILTER_LENGTH, 0) // _FILTER_LENGTH_PER_STEP
+
     def select(value: Json, search: Search) -> Iterable[tuple[str | int, Json]]:
+        search.spend(cost * _steps((), value))
         return [(key, child) for key, child in _children(value) if test(child, search)]
 
     return select
@@ -213,7 +219,6 @@ def operations(first: Expression, rest: Sequence[tuple[str, Expression]]) -> Exp
     """Operators with their second operands, one after the other."""
 
     def evaluate(current: Json, search: Search) -> Operand:
-        search.spend(len(rest) // _KEYS_PER_STEP)
         result = first(current, search)
         for name, operand in rest:
             if name == "||":

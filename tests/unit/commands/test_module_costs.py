@@ -54,3 +54,14 @@ def test_the_names_of_removed_members_are_freed(access, line):
     assert access.get(b"j")._extras.orders
     run(access, line)
     assert not access.get(b"j")._extras.orders
+
+
+@pytest.mark.parametrize(
+    "condition",
+    ["@" + ".*" * 500, "concat(" + "1," * 500 + "1)", "||".join(["(" + "||".join(["(@.a||@.a||@.a)"] * 7) + ")"] * 7)],
+    ids=["selectors", "arguments", "brackets"],
+)
+def test_a_long_filter_counts_as_steps(access, monkeypatch, condition):
+    monkeypatch.setattr(selectors, "STEPS_MIN", 1000)
+    with pytest.raises(ClientError, match="too many steps"):
+        run(access, f"JSON.SET j $ [{'1,' * 200}1]", f"JSON.GET j $[?({condition})]")
