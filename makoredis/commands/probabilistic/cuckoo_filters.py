@@ -165,7 +165,6 @@ def _insert(
     """Adds items one after the other. Returns: the outcome for each."""
     db = access.database.id
     sub_filters_max = _sub_filters_max(access)
-    access.space.begins_long(value.next_bytes() // BYTES_PER_ELEMENT)
     access.database.will_change(value)
     undo = RestoreCuckoo.of(db, key, value)
     added, added_items = [], []
@@ -181,6 +180,7 @@ def _insert(
             grown_bytes = value.byte_count + value.next_bytes()
             if exceeds_maxmemory(access, grown_bytes):
                 break
+            access.space.begins_long(value.next_bytes() // BYTES_PER_ELEMENT)
             changes = value.add(hash, sub_filters_max)
         if changes is None:
             replies.append(outcomes.fails)

@@ -1,6 +1,7 @@
 """TS.RANGE and TS.NRANGE, forwards and backwards: the samples of series that are named."""
 
 import math
+from itertools import accumulate
 
 from makoredis.base.errors import ClientError
 from makoredis.commands.arguments import wrong_arity
@@ -38,7 +39,8 @@ def answer(
 ) -> list[Row]:
     """The rows of a series. Raises: ClientError."""
     start, stop = series.places(query.first, query.last)
-    access.space.begins_long(stop - start)
+    count = query.count if not query.aggregations and query.values is None else None
+    access.space.begins_long(min(stop - start, count or stop))
     latest = latest_of(access, key, series) if query.is_latest and query.last > series.last_timestamp else None
     return list(rows(series, query, latest, gaps, is_reversed=is_reversed))
 
@@ -68,11 +70,12 @@ def _nrange(access: Access, words: tuple[bytes, ...], name: str, *, is_reversed:
     ]
     widths = [len(query.aggregations) or 1 for query in queries]
     found: dict[int, list[float]] = {}
-    for number, column in enumerate(columns):
-        start = sum(widths[:number])
+    *starts, width = accumulate(widths, initial=0)
+    for start, column in zip(starts, columns):
         for timestamp, values in column:
-            row = found.setdefault(timestamp, [math.nan] * sum(widths))
-            row[start : start + len(values)] = values
+            if timestamp not in found:
+                found[timestamp] = [math.nan] * width
+            found[timestamp][start : start + len(values)] = values
     rows = [row_reply(at, found[at], access.protocol) for at in sorted(found, reverse=is_reversed)[: queries[0].count]]
     return [[row[0], row[1:]] for row in rows]
 

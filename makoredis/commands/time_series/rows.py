@@ -58,12 +58,19 @@ def rows(
     return islice(found, query.count)
 
 
-def _samples(series: TimeSeries, query: Query, latest: tuple[int, float] | None) -> Samples:
-    """Those that the query's filters leave; of all times, if buckets look at their neighbours."""
+def _samples(
+    series: TimeSeries, query: Query, latest: tuple[int, float] | None
+) -> tuple[Sequence[int], Sequence[float], int]:
+    """Returns the samples that the query's filters leave, and the place of the first one that it may look at.
+
+    They are of all times if buckets look at their neighbours. Without filters, they are the series' own arrays.
+    """
     timestamps, values = series.timestamps, series.values
     start, stop = series.first_kept(), len(timestamps)
     if not query.aggregations or not (query.fills_gaps or _TIME_WEIGHTED in query.aggregations):
         start, stop = series.places(query.first, query.last)
+    if latest is None and query.timestamps is None and query.values is None:
+        return timestamps, values, start
     if start or stop < len(timestamps):
         timestamps, values = timestamps[start:stop], values[start:stop]
     if latest is not None and query.first <= latest[0] <= query.last:
@@ -75,7 +82,7 @@ def _samples(series: TimeSeries, query: Query, latest: tuple[int, float] | None)
         lowest, highest = query.values
         chosen = [place for place, value in enumerate(values) if lowest <= value <= highest]
         timestamps, values = _at(timestamps, values, chosen)
-    return timestamps, values
+    return timestamps, values, 0
 
 
 def _at(timestamps: "array[int]", values: "array[float]", places: list[int]) -> tuple["array[int]", "array[float]"]:
@@ -83,23 +90,27 @@ def _at(timestamps: "array[int]", values: "array[float]", places: list[int]) -> 
     return array("Q", [timestamps[place] for place in places]), array("d", [values[place] for place in places])
 
 
-def _plain(query: Query, timestamps: Sequence[int], values: Sequence[float], *, is_reversed: bool) -> Iterator[Row]:
-    count = len(timestamps) if query.count is None else query.count
-    chosen = slice(None, -count - 1, -1) if is_reversed else slice(count)
-    return zip(timestamps[chosen], zip(values[chosen]))
+def _plain(
+    query: Query, timestamps: Sequence[int], values: Sequence[float], lowest: int, *, is_reversed: bool
+) -> Iterator[Row]:
+    stop = bisect_right(timestamps, query.last, lowest)
+    count = min(stop - lowest, query.count or stop)
+    if is_reversed:
+        return zip(timestamps[stop - count : stop][::-1], zip(values[stop - count : stop][::-1]))
+    return zip(timestamps[lowest : lowest + count], zip(values[lowest : lowest + count]))
 
 
 class _Buckets:
     """The buckets of one query."""
 
-    def __init__(self, query: Query, timestamps: Sequence[int], values: Sequence[float]) -> None:
+    def __init__(self, query: Query, timestamps: Sequence[int], values: Sequence[float], lowest: int) -> None:
         self.query = query
         self.timestamps = timestamps
         self.values = values
-        self.start = bisect_left(timestamps, query.first)
+        self.lowest = lowest
+        """The samples before this place do not count."""
+        self.start = bisect_left(timestamps, query.first, lowest)
         self.stop = max(bisect_right(timestamps, query.last), self.start)
-        self.has_nan = math.isnan(sum(values[self.start : self.stop]))
-        """Perhaps: opposite infinities look the same."""
         self._nans = range(0)
 
     def _start_of(self, timestamp: int) -> int:
@@ -133,7 +144,7 @@ class _Buckets:
     def _with_gaps(self, gaps: GapBudget, *, is_reversed: bool) -> Iterator[Row]:
         """All buckets from the first to the last, but for those before the first sample of all or behind the last."""
         start, stop, query = self.start, self.stop, self.query
-        has_earlier, has_later = start > 0, stop < len(self.timestamps)
+        has_earlier, has_later = start > self.lowest, stop < len(self.timestamps)
         if start == stop and not (has_earlier and has_later):
             return
         first = self._start_of(query.first if has_earlier else self.timestamps[start])
@@ -156,9 +167,10 @@ class _Buckets:
         chosen = slice(places.start, places.stop)
         timestamps, values = self.timestamps[chosen], self.values[chosen]
         found: list[float | None] = []
+        may_have_nan = math.isnan(sum(values))  # opposite infinities look the same
         for aggregation in self.query.aggregations:
             counted: Samples = timestamps, values
-            if self.has_nan:
+            if may_have_nan:
                 which = [place for place, value in enumerate(values) if aggregation.takes(value)]
                 counted = [timestamps[place] for place in which], [values[place] for place in which]
             elif not aggregation.takes(0.0):
@@ -186,7 +198,7 @@ class _Buckets:
         """Returns the run of NaNs at a place. The last run is kept, because all its buckets need it."""
         if place not in self._nans:
             start, stop = place, place + 1
-            while start > 0 and math.isnan(self.values[start - 1]):
+            while start > self.lowest and math.isnan(self.values[start - 1]):
                 start -= 1
             while stop < len(self.values) and math.isnan(self.values[stop]):
                 stop += 1
@@ -196,13 +208,13 @@ class _Buckets:
     def _before(self, timestamp: int) -> tuple[int, float] | None:
         """The last sample before a timestamp that is a number."""
         place = bisect_left(self.timestamps, timestamp) - 1
-        if place >= 0 and math.isnan(self.values[place]):
+        if place >= self.lowest and math.isnan(self.values[place]):
             place = self._nans_around(place).start - 1
-        return None if place < 0 else (self.timestamps[place], self.values[place])
+        return None if place < self.lowest else (self.timestamps[place], self.values[place])
 
     def _after(self, timestamp: int) -> tuple[int, float] | None:
         """The first sample from a timestamp on that is a number."""
-        place = bisect_left(self.timestamps, timestamp)
+        place = bisect_left(self.timestamps, timestamp, self.lowest)
         if place < len(self.values) and math.isnan(self.values[place]):
             place = self._nans_around(place).stop
         return None if place == len(self.values) else (self.timestamps[place], self.values[place])

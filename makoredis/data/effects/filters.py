@@ -134,6 +134,9 @@ class CuckooRemove(Wire, tag=100):
         value = _cuckoo_filter(space, self.db, self.key)
         undo = RestoreCuckoo.of(self.db, self.key, value)
         undo.changes.extend(value.remove(self.item) or ())
+        if value.is_compaction_due:
+            space.begins_long(len(value))
+            value.compact(is_thorough=False)
         return undo.noted(space)
 
 
@@ -146,6 +149,7 @@ class CuckooCompact(Wire, tag=101):
     def apply(self, space: Keyspace) -> Undo:
         value = _cuckoo_filter(space, self.db, self.key)
         undo = RestoreCuckoo.of(self.db, self.key, value)
+        space.begins_long(len(value))
         value.compact(is_thorough=True)
         return undo
 

@@ -120,9 +120,12 @@ class CuckooFilter(ModuleValue):
         if changes is not None:
             self.size = max(self.size - 1, 0)  # CF.LOADCHUNK can bring more fingerprints than its header counts
             self.deletions = (self.deletions + 1) % _COUNT_END
-            if len(self.arrays) > 1 and self.deletions > self.size * _DELETED_MAX:
-                self.compact(is_thorough=False)
         return changes
+
+    @property
+    def is_compaction_due(self) -> bool:
+        """Whether `compact` has to follow the latest `remove`."""
+        return len(self.arrays) > 1 and self.deletions > self.size * _DELETED_MAX
 
     def _replace(self, hash: int, *, adds: bool) -> list[Change] | None:
         """Puts an item's fingerprint into a free place, or frees one. The last sub-filter goes first."""

@@ -65,3 +65,54 @@ def test_a_long_filter_counts_as_steps(access, monkeypatch, condition):
     monkeypatch.setattr(selectors, "STEPS_MIN", 1000)
     with pytest.raises(ClientError, match="too many steps"):
         run(access, f"JSON.SET j $ [{'1,' * 200}1]", f"JSON.GET j $[?({condition})]")
+
+
+@pytest.mark.parametrize(
+    "line",
+    [
+        "TS.RANGE t 5 + COUNT 2",
+        "TS.REVRANGE t - + COUNT 2",
+        "TS.REVRANGE t - + AGGREGATION avg 10 COUNT 2",
+        "TS.RANGE t 50 70 AGGREGATION twa 10 EMPTY",
+    ],
+)
+def test_a_short_range_does_not_copy_its_series(access, line):
+    run(access, "TS.CREATE t RETENTION 99990")
+    series = access.get(b"t")
+    series.timestamps, series.values = array("Q", range(100_000)), array("d", bytes(800_000))
+    tracemalloc.start()
+    try:
+        run(access, line)
+        assert tracemalloc.get_traced_memory()[1] < 100_000
+    finally:
+        tracemalloc.stop()
+
+
+def test_a_range_of_many_series_takes_linear_time(access):
+    def cost(count):
+        return min(seconds(access, f"TS.NRANGE {count} {'t ' * count} - +") for _ in range(2)) / count
+
+    run(access, *[f"TS.ADD t {at} 1" for at in range(10)])
+    assert cost(2000) < 3 * cost(50)
+
+
+@pytest.mark.parametrize(
+    ("setup", "line", "is_long"),
+    [
+        (["CF.RESERVE k 1000000"], "CF.ADD k a", False),
+        (["CF.RESERVE k 4 EXPANSION 32768"], "CF.INSERT k ITEMS a a a a a", True),
+        (["CF.RESERVE k 4 EXPANSION 32768", "CF.INSERT k ITEMS a a a a a"], "CF.COMPACT k", True),
+        (["CF.RESERVE k 4 EXPANSION 32768", "CF.INSERT k ITEMS a a a a a"], "CF.DEL k a", True),
+        (["CF.RESERVE k 1000000", "CF.ADD k a"], "CF.DEL k a", False),
+        (["BF.RESERVE k 0.01 2 EXPANSION 32768"], "BF.MADD k a b c", True),
+        (["BF.RESERVE k 1e-300 2 EXPANSION 32768", "BF.MADD k a b"], "BF.ADD k a", False),
+        ([f"TS.ADD k {at} 1" for at in range(200)], "TS.REVRANGE k - + COUNT 1", False),
+        ([f"TS.ADD k {at} 1" for at in range(200)], "TS.RANGE k - + COUNT 1 FILTER_BY_VALUE 2 3", True),
+    ],
+)
+def test_only_long_work_is_announced(access, setup, line, is_long):
+    run(access, *setup)
+    announced = [0]
+    access.space.begins_long = announced.append
+    run(access, line)
+    assert (max(announced) > 100) == is_long
