@@ -5,7 +5,7 @@ of an effect exist when its turn comes, but for those where JsonSet adds a membe
 """
 
 from collections import Counter
-from collections.abc import Callable, Iterable
+from collections.abc import Callable
 from functools import partial
 from typing import Final
 
@@ -123,29 +123,27 @@ class _Change:
         kept = [element for at, element in enumerate(array[first:end], first) if at not in gone]
         self.splice(array, first, end - first, kept)
 
-    def save_order(self, members: dict[str, Json], added_max: int = 0) -> None:
-        """Notes the order of a large object before members are removed.
+    def save_order(self, members: dict[str, Json]) -> None:
+        """Notes the order of an object before members are removed.
 
         A rollback has to restore that order, because the replicas never see the removal.
         """
-        if len(members) + added_max > _ORDERED_MAX:
-            names = self.document.order_of(members)
-            self.steps.append(partial(_restore_order, members, names, len(names)))
+        names = self.document.order_of(members) if len(members) > _ORDERED_MAX else list(members)
+        self.steps.append(partial(self.document.restore_order, members, names, len(names)))
 
     def remove_member(self, members: dict[str, Json], name: str) -> None:
         """Removes a member, after `save_order`. The last one takes its place, as in RedisJSON."""
         self.document.will_change(members)
         old = members[name]
+        self.steps.append(partial(members.__setitem__, name, old))
         if len(members) > _ORDERED_MAX:
-            self.steps.append(partial(members.__setitem__, name, old))
             del members[name]
             if is_due(len(members)):
                 shrink(members)
         else:
-            before = list(members.items())
-            self.steps.append(partial(_refill, members, before))
-            *others, last = before
-            _refill(members, [last if each[0] == name else each for each in others])
+            *others, last = members.items()
+            members.clear()
+            members.update([last if each[0] == name else each for each in others])
         self.document.note_removed(members, is_reordered=len(members) < _ORDERED_MAX)
         self._count(old, -1)
         self.document.text_bytes -= _name_bytes(name, members)
@@ -154,7 +152,7 @@ class _Change:
     def merge(self, members: dict[str, Json], patch: dict[str, Json]) -> None:
         """Merges a patch into an object, as in RFC 7396: null removes a member."""
         if any(value is None and name in members for name, value in patch.items()):
-            self.save_order(members, len(patch))
+            self.save_order(members)
         for name, value in patch.items():
             old = members.get(name)
             if type(value) is dict and type(old) is dict:
@@ -175,17 +173,6 @@ def _without_nulls(patch: Json) -> Json:
     if type(patch) is not dict:
         return patch
     return {name: _without_nulls(value) for name, value in patch.items() if value is not None}
-
-
-def _refill(members: dict[str, Json], items: Iterable[tuple[str, Json]]) -> None:
-    members.clear()
-    members.update(items)
-
-
-def _restore_order(members: dict[str, Json], names: list[str], count: int) -> None:
-    """Orders the members by their last places among the first `count` names of `Document.order_of`."""
-    backwards = {name: members[name] for name in reversed(names[:count]) if name in members}
-    _refill(members, reversed(backwards.items()))
 
 
 class JsonSet(Wire, tag=90):

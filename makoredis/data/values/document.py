@@ -25,34 +25,52 @@ _VERSION_WITH_INDEX: Final = 2
 
 
 class _Extras:
-    """What only large documents need. It shares one slot, so that a `Document` stays within 64 bytes."""
+    """What few documents need. It shares one slot, so that a `Document` stays within 64 bytes."""
 
-    __slots__ = ("orders", "views")
+    __slots__ = ("orders", "restored", "views")
 
     def __init__(self) -> None:
         self.views: WeakSet[FrozenJson] = WeakSet()
         self.orders: dict[int, tuple[Json, list[str]]] = {}
         """The results of `Document.order_of`, by the object's id. The reference keeps that id from being reused."""
+        self.restored: dict[int, tuple[Json, list[str], int]] = {}
+        """The arguments of the last `Document.restore_order` for each object that is not yet in that order."""
 
 
 class Document(ModuleValue):
     """A tree of dicts, lists and plain values. An object's order of members is that in which they came.
 
     Attributes:
-        root: the whole value.
         text_bytes: how long its text is. Effects keep it up to date.
         tree_bytes: the memory of its objects (`measure`). Effects keep it too.
     """
 
-    __slots__ = ("_extras", "root", "text_bytes", "tree_bytes")
+    __slots__ = ("_extras", "_root", "text_bytes", "tree_bytes")
 
     name = b"ReJSON-RL"
     version = 3
 
     def __init__(self, root: Json = None) -> None:
-        self.root = root
+        self._root = root
         self.text_bytes, self.tree_bytes = measure(root)
         self._extras: _Extras | None = None
+
+    @property
+    def root(self) -> Json:
+        """The whole value. Its first use after a rollback finishes `restore_order`."""
+        if self._extras is not None and self._extras.restored:
+            for members, names, count in self._extras.restored.values():
+                backwards = {name: members[name] for name in reversed(names[:count]) if name in members}
+                members.clear()
+                members.update(reversed(backwards.items()))
+            self._extras.restored.clear()
+            if not self._extras.views:
+                self._extras = None
+        return self._root
+
+    @root.setter
+    def root(self, root: Json) -> None:
+        self._root = root
 
     def __len__(self) -> int:
         return 1 + self.text_bytes // TEXT_BYTES_PER_ELEMENT
@@ -81,7 +99,7 @@ class Document(ModuleValue):
             self._extras = _Extras()
         return self._extras
 
-    # -- the order of a large object, for rollbacks
+    # -- the order of an object, for rollbacks
 
     def order_of(self, members: dict[str, Json]) -> list[str]:
         """Returns an object's names in the order in which they were added, with some that were removed.
@@ -93,6 +111,13 @@ class Document(ModuleValue):
         if id(members) not in orders:
             orders[id(members)] = members, list(members)
         return orders[id(members)][1]
+
+    def restore_order(self, members: dict[str, Json], names: list[str], count: int) -> None:
+        """Orders an object's members by their last places among the first `count` names.
+
+        That is put off until `root` is used, so a rollback of many removals rebuilds the object only once.
+        """
+        self._own_extras().restored[id(members)] = members, names, count
 
     def note_added(self, members: dict[str, Json], name: str) -> None:
         if self._extras is not None and id(members) in self._extras.orders:

@@ -116,3 +116,17 @@ def test_only_long_work_is_announced(access, setup, line, is_long):
     access.space.begins_long = announced.append
     run(access, line)
     assert (max(announced) > 100) == is_long
+
+
+def test_a_rollback_of_many_removals_rebuilds_the_object_once():
+    def cost(count):
+        access = Access(space, Random(1))
+        run(access, *[f"JSON.DEL j $.m{at}" for at in range(count)])
+        began = process_time()
+        access.rollback()
+        assert run(access, "JSON.GET j") == text.encode()
+        return process_time() - began
+
+    space, text = Keyspace(), members(10_000)
+    run(Access(space, Random(1)), f"JSON.SET j $ {text}")
+    assert cost(50) < 10 * cost(1)
