@@ -3,13 +3,18 @@
 Redis 7.0 has no such modules, so DEBUG REPLICATE puts their writes into its replication stream.
 """
 
+from contextlib import closing
+
 import pytest
 
+from makoredis.admin.common.wire import Failed
 from makoredis.admin.from_redis.aof_import import import_parts
+from makoredis.admin.from_redis.indexes import SourceIndexes
+from makoredis.admin.from_redis.replay import Replay
 from tests.compat import test_takeover
-from tests.compat.test_follow import following
+from tests.compat.test_follow import OF_SEARCH, following
 from tests.compat.test_follow_completeness import stop
-from tests.compat.test_rdb_tool import real_server
+from tests.compat.test_rdb_tool import SEARCH, real_server
 from tests.compat.test_takeover import address_of, commands
 
 target, log = test_takeover.target, test_takeover.log
@@ -19,6 +24,13 @@ ITEMS = " ".join(map(str, range(200)))
 @pytest.fixture
 def real(tmp_path):
     with real_server(tmp_path, enable_debug_command="local", repl_diskless_sync_delay="0") as client:
+        yield client
+
+
+@pytest.fixture
+def other(tmp_path):
+    (folder := tmp_path / "other").mkdir()
+    with real_server(folder, enable_debug_command="local", repl_diskless_sync_delay="0") as client:
         yield client
 
 
@@ -54,3 +66,27 @@ def test_a_later_index_with_the_name_of_the_targets(real, target, log, options, 
     ours.execute_command("FT.CREATE", "own", "SCHEMA", "old_field", "TEXT")
     status, text = follow_writes(real, target, log, "FT._CREATEIFNX own SCHEMA new_field TEXT", *options)
     assert status == expected and field in str(ours.execute_command("FT.INFO", "own")), text
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(("kind", "expected"), [("TEXT", 0), ("TAG", 1)])
+def test_a_later_index_with_the_name_of_another_sources(real, other, target, log, tmp_path, kind, expected):
+    create = "FT._CREATEIFNX common SCHEMA title"
+    with following(real, target, log) as process:
+        assert follow_writes(other, target, tmp_path / "second", f"{create} TEXT")[0] == 0
+        real.execute_command("DEBUG", "REPLICATE", *create.split(), kind)
+        status, text = stop(process, log)
+    assert (status, "'common'" in text) == (expected, bool(expected)), text
+
+
+def test_the_indexes_of_a_source_are_tracked(target):
+    replay = Replay(address_of(target), "Redis")
+    indexes = SourceIndexes(replay.load(SEARCH, replaces=False).catalog)
+    writes = [line.encode().removeprefix(b"_").split() for line in OF_SEARCH.strip().splitlines()]
+    for write in (each for each in writes if each[0].startswith(b"FT.")):
+        indexes.apply(write)
+    with closing(replay.target):
+        with pytest.raises(Failed, match="missing or different"):
+            indexes.check(replay.target)
+        replay.apply(writes)
+        indexes.check(replay.target)

@@ -1,13 +1,17 @@
 """A takeover spares the libraries, indexes and keys that are not its source's, or it fails."""
 
+from contextlib import closing
+
 import pytest
 
+from makoredis.admin.from_redis.source_keys import SourceKeys
+from makoredis.admin.loader.target import Target
 from tests.cluster.processes import wait_for
 from tests.compat import test_takeover, test_takeover_identity
 from tests.compat.takeovers import real_cluster
 from tests.compat.test_follow import following
 from tests.compat.test_follow_completeness import stop
-from tests.compat.test_takeover import follow_once
+from tests.compat.test_takeover import address_of, follow_once
 
 real, target, log = test_takeover.real, test_takeover.target, test_takeover.log
 other = test_takeover_identity.other
@@ -97,4 +101,33 @@ def test_independent_sources_that_share_a_key(real, other, target, log, tmp_path
         wait_for(lambda: ours.exists("later"), "the first write is here")
         other.set(when, "second")
         statuses = stop(two, second_log)[0], stop(one, log)[0]
-    assert statuses == {"snapshot": (1, 0), "later": (0, 1), "never": (0, 0)}[when], log.read_text()
+    assert statuses == {"snapshot": (1, 0), "later": (1, 0), "never": (0, 0)}[when], log.read_text()
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("write", [("SET", "shared", 1), ("FUNCTION", "LOAD", library("shared")), ("SET", "own", 2)])
+def test_a_source_whose_tool_has_ended_keeps_its_data(real, other, target, log, tmp_path, write):
+    ours = target.client()
+    real.pipeline().set("own", 1).rpush("shared", 1).execute()
+    other.pipeline().set("shared", 2).function_load(library("shared", 2)).execute()
+    with following(real, target, log) as process:
+        real.lpop("shared")
+        wait_for(lambda: not ours.exists("shared"), "the list is gone")
+        assert follow_once(other, target, tmp_path / "second")[0] == 0
+        real.execute_command(*write)
+        status, text = stop(process, log)
+    assert (ours.get("shared"), ours.fcall("shared", 0)) == (b"2", 2)
+    assert (status, "'shared'" in text) == ((0, False) if "own" in write else (1, True)), text
+
+
+def test_the_keys_of_a_source_are_tracked(target):
+    with closing(Target(address_of(target))) as client:
+        keys, names = SourceKeys(client), [(db, key) for db in range(3) for key in (b"a", b"b", b"c", b"d", b"e")]
+        writes = """SET e 1; FLUSHALL; SELECT 1; SET e 1; FLUSHDB; RPUSH a 1; LPOP a; MSET b 1 c 1; RENAME b d
+            ; MOVE c 0; COPY d a DB 0; SWAPDB 1 2; SELECT 0; MULTI; DEL a; SADD a 1; SUNIONSTORE b a e; EXEC"""
+        client.send_in_order(0, batch := [line.encode().split() for line in writes.split(";")])
+        keys.note(0, batch)
+        assert keys.first_foreign(0, [[b"DEL", b"a"], [b"SET", b"a", b"1"], [b"SET", b"e", b"1"]]) is None
+        own = [(0, b"a"), (0, b"b"), (0, b"c"), (2, b"d")]
+        client.ask_all([(db, (b"SET", key, b"1")) for db, key in names])
+        assert [(db, key) for db, key in names if not keys.first_foreign(db, [[b"DEL", key]])] == own

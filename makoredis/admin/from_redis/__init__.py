@@ -2,9 +2,10 @@
 
 * `rdb_tool`, `rdb_import`, `export`, `definitions`: import and export of RDB files, with search indexes
 * `follow`, `replica_feed`, `verify`: take over a running Redis as its replica, and compare the copy
-* `takeover`, `scope`, `evictions`: the record in the target, which of its keys are the source's, and whether they stay
+* `takeover`, `scope`, `source_keys`: the record in the target, and which of its keys are the source's
+* `evictions`: whether those keys stay
 * `append_only`, `aof_import`: read and import append-only files
-* `replay`, `logged_forms`, `held_deadlines`, `libraries`: apply a Redis's history to a server
+* `replay`, `logged_forms`, `held_deadlines`, `libraries`, `indexes`: apply a Redis's history to a server
 * `key_tools`: what these commands share
 * `private_server`: where a first start or an import replays them
 """

@@ -181,6 +181,8 @@ class Follower:
         verified = self._verify() if verifies else ""
         self._claim.check_whole()
         self._replay.libraries.check(self._replay.target)
+        if self._claim.may_share_indexes:
+            self._replay.indexes.check(self._replay.target)
         if contents.left_out:
             raise Failed(f"{contents.left_out:,} indexes or dictionaries of {self._name} were left out (see above)")
         kept = f"; {count:,} other keys were kept" if (count := len(only_keys(self._claim.kept))) else ""

@@ -8,6 +8,8 @@ from makoredis.data.rdb.errors import BadFormat
 from makoredis.data.rdb.payload import restore_libraries
 from resp.parser import Request
 
+_REMEDY = "give all sources the same version of it"
+
 
 class SourceLibraries:
     """These are the libraries that the source has after the writes so far."""
@@ -34,10 +36,19 @@ class SourceLibraries:
         self._codes = new if flushes else self._codes | new
         return deletions + [[b"FUNCTION", b"LOAD", code] for code in new.values()]
 
+    def names(self) -> set[bytes]:
+        return set(self._codes)
+
+    def check_new(self, target: Target, earlier: set[bytes]) -> None:
+        """Raises Failed if a library without an earlier name would replace another source's. Raises: Refused."""
+        if (new := self.names() - earlier) and target.look(b"FUNCTION", b"LIST") is not None:
+            for code in libraries_of(target.wire()):
+                if (name := library_name(code)) in new and code != self._codes[name]:
+                    raise Failed(f"the target has another function library {shown(name)}; {_REMEDY}")
+
     def check(self, target: Target) -> None:
         """Raises Failed if another source has deleted or replaced one of them. Raises: Refused."""
         if self._codes and target.look(b"FUNCTION", b"LIST") is not None:
             present = set(libraries_of(target.wire()))
             if lost := [name for name, code in self._codes.items() if code not in present]:
-                remedy = "give all sources the same version of it"
-                raise Failed(f"the function library {shown(lost[0])} is missing or different on the target; {remedy}")
+                raise Failed(f"the function library {shown(lost[0])} is missing or different on the target; {_REMEDY}")

@@ -12,6 +12,7 @@ from pathlib import Path
 from makoredis.admin.common.progress import write_quietly
 from makoredis.admin.common.wire import BATCH_BYTES, BATCH_KEYS, Address, Failed, error_text
 from makoredis.admin.from_redis.held_deadlines import HeldDeadlines, without_comparison
+from makoredis.admin.from_redis.indexes import SourceIndexes
 from makoredis.admin.from_redis.libraries import SourceLibraries
 from makoredis.admin.from_redis.logged_forms import client_form
 from makoredis.admin.from_redis.rdb_import import Contents, Import
@@ -45,6 +46,7 @@ class Replay:
     def __init__(self, target: Address, source_name: str) -> None:
         self.held = HeldDeadlines()
         self.libraries = SourceLibraries([])
+        self.indexes = SourceIndexes({})
         self.writes = 0
         """Commands that were applied."""
         self.has_dropped_items = False
@@ -67,12 +69,14 @@ class Replay:
         if self.claim is not None:
             self.claim.begin(path, checked.first_present)
             self.libraries = SourceLibraries(checked.library_codes)
+            self.indexes = SourceIndexes(checked.contents.catalog)
         checked.write(self._prepared)
         return checked.contents
 
     def _prepared(self, entry: Entry) -> Entry:
         if self.claim is not None:
             self.claim.check()
+            self.claim.keys.add(entry.db, entry.key)
         return self.held.hold_entry(entry)
 
     def select(self, db: int) -> None:
@@ -85,8 +89,7 @@ class Replay:
         for step in self._steps(requests):
             for request in step:
                 try:
-                    is_divided = request[0] == b"FUNCTION" and self.claim is not None
-                    for each in self.libraries.one_by_one(request) if is_divided else (request,):
+                    for each in self._tracked(request):
                         self._add(each, is_in_transaction=len(step) > 1)
                 except (ValueError, IndexError):
                     raise self._failure(request, "its arguments cannot be read") from None
@@ -119,6 +122,24 @@ class Replay:
                 whole, self._transaction = self._transaction, []
                 yield [each for each in whole if not _is_definition(each)]
                 yield from ([each] for each in whole if _is_definition(each))
+
+    def _tracked(self, request: Request) -> list[Request]:
+        """Notes what a write does to definitions, and returns the writes for it. Raises: ValueError, IndexError."""
+        name = request[0]
+        if self.claim is None:
+            return [request]
+        if name == b"FUNCTION":
+            earlier = self.libraries.names()
+            writes = self.libraries.one_by_one(request)
+            if self.claim.may_share_keys:
+                self._send()
+                self.libraries.check_new(self.target, earlier)
+            return writes
+        if _OF_INDEXES(name):
+            self.indexes.apply(request)
+        elif name == b"FLUSHALL" or (name == b"FLUSHDB" and self._db == 0):
+            self.indexes = SourceIndexes({})
+        return [request]
 
     def _permits(self, request: Request) -> bool:
         """A refused command would abort the transaction around it, so the first of each name is tried beforehand."""
@@ -165,15 +186,17 @@ class Replay:
         self._batch += [[b"MULTI"]] * is_in_transaction
 
     def _send(self) -> None:
-        if self.claim is not None:
-            self.claim.check()
         batch, db = self._batch, self._batch_db
+        if self.claim is not None:
+            self.claim.check_batch(db, batch)
         self._batch, self._batch_bytes, self._batch_db = [], 0, self._db
         replies = self.target.send_in_order(db, batch) if batch else []
         for request, reply in zip(batch, replies):
             # Each master of a Redis Cluster deletes the same library.
             if (error := _error_in(reply)) is not None and (request[0], error) != (b"FUNCTION", _NO_LIBRARY):
                 raise self._failure(request, self.target.explained(error_text(error)))
+        if self.claim is not None:
+            self.claim.keys.note(db, batch)
         self.has_dropped_items |= _has_dropped_items(batch, replies)
         self.writes += len(batch)
 

@@ -12,7 +12,7 @@ from makoredis.admin.from_redis.definitions import catalog_of
 from makoredis.admin.from_redis.rdb_import import batches_of, library_name
 from makoredis.admin.loader.target import Request, Target, as_dict
 from makoredis.base.ids import SLOT_COUNT
-from makoredis.commands.table import TABLE
+from makoredis.commands.table import TABLE, CommandRow
 from makoredis.data.rdb.file import Entry, Library
 from makoredis.data.slots import slot_of
 from makoredis.search.catalog import index_entry
@@ -95,12 +95,22 @@ def reached_by(db: int, write: list[bytes], names: set[Name]) -> set[Name]:
         return names & {(LIBRARIES, library_name(write[-1]))}
     if write[0] in (b"FT.CREATE", b"FT._CREATEIFNX"):
         return names & {(DEFINITIONS, index_entry(write[1]))}
+    return names.intersection(keys_of(db, write))
+
+
+def keys_of(db: int, write: list[bytes]) -> list[Name]:
+    """Returns the keys that a write names. Raises: ValueError, IndexError."""
     if write[0] == b"MOVE":
-        return names & {(int(write[2]), write[1])}
+        return [(db, write[1]), (int(write[2]), write[1])]
     if write[0] == b"COPY" and b"DB" in (options := [word.upper() for word in write[3:]]):
-        return names & {(int(options[options.index(b"DB") + 1]), write[2])}
-    row = TABLE.get(b"|".join(write[:2]).upper().decode("latin-1")) or TABLE.get(write[0].decode("latin-1"))
-    return set() if row is None else names & {(db, key) for key in row.keys(write)}
+        return [(db, write[1]), (int(options[options.index(b"DB") + 1]), write[2])]
+    row = None if write[0] == b"SPUBLISH" else row_of(write)
+    return [] if row is None else [(db, key) for key in row.keys(write)]
+
+
+def row_of(write: list[bytes]) -> CommandRow | None:
+    """Returns the command table's row for a write whose name is in capitals."""
+    return TABLE.get(b"|".join(write[:2]).upper().decode("latin-1")) or TABLE.get(write[0].decode("latin-1"))
 
 
 def matched_by_sort(db: int, sort: list[bytes], names: set[Name]) -> Iterator[bytes]:

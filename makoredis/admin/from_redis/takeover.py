@@ -19,6 +19,7 @@ from makoredis.admin.from_redis.export import libraries_of
 from makoredis.admin.from_redis.held_deadlines import release_keys
 from makoredis.admin.from_redis.replica_feed import info_of, when_ready
 from makoredis.admin.from_redis.scope import ALL_SLOTS, Name, mask_of, only_keys
+from makoredis.admin.from_redis.source_keys import SourceKeys
 from makoredis.admin.loader.takeover_records import CHECK_SECONDS, Records
 from makoredis.admin.loader.target import Target, as_dict
 from makoredis.base.record import changed
@@ -44,6 +45,7 @@ class Claim:
         self.is_begun = False
         self.kept: set[Name] = set()
         """The target had these in the scope, and the source did not."""
+        self.keys = SourceKeys(target)
         self._target = target
         self._source = source
         self._is_linked = is_linked
@@ -64,6 +66,11 @@ class Claim:
     def may_share_keys(self) -> bool:
         """Returns whether an independent server has been followed into the same slots."""
         return self._own.is_shared and bool(self._own.slots or not self._is_cluster)
+
+    @property
+    def may_share_indexes(self) -> bool:
+        """Returns whether other sources may define indexes on the target."""
+        return self._own.is_shared or self._is_cluster
 
     def advice(self) -> str:
         """Returns how to get a whole copy after a failure."""
@@ -124,6 +131,8 @@ class Claim:
         self._records.update(self._with_own)
         self.is_begun = True
         self.check()
+        if self.may_share_keys:
+            time.sleep(CHECK_SECONDS)  # the other tools then know that they share the target
         if stale := sorted(extra - self.kept):
             _warn(f"deleting {len(stale):,} keys, functions or indexes that {self._own.source} no longer has")
             self._target.ask_all([*map(scope.deletion, stale)])
@@ -203,6 +212,13 @@ class Claim:
         if own.is_probed and self._is_linked():
             self._records.set_probed({own.token}, is_probed=False)
 
+    def check_batch(self, db: int, batch: list[Request]) -> None:
+        """Raises Failed if some writes, which begin in a database, would use another source's key."""
+        self.check()
+        if self.may_share_keys and (name := self.keys.first_foreign(db, batch)):
+            key = f"{shown(name[1])} in database {name[0]}, which the target has from elsewhere"
+            raise Failed(f"a write of {self._own.source} was not repeated: it uses {key}; sources must not share a key")
+
     def check_restore(self, request: Request) -> None:
         """Raises Failed if the key may come from another source, whose DEL would remove it here."""
         replaces = any(word.upper() == b"REPLACE" for word in request[4:])
@@ -215,7 +231,7 @@ class Claim:
         for key in scope.matched_by_sort(db, request, self.kept) if request[0] == b"SORT" and not is_shared else ():
             used = f"{shown(key)}, which the target had before; delete such keys there"
             raise Failed(f"SORT on {self._own.source} was not repeated: it may read {used}")
-        if not names or (is_shared and request[0] == b"FT._CREATEIFNX"):  # several sources may have the same index
+        if not names or (is_shared and request[0] == b"FT._CREATEIFNX"):  # `SourceIndexes` compares it at the end
             return
         may_be_common = request[0] == b"FUNCTION" and (is_shared or self._is_cluster)
         conflicts = set() if may_be_common and request[-1] in libraries_of(self._target.wire()) else names
@@ -252,6 +268,7 @@ class Claim:
     def flush(self, db: int | None) -> None:
         """Deletes the keys in the source's slots, in one database or in all."""
         self._check_slots()
+        self.keys.flush(db)
         keys = scope.keys_in(self._target, self._own.slots, None if db is None else [db])
         while batch := [*map(scope.deletion, islice(keys, scope.SCAN_KEYS))]:
             self.check()
