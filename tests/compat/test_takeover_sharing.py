@@ -4,13 +4,15 @@ from contextlib import closing
 
 import pytest
 
+from makoredis.admin.common.wire import Failed
+from makoredis.admin.from_redis.rdb_import import Import
 from makoredis.admin.from_redis.source_keys import SourceKeys
 from makoredis.admin.loader.target import Target
 from tests.cluster.processes import wait_for
 from tests.compat import test_takeover, test_takeover_identity
 from tests.compat.takeovers import real_cluster
 from tests.compat.test_follow import following
-from tests.compat.test_follow_completeness import stop
+from tests.compat.test_follow_completeness import VALKEY, stop
 from tests.compat.test_takeover import address_of, follow_once
 
 real, target, log = test_takeover.real, test_takeover.target, test_takeover.log
@@ -131,3 +133,12 @@ def test_the_keys_of_a_source_are_tracked(target):
         own = [(0, b"a"), (0, b"b"), (0, b"c"), (2, b"d")]
         client.ask_all([(db, (b"SET", key, b"1")) for db, key in names])
         assert [(db, key) for db, key in names if not keys.first_foreign(db, [[b"DEL", key]])] == own
+
+
+def test_replace_spares_a_key_that_another_source_writes_during_the_copy(target):
+    with closing(Target(address_of(target))) as client:
+        checked = Import(client, VALKEY, 0, replaces=True, is_whole=False)
+        target.client().set("text", "other")
+        with pytest.raises(Failed, match="'text'"):
+            checked.write()
+    assert target.client().get("text") == b"other"

@@ -80,6 +80,8 @@ class Import:
             if is_whole and not all(map(_PADDING, iter(lambda: file.read(READ_BYTES), b""))):
                 raise CommandsFollow(f"{path} has more data behind its keys, as an append-only file has")
         self.library_codes, self.first_present = sources, load.first_present
+        if not is_whole and load.first_present is None:  # a key that appears from now on may be another source's
+            load.refuse_existing()
         catalog = self.contents.catalog
         with ending_with("nothing was imported"):
             if not replaces:

@@ -67,7 +67,6 @@ class Load:
         self.eviction_warning = ""
         """Set by `check` if the keys fill a flushed cache, which may then evict some."""
         self._existing = existing
-        self._replaces = existing in (Existing.FLUSHED, Existing.OVERWRITTEN)
         self._takes_blocks = bool(target.facts.get("takes_blocks"))
         self._is_restricted = bool(target.facts.get("is_restricted", True))
         self._databases: set[int] = set()
@@ -85,6 +84,14 @@ class Load:
         """These commands then count the written keys."""
         self.unfinished = ""
         """The key whose pieces are being written, if another attempt would keep it as it is."""
+
+    @property
+    def _replaces(self) -> bool:
+        return self._existing in (Existing.FLUSHED, Existing.OVERWRITTEN)
+
+    def refuse_existing(self) -> None:
+        """Makes the second pass fail at a key that exists, instead of overwriting it."""
+        self._existing = Existing.REFUSED
 
     def gathered(self, entries: Iterable[Entry]) -> Iterable[Item]:
         """Returns keys of any order as they are best checked and sent."""
