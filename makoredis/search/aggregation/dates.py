@@ -151,33 +151,58 @@ _PATTERNS: Final = {
     "p": "[AaPp][Mm]", "s": "[0-9]{1,15}", "u": "[1-7]", "w": "[0-6]", "y": "[0-9]{1,2}", "Y": "-?[0-9]{1,4}",
     "z": "Z|[+-][0-9]{2}:?(?:[0-9]{2})?",
 }  # fmt: skip
-"""What may be read for each letter."""
+"""What may be read for each letter. Each prefers its longest match."""
+_DEAD_ENDS_MAX: Final = 20_000
+"""The search for a way to divide a text ends here. That is enough for 100 adjacent fields of up to four digits."""
 
 
 @lru_cache(maxsize=64)
-def _reader(pattern: str) -> tuple["re.Pattern[str]", str] | None:
-    """What finds the parts of a text, and the letter of each; None if there is one that is not read."""
+def _reader(pattern: str) -> tuple[list["re.Pattern[str]"], str] | None:
+    """Returns an expression for each field and one for the rest, and the fields' letters; None for an unknown one."""
     pattern = _LETTER.sub(lambda found: _COMPOSED.get(found[1], found[0]), pattern)
-    letters, parts = "", []
+    letters, steps, parts = "", [], []
     for found in re.finditer(r"%[EO]?(.)|(\s+)|(.)", pattern, re.DOTALL):
         letter = found[1]
         if letter is None or letter in "nt%":
             parts.append(r"\s*+" if found[2] or letter in ("n", "t") else re.escape(found[3] or "%"))
         elif letter in _PATTERNS:
             letters += letter
-            parts.append(rf"\s*+((?>{_PATTERNS[letter]}))")  # backtracking would take exponential time
+            steps.append("".join(parts) + rf"\s*+({_PATTERNS[letter]})")
+            parts = []
         else:
             return None
-    return re.compile("".join(parts), re.IGNORECASE | re.ASCII), letters
+    return [re.compile(step, re.IGNORECASE) for step in (*steps, "".join(parts))], letters
+
+
+def _matches(steps: list["re.Pattern[str]"], text: str) -> list["re.Match[str]"] | None:
+    """Matches the steps in a row, and shortens a field if the next step fails.
+
+    One regular expression would do the same, but in exponential time, because it does not remember its dead ends.
+    """
+    found: list[re.Match[str]] = []
+    dead_ends: set[tuple[int, int]] = set()
+    start, end = 0, len(text)
+    while len(found) < len(steps):
+        state = len(found), start
+        match = None if state in dead_ends else steps[len(found)].match(text, start, end)
+        if match is not None:
+            found.append(match)
+            start, end = match.end(), len(text)
+        elif found and len(dead_ends) < _DEAD_ENDS_MAX:
+            dead_ends.add(state)
+            start, end = found.pop().start(), start - 1
+        else:
+            return None
+    return found
 
 
 def parse_date(text: str, pattern: str) -> int | None:
     """What `strptime` makes of the beginning of a text, in Unix seconds; None if it does not fit."""
     reader = _reader(pattern)
-    found = reader[0].match(text) if reader else None
+    found = _matches(reader[0], text) if reader else None
     if reader is None or found is None:
         return None
-    parts = dict(zip(reader[1], found.groups()))
+    parts = {letter: match[1] for letter, match in zip(reader[1], found)}
     if "s" in parts:
         return int(parts["s"])
     numbers = {letter: int(part) for letter, part in parts.items() if part.lstrip("-").isdigit()}
@@ -202,7 +227,7 @@ def _month(parts: dict[str, str], numbers: dict[str, int]) -> int:
     name = parts.get("b") or parts.get("B")
     if name is None:
         return numbers.get("m", 1)
-    return next(number for number, month in enumerate(_MONTHS, 1) if month[:3].lower() == name[:3].lower())
+    return next((number for number, month in enumerate(_MONTHS, 1) if month[:3].lower() == name[:3].lower()), 0)
 
 
 def _hour(parts: dict[str, str], numbers: dict[str, int]) -> int:

@@ -172,3 +172,22 @@ def test_a_polygon_is_checked_without_comparing_all_edges(monkeypatch):
     points[900] = "-2 0"
     with pytest.raises(ValueError, match="self-intersections"):
         parse_shape(f"POLYGON(({','.join(points)}))", is_flat=True)
+
+
+@pytest.mark.parametrize(
+    ("text", "pattern", "same"),
+    [
+        ("202015", "%Y%m%d", "2020-01-05"),
+        ("2020\u00a01\u20035", "%Y %m%d", "2020-01-05"),
+        ("5 ÉTÉ 2020", "%d été %Y", "2020-01-05"),
+        ("March 5 2020", "%bch %d %Y", "2020-03-05"),
+        ("+01:5 2020", "%z:%d %Y", "2020-01-05"),
+        ("1" * 100, "%d" * 100, "1900-01-01"),
+    ],
+)
+def test_a_date_field_is_shortened_for_the_next(text, pattern, same):
+    assert parse_date(text, pattern) == parse_date(same, "%F")
+
+
+def test_the_search_for_date_fields_ends():
+    assert parse_date("1" * 20_000, "%d" * 10_000 + "x") is None
