@@ -187,6 +187,8 @@ def _chosen(reader: Reader, plan: Plan, choice: Arranged, filters: int, places: 
     Args:
         filters: through so many steps they have to go before; 0: none of them leaves out any.
     """
+    import numpy as np
+
     from makoredis.search.aggregation.documents import Columns
 
     if choice.end is None or choice.end >= len(places):
@@ -197,7 +199,7 @@ def _chosen(reader: Reader, plan: Plan, choice: Arranged, filters: int, places: 
     sources = enumerate(plan.documents.sources)
     columns = [reader.column(source, places) if source and place in keys else None for place, source in sources]
     first = Columns(columns, len(places), len(places)).first_places(choice.keys, choice.end)
-    return places if first is None else places[first]
+    return places if first is None else places[np.sort(first)]  # their present order decides between equal keys
 
 
 def _until(reader: Reader, plan: Plan, wanted: int, filters: int, places: "Places") -> "Places":

@@ -191,3 +191,11 @@ def test_a_date_field_is_shortened_for_the_next(text, pattern, same):
 
 def test_the_search_for_date_fields_ends():
     assert parse_date("1" * 20_000, "%d" * 10_000 + "x") is None
+
+
+@pytest.mark.parametrize("order", ["ASC", "DESC"])
+def test_the_pages_of_an_aggregation_show_each_tied_row_once(run, order):
+    for number in range(6):
+        run(f"HSET {number} g x")
+    query = f"FT.AGGREGATE i * LOAD 1 @__key SORTBY 2 @g {order} LIMIT"
+    assert [row for at in (0, 2, 4) for row in run(f"{query} {at} 2")[1:]] == run(f"{query} 0 6")[1:]
