@@ -201,6 +201,4 @@ def _beginning(text: bytes, summary: Summary) -> bytes:
     """What is shown of a text that has none of the words. Its last word may be cut, so it is left out."""
     size = _WORD_BYTES * (summary.words * summary.pieces + 1)
     shown = _BLANKS.sub(b" ", text[:size])
-    while len(shown) > 1 and shown[-1] not in _SEPARATORS:
-        shown = shown[:-1]
-    return shown.rstrip()
+    return shown[: max(0, *map(shown.rfind, _SEPARATORS)) + 1].rstrip()

@@ -113,18 +113,24 @@ class Lexicon:
 
 
 def _is_near(sought: NDArray[np.uint32], letters: NDArray[np.uint32], distance: int) -> NDArray[np.bool_]:
-    """Whether many words of one length are so few edits from another (Levenshtein's distance)."""
+    """Whether many words of one length are so few edits from another (Levenshtein's distance).
+
+    Only the cells within `distance` of the diagonal are computed, because all others exceed it.
+    """
     length, count = letters.shape
-    above = [np.full(count, row, np.int16) for row in range(length + 1)]
-    least = above[length]
+    kind = np.min_scalar_type(length + len(sought) + distance + 2)
+    far = np.full(count, distance + 1, kind)
+    above = {row: np.full(count, row, kind) for row in range(min(length, distance) + 1)}
+    least = above.get(length, far)
     """How far whole words are at least from some beginning of what is sought."""
     for column, letter in enumerate(sought, 1):
-        here = [np.full(count, column, np.int16)]
-        for row in range(length):
-            changed = above[row] + (letters[row] != letter)
-            here.append(np.minimum(changed, np.minimum(above[row + 1], here[row]) + np.int16(1)))
-        above, least = here, np.minimum(least, here[length])
-    near: NDArray[np.bool_] = (above[length] <= distance) | (above[length - 1] <= distance) & (least <= distance)
+        here = {0: np.full(count, column, kind)}
+        for row in range(max(1, column - distance), min(length, column + distance) + 1):
+            changed = above.get(row - 1, far) + (letters[row - 1] != letter)
+            here[row] = np.minimum(changed, np.minimum(above.get(row, far), here.get(row - 1, far)) + 1)
+        above, least = here, np.minimum(least, here.get(length, far))
+    whole, shorter = above.get(length, far), above.get(length - 1, far)
+    near: NDArray[np.bool_] = (whole <= distance) | (shorter <= distance) & (least <= distance)
     return near
 
 

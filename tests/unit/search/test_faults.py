@@ -2,7 +2,9 @@
 
 import math
 from random import Random
+from unittest.mock import Mock
 
+import numpy as np
 import pytest
 
 from makoredis.base.errors import BadValue, ClientError, Unreadable
@@ -199,3 +201,15 @@ def test_the_pages_of_an_aggregation_show_each_tied_row_once(run, order):
         run(f"HSET {number} g x")
     query = f"FT.AGGREGATE i * LOAD 1 @__key SORTBY 2 @g {order} LIMIT"
     assert [row for at in (0, 2, 4) for row in run(f"{query} {at} 2")[1:]] == run(f"{query} 0 6")[1:]
+
+
+def test_a_long_fuzzy_word_takes_linear_time(run, monkeypatch):
+    run("HSET a t", b"ab" * 150)
+    monkeypatch.setattr(np, "minimum", minimum := Mock(wraps=np.minimum))
+    assert run("FT.SEARCH i", b"%" + b"ab" * 149 + b"bb%", b"NOCONTENT") == [1, "a"]
+    assert minimum.call_count < 5000
+
+
+def test_the_summary_of_one_long_word_is_its_first_letter(run):
+    run("HSET a t", b"x" * 1_000_000)
+    assert run("FT.SEARCH i * SUMMARIZE LEN 1000000") == [1, "a", {"t": "x"}]
