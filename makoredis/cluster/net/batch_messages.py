@@ -112,6 +112,8 @@ class Notes(Wire):
     """The node that has each, and its placeholder in the replies."""
     definitions_ts: int = 0
     """The version that `definitions` were applied to; from feature level 8 on."""
+    dictionaries: dict[bytes, bytes] = field(default_factory=dict)
+    """`Log.dictionaries`, for `definitions`."""
 
 
 class RangeRequest(Wire, tag=150):

@@ -13,9 +13,9 @@ from makoredis.cluster.state.definitions import CHANGES
 from makoredis.data.access import Access
 from makoredis.data.effects import DeleteDefinition, DeleteLibrary, Effect, PutDefinition, PutLibrary
 from makoredis.data.keyspace import Keyspace
-from makoredis.search.catalog import index_entry
+from makoredis.search.catalog import decode_dictionary, dictionary_entry, encode_dictionary
 from makoredis.server.sessions.request import Request
-from makoredis.txn.shard.definition_times import DefinitionTimes
+from makoredis.txn.shard.definition_times import DefinitionTimes, name_of
 
 _TOO_LATE = "UNKNOWN the keys were changed, but the change of functions or indexes came too late"
 
@@ -52,37 +52,58 @@ def seen_version(node: Node) -> int:
     return node.definitions_ts() if node.levels.active >= SEEN_DEFINITIONS else 0
 
 
+def seen_dictionaries(node: Node, deleted: list[bytes]) -> dict[bytes, bytes]:
+    """Returns the dictionaries among some entries of the catalog, for `Log.dictionaries`."""
+    catalog = node.definitions().catalog if node.levels.active >= SEEN_DEFINITIONS else {}
+    return {name: catalog[name] for name in deleted if name.startswith(dictionary_entry(b"")) and name in catalog}
+
+
 def note_changes(node: Node, request: Request, changes: list[Effect]) -> None:
     """Adds a run's changes of its copy to the request's result."""
     if changes:
         notes = request.own_notes()
-        request.notes = changed(notes, definitions=notes.definitions + changes, definitions_ts=seen_version(node))
+        changes = notes.definitions + changes
+        seen = seen_dictionaries(node, [change.name for change in changes if isinstance(change, DeleteDefinition)])
+        request.notes = changed(notes, definitions=changes, definitions_ts=seen_version(node), dictionaries=seen)
 
 
-def apply_changes(access: Access, changes: Iterable[Effect], times: DefinitionTimes, seen_ts: int) -> None:
+def apply_changes(
+    access: Access, changes: Iterable[Effect], times: DefinitionTimes, seen_ts: int, dictionaries: dict[bytes, bytes]
+) -> None:
     """Applies changes that were made on a copy, except to definitions that others have changed since.
+
+    An overtaken deletion leaves a newer index. Of a dictionary it removes the words that it saw.
 
     Raises: ClientError if that is no longer known, or if a change would be lost. The caller then rolls back.
     """
     if 0 < seen_ts < times.floor:
         raise ClientError(_TOO_LATE)
+    space, overtaken = access.space, times.since(seen_ts) if seen_ts else {}
     for change in changes:
-        if seen_ts and times.has_changed(change, seen_ts):
-            if not _may_skip(access.space, change):
-                raise ClientError(_TOO_LATE)
-            continue
-        if isinstance(change, DeleteLibrary) and change.name not in access.space.libraries:
-            continue
-        if not isinstance(change, DeleteDefinition) or change.name in access.space.catalog:
-            access.apply(change)
+        name = name_of(change)
+        if name not in overtaken:
+            if not isinstance(change, (DeleteLibrary, DeleteDefinition)) or not _is_done(space, change):
+                access.apply(change)
+        elif isinstance(change, DeleteDefinition):
+            if change.name in dictionaries and not overtaken[name]:  # after a deletion, all its words are newer
+                _remove_words(access, change.name, dictionaries[change.name])
+        elif not _is_done(space, change):
+            raise ClientError(_TOO_LATE)
 
 
-def _may_skip(space: Keyspace, change: Effect) -> bool:
-    """Returns whether an overtaken change counts as done: it would change nothing, or it drops a former index."""
+def _remove_words(access: Access, entry: bytes, seen: bytes) -> None:
+    content = access.space.catalog.get(entry)
+    if content is not None:
+        left = sorted(set(decode_dictionary(content)).difference(decode_dictionary(seen)))
+        access.apply(PutDefinition(entry, encode_dictionary(left)) if left else DeleteDefinition(entry))
+
+
+def _is_done(space: Keyspace, change: Effect) -> bool:
+    """Returns whether a change would change nothing."""
     if isinstance(change, PutLibrary):
         return space.libraries.get(change.name) == change.source
     if isinstance(change, PutDefinition):
         return space.catalog.get(change.name) == change.content
-    if isinstance(change, DeleteDefinition):  # a dictionary that was changed still has the deleted words
-        return change.name.startswith(index_entry(b"")) or change.name not in space.catalog
-    return not isinstance(change, DeleteLibrary) or change.name not in space.libraries
+    if isinstance(change, DeleteDefinition):
+        return change.name not in space.catalog
+    return isinstance(change, DeleteLibrary) and change.name not in space.libraries

@@ -56,6 +56,8 @@ class Log(Wire, tag=22):
     """`Notes.notices`, for a shard."""
     seen_ts: int = 0
     """Unless it is 0, definitions that were changed after it stay as they are; from feature level 8 on."""
+    dictionaries: dict[bytes, bytes] = field(default_factory=dict)
+    """The dictionaries that `changes` delete, as they were at `seen_ts`."""
 
 
 class Administer(Wire, tag=23):

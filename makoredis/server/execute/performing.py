@@ -140,7 +140,7 @@ class Performer:
             return self._administer(access, operation)
         if type(operation) is Log:
             times = self.node.shards.leader_on(access.space).written.definitions
-            apply_changes(access, operation.changes, times, operation.seen_ts)
+            apply_changes(access, operation.changes, times, operation.seen_ts, operation.dictionaries)
             access.notices += operation.notices
         if type(operation) is Look:
             redirection = _elsewhere(access, operation.owner, operation.first, operation.last)

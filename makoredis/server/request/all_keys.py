@@ -32,7 +32,7 @@ from makoredis.data.effects import DeleteDefinition, Effect
 from makoredis.data.sampling import random_place
 from makoredis.data.slot_table import POSITION_MAX, position_of
 from makoredis.search.catalog import index_entry
-from makoredis.server.execute.definitions import seen_version
+from makoredis.server.execute.definitions import seen_dictionaries, seen_version
 from makoredis.server.execute.handlers import INTERNAL_ERROR, Handlers
 from makoredis.server.execute.operations import Look, Looked, RunPart, decode_looked, decode_voted
 from makoredis.server.execute.wire import message_of
@@ -111,13 +111,13 @@ class AllKeys:
             self._change(session, route, argv, _request(session.caller, 0, clear, words), [entry])
         else:
             answer = partial(self.answer, session, route, argv, OK, 0)
-            self.router.metadata.define(session, [DeleteDefinition(entry)], 0, answer)  # it is the only commit
+            self.router.metadata.define(session, [DeleteDefinition(entry)], 0, {}, answer)  # it is the only commit
 
     def _change(self, session: Session, route: Route, argv: list[bytes], each: Request, dropped: list[bytes]) -> None:
         """Has every shard run `each` on its part of whole databases. Unless that fails, `dropped` leave the catalog."""
         operation = wire_encode(RunPart(message_of(self.handlers.scripting, [each]), self.clock.now_ms, 1, True))
         part = Part(operation, lock_on_all(is_exclusive=True), after_ts=session.seen_ts)
-        seen_ts = seen_version(self.node)
+        seen_ts, dictionaries = seen_version(self.node), seen_dictionaries(self.node, dropped)
 
         def finished(result: Finished) -> None:
             ran = [decode_voted(results) for results in result.results.values()]
@@ -130,7 +130,7 @@ class AllKeys:
                     self.router.tracking.emptied(result.ts)
 
             changes: list[Effect] = [DeleteDefinition(name) for name in dropped if reply == OK.encoded]
-            self.router.metadata.define(session, changes, seen_ts, answer)
+            self.router.metadata.define(session, changes, seen_ts, dictionaries, answer)
 
         def start() -> None:
             parts = {int(shard): part for shard in self.shards.slots.shards}

@@ -58,10 +58,17 @@ class Metadata:
         changes = notes.definitions[:]
         notes.definitions.clear()
         if changes:
-            self.define(session, changes, notes.definitions_ts, end)
+            self.define(session, changes, notes.definitions_ts, notes.dictionaries, end)
         return bool(changes)
 
-    def define(self, session: Session, changes: list[Effect], seen_ts: int, then: Callable[[], None]) -> None:
+    def define(
+        self,
+        session: Session,
+        changes: list[Effect],
+        seen_ts: int,
+        dictionaries: dict[bytes, bytes],
+        then: Callable[[], None],
+    ) -> None:
         """Commits changes of definitions that a transaction on keys has made, if there are any, and goes on."""
         if not changes:
             then()
@@ -74,7 +81,7 @@ class Metadata:
             else:
                 self._await_propagation(session, then, reply)
 
-        part = Part(wire_encode(Log(changes, [], seen_ts)), lock_on_all(is_exclusive=True))
+        part = Part(wire_encode(Log(changes, [], seen_ts, dictionaries)), lock_on_all(is_exclusive=True))
         self.requests.ask(session, METADATA, part, logged, nothing, follows_commit=True)
 
     def _await_propagation(self, session: Session, then: Callable[[], None], reply: Reply) -> None:

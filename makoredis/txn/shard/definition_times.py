@@ -1,15 +1,16 @@
-"""When each function library and index definition was last changed (docs/adr/0206).
+"""When function libraries and index definitions were changed (docs/adr/0206).
 
 A transaction on keys changes definitions in a second commit. That commit compares these times with the version that the
 transaction saw. Contents would not do, because an index may be dropped and created again as it was.
 """
 
+from collections import deque
 from typing import Final
 
 from makoredis.data.effects import DeleteDefinition, DeleteLibrary, Effect, PutDefinition, PutLibrary
 
-NAMES_MAX: Final = 10_000
-"""With more names, the time of the oldest change is forgotten."""
+CHANGES_MAX: Final = 10_000
+"""With more changes, the oldest is forgotten."""
 
 
 class DefinitionTimes:
@@ -17,21 +18,33 @@ class DefinitionTimes:
 
     def __init__(self, floor: int) -> None:
         self.floor = floor
-        self._times: dict[bytes, int] = {}
+        self._changes: deque[tuple[int, bytes, bool]] = deque()
+        """Each has its timestamp, its `name_of`, and whether it is a deletion."""
 
     def note(self, effect: Effect, ts: int) -> None:
-        name, times = _name_of(effect), self._times
+        name = name_of(effect)
         if name:
-            times[name] = max(ts, times.pop(name, 0))
-            if len(times) > NAMES_MAX:
-                self.floor = max(self.floor, times.pop(next(iter(times))))
+            self._changes.append((ts, name, isinstance(effect, (DeleteDefinition, DeleteLibrary))))
+            if len(self._changes) > CHANGES_MAX:
+                self.floor = max(self.floor, self._changes.popleft()[0])
 
-    def has_changed(self, effect: Effect, since_ts: int) -> bool:
-        """Returns whether an effect's definition has changed after a timestamp, which must not be below `floor`."""
-        return self._times.get(_name_of(effect), 0) > since_ts
+    def since(self, seen_ts: int) -> dict[bytes, bool]:
+        """Returns the names that changed after a timestamp not below `floor`, and whether each was ever deleted."""
+        found: dict[bytes, bool] = {}
+        for ts, name, is_deletion in self._changes:
+            if ts > seen_ts:
+                found[name] = is_deletion or found.get(name, False)
+        return found
+
+    def up_to(self, kept_ts: int) -> "DefinitionTimes":
+        """Returns a copy without the later changes."""
+        kept = DefinitionTimes(self.floor)
+        kept._changes.extend([change for change in self._changes if change[0] <= kept_ts])
+        return kept
 
 
-def _name_of(effect: Effect) -> bytes:
+def name_of(effect: Effect) -> bytes:
+    """Returns the name under which an effect's definition is noted. It is empty for any other effect."""
     if isinstance(effect, (PutLibrary, DeleteLibrary)):
         return b"library " + effect.name
     return b"catalog " + effect.name if isinstance(effect, (PutDefinition, DeleteDefinition)) else b""

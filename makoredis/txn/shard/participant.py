@@ -281,8 +281,10 @@ class Participant(ShardState):
         self.written.forget_watched()
         everything = list(self.pending.items)
         later = self.pending.take_back(self.chosen_index)
+        definitions = self.written.definitions.up_to(self.pending.kept_ts)
         for item in everything:
             self._note_rolled_back(item, self.clock.last)
+        self.written.definitions = definitions  # a change that was rolled back overtakes no second commit
         replica = self.replica
         replica.version = self.version
         replica.ts = self.pending.kept_ts

@@ -2,14 +2,11 @@
 
 from random import Random
 
-import pytest
-
-from makoredis.base.errors import ClientError
 from makoredis.data.access import Access
 from makoredis.data.config import DataConfig
 from makoredis.data.effects import DeleteDefinition, PutDefinition
 from makoredis.data.keyspace import Keyspace
-from makoredis.search.catalog import dictionary_entry, encode_dictionary
+from makoredis.search.catalog import dictionary, dictionary_entry, encode_dictionary
 from makoredis.server.execute.definitions import apply_changes
 from makoredis.txn.shard.definition_times import DefinitionTimes
 
@@ -19,7 +16,8 @@ def test_the_deletion_of_a_last_word_is_not_acknowledged_while_the_word_stays():
     addition = PutDefinition(entry, encode_dictionary([b"added", b"deleted"]))
     access.apply(addition)
     times.note(addition, 2)
-    with pytest.raises(ClientError, match="UNKNOWN"):
-        apply_changes(access, [DeleteDefinition(entry)], times, 1)
+    seen = {entry: encode_dictionary([b"deleted"])}
+    apply_changes(access, [DeleteDefinition(entry)], times, 1, seen)
+    assert dictionary(access.space.catalog, b"d") == [b"added"]
     access.apply(DeleteDefinition(entry))
-    apply_changes(access, [DeleteDefinition(entry)], times, 1)
+    apply_changes(access, [DeleteDefinition(entry)], times, 1, seen)

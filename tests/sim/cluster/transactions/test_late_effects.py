@@ -88,3 +88,57 @@ def test_a_second_commit_leaves_a_newer_index(first, shards, monkeypatch):
     assert "OK" in replies(client)[-1]
     assert world.ask(1, "FT.SEARCH i * NOCONTENT") == [1, "new"]
     assert ("untouched" in world.ask(1, "FT._LIST")) == (first not in FLUSHES)
+
+
+def overtaken(first, meanwhile, monkeypatch, shards=1):
+    """Runs requests between the two commits of another. Returns the world and the last reply of that request."""
+    world, held, define = World(shards=shards), [], Metadata.define
+    world.ask(1, CREATE, "FT.DICTADD d old")
+    monkeypatch.setattr(Metadata, "define", lambda *arguments: held.append(arguments))
+    client = world.send(world.follower().id, *first.split(" / "))
+    world.until(lambda: held)
+    monkeypatch.undo()
+    world.ask(1, *meanwhile)
+    client.process.deliver(lambda: define(*held[0]))
+    world.until(lambda: len(replies(client)) == len(requests(first)))
+    return world, replies(client)[-1]
+
+
+@pytest.mark.parametrize(("first", "shards"), [("FLUSHALL", 3), (FLUSHES[1], 3), (FLUSHES[2], 1)])
+def test_a_flush_leaves_only_the_newer_words_of_a_dictionary(first, shards, monkeypatch):
+    world, reply = overtaken(first, ["FT.DICTADD d new"], monkeypatch, shards)
+    assert reply in ("OK", ["OK"])
+    assert [world.ask(1, "FT._LIST"), world.ask(1, "FT.DICTDUMP d")] == [[], ["new"]]
+
+
+def test_a_flush_leaves_a_dictionary_that_was_created_again(monkeypatch):
+    world, reply = overtaken("FLUSHALL", ["FT.DICTDEL d old", "FT.DICTADD d old"], monkeypatch)
+    assert [reply, world.ask(1, "FT._LIST"), world.ask(1, "FT.DICTDUMP d")] == ["OK", [], ["old"]]
+
+
+def test_the_deletion_of_a_last_word_leaves_a_newer_word(monkeypatch):
+    world, reply = overtaken("MULTI / SET a 1 / FT.DICTDEL d old / EXEC", ["FT.DICTADD d new"], monkeypatch)
+    assert [reply, world.ask(1, "FT.DICTDUMP d")] == [["OK", 1], ["new"]]
+
+
+def test_a_second_commit_is_not_overtaken_by_its_own_rolled_back_attempt(monkeypatch):
+    world, held, define = World(size=5), [], Metadata.define
+    world.ask(1, CREATE)
+    leader, node = world.leader(0), world.follower(0)
+    monkeypatch.setattr(Metadata, "define", lambda *arguments: held.append(arguments))
+    client = world.send(node.id, "FLUSHALL")
+    world.until(lambda: held)
+    world.cut(*[(leader.id, other) for other in leader.peers()], is_noticed=False)
+    node.deliver(lambda: define(*held[0]))
+    world.until(lambda: not leader.group(0).participant.space.catalog)
+    node.pause()
+    others = [each for each in world.up() if each is not leader]
+    world.until(lambda: leader.group(0).participant is None and any(each.group(0).participant for each in others))
+    world.isolate(leader)
+    world.heal()
+    world.run(1000)
+    world.transfer(leader, 0)
+    world.until(lambda: leader.group(0).participant)
+    node.resume()
+    world.until(lambda: replies(client))
+    assert [replies(client), world.ask(1, "FT._LIST")] == [["OK"], []]
