@@ -189,7 +189,7 @@ class AllKeys:
             self.router.start_command(session, route, argv)
             return
         try:
-            reply = self._joined(session, route, operation, parts)
+            reply: Raw | ClientError = Raw(encode(self._joined(session, route, operation, parts), session.protocol))
         except ClientError as error:
             reply = error
         except Fatal:

@@ -38,3 +38,15 @@ def test_the_expanded_format_returns_a_key() -> None:
     world.ask(1, "FT.CREATE index ON JSON SCHEMA $.t TEXT", "JSON.SET name $ {}")
     client = world.send(1, "HELLO 3", "FT.SEARCH index * FORMAT EXPAND RETURN 1 __key")
     world.until(lambda: b"__key\r\n$4\r\nname" in client.replies)
+
+
+def test_a_reply_may_be_too_deep_to_encode() -> None:
+    world = ShardsWorld()
+    world.ask(1, "FT.CREATE index SCHEMA text TEXT", "HSET a text x")
+    for process in world.up():
+        process.log = lambda level, text: None
+    profile = "FT.PROFILE index SEARCH QUERY " + "-" * 199 + "x DIALECT 2"
+    for requests in ([profile], ["MULTI", profile, "EXEC"]):
+        client = world.send(1, *requests, "PING")
+        world.until(lambda client=client: client.replies.endswith(b"+PONG\r\n"))
+    assert len(world.up()) == 3
