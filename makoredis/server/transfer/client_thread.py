@@ -52,8 +52,10 @@ class Connection:
 
     def ask(self, requests: Sequence[Words]) -> list[Reply]:
         """The replies, errors among them. Raises: Ends when the connection is lost or silent."""
+        unsent = memoryview(b"".join(map(encode_command, requests)))
         try:
-            self._sock.sendall(b"".join(map(encode_command, requests)))
+            while unsent:  # `sendall` would apply the timeout to the whole transfer, and not to each pause in it
+                unsent = unsent[self._sock.send(unsent) :]
         except OSError:
             raise Ends(self._not_written) from None
         replies: list[Reply] = []

@@ -12,6 +12,9 @@ So no write is lost, and a key is deleted here only if the target has confirmed 
 see it here; there may be a moment in which both servers have it. It stays at both if this server dies in between, or if
 the target's confirmation is lost: as with Redis.
 
+A node runs the migrations of one key in turn. Otherwise the second would take the first one's deletion for a client's,
+and delete the only copy at the target.
+
 Left out: connections that are kept for the next MIGRATE.
 """
 
@@ -21,7 +24,8 @@ from collections.abc import Sequence
 from dataclasses import dataclass, field
 
 from makoredis.base.record import record
-from makoredis.server.sessions.session import Wait
+from makoredis.server.net.reactor import Reactor
+from makoredis.server.sessions.session import Session, Wait
 from makoredis.server.transfer.client_thread import ClientThread, Connection, Ends, Words, checked
 from resp.replies import OK, Error, Reply, Simple
 
@@ -61,6 +65,14 @@ class Migration(ClientThread):
     """Keys that the target has from this migration and that are still here."""
     _refusal: Error | None = None
     """The target's first error."""
+    _earlier: list["Migration"] = field(default_factory=list)
+    """The migrations of any of its keys that have to end first."""
+
+    def start(self, session: Session, reactor: Reactor, running: set[ClientThread]) -> None:
+        keys = set(self.order.keys)
+        others = [each for each in running if isinstance(each, Migration)]
+        self._earlier = [each for each in others if not keys.isdisjoint(each.order.keys)]
+        super().start(session, reactor, running)
 
     def pass_on(self, *, is_done: bool) -> None:
         session = self.session
@@ -71,6 +83,8 @@ class Migration(ClientThread):
             self.reactor.clients.resume(session)
 
     def work(self, here: Connection) -> Reply:
+        while self._earlier:
+            self._earlier.pop()._thread.join()
         found = self._read(here, self.order.keys)
         if not found:
             return NO_KEY

@@ -1,0 +1,83 @@
+"""MIGRATE beside other commands, and over a slow link."""
+
+import socket
+import time
+from contextlib import contextmanager
+from socketserver import BaseRequestHandler, ThreadingTCPServer
+from threading import Event, Thread
+
+import pytest
+
+from makoredis.server.transfer.client_thread import Connection
+from resp.decode import ReplyParser
+from resp.encode import encode_command
+from resp.replies import OK, Error
+from tests.unit.server.clients import Client
+
+
+@contextmanager
+def held_target():
+    """Yields the port and the keys of a target, and the event before which it answers no RESTORE."""
+    keys, may_answer = set(), Event()
+
+    class Handler(BaseRequestHandler):
+        def handle(self):
+            parser = ReplyParser()
+            while data := self.request.recv(1 << 16):
+                for name, key, *_ in parser.parse(data):
+                    if name == b"RESTORE":
+                        keys.add(key)
+                        may_answer.wait(10)
+                    elif name == b"DEL":
+                        keys.discard(key)
+                    self.request.sendall(b"+OK\r\n")
+
+    with ThreadingTCPServer(("127.0.0.1", 0), Handler) as target:
+        Thread(target=target.serve_forever, args=(0.01,), daemon=True).start()
+        try:
+            yield target.server_address[1], keys, may_answer
+        finally:
+            target.shutdown()
+
+
+@pytest.mark.parametrize(
+    "rival, reply, left",
+    [
+        ("MIGRATE 127.0.0.1 {} key 0 10000 REPLACE", b"+NOKEY\r\n", {b"key"}),
+        ("MIGRATE 127.0.0.1 {} key 0 10000 COPY REPLACE", b"+NOKEY\r\n", {b"key"}),
+        ("DEL key", b":1\r\n", set()),
+    ],
+)
+def test_only_a_clients_deletion_is_repeated_at_the_target(server, rival, reply, left):
+    first, second = Client(server), Client(server)
+    first.say("SET key value")
+    with held_target() as (port, keys, may_answer):
+        replies = [first.say(f"MIGRATE 127.0.0.1 {port} key 0 10000 REPLACE"), b""]
+        deadline = time.monotonic() + 30
+        while not keys and time.monotonic() < deadline:
+            replies[0] += first.receive()
+        replies[1] = second.say(rival.format(port)) + second.receive() + second.receive()
+        may_answer.set()
+        while server.migrations and time.monotonic() < deadline:
+            server.reactor.turn(0.001)
+        assert [replies[0] + first.receive(), replies[1] + second.receive()] == [b"+OK\r\n", reply]
+        assert keys == left and first.say("EXISTS key") == b":0\r\n"
+
+
+def test_the_timeout_limits_a_pause_and_not_the_transfer():
+    ours, theirs = socket.socketpair()
+    ours.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, 4096)
+    request = (b"RESTORE", bytes(400_000))
+
+    def read_slowly():
+        left = len(encode_command(request))
+        while left and (data := theirs.recv(4096)):
+            left -= len(data)
+            time.sleep(0.008)
+        theirs.sendall(b"+OK\r\n")
+
+    reader = Thread(target=read_slowly, daemon=True)
+    with ours, theirs:
+        reader.start()
+        assert Connection(ours, 0.5, Error(b"not written"), Error(b"not read")).ask([request]) == [OK]
+        reader.join()
