@@ -2,6 +2,8 @@
 
 A stream is its nodes (the id that each began with, and a listpack), what it says of its past, and its groups. A
 listpack begins with a master entry: how many entries are there and deleted, and the fields that most of them have.
+
+Only the ids of live entries ascend: up to Redis 7.0, XSETID can go below the id of a deleted entry.
 """
 
 from itertools import chain
@@ -24,7 +26,7 @@ def read_stream(reader: Reader, version: int) -> Stream:
     stream = Stream()
     for _ in range(reader.length()):
         node = _read_node(reader)
-        if stream.tail is not None and node.key <= stream.tail.last_id:
+        if stream.length and node.key <= stream.last_entry_id:
             raise BadFormat("stream nodes out of order")
         if node.count:
             stream.add_node(node)
@@ -37,7 +39,7 @@ def read_stream(reader: Reader, version: int) -> Stream:
     stream.entries_added = length
     if version >= 2:
         _read_long_id(reader)  # the first entry's, which we see ourselves
-        stream.max_deleted_id = _read_long_id(reader)
+        stream.max_deleted_id = min(_read_long_id(reader), stream.last_id)
         stream.entries_added = _read_count(reader)
     for _ in range(reader.length()):
         _read_group(reader, stream, version)
@@ -123,7 +125,7 @@ def _read_entry(node: Node, elements: list[bytes | int], at: int) -> int:
         fields = tuple(listpack.texts(elements[at + 4 : end]))
     if elements[end] != end - at:
         raise BadFormat("a stream entry of another length than it says")
-    if id < key or (id <= node.last_id and (node.count or node.deleted)):
+    if id < key or (id <= node.last_id and node.count and id <= node.id_at(-1)):
         raise BadFormat("stream entries out of order")
     node.last_id = id
     if flags & STREAM_DELETED:

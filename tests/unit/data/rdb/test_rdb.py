@@ -240,6 +240,35 @@ def test_counts_of_a_stream_that_could_not_go_on(place: str) -> None:
         restore(stream_with(2**63))
 
 
+def stream_of_nodes(*nodes: list[int]) -> bytes:
+    """Returns a payload whose entries have these milliseconds. Negative ones stand for deleted entries."""
+    parts: list[bytes | int] = []
+    for ids in nodes:
+        key, deleted = abs(ids[0]), sum(id < 0 for id in ids)
+        elements: list[bytes | int] = [len(ids) - deleted, deleted, 1, b"f", 0]
+        for id in ids:
+            elements += (types.STREAM_SAME_FIELDS | (id < 0), abs(id) - key, 0, b"v", 4)
+        parts += ((key << 64).to_bytes(16), listpack.encode(elements))
+    live = [id for ids in nodes for id in ids if id > 0]
+    return payload_of(types.STREAM_2, len(nodes), *parts, len(live), max(live), 0, live[0], 0, 100, 0, 9, 0)
+
+
+@pytest.mark.parametrize("nodes", [[[1, -100, 2]], [[1, -100], [2, 3]], [[-1, -100, 2, -50], [3]], [[1, -2, 2]]])
+def test_a_stream_whose_last_id_was_set_below_a_deleted_entry(nodes: list[list[int]]) -> None:
+    value = restore(stream_of_nodes(*nodes))
+    live = [id << 64 for ids in nodes for id in ids if id > 0]
+    for stream in (value, decode_value(encode_value(value)), restore(dump(value, DataConfig()))):
+        assert [id for id, _ in stream.range(0, 1 << 127)] == live and all(map(stream.get, live))
+        assert [id for id, _ in stream.reverse_range(live[-1], 1 << 127)] == live[-1:]
+        assert stream.max_deleted_id == stream.last_id == live[-1]  # an import's XSETID would refuse a higher one
+
+
+@pytest.mark.parametrize("nodes", [[[1, 3, -100, 2]], [[1, 3, -100, 3]], [[1, 3, -2]], [[1, 3, -100], [3]], [[-5, 2]]])
+def test_live_entries_of_a_stream_have_to_ascend(nodes: list[list[int]]) -> None:
+    with pytest.raises(BadFormat, match="out of order"):
+        restore(stream_of_nodes(*nodes))
+
+
 def test_a_stream_of_redis_8_8() -> None:
     """Behind a group's consumers is what they gave back, and behind the groups what producers have said."""
     writer, time = Writer(), bytes(8)
