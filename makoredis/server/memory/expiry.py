@@ -88,6 +88,7 @@ class ActiveExpiry:
                     self.node.shards.submit_own(shard, part)
                 # A hash that is locked loses no fields now, and is tried again at the next tick.
                 has_more |= len(names) >= KEYS_PER_STEP or _field_count(database, hashes) < field_count
+                has_more |= not hashes and bool(database.hash_deadlines.due(self.clock.now_ms, 1))  # all were outdated
         return has_more
 
 
