@@ -70,7 +70,7 @@ class Saves:
         """When the last save ended: by the wall clock, and by the steady one."""
         self._seconds = -1
         self._count = 0
-        self._calls = 0
+        self._calls = self._version = 0
         self._changes = min(1, keys_loaded)
         """Write commands since the last save began. What a restart has recovered may be in no dump, and counts as 1."""
         self._changes_saving = 0
@@ -199,9 +199,13 @@ class Saves:
         return self.config.redis_directory / f"temp-{os.getpid()}.rdb"
 
     def _count_changes(self) -> int:
+        """The writes of other nodes' clients may be no calls here, so a replica also counts what it has applied."""
         calls = sum(route.calls for route in self.routes.by_name.values() if route.is_write)
-        self._changes += calls - self._calls if calls >= self._calls else calls + 1  # CONFIG RESETSTAT came between
-        self._calls = calls
+        called = calls - self._calls if calls >= self._calls else calls + 1  # CONFIG RESETSTAT came between
+        shards = self.node.shards
+        version = shards.version() + sum(each.version for each in shards.definitions.local.values())
+        self._changes += max(called, version - self._version if self.node.is_replicated else 0)
+        self._calls, self._version = calls, version
         return self._changes
 
     def _is_point_due(self) -> bool:
