@@ -13,7 +13,8 @@ see it here; there may be a moment in which both servers have it. It stays at bo
 the target's confirmation is lost: as with Redis.
 
 A node runs the migrations of one key in turn. Otherwise the second would take the first one's deletion for a client's,
-and delete the only copy at the target.
+and delete the only copy at the target. Another node's migration cannot be told from a client's deletion, so with
+REPLACE a node that has peers leaves such a key at the target, and replies with an error.
 
 Left out: connections that are kept for the next MIGRATE.
 """
@@ -38,6 +39,7 @@ NOT_WRITTEN = Error(b"IOERR error or timeout writing to target instance")
 NOT_READ = Error(b"IOERR error or timeout reading to target instance")
 NO_KEY = Simple(b"NOKEY")
 CHANGED = Error(b"ERR a key changed during every attempt to send it; it stays here, and the target has an older value")
+GONE = Error(b"ERR a key was deleted or migrated by another client while it was sent; the target keeps its copy")
 
 
 @record
@@ -61,10 +63,11 @@ class Migration(ClientThread):
     """One MIGRATE."""
 
     order: Order
+    has_peers: bool
     _ours: set[bytes] = field(default_factory=set)
     """Keys that the target has from this migration and that are still here."""
     _refusal: Error | None = None
-    """The target's first error."""
+    """The first error that concerns only some keys."""
     _earlier: list["Migration"] = field(default_factory=list)
     """The migrations of any of its keys that have to end first."""
 
@@ -85,7 +88,7 @@ class Migration(ClientThread):
     def work(self, here: Connection) -> Reply:
         while self._earlier:
             self._earlier.pop()._thread.join()
-        found = self._read(here, self.order.keys)
+        read_at, found = time.monotonic(), self._read(here, self.order.keys)
         if not found:
             return NO_KEY
         there = _connect(self.order)
@@ -95,8 +98,13 @@ class Migration(ClientThread):
                 if self.order.copies or self._delete(here, moved):
                     return self._refusal or OK
                 time.sleep(ROUND_PAUSE_SECONDS)
-                found = self._read(here, moved)
-                self._take_back(there, [key for key in moved if key not in found])
+                sent, sent_at = found, read_at
+                read_at, found = time.monotonic(), self._read(here, moved)
+                gone, passed_ms = [key for key in moved if key not in found], 1000 * (time.monotonic() - sent_at)
+                if not (self.has_peers and self.order.replaces):
+                    self._take_back(there, gone)
+                elif not all(0 < sent[key][1] <= passed_ms + 1 for key in gone):  # those expire at the target too
+                    self._refusal = self._refusal or GONE
             return CHANGED
         finally:
             there.close()

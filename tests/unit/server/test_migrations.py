@@ -8,7 +8,9 @@ from threading import Event, Thread
 
 import pytest
 
+from makoredis.server.commands import migrate
 from makoredis.server.transfer.client_thread import Connection
+from makoredis.server.transfer.migration import GONE, Migration
 from resp.decode import ReplyParser
 from resp.encode import encode_command
 from resp.replies import OK, Error
@@ -41,16 +43,18 @@ def held_target():
 
 
 @pytest.mark.parametrize(
-    "rival, reply, left",
+    "has_peers, rival, expected, left",
     [
-        ("MIGRATE 127.0.0.1 {} key 0 10000 REPLACE", b"+NOKEY\r\n", {b"key"}),
-        ("MIGRATE 127.0.0.1 {} key 0 10000 COPY REPLACE", b"+NOKEY\r\n", {b"key"}),
-        ("DEL key", b":1\r\n", set()),
+        (False, "MIGRATE 127.0.0.1 {} key 0 10000 REPLACE", b"+OK\r\n+NOKEY\r\n", {b"key"}),
+        (False, "MIGRATE 127.0.0.1 {} key 0 10000 COPY REPLACE", b"+OK\r\n+NOKEY\r\n", {b"key"}),
+        (False, "DEL key", b"+OK\r\n:1\r\n", set()),
+        (True, "DEL key", b"-%b\r\n:1\r\n" % GONE.text, {b"key"}),  # another node's MIGRATE looks the same
     ],
 )
-def test_only_a_clients_deletion_is_repeated_at_the_target(server, rival, reply, left):
+def test_only_a_clients_deletion_is_repeated_at_the_target(server, monkeypatch, has_peers, rival, expected, left):
     first, second = Client(server), Client(server)
     first.say("SET key value")
+    monkeypatch.setattr(migrate, "Migration", lambda order, _: Migration(order, has_peers))
     with held_target() as (port, keys, may_answer):
         replies = [first.say(f"MIGRATE 127.0.0.1 {port} key 0 10000 REPLACE"), b""]
         deadline = time.monotonic() + 30
@@ -60,7 +64,7 @@ def test_only_a_clients_deletion_is_repeated_at_the_target(server, rival, reply,
         may_answer.set()
         while server.migrations and time.monotonic() < deadline:
             server.reactor.turn(0.001)
-        assert [replies[0] + first.receive(), replies[1] + second.receive()] == [b"+OK\r\n", reply]
+        assert replies[0] + first.receive() + replies[1] + second.receive() == expected
         assert keys == left and first.say("EXISTS key") == b":0\r\n"
 
 
