@@ -93,6 +93,8 @@ class Homes:
             return False
         if session.before is not None or session.no_touch or len(session.unfenced) > 0:
             return False
+        if session.tracking is not None:  # a home's record does not name the client, and no reads are noted for it
+            return False
         node = self._node
         is_possible = node.levels.active >= HOME_LAST and not node.settings.is_synchronous
         return is_possible and not needs_connection(self._scripting.conditions, session)

@@ -65,3 +65,15 @@ def test_noloop_keeps_a_read_whose_own_earlier_write_is_announced_late(steps):
     world.node(3).resume()
     world.run(500)
     assert is_invalidated(world, client)
+
+
+@pytest.mark.parametrize("node", [1, 3])
+def test_the_reads_of_a_block_that_watches_a_hot_key_are_tracked(node):
+    world = SpreadWorld()
+    client = world.send(node, "HELLO 3", "CLIENT TRACKING ON")
+    for number in range(8):
+        say(world, client, "WATCH c")
+        say(world, client, "MULTI", "INCR c", f"GET {{a}}{number}", "EXEC")
+    say(world, client, "WATCH c")
+    say(world, client, "MULTI", "INCR c", "GET b", "EXEC")
+    assert is_invalidated(world, client)
