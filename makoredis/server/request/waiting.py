@@ -210,7 +210,7 @@ class Waiting:
     def _on_result(self, waiter: BlockedClient) -> None:
         """A try is over, or the leader has served the parked request."""
         session, blocked = waiter.session, waiter.session.blocked_on
-        is_from_queue, waiter.parked_attempt = session.attempt == waiter.parked_attempt, 0
+        is_from_queue, waiter.parked_attempt = 0 < waiter.parked_attempt == session.attempt, 0
         waiter.is_trying = False
         waiter.nanos += sum([self.router.accounts.count_lookups(waiter.route, each) for each in session.nanos])
         if session.count:

@@ -231,3 +231,17 @@ def test_a_damaged_value_fails_its_waiter_and_ends_no_node(world, monkeypatch, c
     world.send(2, "SWAPDB 0 1")
     world.run(1000)
     assert b"is damaged" in client.replies and len(world.up()) == 3
+
+
+@pytest.mark.parametrize(
+    ("wait", "push"), [("XREAD BLOCK 0 STREAMS b c $ $", "XADD b * a job"), ("BLMOVE b a LEFT LEFT 0", "RPUSH b job")]
+)
+def test_a_try_over_several_shards_that_writes_nothing_releases_the_pusher(world, wait, push):
+    world.ask(3, "SET a string")
+    waiter = world.send(3, "EXISTS b")
+    world.run(50)
+    waiter.say(wait.encode().split())
+    world.run(50)
+    pusher = world.send(1, push)
+    world.until(lambda: replies(pusher) and len(replies(waiter)) == 2)
+    assert pusher.waited_ms() < 50
