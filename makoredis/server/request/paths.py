@@ -65,7 +65,7 @@ class Paths:
             return Path.METADATA
         if session.then is None and self.refusal(session, session.routes[0], session.commands[0]) is not None:
             return Path.REFUSAL
-        if self._is_redirected_pipeline(session):
+        if self.is_redirected_pipeline(session):
             return Path.FIRST_SHARD
         if self.snapshot_prefix(session)[1]:
             return Path.SNAPSHOT
@@ -133,7 +133,7 @@ class Paths:
             return False
         return all(route.reach is Reach.DEFINITIONS or route.kind & (MULTI | EXEC) for route in session.routes)
 
-    def _is_redirected_pipeline(self, session: Session) -> bool:
+    def is_redirected_pipeline(self, session: Session) -> bool:
         """Whether a client that follows redirections has sent several steps that are not all for shards led here."""
         if not self._conditions.redirects(session) or session.reads_here or session.is_internal:
             return False

@@ -201,6 +201,8 @@ class Router:
         if session.step_end(0) == len(session.routes):
             return False
         session.hand_back(session.step_end(0) if session.mode == FETCHED else self._one_shard_count(session))
+        if self.paths.is_redirected_pipeline(session):  # that shard is not led here, so each step may be redirected
+            session.hand_back(session.step_end(0))
         self.start(session)
         return True
 

@@ -2,11 +2,12 @@
 
 from functools import partial
 from random import Random
+from unittest.mock import Mock
 
 from makoredis.base.ids import NodeId, ShardId
 from makoredis.cluster.group.replica import ShardReplica
 from tests.sim.cluster.node import Process
-from tests.sim.cluster.world import Client, ShardsWorld
+from tests.sim.cluster.world import Client, ShardsWorld, replies
 
 
 def hops(world: ShardsWorld, process: Process, hops_max: int) -> int:
@@ -40,3 +41,20 @@ def test_nobody_is_sent_in_circles_during_elections() -> None:
             world.run(rng.randrange(20))
             seen |= {hops(world, process, 10) for process in world.processes.values()}
     assert 1 in seen and max(seen) <= 2
+
+
+def test_a_pipeline_for_a_shard_without_a_leader_is_not_cut_step_by_step():
+    world = ShardsWorld(redirects=True)
+    process = world.leader()
+    client = world.send(process.id, *["SET b 1"] * 2000)
+    world.until(lambda: client.replies.count(b"OK") == 2000)
+    world.isolate(process)
+    world.until(lambda: not process.node.shards.leaders.of(1)[0])
+    router = process.server.router
+    router.start = Mock(wraps=router.start)
+    client.say(*[[b"INCR", b"b"]] * 100)
+    world.run(5)
+    assert 0 < router.start.call_count <= 2
+    world.heal()
+    world.until(lambda: client.replies.count(b"\n") == 2100)
+    assert all(isinstance(each, int) or "MOVED" in str(each) for each in replies(client)[2000:])
