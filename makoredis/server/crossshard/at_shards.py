@@ -117,7 +117,8 @@ class _Share:
     def add(self, route: Route, argv: list[bytes], database: int, protocol: int) -> None:
         if database != self.database or protocol != self.protocol:
             self.database, self.protocol = database, protocol
-            self.request.switches = {**(self.request.switches or {}), len(self.routes): (database, protocol)}
+            switches = self.request.switches = self.request.switches or {}
+            switches[len(self.routes)] = (database, protocol)
         self.routes.append(route)
         self.commands.append(argv)
 

@@ -7,6 +7,7 @@ A session has at most one request in flight and is itself that request, so nothi
 are the requests of other nodes' clients, and copies for a stage that may keep one after its client has given up.
 """
 
+from bisect import bisect_right
 from collections.abc import Callable
 from typing import Final
 
@@ -71,7 +72,9 @@ class Request:
         self.watches = NO_WATCHES
         """Keys that must be unchanged for its first EXEC to run."""
         self.switches: dict[int, tuple[int, int]] | None = None
-        """By position, the database and protocol from there on."""
+        """By position, the database and protocol from there on. It must not change once `context_at` has seen it."""
+        self._sorted_switches: tuple[dict[int, tuple[int, int]], list[int]] | None = None
+        """This has the `switches` that `context_at` has last seen, and their positions."""
         self.scripts: dict[bytes, bytes] | None = None
         """See `Submit.scripts`."""
         self.is_recorded = False
@@ -108,7 +111,7 @@ class Request:
         """Forgets the commands and their result."""
         self.commands, self.routes, self.kinds, self.is_write, self._names = NO_COMMANDS, NO_ROUTES, 0, False, None
         self.mode, self.watches, self.switches, self.is_recorded = SHARED, NO_WATCHES, None, False
-        self.part = self.before = self.logins = None
+        self.part = self.before = self.logins = self._sorted_switches = None
         self.set_result(b"", 0, NO_NANOS, NO_STOP)
 
     def copy(self) -> "Request":
@@ -159,11 +162,13 @@ class Request:
 
     def context_at(self, position: int) -> tuple[int, int]:
         """The database and the protocol of a command."""
-        context = (self.database, self.protocol)
-        for at, switched in (self.switches or {}).items():
-            if at <= position:
-                context = switched
-        return context
+        switches, known = self.switches, self._sorted_switches
+        if switches is None:
+            return self.database, self.protocol
+        if known is None or known[0] is not switches:
+            known = self._sorted_switches = (switches, sorted(switches))
+        count = bisect_right(known[1], position)
+        return switches[known[1][count - 1]] if count else (self.database, self.protocol)
 
     def step_end(self, at: int) -> int:
         """The position behind the step that begins at a command."""

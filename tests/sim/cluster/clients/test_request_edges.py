@@ -1,9 +1,13 @@
 """A deadline, a caller and a second commit take nothing from a request that is well."""
 
+from unittest.mock import Mock
+
 import pytest
 
 from makoredis.server.execute.indexing import Indexing
 from makoredis.server.request.metadata import Metadata
+from makoredis.server.sessions.caller import ADMITTED
+from makoredis.server.sessions.request import Request
 from tests.sim.cluster.replication.test_deadlines import TIMEOUT_MS, impatient_world
 from tests.sim.cluster.world import World, replies, requests
 
@@ -63,3 +67,23 @@ def test_a_command_on_the_server_in_a_script_leaves_the_connection_alone():
     client = world.send(world.leader().id, "EVAL return(redis.call('READONLY')) 0")
     world.until(lambda: client.replies)
     assert not client.session.reads_here
+
+
+def test_the_database_of_a_command_is_found_without_a_walk_over_all_selects():
+    walks = Mock()
+
+    class Switches(dict):
+        def __iter__(self):
+            walks()
+            return super().__iter__()
+
+        def items(self):
+            walks()
+            return super().items()
+
+    request = Request(1, 7, 2, ADMITTED)
+    request.switches = Switches({at: (at % 3, 3) for at in range(2, 100, 2)})
+    expected = [(7, 2), (7, 2), *[((at - at % 2) % 3, 3) for at in range(2, 100)]]
+    assert [request.context_at(at) for at in range(100)] == expected and walks.call_count <= 1
+    request.switches = {1: (5, 2)}
+    assert request.context_at(50) == (5, 2)
