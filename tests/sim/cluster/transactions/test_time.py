@@ -176,10 +176,11 @@ def test_deadlines_follow_a_clock_that_was_set_far_back():
 
 
 @pytest.mark.parametrize("watch", [[], ["WATCH {c}1"]], ids=["independent", "locking"])
-def test_all_shards_of_a_block_see_one_time(watch):
+@pytest.mark.parametrize("write", ["SET", "MSETEX 1"])
+def test_all_shards_of_a_block_see_one_time(watch, write):
     world = SpreadWorld()
     world.node(3).skew_us = 150 * MS
-    world.ask(1, *watch, "MULTI", "SET a 1 PX 9000", "SET c 1 PX 9000", "EXEC")
+    world.ask(1, *watch, "MULTI", f"{write} a 1 PX 9000", f"{write} c 1 PX 9000", "EXEC")
     world.run(500)
     first, second = world.ask(1, "MULTI", "PTTL a", "PTTL c", "EXEC")
     assert first == second and world.ask(1, "PEXPIRETIME a") == world.ask(1, "PEXPIRETIME c")
