@@ -210,9 +210,11 @@ class Routes:
         return route if route.accepts(len(argv)) else None
 
     def find_admitted(self, argv: Sequence[bytes]) -> Route:
-        """The same at a leader, where MULTI, EXEC and WATCH have their own names even if clients may not use those."""
+        """The same at a leader, where the commands that a node adds have their own names, even if they are renamed."""
         if argv[0] == CONDITIONAL_EXEC:
             return self.conditional_exec
+        if argv[0] == b"MAKO" and len(argv) > 1 and argv[1] == b"CLEAR":
+            return self.by_name["MAKO|CLEAR"]
         return self.by_name[argv[0].decode()] if argv[0] in (b"MULTI", b"EXEC", b"WATCH") else self.find(argv)
 
     def find_any_arity(self, argv: Sequence[bytes]) -> Route:

@@ -5,6 +5,7 @@ from unittest.mock import Mock
 import pytest
 
 from makoredis.server.execute.indexing import Indexing
+from makoredis.server.lookup.routes import Routes
 from makoredis.server.request.metadata import Metadata
 from makoredis.server.sessions.caller import ADMITTED
 from makoredis.server.sessions.request import Request
@@ -87,3 +88,11 @@ def test_the_database_of_a_command_is_found_without_a_walk_over_all_selects():
     assert [request.context_at(at) for at in range(100)] == expected and walks.call_count <= 1
     request.switches = {1: (5, 2)}
     assert request.context_at(50) == (5, 2)
+
+
+def test_documents_are_dropped_although_mako_is_disabled(monkeypatch):
+    monkeypatch.setattr("makoredis.server.server.Routes", lambda _, *rest: Routes({"MAKO": ""}, *rest))
+    world = World(size=1)
+    assert "unknown command" in str(world.ask(1, "MAKO CLEAR x"))
+    assert world.ask(1, "FT.CREATE i SCHEMA t TEXT", "HSET d t x", "FT.DROPINDEX i DD") == "OK"
+    assert world.ask(1, "EXISTS d") == 0
