@@ -106,7 +106,8 @@ def function_restore(access: Access, payload: bytes, *rest: bytes) -> Reply:
 def function_list(access: Access, *arguments: bytes) -> Reply:
     with_code, pattern = _list_options(arguments)
     table = engine_of(access).synchronize(access)
-    libraries = [table.libraries[name] for name in access.space.libraries]
+    stored = access.space.libraries
+    libraries = [table.libraries.get(name) or Library(name, source, []) for name, source in stored.items()]
     if pattern is not None:
         libraries = [library for library in libraries if matches(pattern, library.name, ignores_case=True)]
     return [_describe(library, with_code) for library in libraries]

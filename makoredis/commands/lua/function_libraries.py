@@ -60,27 +60,40 @@ class LibraryTable:
         self.libraries: dict[bytes, Library] = {}
         self._functions: dict[bytes, Function] = {}
         """By lower-case name."""
+        self._failure = ""
+        """Why a stored library could not be loaded at the last attempt; empty if all could."""
 
     @property
     def function_count(self) -> int:
         return len(self._functions)
 
     def find(self, name: bytes, stored: Mapping[bytes, bytes], host: Host) -> Function | None:
-        """A function by its name, in upper or lower case."""
+        """A function by its name, in upper or lower case. Raises: ClientError if a failed library may have it."""
         function = self._functions.get(name.lower())
         if function is not None and stored.get(function.library.name) is function.library.source:
             return function
         self.synchronize(stored, host)
-        return self._functions.get(name.lower())
+        function = self._functions.get(name.lower())
+        if function is None and self._failure:
+            raise ClientError(f"ERR Function not found, and {self._failure}")
+        return function
 
     def synchronize(self, stored: Mapping[bytes, bytes], host: Host) -> None:
-        """Drops libraries that are not stored any more, and loads those that are new."""
+        """Drops libraries that are not stored any more, and loads those that are new.
+
+        A library may fail here although another node has accepted it, as when it tests `redis.REDIS_VERSION`. It is
+        then left out until the next call.
+        """
+        self._failure = ""
         for library in list(self.libraries.values()):
             if stored.get(library.name) is not library.source:
                 self._unlink(library)
         for name, source in stored.items():
             if name not in self.libraries:
-                self._link(self._create(name, source, host))
+                try:
+                    self._link(self._create(name, source, host))
+                except ClientError as error:
+                    self._failure = f"this node cannot load library '{_text(name)}': {error.text.removeprefix('ERR ')}"
 
     def load(
         self, source: bytes, stored: Mapping[bytes, bytes], host: Host, begin: Callable[[], None], *, replace: bool

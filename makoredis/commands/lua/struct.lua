@@ -225,9 +225,9 @@ local function unpack_option(reader, option, size, data, position, results)
       if not size then
         fail("format 'c0' needs a previous size")
       end
-      size = floor(size)
+      size = size < 0 and ceil(size) or floor(size)
       count = count - 1
-      if size < 0 or position + size > #data then
+      if not (size >= 0 and position + size <= #data) then -- NaN fails too
         too_short()
       end
     end

@@ -77,3 +77,26 @@ def test_a_subcommand_is_reached_only_through_the_present_name_of_its_command() 
     for name in (b"OBJECT", b"OBJECT|ENCODING"):
         with pytest.raises(ClientError, match="Unknown Redis command"):
             eval_(access, script, b"0", name, b"encoding", b"key")
+
+
+def test_a_size_that_is_not_a_number_gives_the_script_no_python_exception() -> None:
+    source = "return {select(2, pcall(struct.unpack, '!4dc0i', struct.pack('d', 0 / 0) .. 'aaaaaaaa'))}"
+    assert b"data string too short" in b"".join(run(Interpreter(), source))
+
+
+def test_a_library_that_this_node_cannot_load_costs_only_its_own_functions() -> None:
+    handlers = {name: command.handler for name, command in load().items()}
+    access = Access(Keyspace(), Random(1))
+    source = b"#!lua name=%b\n%b redis.register_function('%b', function() return 1 end)"
+    guard = b"if redis.REDIS_VERSION_NUM < 0x080000 then refuse() end"
+    access.space.libraries[b"newer"] = source % (b"newer", guard, b"f")
+    access.space.libraries[b"other"] = source % (b"other", b"", b"g")
+    assert handlers["FCALL"](access, b"g", b"0") == 1
+    with pytest.raises(ClientError, match=r"Function not found.*'newer'.*refuse"):
+        handlers["FCALL"](access, b"f", b"0")
+    listed = [dict(each.pairs) for each in handlers["FUNCTION|LIST"](access, b"WITHCODE")]
+    assert [(len(each[b"functions"]), guard in each[b"library_code"]) for each in listed] == [(0, True), (1, False)]
+    handlers["FUNCTION|LOAD"](access, b"REPLACE", source % (b"newer", b"", b"f"))
+    assert handlers["FCALL"](access, b"f", b"0") == 1
+    with pytest.raises(ClientError, match=r"Function not found$"):
+        handlers["FCALL"](access, b"h", b"0")
