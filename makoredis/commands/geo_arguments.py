@@ -107,7 +107,7 @@ def parse_options(query: GeoQuery, command: GeoCommand, options: tuple[bytes, ..
     """
     at = 0
     while at < len(options):
-        option, following = options[at].upper(), options[at + 1 :]
+        option, following = options[at].upper(), options[at + 1 : at + 4]  # BYBOX takes the most arguments
         at += 1
         if not _flag(query, command, option):
             at += _option(query, command, option, following)

@@ -261,6 +261,7 @@ def hscan(access: Access, key: bytes, cursor: bytes, *options: bytes) -> Reply:
     if value is None:
         return [b"0", []]
     chosen = parse_scan_options(options, _NOVALUES)
+    access.space.begins_long(value.scan_weight(chosen.count))
     is_whole = position == 0 and len(value) <= chosen.count
     if is_whole or value.encoding(access.space.config) != b"hashtable":
         if chosen.has_values and chosen.matches is None:

@@ -147,6 +147,7 @@ def sscan(access: Access, key: bytes, cursor: bytes, *options: bytes) -> Reply:
     if value is None:
         return [b"0", []]
     chosen = parse_scan_options(options)
+    access.space.begins_long(min(chosen.count, len(value)))
     if value.encoding(access.space.config) == b"hashtable":
         position, members = value.scan(position, chosen.count)
     else:

@@ -100,28 +100,28 @@ def _parse(
     """Parses `numkeys key [key …] [WEIGHTS weight …] [AGGREGATE SUM|MIN|MAX|COUNT] [WITHSCORES]`."""
     sources, options = _sources(access, name, arguments)
     aggregate: Aggregate = _add
-    with_scores = False
+    with_scores, has_scores = False, True
     at = 0
     while at < len(options):
         option = options[at].upper()
-        following = options[at + 1 :]
-        if option == b"WEIGHTS" and not is_difference and len(following) >= len(sources):
-            for source, weight in zip(sources, following):
+        following = len(options) - at - 1
+        if option == b"WEIGHTS" and not is_difference and following >= len(sources):
+            for source, weight in zip(sources, options[at + 1 : at + 1 + len(sources)]):
                 source.weight = double(weight, _WEIGHT_NOT_A_FLOAT)
             at += len(sources)
         elif option == b"AGGREGATE" and not is_difference and following:
-            chosen = _AGGREGATES.get(following[0].upper())
+            at += 1
+            chosen = _AGGREGATES.get(options[at].upper())
             if chosen is None:
                 raise SYNTAX_ERROR
-            aggregate = chosen
-            for source in sources:
-                source.has_scores = following[0].upper() != b"COUNT"
-            at += 1
+            aggregate, has_scores = chosen, options[at].upper() != b"COUNT"
         elif option == b"WITHSCORES" and not is_store:
             with_scores = True
         else:
             raise SYNTAX_ERROR
         at += 1
+    for source in sources:
+        source.has_scores = has_scores
     if not is_difference:
         sources.sort(key=len)
     return Combination(sources, aggregate, with_scores)
@@ -226,11 +226,10 @@ def zdiffstore(access: Access, destination: bytes, *arguments: bytes) -> Reply:
 def zintercard(access: Access, *arguments: bytes) -> Reply:
     sources, options = _sources(access, "zintercard", arguments)
     limit = 0
-    while options:
-        if options[0].upper() != b"LIMIT" or len(options) < 2:
+    for at in range(0, len(options), 2):
+        if options[at].upper() != b"LIMIT" or at + 1 == len(options):
             raise SYNTAX_ERROR
-        limit = ranged(options[1], 0, INT64_MAX, _NEGATIVE_LIMIT)
-        options = options[2:]
+        limit = ranged(options[at + 1], 0, INT64_MAX, _NEGATIVE_LIMIT)
     first, *others = sorted(sources, key=len)
     count = 0
     if not all(map(len, others)):

@@ -229,6 +229,7 @@ def zscan(access: Access, key: bytes, position: bytes, *options: bytes) -> Reply
     if value is None:
         return [b"0", []]
     chosen = parse_scan_options(options)
+    access.space.begins_long(min(chosen.count, len(value)))
     is_skiplist = value.settle_encoding(access.space.config)
     following, pairs = value.scan(start, chosen.count) if is_skiplist else (0, list(value.items()))
     found: list[bytes] = []

@@ -1,6 +1,7 @@
 """Commands that go over whole collections say so before."""
 
 from random import Random
+from time import process_time
 
 import pytest
 
@@ -73,6 +74,16 @@ def test_who_is_told(request_: bytes, elements: int) -> None:
         (b"SRANDMEMBER set -5000", 5000),
         (b"HRANDFIELD hash -5000", 5000),
         (b"GEOSEARCH points FROMLONLAT 13 38 BYRADIUS 1 km ASC", COUNT),
+        (b"ZREMRANGEBYRANK zset 0 599", 600),
+        (b"ZREMRANGEBYLEX zset (0 +", COUNT - 1),
+        (b"XGROUP|DELCONSUMER stream group consumer", COUNT),
+        (b"XINFO|STREAM stream FULL COUNT 600", 600 + COUNT),
+        (b"XINFO|STREAM stream FULL COUNT 5000", 2 * COUNT),
+        (b"MEMORY|USAGE zset SAMPLES 0", COUNT),
+        (b"MEMORY|USAGE zset", 5),
+        (b"ZSCAN zset 0 COUNT 5000", COUNT),
+        (b"SSCAN set 0 COUNT 600", 600),
+        (b"SCAN 0 COUNT 5000", 5),
     ],
 )
 def test_who_goes_over_a_part_says_how_much(request_: bytes, elements: int) -> None:
@@ -95,6 +106,33 @@ def test_who_goes_over_a_part_says_how_much(request_: bytes, elements: int) -> N
     name, *arguments = request_.split()
     load()[name.decode()].handler(Access(space, Random(1)), *arguments)
     assert max(told) == elements
+
+
+def test_only_the_scan_that_builds_the_index_of_a_hash_announces_all_fields() -> None:
+    space = Keyspace()
+    space.databases[0].put(b"hash", Hash({b"%d" % number: b"value" for number in range(2 * COUNT)}))
+    told: list[int] = []
+    space.begins_long = told.append
+    for count in (b"10", b"10", b"600"):
+        load()["HSCAN"].handler(Access(space, Random(1)), b"hash", b"0", b"COUNT", count)
+    assert told == [2 * COUNT, 10, 600]
+
+
+@pytest.mark.parametrize(
+    ("start", "option"),
+    [
+        (b"ZUNION 1 missing", b"AGGREGATE MAX"),
+        (b"ZUNION 5000" + b" missing" * 5000, b"AGGREGATE COUNT"),
+        (b"ZINTERCARD 1 missing", b"LIMIT 1"),
+        (b"GEOSEARCH missing FROMMEMBER a BYRADIUS 1 m", b"COUNT 1"),
+    ],
+    ids=range(4),
+)
+def test_repeated_options_take_linear_time(start: bytes, option: bytes) -> None:
+    name, *arguments = start.split() + option.split() * 30_000
+    handler, started = load()[name.decode()].handler, process_time()
+    assert not handler(Access(Keyspace(), Random(1)), *arguments)
+    assert process_time() - started < 1
 
 
 def a_stream() -> Stream:

@@ -222,7 +222,9 @@ def stream_put_consumer(effect: StreamPutConsumer, space: Keyspace) -> Undo:
 
 @applies(StreamDeleteConsumer)
 def stream_delete_consumer(effect: StreamDeleteConsumer, space: Keyspace) -> Undo:
-    consumer = _group_at(space, effect.db, effect.key, effect.group).drop_consumer(effect.consumer)
+    group = _group_at(space, effect.db, effect.key, effect.group)
+    space.begins_long(len(group.consumers[effect.consumer].pending))
+    consumer = group.drop_consumer(effect.consumer)
     return _PutBackConsumer(effect.db, effect.key, effect.group, effect.consumer, consumer)
 
 
