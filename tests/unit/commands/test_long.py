@@ -84,6 +84,8 @@ def test_who_is_told(request_: bytes, elements: int) -> None:
         (b"ZSCAN zset 0 COUNT 5000", COUNT),
         (b"SSCAN set 0 COUNT 600", 600),
         (b"SCAN 0 COUNT 5000", 5),
+        (b"PFCOUNT a b c", 150),
+        (b"PFMERGE a b c", 150),
     ],
 )
 def test_who_goes_over_a_part_says_how_much(request_: bytes, elements: int) -> None:
