@@ -159,7 +159,7 @@ class Performer:
         return looked
 
     def _administer(self, access: Access, operation: Administer) -> bytes:
-        route, members = self.routes.find(operation.words), self.node.metadata.core
+        route, members = self.routes.find_admitted(operation.words), self.node.metadata.core
         last_index = members.status().last_index
         reply = self.handlers.call_own(self.scripting.stand_in(SERVER), route, operation.words)
         if members.status().configuration_index > last_index:

@@ -195,11 +195,7 @@ class Routes:
 
         Raises: ClientError with Redis's texts for an unknown command, subcommand or a wrong number of arguments.
         """
-        route = self.find_any_arity(argv)
-        if not route.accepts(len(argv)):
-            route.rejected += 1
-            raise wrong_arity(route.name)
-        return route
+        return _with_arity(self.find_any_arity(argv), argv)
 
     def find_valid(self, argv: Sequence[bytes]) -> Route | None:
         """The same, but None where that would raise. Nothing is counted."""
@@ -213,8 +209,8 @@ class Routes:
         """The same at a leader, where the commands that a node adds have their own names, even if they are renamed."""
         if argv[0] == CONDITIONAL_EXEC:
             return self.conditional_exec
-        if argv[0] == b"MAKO" and len(argv) > 1 and argv[1] == b"CLEAR":
-            return self.by_name["MAKO|CLEAR"]
+        if argv[0] in (b"MAKO", b"CLUSTER"):
+            return _with_arity(self._subcommand(argv[0].decode(), argv), argv)
         return self.by_name[argv[0].decode()] if argv[0] in (b"MULTI", b"EXEC", b"WATCH") else self.find(argv)
 
     def find_any_arity(self, argv: Sequence[bytes]) -> Route:
@@ -222,8 +218,7 @@ class Routes:
         route = self.direct.get(argv[0])
         if route is not None:
             return route
-        name = argv[0].decode("latin-1").upper()
-        name = self._meant.get(name, name)
+        name = self.meant_name(argv[0])
         route = None if "|" in name else self.by_name.get(name)
         if name in self.containers and (route is None or len(argv) > 1):
             route = self._subcommand(name, argv)
@@ -232,6 +227,11 @@ class Routes:
         if name in _LEVELS:
             self.require_level(_LEVELS[name], name)
         return route
+
+    def meant_name(self, word: bytes) -> str:
+        """Returns the name of the command that a client's first word stands for; empty if it is disabled."""
+        name = word.decode("latin-1").upper()
+        return self._meant.get(name, name)
 
     def display_name(self, argv: Sequence[bytes]) -> str:
         """How CLIENT LIST names a request: `get`, `client|list`, `NULL` for none."""
@@ -261,6 +261,14 @@ class Routes:
         if route is None:
             raise ClientError(f"ERR unknown subcommand '{printable(word[:128])}'. Try {name} HELP.")
         return route
+
+
+def _with_arity(route: Route, argv: Sequence[bytes]) -> Route:
+    """Returns the route if it accepts this many arguments. Raises: ClientError."""
+    if not route.accepts(len(argv)):
+        route.rejected += 1
+        raise wrong_arity(route.name)
+    return route
 
 
 def _any_level(level: int, name: str) -> None:

@@ -134,7 +134,7 @@ class Dispatcher:
                     self.acl.audit.refused(session, route, argv, refusal)
             if session.multi is not None:
                 session.multi_failed = True
-            if argv[0].upper() == b"EXEC":
+            if self.routes.meant_name(argv[0]) == "EXEC":
                 reason = refusal.text.removeprefix("ERR ")
                 refusal = ClientError(f"EXECABORT Transaction discarded because of: {reason}")
                 session.leave_transaction()

@@ -96,3 +96,17 @@ def test_documents_are_dropped_although_mako_is_disabled(monkeypatch):
     assert "unknown command" in str(world.ask(1, "MAKO CLEAR x"))
     assert world.ask(1, "FT.CREATE i SCHEMA t TEXT", "HSET d t x", "FT.DROPINDEX i DD") == "OK"
     assert world.ask(1, "EXISTS d") == 0
+
+
+def test_a_renamed_command_runs_at_a_leader(monkeypatch):
+    monkeypatch.setattr("makoredis.server.server.Routes", lambda _, *rest: Routes({"MAKO": "OPS"}, *rest))
+    world = World()
+    assert "unknown command" in str(world.ask(world.follower().id, "MAKO STATUS"))
+    assert world.ask(world.follower().id, "OPS STATUS")[:2] == ["cluster", "makoredis"]
+
+
+def test_a_renamed_exec_ends_its_block_when_it_is_refused(monkeypatch):
+    monkeypatch.setattr("makoredis.server.server.Routes", lambda _, *rest: Routes({"EXEC": "RUN"}, *rest))
+    world = World(size=1)
+    world.ask(1, "ACL SETUSER u on nopass +@all -exec")
+    assert world.ask(1, "AUTH u x", "MULTI", "RUN", "PING") == "PONG"
