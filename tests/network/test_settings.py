@@ -106,3 +106,8 @@ def test_a_damaged_file_is_refused_and_can_be_deleted(new_server: ServerFactory)
     assert "wrong checksum" in server.start_refused()
     file.unlink()
     assert accepts(server.start(), "secret") and not accepts(server, None)
+
+
+def test_debug_sleep_takes_a_negative_time_for_none(new_server: ServerFactory) -> None:
+    with new_server(parameters={"enable-debug-command": "yes"}).start().client() as client:
+        assert client.execute_command("DEBUG", "SLEEP", "-1") == b"OK"

@@ -304,7 +304,7 @@ def memory_malloc_stats(server: "Server", session: Session) -> Reply:
 def debug(server: "Server", session: Session, word: bytes, *arguments: bytes) -> Reply:
     name = word.upper()
     if name == b"SLEEP" and len(arguments) == 1:
-        time.sleep(double(arguments[0].strip()))  # stops the whole server, on purpose
+        time.sleep(max(0.0, double(arguments[0].strip())))  # stops the whole server, on purpose
         return OK
     if name == b"ERROR" and len(arguments) == 1:
         raise ClientError(printable(arguments[0]))
