@@ -134,7 +134,7 @@ def decode_excerpt(body: bytes) -> List | Stream:
             value.extend(run.items)
         else:
             for node in run.items:
-                value.add_node(decode_node(node))
+                value.append_node(decode_node(node))
     if isinstance(value, List):
         value.keep_form(_QUICKLIST)
     return value

@@ -264,4 +264,4 @@ def _extend(value: Value | None, body: bytes) -> None:
     else:
         assert isinstance(value, Stream)
         for node in _unpack_nodes(body):
-            value.add_node(decode_node(node))
+            value.append_node(decode_node(node))

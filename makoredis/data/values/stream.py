@@ -329,6 +329,11 @@ class Stream:
         self.resident_bytes += runs_bytes(runs) - runs_bytes(removed)
         return removed
 
+    def append_node(self, node: Node) -> None:
+        """Adds a node to the end of a stream that is being loaded. It opens no page, whatever was deleted there."""
+        self.replace(len(self.nodes), len(self.nodes), [node])
+        self.length += node.count
+
     def add_node(self, node: Node) -> None:
         """Puts a node in (or back); its entries count."""
         position = _position(self.nodes, node.key)

@@ -13,6 +13,7 @@ import pytest
 from makoredis.data.config import DataConfig
 from makoredis.data.deadlines import FIELD_DEADLINE_MAX
 from makoredis.data.encoding import decode_value, encode_value
+from makoredis.data.excerpts import encode_excerpt
 from makoredis.data.rdb import listpack, lzf, types
 from makoredis.data.rdb.crc64 import crc64
 from makoredis.data.rdb.errors import BadFormat
@@ -267,6 +268,11 @@ def test_a_stream_whose_last_id_was_set_below_a_deleted_entry(nodes: list[list[i
 def test_live_entries_of_a_stream_have_to_ascend(nodes: list[list[int]]) -> None:
     with pytest.raises(BadFormat, match="out of order"):
         restore(stream_of_nodes(*nodes))
+
+
+def test_an_excerpt_of_a_stream_whose_deleted_entries_overlap_later_nodes() -> None:
+    excerpt = decode_value(encode_excerpt(restore(stream_of_nodes(*([id, -1000] for id in range(1, 601))))))
+    assert (len(excerpt), excerpt.last_entry_id) == (600, 600 << 64)
 
 
 def test_a_stream_of_redis_8_8() -> None:
