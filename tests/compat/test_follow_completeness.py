@@ -91,6 +91,18 @@ def test_deadlines_pass_only_after_the_replay(makoredis_server: ServerProcess, c
     assert not client.exists("k")
 
 
+def test_xsetid_below_a_deleted_entry_is_replayed(makoredis_server: ServerProcess, client: redis.Redis) -> None:
+    """Redis 7.0 accepts it."""
+    replay = Replay(Address("127.0.0.1", makoredis_server.port, "default", ""), "the source")
+    writes = """XADD low 1 f v; MULTI; XADD low 100 f v; XDEL low 100; XSETID low 2 ENTRIESADDED 7; EXEC; XADD low 3 f v
+        ; XADD high 1 f v; XDEL high 1; XSETID high 5"""
+    replay.apply(line.encode().split() for line in writes.split(";"))
+    replay.finish()
+    names = "length", "last-generated-id", "max-deleted-entry-id", "entries-added"
+    assert [client.xinfo_stream("low")[name] for name in names] == [2, b"3-0", b"2-0", 8]
+    assert [client.xinfo_stream("high")[name] for name in names] == [0, b"5-0", b"1-0", 1]
+
+
 def test_deadlines_are_exact_after_a_replay(makoredis_server: ServerProcess, client: redis.Redis) -> None:
     replay = Replay(Address("127.0.0.1", makoredis_server.port, "default", ""), "the source")
     far = 253402300799000

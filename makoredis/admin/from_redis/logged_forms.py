@@ -2,11 +2,16 @@
 
 * An approximate trim is logged as an exact one, and keeps its LIMIT. A Redis that replays it ignores the limit.
 * Redis 8.8 takes options behind the fields of a hash, and logs them there.
+* Up to Redis 7.0, XSETID can go below the id of a deleted entry.
 * Each master of a Redis Cluster loads the same function libraries.
 """
 
 from typing import Final
 
+from makoredis.admin.common.wire import plain
+from makoredis.admin.loader.target import Target, as_dict
+from makoredis.commands.stream_arguments import parse_id
+from makoredis.data.values.stream import ID_MAX, id_text
 from resp.parser import Request
 
 _WORDS_PER_FIELD: Final = {
@@ -28,6 +33,17 @@ def client_form(request: Request) -> Request:
     if request[0] == b"FUNCTION" and request[1].upper() == b"LOAD":
         return [*request[:2], b"REPLACE", request[-1]]
     return request
+
+
+def before_xsetid(target: Target, db: int, key: bytes, last: bytes) -> list[Request]:
+    """Returns a command that lowers a stream's highest deleted id to a new last id, if it is above. Raises: Refused."""
+    (reply,) = target.send([(db, (b"XINFO", b"STREAM", key))])
+    if not isinstance(reply, list):  # XSETID will report the missing key
+        return []
+    deleted = as_dict(plain(reply))["max-deleted-entry-id"].encode()
+    if (parse_id(last) or 0) >= (parse_id(deleted) or 0):
+        return []
+    return [[b"XSETID", key, id_text(ID_MAX), b"MAXDELETEDID", last]]
 
 
 def _without_limit(request: Request) -> Request:

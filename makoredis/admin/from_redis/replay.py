@@ -14,7 +14,7 @@ from makoredis.admin.common.wire import BATCH_BYTES, BATCH_KEYS, Address, Failed
 from makoredis.admin.from_redis.held_deadlines import HeldDeadlines, without_comparison
 from makoredis.admin.from_redis.indexes import SourceIndexes
 from makoredis.admin.from_redis.libraries import SourceLibraries
-from makoredis.admin.from_redis.logged_forms import client_form
+from makoredis.admin.from_redis.logged_forms import before_xsetid, client_form
 from makoredis.admin.from_redis.rdb_import import Contents, Import
 from makoredis.admin.from_redis.takeover import Claim
 from makoredis.admin.loader.target import Target
@@ -171,6 +171,9 @@ class Replay:
             return
         if claim is not None and claim.kept and name not in _WITHOUT_DATA:
             claim.make_way(self._db, request)
+        if name == b"XSETID" and b"MAXDELETEDID" not in map(bytes.upper, request[3:]):
+            self._send_so_far(is_in_transaction=is_in_transaction)
+            self._batch += before_xsetid(self.target, self._db, request[1], request[2])
         request = self.held.hold_command(self._db, client_form(request))
         if request[0] == b"HPEXPIREAT" and request[3].upper() in (b"GT", b"LT") and not self.held.are_fields_in_order:
             self._send_so_far(is_in_transaction=is_in_transaction)
