@@ -13,8 +13,9 @@ see it here; there may be a moment in which both servers have it. It stays at bo
 the target's confirmation is lost: as with Redis.
 
 A node runs the migrations of one key in turn. Otherwise the second would take the first one's deletion for a client's,
-and delete the only copy at the target. Another node's migration cannot be told from a client's deletion, so with
-REPLACE a node that has peers leaves such a key at the target, and replies with an error.
+and delete the only copy at the target. Another node's migration cannot be told from a client's deletion, and
+with REPLACE it may have overwritten this one's copy. So a node that has peers leaves such a key at the target, and
+replies with an error.
 
 Left out: connections that are kept for the next MIGRATE.
 """
@@ -101,7 +102,7 @@ class Migration(ClientThread):
                 sent, sent_at = found, read_at
                 read_at, found = time.monotonic(), self._read(here, moved)
                 gone, passed_ms = [key for key in moved if key not in found], 1000 * (time.monotonic() - sent_at)
-                if not (self.has_peers and self.order.replaces):
+                if not self.has_peers:
                     self._take_back(there, gone)
                 elif not all(0 < sent[key][1] <= passed_ms + 1 for key in gone):  # those expire at the target too
                     self._refusal = self._refusal or GONE

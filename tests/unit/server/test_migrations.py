@@ -42,6 +42,7 @@ def held_target():
             target.shutdown()
 
 
+@pytest.mark.parametrize("option", ["", " REPLACE"])
 @pytest.mark.parametrize(
     "has_peers, rival, expected, left",
     [
@@ -51,12 +52,14 @@ def held_target():
         (True, "DEL key", b"-%b\r\n:1\r\n" % GONE.text, {b"key"}),  # another node's MIGRATE looks the same
     ],
 )
-def test_only_a_clients_deletion_is_repeated_at_the_target(server, monkeypatch, has_peers, rival, expected, left):
+def test_only_a_clients_deletion_is_repeated_at_the_target(
+    server, monkeypatch, has_peers, rival, expected, left, option
+):
     first, second = Client(server), Client(server)
     first.say("SET key value")
     monkeypatch.setattr(migrate, "Migration", lambda order, _: Migration(order, has_peers))
     with held_target() as (port, keys, may_answer):
-        replies = [first.say(f"MIGRATE 127.0.0.1 {port} key 0 10000 REPLACE"), b""]
+        replies = [first.say(f"MIGRATE 127.0.0.1 {port} key 0 10000{option}"), b""]
         deadline = time.monotonic() + 30
         while not keys and time.monotonic() < deadline:
             replies[0] += first.receive()
