@@ -204,6 +204,7 @@ class Saves:
         called = calls - self._calls if calls >= self._calls else calls + 1  # CONFIG RESETSTAT came between
         shards = self.node.shards
         version = shards.version() + sum(each.version for each in shards.definitions.local.values())
+        version += sum(each.receiver.installed_count for each in self.node.keepers.of.values())
         self._changes += max(called, version - self._version if self.node.is_replicated else 0)
         self._calls, self._version = calls, version
         return self._changes

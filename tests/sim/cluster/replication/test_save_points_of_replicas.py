@@ -23,3 +23,20 @@ def test_writes_through_another_node_are_changes(tmp_path, leads):
         assert changes() == before
         world.ask(other.id, command)
         assert changes() > before
+
+
+def test_a_snapshot_from_the_leader_is_a_change(tmp_path):
+    world = World(shards=1, log_bytes_keep=4096, log_bytes_per_checkpoint=10_000)
+    leader, late = world.leader(), world.follower()
+    late.server.config.redis_directory = tmp_path
+    world.isolate(late)
+    world.run(3000)
+    before = late.server.saves.info()["rdb_changes_since_last_save"]
+    for _ in range(3):
+        world.ask(leader.id, ["SET", "key", "v" * 20_000])
+        world.run(500)
+        world.ask(leader.id, "SAVE")
+    world.heal()
+    world.until(lambda: late.node.keepers.of[1].receiver.installed_count)
+    world.run(1000)
+    assert late.server.saves.info()["rdb_changes_since_last_save"] > before
