@@ -235,6 +235,11 @@ class Lanes:
             for parcel in parcels:
                 yield from parcel.parts
 
+    def unfinished(self) -> list[int]:
+        """Returns the number of each lane's first message. The values that precede a message count as part of it."""
+        lanes = self.by_name.values()
+        return [next((parcel for parcel in lane if not parcel.is_value), lane[0]).number for lane in lanes]
+
     def longest(self) -> int:
         """What is left of the longest message."""
         return max([parcel.left for parcels in self.by_name.values() for parcel in parcels], default=0)

@@ -516,7 +516,7 @@ class Transport:
     def long_messages(self, node: NodeId) -> list[tuple[bool, int]]:
         """Returns the unfinished messages to and from a peer: whether each is incoming, and its number."""
         link = self.links.get(node)
-        outgoing = [] if link is None else [(False, lane[0].number) for lane in link.lanes.by_name.values()]
+        outgoing = [] if link is None else [(False, number) for number in link.lanes.unfinished()]
         return outgoing + [(True, number) for number in self.callers.assembly(node).unfinished()]
 
     def is_complete(self) -> bool:

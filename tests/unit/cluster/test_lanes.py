@@ -174,3 +174,14 @@ def test_other_bytes_than_were_left_out_are_noticed() -> None:
     way.lanes.put_with_gaps("log", b"head", LONG, 0.0, NOTHING)
     with pytest.raises(msgspec.DecodeError, match="not what is here"):
         way.arrive()
+
+
+def test_a_message_with_several_lent_values_is_one_transfer():
+    """A request's deadline moves only for one long transfer, so the number must stay the same."""
+    lanes, numbers = Lanes(count(1)), set()
+    lanes.put_and_lend(None, msgspec.msgpack.encode([LONG] * 3), 0.0)
+    assert len(lanes.lent) == 3
+    while lanes.by_name:
+        numbers.update(lanes.unfinished())
+        lanes.take(0.0)
+    assert len(numbers) == 1
