@@ -21,7 +21,7 @@ class LongWork:
     def note(self, peer: NodeId, work: Hashable, now: float, seconds: float) -> None:
         """Records that a piece of work goes on, and may do so for `seconds` without another sign."""
         began, expires = self._spans.get((peer, work), (now, now))
-        self._spans[peer, work] = (began if now <= expires else now, now + seconds)
+        self._spans[peer, work] = (began if now <= expires else now, max(expires, now + seconds))
 
     def end(self, peer: NodeId, work: Hashable) -> None:
         self._spans.pop((peer, work), None)

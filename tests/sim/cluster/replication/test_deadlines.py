@@ -133,3 +133,18 @@ def test_many_short_delays_are_no_progress(other_work, monkeypatch):
     while world.clock.now < ends:
         other_work(world, node)
     assert [str(reply).split()[0] for reply in replies(client)] == ["UNKNOWN"]
+
+
+def test_a_scripts_signs_of_life_do_not_shorten_its_announced_silence():
+    world = impatient_world()
+    leader, client = world.leader(), world.send(world.follower().id, "INCR a")
+    leader.pause()
+    for _ in range(5):
+        System.current = leader
+        leader.node.outbox.begin_long(4 * TIMEOUT_MS / 1000)
+        leader.node.outbox.say_alive()
+        world.run(60)
+    world.run(2 * TIMEOUT_MS)
+    leader.resume()
+    world.until(lambda: client.replies)
+    assert replies(client) == [1]
