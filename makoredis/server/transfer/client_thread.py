@@ -8,7 +8,7 @@ import os
 import select
 import socket
 from abc import ABC, abstractmethod
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from contextlib import ExitStack
 from threading import Thread
 from typing import TYPE_CHECKING
@@ -49,10 +49,12 @@ class Connection:
         self._not_read = not_read
         self.is_ready = False
         """Whether the target has let this server in."""
+        self.renamed: Mapping[str, str] = {}
+        """The other end has these names for commands, as with `rename-command`."""
 
     def ask(self, requests: Sequence[Words]) -> list[Reply]:
         """The replies, errors among them. Raises: Ends when the connection is lost or silent."""
-        unsent = memoryview(b"".join(map(encode_command, requests)))
+        unsent = memoryview(b"".join(encode_command(self._spelled(words)) for words in requests))
         try:
             while unsent:  # `sendall` would apply the timeout to the whole transfer, and not to each pause in it
                 unsent = unsent[self._sock.send(unsent) :]
@@ -68,6 +70,13 @@ class Connection:
         except (OSError, ReplyError):
             raise Ends(self._not_read) from None
         return replies
+
+    def _spelled(self, words: Words) -> Words:
+        """Raises Ends for a disabled command, so that no part of a block is sent without the rest."""
+        name = words[0].decode()
+        if not (spelling := self.renamed.get(name, name)):
+            raise Ends(Error(f"ERR {name} is disabled".encode()))
+        return spelling.encode("latin-1"), *words[1:]
 
     def close(self) -> None:
         self._sock.close()
@@ -102,6 +111,7 @@ class ClientThread(ABC):
         self.reply: Reply = None
         self._running = running
         self._here = Connection(theirs, LOCAL_SECONDS, NO_ANSWER_HERE, NO_ANSWER_HERE)
+        self._here.renamed = reactor.config.renamed
         self._is_done = False
         self._thread = Thread(target=self._run, name=type(self).__name__, daemon=True)
         running.add(self)

@@ -88,3 +88,18 @@ def test_the_timeout_limits_a_pause_and_not_the_transfer():
         reader.start()
         assert Connection(ours, 0.5, Error(b"not written"), Error(b"not read")).ask([request]) == [OK]
         reader.join()
+
+
+@pytest.mark.parametrize("new_name, expected", [("BEGIN", b"+OK\r\n:0\r\n"), ("", b"-ERR MULTI is disabled\r\n:1\r\n")])
+def test_a_key_is_never_deleted_outside_a_block(server, new_name, expected):
+    server.config.renamed["MULTI"] = new_name
+    server.routes._meant |= {"MULTI": "", "BEGIN": "MULTI"}
+    del server.routes.direct[b"MULTI"]
+    client = Client(server)
+    client.say("SET key value")
+    with held_target() as (port, _, may_answer):
+        may_answer.set()
+        reply, deadline = client.say(f"MIGRATE 127.0.0.1 {port} key 0 10000"), time.monotonic() + 30
+        while server.migrations and time.monotonic() < deadline:
+            server.reactor.turn(0.001)
+    assert reply + client.receive() + client.say("EXISTS key") == expected
