@@ -26,7 +26,6 @@ from tests.sim.cluster import (
     checkpoints,
     disasters,
     fast_path,
-    foretold,
     large_keys,
     resizing,
     upgrades,
@@ -38,7 +37,6 @@ from tests.sim.txn.run import Simulation
 from tests.swarm import hunt
 
 SERVERS = {
-    "foretold": foretold.World,
     "checkpoints": checkpoints.World,
     "bystanders": bystanders.AnySeed,
     "replicas": chaos.World,
@@ -63,6 +61,7 @@ PRESETS = {
     "throng": f"{_CROWD},chase,crowd-pipelines",
     "tagged": f"{_CROWD},crowd-watches",
     "loans": f"{_CROWD},crowd-watches,homes.HOT_COUNT=0,homes.RIVAL_SHARE_MAX=2.0",
+    "foretold": "exact-replies,resp3,deep-pipelines,silence,half-close,documented,slow-sockets,multi,watch,expiry",
     "once": "crowd,crowd-resends,once,atomic",
     "listening": "subscribers,notify-keyspace-events=KEA",
     "placed": f"{_PLACED},crowd",

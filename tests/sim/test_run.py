@@ -18,7 +18,7 @@ def test_several_processes_give_the_outcomes_of_one() -> None:
 def test_a_world_that_cannot_start_fails_and_the_other_seeds_run(
     monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    monkeypatch.setitem(run.SERVERS, "foretold", lambda seed, shards: 1 / 0)
+    monkeypatch.setattr(run.hunt, "play", lambda plan: 1 / 0)
     assert run.main(["--kind", "foretold", "--first", "7", "--seeds", "2", "--jobs", "1"]) == 1
     output = capsys.readouterr().out
     assert "ZeroDivisionError" in output and "make sim SEED=8 ARGS='--kind foretold --sources'" in output

@@ -13,11 +13,12 @@ from tests.swarm.connection import Connection, Unavailable, ask
 from tests.swarm.contents import DEFINITIONS, Contents
 from tests.swarm.history import Transaction
 from tests.swarm.model import ANY, is_random_write, name_of
-from tests.swarm.replies import Error
+from tests.swarm.replies import Error, elements_of
 
 FORMS = ("multi", "watch", "atomic", "once", "script", "undeclared-script", "function")
 HABITS = dict.fromkeys(FORMS, 0.25) | {"pipelines": 0.5, "races": 0.4, "expiry": 0.25, "replica-reads": 0.2}
 HABITS |= {"saves": 0.5, "segments": 0.5, "user": 0.25}
+HABITS |= {"resp3": 0.2, "exact-replies": 0.25, "deep-pipelines": 0.15, "silence": 0.12, "half-close": 0.12}
 """These rows say how commands are sent. Each has its chance."""
 SCRIPT = b"""
 local replies, at = {}, 1
@@ -39,6 +40,7 @@ CHANGES = {
 """These changes of definitions are also made in a storm."""
 STALE_SECONDS = 12
 CLIENTS_MAX = 8
+DEPTHS = (8, 12, 40)
 
 
 def row_of(words):
@@ -47,6 +49,15 @@ def row_of(words):
 
 def is_write(transaction):
     return any(row_of(words).is_write for words in transaction.commands)
+
+
+def may_block(transaction):
+    return transaction.form == "alone" and "blocking" in row_of(transaction.commands[0]).flags
+
+
+def is_plain(transaction):
+    """Returns whether the model can run a transaction without its replies, and beside other families."""
+    return not any(is_random_write(words) or uses_all_keys(name_of(words)) for words in transaction.commands)
 
 
 def ends_watches(words):
@@ -171,6 +182,10 @@ class Client:
     def _draw_batch(self, db):
         """Returns the pipelines of several connections."""
         rng = self.rng
+        if "deep-pipelines" in self.plan and rng.random() < 0.15:
+            forms = rng.choices(("alone", "multi", "script"), (10, 1, 1), k=rng.choice(DEPTHS))
+            if pipeline := [*filter(is_plain, (self._draw_transaction(db, form) for form in forms))]:
+                return [pipeline]
         width = rng.choice((1, 1, 2, 3)) if "races" in self.plan else 1
         lengths = [rng.randint(1, 5 // width) if "pipelines" in self.plan else 1 for _ in range(width)]
         pipelines = [[self._draw_transaction(db) for _ in range(length)] for length in lengths]
@@ -179,8 +194,8 @@ class Client:
                 return [[Transaction(db, [words], each.form)]]
         return pipelines
 
-    def _draw_transaction(self, db):
-        form, commands = self.rng.choice(self.forms), self.commands
+    def _draw_transaction(self, db, form=None):
+        form, commands = form or self.rng.choice(self.forms), self.commands
         count = 1 if form == "alone" else self.rng.choices((1, 2, 4, 12, 50), (10, 15, 10, 10, 1))[0]
         drawn = [commands.draw(self.family) for _ in range(count)]
         if 1 < count < 50 and self.rng.random() < 0.2:  # a command that comes twice may hide what is in between
@@ -235,7 +250,7 @@ class Client:
         if old is None or old.socket is None or self.rng.random() < 0.05:
             if old is not None:
                 old.close()
-            self.connections[number] = Connection(self.run.any_node(self.rng))
+            self.connections[number] = Connection(self.run.any_node(self.rng), keeps_bytes="exact-replies" in self.plan)
             if "user" in self.plan and self.rng.random() < 0.7:
                 with suppress(Unavailable):
                     self.connections[number].ask("AUTH client word")
@@ -249,9 +264,9 @@ class Client:
         rows, form = [row_of(words) for words in transaction.commands], transaction.form
         if self.evicts:
             transaction.commands = [*self._probes(transaction), *transaction.commands]
-        is_plain = not is_wide and all(row.key_specs for row in map(row_of, transaction.commands))
+        has_keys = not is_wide and all(row.key_specs for row in map(row_of, transaction.commands))
         if (
-            (form in ("atomic", "once", "watch") and not is_plain)
+            (form in ("atomic", "once", "watch") and not has_keys)
             or (form in FORMS[4:] and any("noscript" in row.flags for row in rows))
             or (form == "function" and b"clients" not in self.run.model.space.libraries)
             or (form in ("alone", "watch") and self.evicts)
@@ -259,6 +274,8 @@ class Client:
             transaction.form = "multi"
         elif form == "watch" and not is_random_write(transaction.commands[0]) and rows[0].is_write:
             transaction.commands.insert(0, [b"TYPE", rows[0].keys(transaction.commands[0])[0]])
+        if "silence" in self.plan and transaction.form in ("alone", "multi") and self.rng.random() < 0.15:
+            transaction.is_silent = is_plain(transaction) and not (self.evicts or may_block(transaction))
 
     def _probes(self, transaction):
         names = [name_of(words) for words in transaction.commands]
@@ -300,25 +317,71 @@ class Client:
 
     def _exchange(self, pipeline, number):
         """Sends transactions on one connection, and returns those that were sent."""
-        connection, now = self._connection(number), self.driver.now
+        connection, now, rng = self._connection(number), self.driver.now, self.rng
+        is_guarded = any(each.form == "once" for each in pipeline)  # a stored reply keeps its protocol
         try:
             connection.select(pipeline[0].db)
+            if is_guarded and connection.protocol != 2:
+                connection.ask("HELLO 2")
+                connection.protocol = 2
         except Unavailable:
             connection.close()
             return []
         requests = [self._requests(each) for each in pipeline]
+        switches = "resp3" in self.plan and not is_guarded
+        hellos = [[f"HELLO {rng.choice('233')}"] if switches and rng.random() < 0.2 else [] for _ in pipeline]
+        words = []
         for at, each in enumerate(pipeline):
             each.connection, each.number, each.sent = connection, at, now()
-        connection.send([request for some in requests for request in some], "segments" in self.plan and self.rng)
-        try:
-            for each, some in zip(pipeline, requests):
-                self._take(each, [connection.receive() for _ in some])
-        except Unavailable:
-            self.excuses.require("lost connection", connection.opened, pipeline)
+            words += hellos[at] + (self._silenced(requests[at]) if each.is_silent else requests[at])
+        connection.send(words, "segments" in self.plan and rng)
+        if is_last := "half-close" in self.plan and rng.random() < 0.1 and not any(map(may_block, pipeline)):
+            connection.shut_down()
+            self.excuses.half_closed_at = now()
+        self._hear(connection, pipeline, hellos, requests)
+        if is_last:
+            with suppress(Unavailable):
+                raise AssertionError(f"a reply came for nothing: {connection.receive()}: {pipeline}")
+            self.run.succeeded["half-close"] += 1
         if len(pipeline) == 1 and pipeline[0].form == "once":
             self._repeat(pipeline[0], requests[0])
         self.run.note_requests(connection.node, pipeline)
         return pipeline
+
+    def _silenced(self, requests):
+        """Returns requests that get only one reply, behind the last one."""
+        if len(requests) == 1 and self.rng.random() < 0.5:
+            return ["CLIENT REPLY SKIP", *requests, "ECHO OK"]
+        return ["CLIENT REPLY OFF", *requests, "CLIENT REPLY ON"]
+
+    def _hear(self, connection, pipeline, hellos, requests):
+        """Takes the replies of a pipeline. Of the writes whose replies are lost, only the first ones may have run."""
+        at, sent = 0, pipeline[0].sent
+        try:
+            for at, each in enumerate(pipeline):
+                if hellos[at] and not self.excuses.is_refusal(hello := connection.receive(), sent):
+                    assert not isinstance(hello, Error), f"HELLO has failed: {hello}"
+                    connection.protocol = int(hellos[at][0][-1])
+                each.protocol = connection.protocol
+                if each.is_silent:
+                    self._take_silence(each, connection)
+                else:
+                    self._take(each, [connection.receive() for _ in requests[at]], connection.encoded)
+        except Unavailable:
+            self.excuses.require("closed connection", connection.opened, pipeline)
+            lost, before = [*filter(is_write, pipeline[at:])], None
+            for each in lost if len(lost) > 1 and not self.excuses.grant("unseen refusal", sent) else ():
+                each.follows = before
+                before = each if each.form in ("alone", "multi", "script") and not may_block(each) else before
+
+    def _take_silence(self, transaction, connection):
+        if (reply := connection.receive()) != b"OK":
+            assert self.excuses.is_refusal(reply, transaction.sent), f"a silent command has replied: {transaction}"
+            connection.close()  # nobody knows how many replies follow
+            raise Unavailable
+        if not self.excuses.grant("unseen refusal", transaction.sent):
+            transaction.replies, transaction.answered = [ANY] * len(transaction.commands), self.driver.now()
+            self.run.succeeded["silence"] += 1
 
     def _repeat(self, transaction, requests):
         """Resends a block under MAKO ONCE. A late copy must find the record, so nothing is flushed until the rest."""
@@ -329,7 +392,7 @@ class Client:
                 connection.select(transaction.db)
                 self._take(transaction, [connection.ask(*requests)])
 
-    def _take(self, transaction, replies):
+    def _take(self, transaction, replies, encoded=None):
         """Notes the outcome of a transaction, and removes its commands that were refused."""
         last, form, commands, sent = replies[-1], transaction.form, transaction.commands, transaction.sent
         if isinstance(last, Error) and last.code == "UNKNOWN":
@@ -352,8 +415,12 @@ class Client:
             assert form == "atomic" and last.code == "EXECABORT", f"a transaction failed: {last}: {transaction}"
             transaction.is_aborted, transaction.replies = True, [last]
             return
-        kept = [(words, reply) for words, reply in zip(commands, results) if not self.excuses.is_refusal(reply, sent)]
+        places = [at for at, reply in enumerate(results) if not self.excuses.is_refusal(reply, sent)]
         assert len(results) in (0, len(commands)), f"replies are missing: {transaction}"
+        kept = [(commands[at], results[at]) for at in places]
+        if encoded and kept and form not in FORMS[4:] and not (last is None and may_block(transaction)):
+            parts = [encoded] if form == "alone" else [None, *elements_of(encoded)][-len(commands) :]
+            transaction.encoded = [parts[at] for at in places]
         transaction.commands = [words for words, _ in kept]
         transaction.replies = [ANY if self._is_open(name_of(words), form) else reply for words, reply in kept]
         self.run.succeeded.update(name_of(words) for words, reply in kept if not isinstance(reply, Error))
@@ -415,7 +482,7 @@ class Client:
         batch = self._exchange([transaction := Transaction(db, [expire])], 0)
         if batch and transaction.commands:
             transaction.commands, transaction.sent = [[prefix + b"DEL", key, *field]], began
-            transaction.replies = transaction.replies and [ANY]
+            transaction.replies, transaction.encoded = transaction.replies and [ANY], None
             if self._settle(batch, [self.family]) and not self._awaits(
                 transaction, [prefix + b"EXISTS", key, *field], ms
             ):

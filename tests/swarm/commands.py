@@ -8,6 +8,7 @@ from makoredis.commands.table import TABLE
 from makoredis.data import blocks
 from makoredis.data.rdb.payload import dump_libraries
 from tests.swarm.contents import ABSOLUTE_MS, RELATIVE_MS
+from tests.swarm.documented import draw_documented
 from tests.swarm.model import Model, name_of
 
 TYPES = "string number bits list hash set zset geo stream hll json series vectors bloom cuckoo sketch top digest words"
@@ -28,7 +29,7 @@ COMMAND_BYTES_MAX = 1_400_000
 STREAM_MS = 9_000_000_000_000
 _BLANK = re.compile(r"<([a-z-]+)>")
 SHAPES = {"long-values": 0.5, "large-collections": 0.35, "many-names": 0.5, "tags": 0.3, "wrong-types": 0.25}
-SHAPES |= {"several-databases": 0.5, "odd-bytes": 0.2}
+SHAPES |= {"several-databases": 0.5, "odd-bytes": 0.2, "documented": 0.1}
 """These rows change the arguments of all commands. Each has its chance."""
 
 SENT_BY_THE_RUN = [
@@ -64,6 +65,7 @@ SENT_BY_THE_RUN = [
     "PSUBSCRIBE",
     "HELLO",
     "CLIENT|TRACKING",
+    "CLIENT|REPLY",
     "MAKO|DEFINITIONS",
     "MAKO|HEALTH",
     "MAKO|STATUS",
@@ -87,7 +89,7 @@ NOT_DRAWN = {
     """,
     "It changes only the state of a connection.": """
         ASKING QUIT RESET CLIENT|CACHING CLIENT|GETNAME CLIENT|GETREDIR CLIENT|ID CLIENT|INFO CLIENT|LIST
-        CLIENT|NO-EVICT CLIENT|NO-TOUCH CLIENT|REPLY CLIENT|SETINFO CLIENT|SETNAME CLIENT|TRACKINGINFO CLIENT|UNBLOCK
+        CLIENT|NO-EVICT CLIENT|NO-TOUCH CLIENT|SETINFO CLIENT|SETNAME CLIENT|TRACKINGINFO CLIENT|UNBLOCK
         CLIENT|UNPAUSE SSUBSCRIBE UNSUBSCRIBE PUNSUBSCRIBE SUNSUBSCRIBE REPLCONF
     """,
     "The server refuses it.": "DEBUG FAILOVER PSYNC REPLICAOF SLAVEOF MODULE|*LOAD* SCRIPT|DEBUG",
@@ -185,6 +187,8 @@ class Commands:
         return self.rng.choices(choices, self._tastes[token])[0] if len(choices) > 1 else choices[0]
 
     def draw(self, family):
+        if "documented" in self.plan and self.rng.random() < 0.4:
+            return draw_documented(self.rng, b"%d:" % family)
         return self.expand(self.rng.choices(list(self.weights), list(self.weights.values()))[0], family)
 
     def expand(self, line, family):

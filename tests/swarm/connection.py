@@ -2,11 +2,12 @@
 
 from contextlib import closing, suppress
 from itertools import pairwise
+from socket import SHUT_WR
 
 from makoredis.data.rdb.payload import restore
 from resp.encode import encode_command
 from tests.swarm.contents import Contents, family_of
-from tests.swarm.replies import Error, new_reader
+from tests.swarm.replies import Error, end_of_reply, new_reader
 
 PATIENCE_SECONDS = 150
 """This outlasts the longest fault and the request timeout behind it."""
@@ -26,8 +27,10 @@ class Unavailable(Exception):
 
 
 class Connection:
-    def __init__(self, node):
-        self.node, self._reader, self._db = node, new_reader(), 0
+    def __init__(self, node, *, keeps_bytes=False):
+        self.node, self._reader, self._db, self.protocol = node, new_reader(), 0, 2
+        self._unread, self.encoded = bytearray() if keeps_bytes else None, None
+        """With `keeps_bytes`, this has the bytes of the last reply."""
         self.opened = node.driver.now()
         try:
             self.socket = node.connect(PATIENCE_SECONDS)
@@ -88,6 +91,11 @@ class Connection:
                 self.close()
                 raise Unavailable(f"the connection to {self} is lost")
             self._reader.feed(data)
+            if self._unread is not None:
+                self._unread += data
+        if self._unread is not None:
+            self.encoded = bytes(self._unread[: end_of_reply(self._unread)])
+            del self._unread[: len(self.encoded)]
         return reply
 
     def ask(self, *requests):
@@ -98,6 +106,12 @@ class Connection:
             if isinstance(reply, Error):
                 raise Unavailable(f"{self}: {reply.text}")
         return replies[-1]
+
+    def shut_down(self):
+        """Closes only the sending side."""
+        with suppress(OSError):
+            if self.socket is not None:
+                self.socket.shutdown(SHUT_WR)
 
     def close(self):
         socket, self.socket = self.socket, None

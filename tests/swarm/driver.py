@@ -41,6 +41,10 @@ class Driver:
         """Returns whether a leader may have changed. Among real processes, a busy machine can always cause that."""
         return self.plan.has("nodes", "workers", "grow", "full-disk", "add-shard")
 
+    def was_starting_since(self, seconds):
+        """Returns whether a node may have been catching up for the first time since its start."""
+        return True
+
     def new_path(self, kind):
         return self.folder / f"{kind}-{next(self._numbers)}"
 

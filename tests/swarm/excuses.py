@@ -17,6 +17,12 @@ Cause = Callable[[Any, float], bool]
 HARMLESS = ("backup", "export", "sync", "full-backup", "snapshot", "many-checkpoints", "look", "verify", "config-set")
 HARMLESS += ("restart-tool", "standby-faults")
 """These events excuse nothing."""
+KILLS = ("kill", "power-cut", "lost-tail")
+MILD = (*KILLS, "pause", "partition", "isolate", "slow-link", "narrow-link", "broken-link", "skew", "transfer")
+MILD += ("reshard", "add-shard")
+"""In the simulation, a request outlasts these events unless its own node is killed."""
+LONG_SECONDS, STALE_SECONDS = 25, 9
+"""These are a little below the defaults of `request-timeout-ms` and `max_staleness_ms`."""
 SEVERAL_SHARDS = ("shards", "add-shard", "workers")
 
 
@@ -45,6 +51,22 @@ def _short_timeout(run: Any, sent: float) -> bool:
     return "request-timeout-ms" in run.plan and run.driver.now() - sent >= 0.25
 
 
+def _may_give_up(run: Any, sent: float) -> bool:
+    """A flush that also drops indexes or functions may give up its second commit."""
+    return (
+        run.plan.driver != "sim"
+        or run.plan.has("request-timeout-ms", "search", "libraries")
+        or run.driver.now() - sent > LONG_SECONDS
+        or run.excuses.half_closed_at >= sent
+        or not run.excuses.has_been_mild()
+    )
+
+
+def _may_lag(run: Any, sent: float) -> bool:
+    """A node that has started cannot know how old its replicas are until it has caught up once."""
+    return run.driver.was_starting_since(sent) or run.driver.now() - run.excuses.first_harm_at > STALE_SECONDS
+
+
 def _eviction(run: Any, sent: float) -> bool:
     return run.model.policy != "noeviction"
 
@@ -54,16 +76,18 @@ def _new_history(run: Any, sent: float) -> bool:
 
 
 _OUTAGE = either(during(), _failover)
+_GIVEN_UP = both(either(_OUTAGE, _short_timeout), _may_give_up)
+_MAY_RETRY = either(_may_give_up, rows("long-values", "large-collections"))
 _OWN_KEYS = ("once", "crowd-resends", "subscribers", "leases")
 _LOST_LOG = rows(
     *["full-disk", "remove-shard", "empty-disk", "damaged-disk", "repair", "death", "remove", "replace", "salvage"],
     *["unattended-death", "move-replica"],
 )
 REFUSALS: dict[str, Cause] = {
-    "CLUSTERDOWN": either(_OUTAGE, _short_timeout),
-    "TRYAGAIN": _OUTAGE,
+    "CLUSTERDOWN": _GIVEN_UP,
+    "TRYAGAIN": both(_OUTAGE, _MAY_RETRY),
     "LOADING": during(),
-    "STALE": _OUTAGE,
+    "STALE": both(_OUTAGE, _may_lag),
     "needs feature level": rows("old-release"),
     "OOM": rows("maxmemory"),
     "MISCONF": during("full-disk"),
@@ -73,8 +97,13 @@ REFUSALS: dict[str, Cause] = {
 """These errors mean that nothing has happened."""
 EXCUSES: dict[str, Cause] = REFUSALS | {
     # Requests
-    "UNKNOWN": either(_OUTAGE, _short_timeout),
+    "UNKNOWN": _GIVEN_UP,
     "lost connection": either(_OUTAGE, _short_timeout),
+    "closed connection": either(_GIVEN_UP, during(*KILLS)),
+    "unseen refusal": either(
+        _GIVEN_UP, both(_OUTAGE, _MAY_RETRY), rows("maxmemory", "old-release", "min-replicas-to-write")
+    ),
+    "many lost replies": rows("deep-pipelines"),
     "pop that timed out unserved": _OUTAGE,
     "WATCH after a failover": _failover,
     "WATCH after a migration": both(
@@ -115,10 +144,12 @@ class Excuses:
     def __init__(self, run: Any) -> None:
         self.run, self.used = run, Counter[str]()
         self._running, self._ended = Counter[str](), dict[str, float]()
+        self.first_harm_at, self.half_closed_at = inf, -inf
 
     @contextmanager
     def playing(self, event: str) -> Iterator[None]:
         self._running[event] += 1
+        self.first_harm_at = min(self.first_harm_at, inf if event in HARMLESS else self.run.driver.now())
         yield
         self._running[event] -= 1
         self._ended[event] = self.run.driver.now()
@@ -127,6 +158,9 @@ class Excuses:
         """Returns whether one of some events, or else any harmful one, has been under way since a time."""
         names = events or [name for name in self._running if name not in HARMLESS]
         return any(self._running[name] or self._ended.get(name, -inf) > since for name in names)
+
+    def has_been_mild(self) -> bool:
+        return all(name in HARMLESS or name in MILD for name in self._running)
 
     def applies(self, name: str, sent: float = -inf) -> bool:
         return EXCUSES[name](self.run, sent)

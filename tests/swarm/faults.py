@@ -220,6 +220,14 @@ def slow_link(run, rng):
     _change_links(run, rng, rng.choice((0.02, 0.1, 0.7)))
 
 
+@FAULTS.row(0.1)
+def narrow_link(run, rng):
+    """Little is in flight on each link, so short messages pass the pieces of long ones."""
+    run.driver.set_window(1000)
+    run.endure(rng)
+    run.driver.set_window(None)
+
+
 @FAULTS.row(0.15)
 def broken_link(run, rng):
     if len(run.nodes()) > 1:

@@ -16,6 +16,8 @@ from tests.swarm.contents import DEFINITIONS, difference, short
 from tests.swarm.model import ANY, is_random_write, name_of
 
 SCRIPTS = ("script", "undeclared-script", "function")
+LOST_MAX = 6
+"""Each subset of a batch's writes without a reply is tried, so there may be only this many."""
 
 
 @dataclass(eq=False)
@@ -34,6 +36,13 @@ class Transaction:
     """An atomic block was rolled back, so one of its commands has to fail in the model too."""
     has_rival: bool = False
     """Another connection writes to the family at the same time."""
+    protocol: int = 2
+    encoded: list | None = None
+    """With the row `exact-replies`, this has the bytes of each reply."""
+    is_silent: bool = False
+    """CLIENT REPLY turns its replies off."""
+    follows: "Transaction | None" = None
+    """Both replies were lost with their connection, and this one can have taken effect only behind the other."""
 
     def precedes(self, other):
         return self.number < other.number if self.connection is other.connection else self.answered < other.sent
@@ -99,6 +108,8 @@ class History:
                 for each in batch:
                     if each in done or any(other.precedes(each) for other in due) or any(map(each.precedes, done)):
                         continue
+                    if each.follows and each.follows not in done:
+                        continue
                     complaint, roll_back = self._apply(each)
                     complaints.append(complaint)
                     for end, (order, states) in ({} if complaint else search(done | {each})).items():
@@ -117,7 +128,8 @@ class History:
         if transaction.is_aborted:
             return "" if self.model.fails(transaction.db, transaction.commands) else "no command fails", list
         replies = transaction.replies or [ANY] * len(transaction.commands)
-        return self.model.apply(transaction.db, transaction.commands, replies, referee)
+        protocol = 2 if transaction.form in SCRIPTS else transaction.protocol
+        return self.model.apply(transaction.db, transaction.commands, replies, referee, protocol, transaction.encoded)
 
     def _commit(self, batch, families, order, states):
         for each in order:
@@ -149,7 +161,9 @@ class History:
     def resolve(self, batch, families, contents):
         """Settles a batch whose outcome was unknown, now that nothing is under way."""
         since = min((each.sent for each in batch), default=0)
-        if batch and self.excuse("lost reply under eviction"):  # the replies would have said which keys were evicted
+        is_long = sum(each.replies is None and not each.follows for each in batch) > LOST_MAX
+        # Under eviction, the replies would have said which keys were evicted.
+        if (batch and self.excuse("lost reply under eviction")) or (is_long and self.excuse("many lost replies")):
             self.adopt(contents, families, since)
             return
         for each in batch:

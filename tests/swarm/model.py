@@ -20,8 +20,9 @@ from makoredis.data.values import hash as hash_values
 from makoredis.data.values import set as set_values
 from makoredis.data.values import sorted_set as sorted_set_values
 from resp.encode import encode
+from resp.replies import Error as ErrorReply
 from tests.swarm.contents import CATALOG, DEFINITIONS, LIBRARIES, Contents, family_of, short
-from tests.swarm.replies import Error, agrees, new_reader
+from tests.swarm.replies import Error, agrees, is_same_encoding, new_reader
 
 ANY = object()
 """This stands for a reply that was lost, or that may be anything."""
@@ -67,6 +68,8 @@ class Model:
         self.families = {}
         """Each has its entries, as in `Contents`. A change replaces these dictionaries, so they can be kept."""
         self.access, self.has_evicted, self.peak_bytes = None, False, 0
+        self._last_call = None, b""
+        """This has the words and the encoded reply of the last command."""
 
     def run(self, db, commands):
         """Returns the replies of one transaction."""
@@ -82,16 +85,23 @@ class Model:
         access.rollback_to(0, 0)
         return "Error(text" in repr(replies)
 
-    def apply(self, db, commands, replies, referee=None):
-        """Runs a transaction that a server has answered. Returns the first disagreement, and a way to roll back."""
-        access, before, complaint = self._begin(db), (self.families, self.has_evicted), ""
-        for words, found in zip(commands, replies, strict=True):
-            verdict = referee and referee.watch(self, words)
+    def apply(self, db, commands, replies, referee=None, protocol=2, encoded=None):
+        """Runs a transaction that a server has answered. Returns the first disagreement, and a way to roll back.
+
+        Args:
+            encoded: has the bytes of each reply, or None for one whose bytes are not to be compared.
+        """
+        access, before, complaint = self._begin(db, protocol), (self.families, self.has_evicted), ""
+        for words, found, data in zip(commands, replies, encoded or [None] * len(replies), strict=True):
+            verdict, self._last_call = referee and protocol == 2 and referee.watch(self, words), (None, b"")
             expected = self._call(words) if found is ANY else self._expected(words, found)
             if verdict:
                 verdict(expected)
             if found is not ANY and not agrees(name_of(words), expected, found):
                 complaint = complaint or f"{short(words)} in db {db} gave {short(found)}, not {short(expected)}"
+            elif data and found is not ANY and self._last_call[0] is words:
+                if not is_same_encoding(name_of(words), expected, found, own := self._last_call[1], data):
+                    complaint = complaint or f"{short(words)} in db {db} gave {data[:200]}, not {own[:200]}"
         self._end()
         self.peak_bytes = max(self.peak_bytes, sum(self.space.counts()))
 
@@ -151,11 +161,11 @@ class Model:
         hashes = [content for kind, content, _ in left if kind == b"hash"]
         return sum(bool(entry[2]) for entry in left), sum(any(field[2] for field in each) for each in hashes)
 
-    def _begin(self, db):
-        self.access = Access(self.space, Random(1), db, self.start_ms)
+    def _begin(self, db, protocol=2):
+        self.access = Access(self.space, Random(1), db, self.start_ms, protocol)
         return self.access
 
-    def _call(self, words):
+    def _call(self, words, protocol=2):
         if words[0] == b"SELECT":
             self.access.select(int(words[1]))
             return b"OK"
@@ -163,9 +173,12 @@ class Model:
         self.space.search = self.space.changes = None  # each search builds its index from nothing
         try:
             with _plain_limits():
-                reader.feed(encode(_handlers()[name].handler(self.access, *words[1 + name.count("|") :]), 2))
+                data = encode(_handlers()[name].handler(self.access, *words[1 + name.count("|") :]), protocol)
         except ClientError as error:
+            self._last_call = words, encode(ErrorReply(error.text), protocol)
             return Error(error.text.encode(errors="replace").decode())
+        self._last_call = words, data
+        reader.feed(data)
         return reader.gets()
 
     def _expected(self, words, found):
@@ -176,7 +189,7 @@ class Model:
         elif not found or isinstance(found, Error):
             pass
         elif name == "FUNCTION|DELETE":  # for cluster clients, it succeeds once on each node
-            call(words)
+            call([*words])
             return found
         elif name in PICKS and call([PICKS[name], words[1], found]):
             return found
@@ -189,7 +202,7 @@ class Model:
             members, count = (found, int(words[2])) if len(words) > 2 else ([found], 1)
             is_right = call([b"SREM", words[1], *members]) == len(members) == min(size, count)
             return found if is_right else f"{count} of its {size} members"
-        return call(words)
+        return call(words, self.access.protocol)
 
     def _end(self):
         self._note(self._written_names(self.access))

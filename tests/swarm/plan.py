@@ -178,6 +178,9 @@ def impossible(plan):
             " ".join([*LIMITS, *FORCED, "wrong-value", "slow-checkpoints", "slow-migrations"]),
         ),
         (plan.driver == "chaos", "It looks into the program's memory.", "chase pause-in-turn"),
+        (plan.driver == "chaos", "It needs simulated sockets.", "slow-sockets narrow-link"),
+        (plan.driver == "chaos", "The referee's version of Redis decides which arguments are wrong.", "documented"),
+        ("tls" in plan, "A TLS socket cannot shut down one side.", "half-close"),
         (plan.driver == "chaos", "A joined node would bypass the proxies; `grow` has none.", "join"),
         (not shutil.which("redis-server"), "It needs redis-server.", "redis-replica migrate"),
         (not shutil.which("openssl"), "It needs openssl.", "tls"),
@@ -188,7 +191,7 @@ def impossible(plan):
             "It needs peers.",
             """redirect witness observer zone consensus fast_path peer_delay_ms min-replicas-to-write partition
             slow-link broken-link stranger add join remove replace set recover alone replica-reads isolate lost-tail
-            chase crowd-waits""",
+            chase crowd-waits narrow-link""",
         ),
         (nodes < 3, "Fewer than three nodes have none to spare.", "witness replication_factor abandoned-pops"),
         (nodes - ("witness" in plan) < 3, "It needs two other copies.", "empty-disk damaged-disk wrong-value"),

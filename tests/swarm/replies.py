@@ -1,5 +1,6 @@
 """Decides whether a reply agrees with the model's, where more than one reply is right."""
 
+from itertools import pairwise
 from typing import NamedTuple
 
 import hiredis
@@ -69,6 +70,28 @@ def new_reader():
     return hiredis.Reader(replyError=Error, notEnoughData=...)
 
 
+def end_of_reply(data, at=0):
+    """Returns where an encoded reply ends, which begins at a position."""
+    left = 1
+    while left:
+        kind, head, at = data[at : at + 1], at + 1, data.index(b"\r\n", at) + 2
+        count = int(data[head:at]) if kind in b"$=*~>%" else -1
+        if kind in b"$=":
+            at += count + 2 if count >= 0 else 0
+        else:
+            left += max(0, count) * (2 if kind == b"%" else 1)
+        left -= 1
+    return at
+
+
+def elements_of(data):
+    """Returns the encoded elements of an encoded array."""
+    ends = [data.index(b"\r\n") + 2]
+    while ends[-1] < len(data):
+        ends.append(end_of_reply(data, ends[-1]))
+    return [data[start:end] for start, end in pairwise(ends)]
+
+
 def agrees(name, expected, found):
     if name in ("OBJECT|FREQ", "OBJECT|IDLETIME"):  # the eviction policy decides which of them is an error
         return (expected is None) == (found is None)
@@ -80,10 +103,20 @@ def agrees(name, expected, found):
         pairs = zip(expected, found, strict=True) if isinstance(found, list) else [(expected, found)]
         margin = RELATIVE_MS // (50_000 if name in SECONDS else 50)
         return all(one == other or (min(one, other) > 0 and abs(one - other) < margin) for one, other in pairs)
-    return expected == found or name in ESTIMATES or _normal(name, expected) == _normal(name, found)
+    if expected == found or name in ESTIMATES or _normal(name, expected) == _normal(name, found):
+        return True
+    return repr(expected) == repr(found)  # in RESP3 it may have a NaN
+
+
+def is_same_encoding(name, expected, found, expected_bytes, found_bytes):
+    """Equal replies and all errors need equal bytes. A parser takes several types for the same."""
+    is_comparable = isinstance(found, Error) or repr(expected) == repr(found)
+    return expected_bytes == found_bytes or not is_comparable or name.startswith("OBJECT|")
 
 
 def _normal(name, reply):
+    if isinstance(reply, dict):
+        return reply | {b"results": _normal(name, reply.get(b"results"))} if name == "FT.SEARCH" else reply
     if name in UNORDERED or name.startswith(("GEORADIUS", "GEOSEARCH")):
         return sorted(map(repr, reply)) if isinstance(reply, list) else reply
     match name:

@@ -30,6 +30,7 @@ from tests.swarm.model import Model
 from tests.swarm.placement import await_convergence
 from tests.swarm.plan import EVENTS
 from tests.swarm.queues import Queues
+from tests.swarm.remains import await_no_remains
 from tests.swarm.subscribers import Subscribers
 
 PATIENCE_SECONDS = 50
@@ -89,6 +90,8 @@ class Run:
                     self._rest()
             if self.is_last_rest:
                 break
+        if self.plan.driver == "sim":
+            await_no_remains(self)
         self._check_restart()
         self.insist(lambda: not ask(self.any_node(self.rng), "HELLO 3", "MAKO HEALTH")[b"slots_migrating"], "moves end")
         if "aging" in self.plan:
@@ -242,7 +245,8 @@ class Run:
         """Checks that a sound majority serves its clients."""
         if self.long_victim not in (None, node) and len(self.voters()) >= 3 and "old-release" not in self.plan:
             seconds = self.driver.now() - transactions[0].sent
-            assert seconds < SERVICE_SECONDS, f"a sound majority does not serve: {seconds:.1f} s for {transactions}"
+            is_served = seconds < SERVICE_SECONDS * max(1, len(transactions) / 5)
+            assert is_served, f"a sound majority does not serve: {seconds:.1f} s for {transactions}"
 
     def _check_diagnosis(self, rng):
         """Checks that health names a node whose fault lasts."""

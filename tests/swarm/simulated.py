@@ -9,6 +9,7 @@ from copy import copy
 from dataclasses import replace
 from functools import cache, partial
 from importlib import import_module
+from math import inf
 from pathlib import Path
 from pkgutil import walk_packages
 from types import SimpleNamespace
@@ -165,13 +166,25 @@ class Network(world.Network):
             raise Failure from error
 
 
+class SlowSocket(ClientSocket):
+    """The node's end of a client's connection, which now and then takes and gives less than there is."""
+
+    def recv(self, size):
+        rng = self.process.rng
+        return super().recv(min(size, rng.randint(1, 100)) if rng.random() < 0.2 else size)
+
+    def send(self, data):
+        rng = self.process.rng
+        return super().send(data[: rng.randint(0, 30)] if rng.random() < 0.2 else data)
+
+
 class Socket:
     """The blocking end of a client's connection."""
 
     def __init__(self, node, seconds):
         self.node, self.seconds, self.program = node, seconds, getcurrent().program
         self._input, self._has_ended, self._changed = bytearray(), False, Event()
-        self._far = ClientSocket(node.process, self._take)
+        self._far = (SlowSocket if "slow-sockets" in node.plan else ClientSocket)(node.process, self._take)
         self._far.on_close, self._far.getpeername = self.end, lambda: ("127.0.0.1", 1)
         world.Connection(self._far)
         node.sockets[self] = self.program.sockets[self] = None
@@ -179,7 +192,8 @@ class Socket:
     def _take(self, data):
         self.node.driver.spent["bytes"] += len(data)
         self._input += data
-        self._changed.set()
+        if data:
+            self._changed.set()
 
     def end(self):
         self._has_ended = True
@@ -196,6 +210,9 @@ class Socket:
         if data:
             self.node.driver.spent["bytes"] += len(data)
             self._far.feed(data)
+
+    def shutdown(self, how):
+        self._far.feed(b"")
 
     def recv(self, size):
         self._changed = Event()
@@ -218,6 +235,7 @@ class Node:
         self.peer_address = ":".join(map(str, process.settings.listen or ()))
         self._log_ends, self.starting = {}, None
         self.elected_at, self._led = 0, set()
+        self.caught_up_at = inf
         self._clock_ms = process.stalled_us = 0
         self.pause, self.resume = process.pause, process.resume
         self._restarts, self._turns_to_skip, self._is_replaced = RestartChecker(process), 0, False
@@ -246,6 +264,7 @@ class Node:
         node = self.process.node
         self.set_clock(self._clock_ms)
         self.driver.spent["turns"] += 1
+        self.caught_up_at = min(self.caught_up_at, self.driver.now()) if node.shards.freshness.at() else inf
         led = {(at, each.core.state.term) for at, each in node.shards.replicas.items() if each.is_leader}
         if led != self._led:
             self.driver.elected_at = self.driver.now()
@@ -334,6 +353,7 @@ class Node:
             for space in self.process.node.spaces():
                 check_counts(space)
             self.process.crash()
+            self.caught_up_at = inf
         for each in list(self.sockets):
             each.end()
 
@@ -509,6 +529,9 @@ class Simulated(Driver):
     def has_elected_since(self, seconds):
         return self.elected_at >= seconds or not self.is_led()
 
+    def was_starting_since(self, seconds):
+        return any(node.caught_up_at >= seconds for node in self.nodes)
+
     def level_of(self, node):
         return LEVEL_MAX - node.is_old * self.plan.rng("level").choice((1, 2))
 
@@ -554,6 +577,13 @@ class Simulated(Driver):
         network.slow[way] = int((seconds or 0) * 1e6)
         if seconds is None:
             network.cut(way, is_noticed=network.rng.random() < 0.7 and sender in self.nodes)
+
+    def set_window(self, size):
+        """Limits what may be in flight between two nodes. None lifts the limit."""
+        self.network.window_bytes = size or Network.window_bytes
+        for process in self.network.up():
+            for fd in process.files:
+                process.notify(fd)
 
     def break_link(self, sender, to):
         sender.process.hang_up(to.id)

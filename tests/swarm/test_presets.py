@@ -16,6 +16,7 @@ from makoredis.server.crossshard.scheduler import Scheduler
 from makoredis.server.execute.leader import Leader
 from makoredis.txn.shard.commit.home import Home
 from tests.feed_history import History
+from tests.sim.cluster.sockets import ClientSocket
 from tests.sim.cluster.system import System
 from tests.sim.cluster.world import MS, Client
 from tests.sim.run import PRESETS
@@ -33,9 +34,11 @@ WANTED = {
     "crowd": {"borrowed": 20, "joined": 20},
     "throng": {"parts beside locks": 3, "parts by shards": 3},
     "loans": {"loans": 20},
+    "foretold": {"silence": 1, "half-close": 1},
     "once": {"once": 1, "crowd": 1},
     "listening": dict.fromkeys(History(lambda: 0).counts(), 1),
 }
+SEARCHED = ["foretold"]
 
 
 @pytest.fixture
@@ -78,6 +81,27 @@ def test_a_preset_reaches_its_subject(kind, counts):
         return check(draw(seed, "sim", f"{PRESETS[kind]},{CHASE}", is_exact=True)).succeeded + counts
 
     cover(run, [0], WANTED[kind])
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("seed", range(20))
+@pytest.mark.parametrize("kind", SEARCHED)
+def test_nothing_is_wrong_in_a_preset(kind, seed):
+    check(draw(seed, "sim", PRESETS[kind]))
+
+
+def test_a_reply_of_another_type_with_the_same_text_is_noticed(monkeypatch):
+    def send(socket, data, real=ClientSocket.send):
+        real(socket, bytes(data).replace(b"+string\r\n", b"$6\r\nstring\r\n"))
+        return len(data)
+
+    def story(run, node):
+        run.clients.all[0].send_at_rest(0, [[b"SET", b"1:a", b"1"], [b"TYPE", b"1:a"]])
+
+    monkeypatch.setattr(ClientSocket, "send", send)
+    tell("strings", story)
+    with pytest.raises(AssertionError, match="a reply is wrong"):
+        tell("strings,exact-replies", story)
 
 
 def test_replicas_move_and_a_dead_node_is_replaced():

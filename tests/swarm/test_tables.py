@@ -1,6 +1,7 @@
 """Every command, setting and verb of the product is drawn by the random test, or is excluded with a reason."""
 
 import re
+from contextlib import ExitStack
 from fnmatch import fnmatchcase
 from pathlib import Path
 from pkgutil import resolve_name
@@ -11,6 +12,7 @@ from makoredis import command_line
 from makoredis.admin.ctl import options
 from makoredis.server.lookup.routes import Routes
 from tests.sim import run
+from tests.sim.cluster.faults import set_limit
 from tests.sim.marks import all_marks
 from tests.swarm import actions, commands, settings
 from tests.swarm.forced import FORCED
@@ -81,6 +83,12 @@ def test_impossible_rows_are_refused_with_the_reason(words, capsys):
 def test_the_forced_branches_fit_the_source():
     for row in FORCED.values():
         assert row.mark in all_marks() and resolve_name(f"makoredis.{row.target}")
+
+
+def test_every_limit_exists():
+    with ExitStack() as stack:
+        for name, values in settings.LIMITS.items():
+            set_limit(stack, name, values[0])
 
 
 def test_a_plan_can_be_given_back_as_text():

@@ -15,8 +15,7 @@ from makoredis.server.execute import values
 from tests.sim.cluster import faults
 from tests.sim.cluster.faults import MOMENT_US, connect
 from tests.sim.cluster.node import Process
-from tests.sim.cluster.own_requests import Words
-from tests.sim.cluster.world import MS, Connection
+from tests.sim.cluster.world import MS, Connection, Words
 from tests.sim.txn.checkers import check
 from tests.sim.txn.workload import Event, History, Operation
 

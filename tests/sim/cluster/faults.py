@@ -23,7 +23,6 @@ from makoredis.cluster.membership.members import notes_of
 from makoredis.consensus.core import ElectionRule
 from tests.sim.cluster import verifying
 from tests.sim.cluster.node import EPOCH_US, Process
-from tests.sim.cluster.own_requests import CLOCKS_DIFFER_MS
 from tests.sim.cluster.restarts import RestartChecker
 from tests.sim.cluster.sockets import ClientSocket
 from tests.sim.cluster.world import MS, Client, Connection, Network
@@ -32,6 +31,7 @@ from tools.server_command import ROOT
 MOMENT_US = 20 * MS
 """Clients that speak together do so at multiples of this."""
 PATIENCE_MS = 20_000
+CLOCKS_DIFFER_MS = 250
 SHARDS_MAX = 5
 LIMITS: dict[str, tuple[float, ...]] = {
     "block_capture.PARTNERS_MAX": (0,),

@@ -8,11 +8,12 @@ from makoredis.base.errors import Unreadable
 from makoredis.cluster.state.checkpointer import ShardCheckpointer
 from makoredis.cluster.state.cold_rows import ColdRows
 from makoredis.server.memory.cold_values import ColdValues
-from tests.sim.cluster import cold, foretold
+from tests.sim.cluster import cold
 from tests.sim.cluster.cold import everything_cold
 from tests.sim.cluster.spread import SpreadWorld
 from tests.sim.cluster.system import System
 from tests.sim.cluster.world import World, replies
+from tests.swarm.test_seeds import first_failure
 
 
 def test_dropping_a_value_before_its_row_is_valid_is_noticed(monkeypatch):
@@ -20,8 +21,7 @@ def test_dropping_a_value_before_its_row_is_valid_is_noticed(monkeypatch):
         return keys if isinstance(database.cold, ColdRows) else []
 
     monkeypatch.setattr(ShardCheckpointer, "droppable", droppable)
-    with pytest.raises(Exception, match=r"cannot be read|answered|expected"), everything_cold():
-        foretold.World(0).run()
+    assert "cannot be read" in first_failure("lists,cold-values=always").problem
 
 
 @pytest.fixture

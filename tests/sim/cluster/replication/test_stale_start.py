@@ -1,12 +1,20 @@
-"""A node that has started refuses READONLY reads until it has caught up, and `foretold` allows STALE only then."""
+"""A node that has started refuses READONLY reads until it has caught up, and only then is STALE excused."""
 
 import pytest
 
 from makoredis.cluster.watermark.freshness import Freshness
 from makoredis.server.execute.snapshot_reads import SnapshotReads
-from tests.sim.cluster import faults, foretold
 from tests.sim.cluster.spread import SpreadWorld
 from tests.sim.cluster.world import MS, ShardsWorld, World, ask, replies
+from tests.swarm.remains import await_no_remains
+from tests.swarm.test_findings import tell
+
+STALE = b"-STALE this replica lags, or has not heard from a shard's leader, for more than 10000 ms\r\n"
+
+
+def has_caught_up(process) -> bool:
+    """Returns whether a node has caught up with every shard at any time since its last start."""
+    return process.node.shards.freshness.at() > 0
 
 
 def test_a_restarted_node_refuses_reads_until_it_has_heard_every_leader() -> None:
@@ -18,9 +26,9 @@ def test_a_restarted_node_refuses_reads_until_it_has_heard_every_leader() -> Non
     world.ask(unheard.id, "SET key new")
     world.cut((unheard.id, restarted.id))
     restarted.start()
-    assert ask(world, restarted, "READONLY / GET key") == b"+OK\r\n" + foretold.STALE
+    assert ask(world, restarted, "READONLY / GET key") == b"+OK\r\n" + STALE
     world.heal()
-    world.until(lambda: foretold.has_caught_up(restarted))
+    world.until(lambda: has_caught_up(restarted))
     assert world.ask(restarted.id, "READONLY", "GET key") == "new"
 
 
@@ -43,8 +51,8 @@ def test_a_new_leader_does_not_take_its_checkpoint_for_recent(slow: int) -> None
     world.node(slow).disk_us = (150 * MS, 150 * MS)
     readers = []
     while waiting:
-        world.until(lambda: any(map(foretold.has_caught_up, waiting)))
-        for process in list(filter(foretold.has_caught_up, waiting)):
+        world.until(lambda: any(map(has_caught_up, waiting)))
+        for process in list(filter(has_caught_up, waiting)):
             waiting.remove(process)
             readers.append(world.send(process.id, "READONLY", "GET b"))
     world.until(lambda: all(len(replies(each)) == 2 for each in readers))
@@ -66,40 +74,37 @@ def test_a_leader_that_has_hung_shows_nothing_old_and_makes_no_follower_do_so() 
     leader.resume()
     world.run(300)
     shown = [ask(world, process, "READONLY / GET b") for process in (leader, follower)]
-    assert shown == [b"+OK\r\n" + foretold.STALE] * 2
+    assert shown == [b"+OK\r\n" + STALE] * 2
 
 
-class Calm(foretold.World):
-    """No faults. The client begins with a READONLY read, when every node has had time to catch up."""
+def test_the_random_test_excuses_stale_only_until_the_node_has_caught_up() -> None:
+    def story(run, node, *others):
+        with run.excuses.playing("kill"):
+            node.kill()
+            node.start()
+            assert run.excuses.applies("STALE", run.driver.now())
+            run.insist(lambda: has_caught_up(node.process), "it catches up")
+            run.driver.sleep(0.01)
+            assert not run.excuses.applies("STALE", run.driver.now())
 
-    def __init__(self) -> None:
-        super().__init__(1, shards=1, size=3)
-
-    def _faults(self) -> list:
-        return []
-
-    def _make_clients(self) -> list:
-        self.run_until(self.clock.now + 300 * MS)
-        client = foretold.Client(self, 0)
-        client.send([[b"READONLY"], [b"GET", b"missing"]])
-        return [client]
-
-
-def test_stale_is_allowed_before_the_node_has_caught_up(monkeypatch: pytest.MonkeyPatch) -> None:
-    world, at = Calm(), Freshness.at
-    monkeypatch.setattr(Freshness, "at", lambda self: at(self) if world.is_over else 0.0)
-    world.run(10)
-    assert world.events["stale reads"]
+    tell("lists,nodes=3", story)
 
 
 def test_stale_is_noticed_afterwards(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(SnapshotReads, "is_stale", lambda self: self.shards.freshness.at() > 0)
-    with pytest.raises(AssertionError, match=r"got b.-STALE.* instead of"):
-        Calm().run(10)
+    def story(run, *nodes):
+        monkeypatch.setattr(SnapshotReads, "is_stale", lambda self: True)
+        with run.excuses.playing("partition"):
+            run.storm(0)
+
+    with pytest.raises(AssertionError, match="STALE has no cause"):
+        tell("lists,nodes=3,crowd,crowd-snapshots", story)
 
 
 def test_a_node_that_never_catches_up_is_noticed(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(Freshness, "at", lambda self: 0.0)
-    monkeypatch.setattr(faults, "PATIENCE_MS", 2000)
-    with pytest.raises(AssertionError, match="has not caught up"):
-        Calm().run(10)
+    def story(run, *nodes):
+        monkeypatch.setattr(Freshness, "at", lambda self: 0.0)
+        monkeypatch.setattr("tests.swarm.run.PATIENCE_SECONDS", 1)
+        await_no_remains(run)
+
+    with pytest.raises(AssertionError, match="not caught up"):
+        tell("lists,nodes=3", story)
