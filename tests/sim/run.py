@@ -22,10 +22,7 @@ from typing import NamedTuple
 
 from tests.sim.cluster import (
     bystanders,
-    chaos,
-    checkpoints,
     disasters,
-    fast_path,
     large_keys,
     resizing,
     upgrades,
@@ -37,9 +34,7 @@ from tests.sim.txn.run import Simulation
 from tests.swarm import hunt
 
 SERVERS = {
-    "checkpoints": checkpoints.World,
     "bystanders": bystanders.AnySeed,
-    "replicas": chaos.World,
     "resizing": resizing.World,
     "mistakes": disasters.Crowd,
     "lost-majority": disasters.LostMajority,
@@ -47,7 +42,6 @@ SERVERS = {
     "upgrades": upgrades.Crowd,
     "upgrades-blocks": upgrades.ToBlocks,
     "large-keys": large_keys.World,
-    "fast-path": lambda seed, shards: fast_path.Chaos(seed, 3 + seed // 4 % 3),
 }
 KINDS = ("swarm", "model", "cluster", *SERVERS)
 SWARM_WEIGHT = 2 * (len(KINDS) - 1)
@@ -62,6 +56,12 @@ PRESETS = {
     "tagged": f"{_CROWD},crowd-watches",
     "loans": f"{_CROWD},crowd-watches,homes.HOT_COUNT=0,homes.RIVAL_SHARE_MAX=2.0",
     "foretold": "exact-replies,resp3,deep-pipelines,silence,half-close,documented,slow-sockets,multi,watch,expiry",
+    "replicas": "crowd,crowd-pipelines,crowd-conditions,crowd-vanishes,slow-sockets",
+    "fast-path": "nodes=5,fast_path=always,chase,lost-entries,crowd,crowd-singles,crowd-conditions",
+    "checkpoints": (
+        "nodes=3,shards=3,peer_delay_ms=10,crowd,crowd-latecomers,transfer,skew,checkpoint_log_bytes=500,"
+        "write_times.WRITES_MAX=0"
+    ),
     "once": "crowd,crowd-resends,once,atomic",
     "listening": "subscribers,notify-keyspace-events=KEA",
     "placed": f"{_PLACED},crowd",

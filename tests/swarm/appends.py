@@ -11,6 +11,8 @@ from itertools import accumulate
 from math import inf
 from typing import Any
 
+from tests.sim.cluster.checker import Operation
+from tests.sim.cluster.checker import check as check_order
 from tests.sim.txn.checkers import check
 from tests.sim.txn.workload import Event
 from tests.swarm.clients import STALE_SECONDS
@@ -72,6 +74,8 @@ class Appends:
             assert is_whole or self.excuses.grant("transaction split by a recovery"), f"a write is partial: {each}"
         self._check_lengths()
         self._check_sessions()
+        if not self.excuses.applies("transaction split by a recovery"):
+            self._check_pipelines()
         for each in self.requests:
             if each.is_stale and each.completed_us and not each.is_failed and skew_seconds < inf:
                 problem = self._cut_problem(dict(each.of_kind("r")), each.invoked_us / 1e6 - STALE_SECONDS, inf)
@@ -99,6 +103,15 @@ class Appends:
                     for is_stale in (False, True) if each.completed_us else (False,):  # a snapshot may lack that write
                         name = each.connection, key, is_stale
                         seen[name] = max(seen[name], before + (kind == "append"))
+
+    def _check_pipelines(self) -> None:
+        """Checks that one order of all transactions keeps that of each connection, also across different keys."""
+        operations = []
+        for each in (each for each in self.requests if not (each.is_failed or each.is_stale)):
+            reads = each.of_kind("r") if each.completed_us else []
+            appends, end = each.of_kind("append"), each.completed_us or None
+            operations.append(Operation(str(each.process), each.process, each.invoked_us, appends, end, reads))
+        check_order(operations, self.final)
 
     def has_rival(self, watcher: Request, keys: list[str]) -> bool:
         """Returns whether one of some keys may have been written while a request watched them."""

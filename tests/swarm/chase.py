@@ -9,7 +9,7 @@ from typing import Any
 from tests.swarm.events import When
 
 STRIKES = {"isolate": 4, "lost-tail": 4, "pause": 3, "partition": 2, "transfer": 2, "kill": 1, "power-cut": 3}
-STRIKES |= {"pause-in-turn": 3, "stop": 1, "slow-link": 1, "hung-disk": 1}
+STRIKES |= {"pause-in-turn": 3, "stop": 1, "slow-link": 1, "hung-disk": 1, "lost-entries": 4}
 """A chase picks among those of these events that its plan has, by these weights."""
 
 

@@ -4,7 +4,7 @@ The other clients meet only in small races, so these are what fills the queues o
 The keys are a new family. Nothing is flushed or swapped until the next rest, at which the model takes them over.
 """
 
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import closing, contextmanager, suppress
 from itertools import count
 from math import inf
@@ -19,11 +19,14 @@ from tests.swarm.replies import Error
 
 MANNERS = {"crowd-watches": 0.5, "crowd-pipelines": 0.5, "crowd-snapshots": 0.5, "crowd-caches": 0.35}
 MANNERS |= {"crowd-rights": 0.4, "crowd-resends": 0.25, "crowd-vanishes": 0.3, "crowd-waits": 0.25}
-MANNERS |= {"crowd-throngs": 0.2}
+MANNERS |= {"crowd-throngs": 0.2, "crowd-conditions": 0.35, "crowd-latecomers": 0.2, "crowd-singles": 0.15}
 """With each of these rows, some members of the crowd do more than send commands, blocks and scripts."""
 MOMENT_SECONDS = 0.02
 """A throng sends at multiples of this time, mostly through one node, so that its requests share commits."""
 RIGHTS = "~*}list* ~*}text* ~*}once* %R~*{a}secret +@all"
+APPEND_IF = b"return redis.call('LLEN', KEYS[1]) == tonumber(ARGV[1]) and redis.call('RPUSH', KEYS[1], ARGV[2]) or 0"
+FRESH_SECONDS = 0.3
+"""Conditional writes meet at a new list this often."""
 Operation = tuple[str, str, Any]
 
 
@@ -32,8 +35,9 @@ class Crowd:
 
     def __init__(self, run: Any, rng: Random) -> None:
         self.run, self.rng, self.family, self.began = run, rng, run.clients.new_family(), run.driver.now()
-        share = rng.choice((0, 0.5, 0.5, 1))
-        names = [f"{'text' if rng.random() < share else 'list'}{at}" for at in range(rng.choice((1, 3, 10, 30)))]
+        share, count_of_names = rng.choice((0, 0.5, 0.5, 1)), rng.choice((1, 3, 10, 30))
+        count_of_names = max(count_of_names, 10 * run.plan.has("crowd-singles", "crowd-latecomers"))
+        names = [f"{'text' if rng.random() < share else 'list'}{at}" for at in range(count_of_names)]
         self.keys = [f"{self.family}:{{{tag}}}{name}" for name in names for tag in "abc"]
         self.forms = rng.choices(("alone", "multi", "script"), k=4)
         self.forms += ["watch"] * ("crowd-watches" in run.plan) + ["once"] * ("crowd-resends" in run.plan)
@@ -41,6 +45,8 @@ class Crowd:
         """This share of the transactions keeps to one hash tag."""
         self.numbers, self.requests = count(10**4 * self.family), list[Request]()
         self.failed_watches, self.caches, self.forbidden = [], [], set[int]()
+        self.lengths = dict[str, int]()
+        """These are the lengths of the keys, as the members have last heard them."""
         self.loss: tuple[float, float] | None = None
         """A disaster may have taken the writes that were under way between these times."""
         if "crowd-rights" in run.plan:
@@ -145,6 +151,8 @@ class Member:
         self.rng = rng = Random(crowd.rng.random())
         self.keys = rng.choice((crowd.keys[:3], crowd.keys[-3:], crowd.keys[-9:], crowd.keys))
         self.forms, self.session, self.read_share = rng.sample(crowd.forms, 2), None, 0.2
+        if self._does("singles", 0.7):  # these seldom meet a pending write, so they can take the fast path
+            self.keys, self.forms = crowd.keys, ["alone"]
 
     def _does(self, manner: str, chance: float) -> bool:
         return f"crowd-{manner}" in self.run.plan and self.rng.random() < chance
@@ -165,7 +173,11 @@ class Member:
             self.run.driver.sleep(-self.run.driver.now() % MOMENT_SECONDS)
         form = rng.choice(self.forms)
         try:
-            if form == "watch":
+            if self._does("conditions", 0.25):
+                self._append_if()
+            elif self._does("latecomers", 0.7):
+                self._meet_queued_blocks()
+            elif form == "watch":
                 self._watch()
             elif form == "once":
                 self._resend()
@@ -207,14 +219,14 @@ class Member:
         crowd.requests.append(request)
         return request
 
-    def _words(self, form: str, operations: list[Operation]) -> list[Any]:
+    def _words(self, form: str, operations: list[Operation], declared: int = 0) -> list[Any]:
         commands = list(map(_command, operations))
         keys = [words[1] for words in commands]
         if form == "alone":
             return commands if len(commands) == 1 else [[b"MGET", *keys]]
         if form != "script":
             return ["MULTI", *commands, "EXEC"]
-        keys = keys[: self.rng.choice((0, 1, 1, 2, 9, 9))]
+        keys = keys[: declared or self.rng.choice((0, 1, 1, 2, 9, 9))]
         name = b"EVAL_RO" if all(each[0] == "r" for each in operations) and self.rng.random() < 0.7 else b"EVAL"
         arguments = [word for each in commands for word in (b"%d" % len(each), *each)]
         return [[name, SCRIPT, b"%d" % len(keys), *keys, *arguments]]
@@ -241,11 +253,43 @@ class Member:
 
     def _try_to_overtake(self, key: str) -> None:
         """Appends to one key of a write that got UNKNOWN, while that write may still wait for its other keys."""
-        operations = [("append", key, next(self.crowd.numbers))]
-        request = self._invoke("alone", operations)
-        self.session.send(self._words("alone", operations))
-        reply = self.session.receive()
-        self._complete(request, operations, [reply if isinstance(reply, Error) else [reply]])
+        self._append(key, "alone")
+
+    def _append(self, key: str, form: str, words_of: Callable[[bytes], list[bytes]] | None = None) -> None:
+        """Appends to one key, by other words if they are given. With the reply 0, the element must never appear."""
+        operations = [("append", key, value := next(self.crowd.numbers))]
+        request = self._invoke(form, operations)
+        self.session.send([words_of(b"%d" % value)] if words_of else self._words(form, operations))
+        if (reply := self.session.receive()) == 0:
+            request.completed_us, request.is_failed = self.crowd.now_us(), True
+            self.run.succeeded["refused conditions"] += 1
+        else:
+            self._complete(request, operations, [reply if isinstance(reply, Error) else [reply]])
+
+    def _append_if(self) -> None:
+        """Sends a write whose condition may come true soon after it was refused. A late copy would then show."""
+        crowd, rng = self.crowd, self.rng
+        fresh = f"{crowd.family}:{{{rng.choice('ab')}}}list-{int(self.run.driver.now() / FRESH_SECONDS)}"
+        if rng.random() < 0.5:
+            name = rng.choice((b"RPUSH", b"RPUSHX", b"RPUSHX", b"RPUSHX"))
+            self._append(fresh, "alone", lambda value: [name, fresh.encode(), value])
+        else:
+            key = rng.choice([fresh, *(each for each in self.keys[:3] if "list" in each)])
+            length = b"%d" % (crowd.lengths.get(key, 0) + rng.choice((0, 1, 1, 2, 3)))
+            self._append(key, "script", lambda value: [b"EVAL", APPEND_IF, b"1", key.encode(), length, value])
+
+    def _meet_queued_blocks(self) -> None:
+        """Sends a block over two shards, a script that waits behind those and then writes a key that it has not
+        declared, or a single write whose timestamp overtakes them. A row may be captured in between."""
+        crowd, rng, tag = self.crowd, self.rng, self.rng.randrange(3)
+        if (form := rng.choices(("multi", "script", "alone"), (1, 1, 3))[0]) == "alone":
+            self._append(rng.choice(crowd.keys[6:]), form)
+            return
+        keys = rng.sample(crowd.keys[:3], 2) if form == "multi" else [crowd.keys[tag], crowd.keys[3 + tag]]
+        operations = [("append", key, next(crowd.numbers)) for key in keys]
+        request, words = self._invoke(form, operations), self._words(form, operations, declared=1)
+        self.session.send(words)
+        self._complete(request, operations, [self.session.receive() for _ in words])
 
     def _complete(self, request: Request, operations: list[Operation], replies: list[Any]) -> None:
         """Notes an outcome. The last reply is an error, or has a result for each operation."""
@@ -272,7 +316,7 @@ class Member:
                 assert self.excuses.is_refusal(result, sent), f"a command failed: {result}: {request}"
             elif kind == "append":
                 request.operations.append((kind, key, value))
-                request.lengths[value] = result
+                request.lengths[value] = self.crowd.lengths[key] = result
                 session.cache.pop(key, None)
             else:
                 request.operations.append((kind, key, elements(result)))

@@ -17,7 +17,7 @@ Cause = Callable[[Any, float], bool]
 HARMLESS = ("backup", "export", "sync", "full-backup", "snapshot", "many-checkpoints", "look", "verify", "config-set")
 HARMLESS += ("restart-tool", "standby-faults")
 """These events excuse nothing."""
-KILLS = ("kill", "power-cut", "lost-tail")
+KILLS = ("kill", "power-cut", "lost-tail", "lost-entries")
 MILD = (*KILLS, "pause", "partition", "isolate", "slow-link", "narrow-link", "broken-link", "skew", "transfer")
 MILD += ("reshard", "add-shard")
 """In the simulation, a request outlasts these events unless its own node is killed."""

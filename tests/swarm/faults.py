@@ -215,6 +215,28 @@ def lost_tail(run, rng):
     _for_a_while(run, rng, kill_late, _start, all_share=0)
 
 
+@FAULTS.row(0.1)
+def lost_entries(run, rng):
+    """A node's entries reach only one other node, and then both are killed or cut off.
+
+    On the fast path, clients have had replies to requests that are now in no log.
+    """
+    run.driver.sleep(0.3)  # the fast path needs most nodes
+    (leader,), driver = run.victims(rng, 0), run.driver
+    others = [each for each in run.nodes() if each is not leader]
+    near = rng.sample(others, min(1, len(others)))
+    for other in (each for each in others if each not in near):
+        driver.set_link(leader, other, None, may_reset=False)
+    run.load.stir(rng)
+    driver.sleep(rng.uniform(0.01, 0.2))
+    for node in (leader, *near):
+        node.kill() if rng.random() < 0.5 else _set_links(run, None, node)
+    run.endure(rng)
+    for node in (leader, *near):
+        _set_links(run, 0, node)
+        node.start()
+
+
 @FAULTS.row(0.15)
 def slow_link(run, rng):
     _change_links(run, rng, rng.choice((0.02, 0.1, 0.7)))

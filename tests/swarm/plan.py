@@ -191,7 +191,7 @@ def impossible(plan):
             "It needs peers.",
             """redirect witness observer zone consensus fast_path peer_delay_ms min-replicas-to-write partition
             slow-link broken-link stranger add join remove replace set recover alone replica-reads isolate lost-tail
-            chase crowd-waits narrow-link""",
+            chase crowd-waits narrow-link lost-entries""",
         ),
         (nodes < 3, "Fewer than three nodes have none to spare.", "witness replication_factor abandoned-pops"),
         (nodes - ("witness" in plan) < 3, "It needs two other copies.", "empty-disk damaged-disk wrong-value"),

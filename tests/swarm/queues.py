@@ -20,6 +20,7 @@ LEASE_SECONDS = 0.5
 OUTAGES = ("CLUSTERDOWN", "TRYAGAIN", "LOADING")
 """Workers take these errors for fatal, so a pop has to wait or lose its connection instead."""
 DELAYS = ("slow-link", "lost-tail", "partition", "starve", "slow-disk", "hung-disk", "full-disk", "disconnect")
+DELAYS += ("narrow-link", "lost-entries")
 """With these faults a node is still heard, while the news that its worker has gone is late."""
 
 

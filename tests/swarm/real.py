@@ -395,7 +395,7 @@ class Real(Driver):
         self._tools.append(RealTool(self, program, words, output))
         return self._tools[-1]
 
-    def set_link(self, sender, to, seconds):
+    def set_link(self, sender, to, seconds, *, may_reset=True):
         proxy = self._proxy(sender, to)
         proxy.is_cut, proxy.delay_seconds = seconds is None, seconds or 0
 

@@ -571,12 +571,12 @@ class Simulated(Driver):
             return SimulatedTool(self, follow.main, words[1:], output)
         return SimulatedTool(self, {"makoctl": makoctl.main, "makoredis": rdb_tool.main}[program], words, output)
 
-    def set_link(self, sender, to, seconds):
+    def set_link(self, sender, to, seconds, *, may_reset=True):
         way, network = (sender.id, to.id), self.network
         network.cuts.discard(way)
         network.slow[way] = int((seconds or 0) * 1e6)
         if seconds is None:
-            network.cut(way, is_noticed=network.rng.random() < 0.7 and sender in self.nodes)
+            network.cut(way, is_noticed=network.rng.random() < 0.7 and may_reset and sender in self.nodes)
 
     def set_window(self, size):
         """Limits what may be in flight between two nodes. None lifts the limit."""

@@ -16,6 +16,7 @@ from makoredis.server.crossshard.scheduler import Scheduler
 from makoredis.server.execute.leader import Leader
 from makoredis.txn.shard.commit.home import Home
 from tests.feed_history import History
+from tests.sim.cluster.restarts import RestartChecker
 from tests.sim.cluster.sockets import ClientSocket
 from tests.sim.cluster.system import System
 from tests.sim.cluster.world import MS, Client
@@ -25,20 +26,29 @@ from tests.swarm.connection import Connection
 from tests.swarm.hunt import play
 from tests.swarm.placement import move_replica
 from tests.swarm.plan import draw
+from tests.swarm.simulated import Node
 from tests.swarm.test_findings import tell
 from tests.swarm.test_seeds import check, first_failure
 
 CHASE = "strings,nodes=3,shards=3,chase=3,isolate,kill"
 PLACED = "strings,nodes=4,shards=2,replication_factor=3,zone=abc,chase=3,kill,move-replica"
+SHORT = {
+    "fast-path": "strings,chase=2",
+    "checkpoints": "strings,chase=2",
+}
+"""With these rows, or else those of `CHASE`, a preset has one short seed."""
 WANTED = {
     "crowd": {"borrowed": 20, "joined": 20},
     "throng": {"parts beside locks": 3, "parts by shards": 3},
     "loans": {"loans": 20},
     "foretold": {"silence": 1, "half-close": 1},
+    "replicas": {"refused conditions": 3},
+    "fast-path": {"fast": 1, "lost-entries": 1},
+    "checkpoints": {"loaded checkpoints": 20},
     "once": {"once": 1, "crowd": 1},
     "listening": dict.fromkeys(History(lambda: 0).counts(), 1),
 }
-SEARCHED = ["foretold"]
+SEARCHED = ["foretold", "replicas", "fast-path", "checkpoints"]
 
 
 @pytest.fixture
@@ -65,6 +75,8 @@ def counts(monkeypatch):
     spy(Borrowing, "_borrow", lambda *_: {"borrowed": 1})
     spy(Home, "commit", lambda *_: {"loans": 1})
     spy(Scheduler, "_combine", lambda _, group, results: {"joined": len(group.members[1:])})
+    spy(RestartChecker, "_restart", lambda *_: {"loaded checkpoints": 1})
+    spy(Node, "kill", lambda node: {"fast": node.is_up and node.process.server.requests.fast_path.success_count})
     return found
 
 
@@ -78,7 +90,7 @@ def test_a_preset_has_all_its_rows(kind):
 def test_a_preset_reaches_its_subject(kind, counts):
     def run(seed):
         counts.clear()
-        return check(draw(seed, "sim", f"{PRESETS[kind]},{CHASE}", is_exact=True)).succeeded + counts
+        return check(draw(seed, "sim", f"{PRESETS[kind]},{SHORT.get(kind, CHASE)}", is_exact=True)).succeeded + counts
 
     cover(run, [0], WANTED[kind])
 

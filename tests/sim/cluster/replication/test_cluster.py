@@ -5,29 +5,30 @@ from typing import Any
 import pytest
 
 from makoredis.server.execute import leader
-from tests.sim.cluster.chaos import World
 from tests.sim.cluster.checker import Inconsistent, Operation, check
-from tests.sim.seeds import few_of
+from tests.sim.cluster.world import World, replies
 
 
-@pytest.mark.parametrize("seed", few_of(6, 3))
-def test_chaos(seed: int) -> None:
-    World(seed).run(2500)
+def lose_the_replies_of_a_batch() -> None:
+    world = World()
+    old, follower = world.leader(), world.follower()
+    world.ask(follower.id, "SET warm 1")
+    world.cut((old.id, follower.id), is_noticed=False)
+    clients = [world.send(follower.id, f"RPUSH list {number}") for number in range(3)]
+    world.run(50)
+    old.crash()
+    world.until(lambda: all(map(replies, clients)))
+    assert sorted(world.ask(follower.id, "LRANGE list 0 -1")) == ["0", "1", "2"], "an element is there twice"
 
 
-@pytest.mark.long
-@pytest.mark.parametrize("seed", range(1000, 1600))
-def test_much_chaos(seed: int) -> None:
-    World(seed).run(20_000)
+def test_the_next_leader_answers_a_batch_from_its_log() -> None:
+    lose_the_replies_of_a_batch()
 
 
-@pytest.mark.long
 def test_mutation_answers_that_are_missing_in_the_log_are_noticed(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Those of a batch: the next leader would execute its requests again."""
     monkeypatch.setattr(leader, "_logged", lambda *arguments: None)
-    with pytest.raises(AssertionError, match="has an element twice"):
-        for seed in range(19, 119, 2):
-            World(seed, 1, size=3).run()
+    with pytest.raises(AssertionError, match="an element is there twice"):
+        lose_the_replies_of_a_batch()
 
 
 def _operation(name: str, session: int, begin: int, end: int | None, **seen: Any) -> Operation:

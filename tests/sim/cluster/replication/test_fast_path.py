@@ -9,10 +9,9 @@ from makoredis.consensus.core import ChangeRefused, ElectionRule
 from makoredis.consensus.types import Configuration
 from makoredis.server.execute import limits
 from makoredis.txn.entries import ClosedEpochs
-from tests.sim.cluster.fast_path import WAY_MS, Chaos, Story, info
+from tests.sim.cluster.fast_path import WAY_MS, Story, info
 from tests.sim.cluster.fast_path_figures import failover_ms, measure
 from tests.sim.cluster.world import Client, in_turn, replies, requests
-from tests.sim.seeds import cover, events_after
 
 ROUND_TRIP_MS = 2 * WAY_MS + 10
 
@@ -209,17 +208,3 @@ def test_adaptive_does_not_try_where_it_cannot_gain(case: dict[str, Any]) -> Non
 
 def test_recovery_adds_less_than_a_round_trip_to_a_failover() -> None:
     assert failover_ms(recovers=True) < failover_ms(recovers=False) + 40
-
-
-# -- chaos
-
-
-@pytest.mark.parametrize(("size", "rule"), [(3, ElectionRule.PAXOS), (5, ElectionRule.RAFT)])
-def test_chaos(size: int, rule: ElectionRule) -> None:
-    cover(lambda seed: events_after(Chaos(seed, size, election_rule=rule), 2500), [size], {"fast": 1})
-
-
-@pytest.mark.long
-@pytest.mark.parametrize("seed", range(100, 300))
-def test_much_chaos(seed: int) -> None:
-    Chaos(seed, (5, 3, 5)[seed % 3], fast_path="adaptive" if seed % 10 == 0 else "always").run(10_000)

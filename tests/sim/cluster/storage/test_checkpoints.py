@@ -3,16 +3,10 @@
 import pytest
 
 from makoredis.txn.shard.participant import Participant
-from tests.sim.cluster import checkpoints
 from tests.sim.cluster.restarts import RestartChecker
 from tests.sim.cluster.storage.test_row_times import Story
-
-
-@pytest.mark.parametrize("seed", range(2))
-def test_every_checkpoint_loads_as_memory_is(seed):
-    world = checkpoints.World(seed)
-    world.run()
-    assert world.events["loaded checkpoints"] > 20
+from tests.sim.run import PRESETS
+from tests.swarm.test_seeds import first_failure
 
 
 def row_by_write_time(participant, db, key):
@@ -34,6 +28,4 @@ def test_a_row_that_claims_too_much_is_noticed(monkeypatch):
 @pytest.mark.long
 def test_mutation_random_seeds_find_a_row_that_claims_too_much(monkeypatch):
     monkeypatch.setattr(Participant, "row_ts", row_by_write_time)
-    with pytest.raises(AssertionError, match="would load other data"):
-        for seed in range(9, 49):
-            checkpoints.World(seed).run()
+    assert "a restart" in first_failure(f"lists,{PRESETS['checkpoints']}").problem
