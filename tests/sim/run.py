@@ -23,8 +23,6 @@ from typing import NamedTuple
 from tests.sim.cluster import (
     bystanders,
     disasters,
-    large_keys,
-    resizing,
     upgrades,
 )
 from tests.sim.cluster.system import IS_COMPILED, System
@@ -35,13 +33,11 @@ from tests.swarm import hunt
 
 SERVERS = {
     "bystanders": bystanders.AnySeed,
-    "resizing": resizing.World,
     "mistakes": disasters.Crowd,
     "lost-majority": disasters.LostMajority,
     "restarted": disasters.Restarted,
     "upgrades": upgrades.Crowd,
     "upgrades-blocks": upgrades.ToBlocks,
-    "large-keys": large_keys.World,
 }
 KINDS = ("swarm", "model", "cluster", *SERVERS)
 SWARM_WEIGHT = 2 * (len(KINDS) - 1)
@@ -61,6 +57,11 @@ PRESETS = {
     "checkpoints": (
         "nodes=3,shards=3,peer_delay_ms=10,crowd,crowd-latecomers,transfer,skew,checkpoint_log_bytes=500,"
         "write_times.WRITES_MAX=0"
+    ),
+    "resizing": "census,crowd,crowd-snapshots,add-shard,remove-shard,reshard,flushes",
+    "large-keys": (
+        "shards,busy-key,several-databases,staging.STEP_BYTES=300,parts.PART_LENGTH=8,parts.PART_BYTES,"
+        "paging.SHARED_BYTES_MIN,journal_copy.STEP_SHARE,large_keys.ABANDONED_SECONDS"
     ),
     "once": "crowd,crowd-resends,once,atomic",
     "listening": "subscribers,notify-keyspace-events=KEA",

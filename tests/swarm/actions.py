@@ -3,7 +3,8 @@
 from contextlib import suppress
 
 from makoredis.data.slots import slot_of
-from tests.swarm.connection import Unavailable, ask
+from tests.swarm.clients import Client
+from tests.swarm.connection import Unavailable, ask, try_to_ask
 from tests.swarm.crowd import disaster
 from tests.swarm.events import Events, When
 from tests.swarm.settings import EDITABLE, MUTABLE, SETTINGS
@@ -116,6 +117,29 @@ def reshard(run, rng):
         slots = [slot_of(max(entries, key=lambda name: len(repr(entries[name])))[1])] * 2
         return all(_ok(run, rng, "reshard", *slots, shard) for shard in rng.sample(shards, min(2, len(shards))))
     return _ok(run, rng, "reshard", *slots, rng.choice(shards))
+
+
+@ACTIONS.row(0.2)
+def busy_key(run, rng):
+    """A large collection changes shards several times, while a client writes to it without a pause."""
+    client, shards = Client(run, run.clients, f"busy {rng.random()}"), _shards(run, rng)
+    slot = slot_of(client.narrow_to_one_key())
+    is_moving = True
+    writer = run.driver.spawn(client.write_while, lambda: is_moving)
+    run.wait(lambda: client.has_filled or writer.dead, 2, 0.01)
+    results = []
+    for shard in rng.sample(shards, min(2, len(shards))):
+        if "large_keys.ABANDONED_SECONDS" in run.plan and rng.random() < 0.2:
+            run.driver.spawn(_stop_moves, run, run.any_node(rng), rng.uniform(0, 0.3))
+        results.append(_ok(run, rng, "reshard", slot, slot, shard))
+    is_moving = False
+    writer.get()
+    return client.has_filled and any(results)
+
+
+def _stop_moves(run, node, seconds):
+    run.driver.sleep(seconds)
+    try_to_ask(node, "MAKO MOVE STOP")
 
 
 @ACTIONS.row(0.12, When.MEMBERS)

@@ -40,6 +40,7 @@ CHANGES = {
 """These changes of definitions are also made in a storm."""
 STALE_SECONDS = 12
 CLIENTS_MAX = 8
+BUSY_BATCHES_MAX = 100
 DEPTHS = (8, 12, 40)
 
 
@@ -130,6 +131,28 @@ class Client:
             self._busy_since = None
             if self.driver.now() - began < 0.0001:  # it has reached no node
                 self.driver.sleep(0.03)
+        self.disconnect()
+
+    def narrow_to_one_key(self):
+        """Takes a family, and returns the one key of it that `write_while` uses."""
+        self.family, self.has_filled = self.shared.take_family(), False
+        self._fill = self.commands.focus_on_one_collection(self.family)
+        return self._fill[0][1]
+
+    def write_while(self, condition):
+        """Fills the key, also in a second database, and keeps changing it until a reply is lost."""
+        shared, family, databases = self.shared, self.family, sorted({*self.commands.databases})[:2]
+        fills = [[[Transaction(db, [*self._fill], "multi")]] for db in databases]
+        for _ in range(BUSY_BATCHES_MAX):
+            self.run.wait(lambda: not shared.is_exclusive, 0.5, 0.01)
+            if shared.is_exclusive or self.family != family or not condition() or self.driver.is_over_budget():
+                break
+            db, shared.active_count = self.rng.choice(databases), shared.active_count + 1
+            commands = [self.rng.choice(self._fill), self.commands.draw(family)][: self.rng.choice((1, 2, 2))]
+            is_random = is_random_write(commands[-1])
+            self._send_batch(fills.pop() if fills else [[Transaction(db, commands[-1 * is_random :], "multi")]])
+            shared.active_count, self.has_filled = shared.active_count - 1, not fills
+            self.driver.sleep(self.rng.uniform(0, 0.02))
         self.disconnect()
 
     def is_stuck(self):

@@ -27,6 +27,16 @@ COUNTS = ((4, 12), (30, 70), (126, 130), (254, 284), (510, 514), (1020, 1104))
 """Collections do the same for the limits of listpacks, chunks, packing and parts."""
 COMMAND_BYTES_MAX = 1_400_000
 STREAM_MS = 9_000_000_000_000
+FILL_COUNT = 60
+FILLS = {
+    "lists": "RPUSH <list> <value>",
+    "hashes": "HSET <hash> <member> <value>",
+    "field-deadlines": "HSETEX <hash> PXAT <at-ms> FIELDS 1 <member> <value>",
+    "sets": "SADD <set> <member> <value>",
+    "sorted-sets": "ZADD <zset> <score> <member> <score> <value>",
+    "streams": "XADD <stream> <new-id> f <value>",
+}
+"""The sections whose values can change shards in steps are here, each with a line that makes a value grow."""
 _BLANK = re.compile(r"<([a-z-]+)>")
 SHAPES = {"long-values": 0.5, "large-collections": 0.35, "many-names": 0.5, "tags": 0.3, "wrong-types": 0.25}
 SHAPES |= {"several-databases": 0.5, "odd-bytes": 0.2, "documented": 0.1}
@@ -170,6 +180,15 @@ class Commands:
         self.name_count = rng.choice((2, 15, 60, 300) if "many-names" in plan else (1, 2, 4))
         self.spread = rng.choice((2, 6, 6))
         """It is the number of members, and the scale of times and ids."""
+
+    def focus_on_one_collection(self, family):
+        """Has all commands use one key, and mostly add to it. Returns commands that fill it with some elements."""
+        rng = self.rng
+        section = rng.choice([name for name in FILLS if name in self.plan] or [*FILLS])
+        self.weights, self.types, self.name_count = {}, types_in(SECTIONS[section][:1]), 1
+        self._draw_lines(section)
+        self.long_share, self.spread = 0, FILL_COUNT
+        return [self.expand(FILLS[section], family) for _ in range(FILL_COUNT)]
 
     def _draw_lines(self, section):
         rng, lines = self.rng, [line for line in SECTIONS[section] if not _defines(line)]

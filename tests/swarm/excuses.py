@@ -19,7 +19,7 @@ HARMLESS += ("restart-tool", "standby-faults")
 """These events excuse nothing."""
 KILLS = ("kill", "power-cut", "lost-tail", "lost-entries")
 MILD = (*KILLS, "pause", "partition", "isolate", "slow-link", "narrow-link", "broken-link", "skew", "transfer")
-MILD += ("reshard", "add-shard")
+MILD += ("reshard", "add-shard", "busy-key")
 """In the simulation, a request outlasts these events unless its own node is killed."""
 LONG_SECONDS, STALE_SECONDS = 25, 9
 """These are a little below the defaults of `request-timeout-ms` and `max_staleness_ms`."""
@@ -78,7 +78,7 @@ def _new_history(run: Any, sent: float) -> bool:
 _OUTAGE = either(during(), _failover)
 _GIVEN_UP = both(either(_OUTAGE, _short_timeout), _may_give_up)
 _MAY_RETRY = either(_may_give_up, rows("long-values", "large-collections"))
-_OWN_KEYS = ("once", "crowd-resends", "subscribers", "leases")
+_OWN_KEYS = ("once", "crowd-resends", "subscribers", "leases", "census")
 _LOST_LOG = rows(
     *["full-disk", "remove-shard", "empty-disk", "damaged-disk", "repair", "death", "remove", "replace", "salvage"],
     *["unattended-death", "move-replica"],
@@ -107,7 +107,7 @@ EXCUSES: dict[str, Cause] = REFUSALS | {
     "pop that timed out unserved": _OUTAGE,
     "WATCH after a failover": _failover,
     "WATCH after a migration": both(
-        rows("reshard", "add-shard", "remove-shard", "first_shards"), rows(*SEVERAL_SHARDS)
+        rows("reshard", "busy-key", "add-shard", "remove-shard", "first_shards"), rows(*SEVERAL_SHARDS)
     ),
     "WATCH after forgotten writes": both(rows("write_times.WRITES_MAX", "maxmemory"), rows(*SEVERAL_SHARDS)),
     "replies too long to store": rows("once"),
@@ -119,6 +119,7 @@ EXCUSES: dict[str, Cause] = REFUSALS | {
     "DBSIZE with other keys": rows(
         *_OWN_KEYS, "listeners", "expiry", "standby", "changes", "redis-replica", "dump-file"
     ),
+    "snapshot from before a restart": lambda run, sent: run.driver.was_starting_since(sent),
     "search in a changing index": lambda run, _: run.clients.are_indexes_stale,
     "time under wrong clocks": lambda run, _: run.has_wrong_clocks,
     # Data and copies

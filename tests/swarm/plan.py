@@ -218,8 +218,9 @@ def impossible(plan):
         (
             str(plan["maxmemory-policy"]).startswith("allkeys"),
             "Its checker needs all of its keys.",
-            "crowd queues subscribers leases",
+            "crowd queues subscribers leases census",
         ),
+        (not plan.has("shards", "workers", "add-shard"), "It needs several shards.", "busy-key"),
         ("crowd" not in plan, "It needs the crowd.", " ".join(MANNERS)),
         ("chase" in plan, "A chase has only short faults.", "long-faults"),
         ("redis.conf" not in plan or "workers" in plan or is_volatile, "It needs a dump.rdb.", "dump-file"),

@@ -14,6 +14,7 @@ from makoredis.server.config.parameters import Hooks
 from makoredis.server.memory.policy import STARTUP_BYTES
 from tests.sim.txn import workload
 from tests.swarm import settings
+from tests.swarm.census import Census
 from tests.swarm.chase import chase
 from tests.swarm.clients import Clients
 from tests.swarm.connection import Connection, Unavailable, ask, read_all
@@ -38,7 +39,7 @@ SERVICE_SECONDS = 20
 """Beside one faulty node, a request through another one ends within this time."""
 SKEW_SECONDS = 0.125
 EMPTY_BYTES_MAX = 10_000
-WORKLOADS = {"crowd": Crowd, "queues": Queues, "subscribers": Subscribers, "leases": Leases}
+WORKLOADS = {"crowd": Crowd, "queues": Queues, "subscribers": Subscribers, "leases": Leases, "census": Census}
 """The clients of these rows share keys. Each class has `work` for a storm, and `settle` for the rest behind it."""
 
 

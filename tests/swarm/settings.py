@@ -20,6 +20,7 @@ DEPLOYMENTS = {
     "subscribers": (0.15, (True,)),
     "lone-notifier": (0.4, (True,)),
     "leases": (0.12, (True,)),
+    "census": (0.15, (True,)),
     "faulty-loads": (0.6, (True,)),
     "write-buffer": (0.6, (1 << 16, 1 << 16, 1 << 19)),
     "aging": (0.5, (True,)),
@@ -107,6 +108,10 @@ LIMITS = PROTOCOL_LIMITS | {
     "load.WHOLE_LENGTH_MAX": (5,),
     "backups.READ_BYTES": (3000,),
     "staging.STEP_BYTES": (200, 500, 2000),
+    "parts.PART_BYTES": (300,),
+    "paging.SHARED_BYTES_MIN": (300,),
+    "journal_copy.STEP_SHARE": (1,),
+    "large_keys.ABANDONED_SECONDS": (1, 5),
     "repair.BYTES_MAX": (50,),
     "slot_migration.BATCH_BYTES": (2000,),
     "snapshot.GIVE_UP_TIMEOUTS": (1,),
@@ -114,8 +119,8 @@ LIMITS = PROTOCOL_LIMITS | {
     "undecided.INQUIRIES_MAX": (1, 2),
 }
 """These constants of the source may be much lower in a simulation, so that little data reaches them."""
-OFTEN_LOW = ("blocks", "state", "sizes", "journal", "parts", "write_times", "chunked_stream.AHEAD", "replay.PORTION")
-OFTEN_LOW += ("staging", "repair")
+OFTEN_LOW = ("blocks", "state", "sizes", "journal.", "parts.PART_LENGTH", "write_times")
+OFTEN_LOW += ("chunked_stream.AHEAD", "replay.PORTION", "staging", "repair")
 """Real data is beyond these limits most of the time."""
 SETTINGS = DEPLOYMENTS | FILE_KEYS | MUTABLE | FIXED
 SETTINGS |= {name: (0.45 if name.startswith(OFTEN_LOW) else 0.08, values) for name, values in LIMITS.items()}

@@ -8,6 +8,7 @@ from types import SimpleNamespace
 import pytest
 
 from makoredis.base.errors import ClientError
+from makoredis.cluster.directory.journal_copy import JournalCopy
 from makoredis.cluster.membership import driver
 from makoredis.commands.guards import Guards
 from makoredis.consensus.progress import Progress
@@ -35,6 +36,8 @@ PLACED = "strings,nodes=4,shards=2,replication_factor=3,zone=abc,chase=3,kill,mo
 SHORT = {
     "fast-path": "strings,chase=2",
     "checkpoints": "strings,chase=2",
+    "resizing": "strings,nodes=3,shards=2,chase=2,kill",
+    "large-keys": "lists,nodes=3,shards=2,chase=2,transfer",
 }
 """With these rows, or else those of `CHASE`, a preset has one short seed."""
 WANTED = {
@@ -45,10 +48,12 @@ WANTED = {
     "replicas": {"refused conditions": 3},
     "fast-path": {"fast": 1, "lost-entries": 1},
     "checkpoints": {"loaded checkpoints": 20},
+    "resizing": {"add-shard": 1, "remove-shard": 1, "counted leaders": 2, "counted snapshots": 2},
+    "large-keys": {"last steps": 1},
     "once": {"once": 1, "crowd": 1},
     "listening": dict.fromkeys(History(lambda: 0).counts(), 1),
 }
-SEARCHED = ["foretold", "replicas", "fast-path", "checkpoints"]
+SEARCHED = ["foretold", "replicas", "fast-path", "checkpoints", "resizing", "large-keys"]
 
 
 @pytest.fixture
@@ -77,6 +82,7 @@ def counts(monkeypatch):
     spy(Scheduler, "_combine", lambda _, group, results: {"joined": len(group.members[1:])})
     spy(RestartChecker, "_restart", lambda *_: {"loaded checkpoints": 1})
     spy(Node, "kill", lambda node: {"fast": node.is_up and node.process.server.requests.fast_path.success_count})
+    spy(JournalCopy, "last_step", lambda *_: {"last steps": 1})
     return found
 
 

@@ -14,8 +14,6 @@ from tests.sim.cluster.world import in_turn
 class MovingWorld(ResizingWorld):
     """Five nodes with two shards and three replicas of each, unless `settings` say otherwise."""
 
-    shuffles_per_second = 0.0
-
     def __init__(self, seed: int = 1, size: int = 5, **settings: Any) -> None:
         super().__init__(seed, size=size, **{"replication_factor": 3, "labels": in_turn(size)} | settings)
         self.change(is_balancing=False)
@@ -79,21 +77,9 @@ class MovingWorld(ResizingWorld):
     def voters(self, shard: int) -> list[int]:
         return self.placement().replicas[shard]
 
-    def shuffle(self) -> None:
-        """Asks for other voters of some group, whether or not earlier moves are done."""
-        shard = self.rng.choice(self.up()[0].node.shards.all_groups())
-        self.propose(replicas={shard: sorted(self.rng.sample(self.members, 3))})
-        self.counts["moves"] += 1
-
-    def go_on(self, milliseconds: int) -> None:
-        for _ in range(milliseconds // 10):
-            super().go_on(10)
-            if self.shuffles_per_second and self.up() and self.rng.random() < self.shuffles_per_second / 100:
-                self.shuffle()
-
     def finish(self) -> None:
         """Every move ends, every client is answered, and every node shows what was acknowledged."""
-        self.is_over, self.shuffles_per_second = True, 0.0
+        self.is_over = True
         self.go_on(500)
         self.wait(lambda: self.is_placed() and not any(each.awaited for each in self.actors), 60_000)
         self.counts["deleted"] += sum("placed on other" in line for each in self.up() for line in each.lines)

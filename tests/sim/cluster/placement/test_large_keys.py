@@ -15,49 +15,11 @@ from makoredis.data.encoding import encode_value
 from makoredis.data.slots import slot_of
 from makoredis.data.values import List
 from makoredis.txn.shard import slot_migration as operations
-from tests.sim.cluster.large_keys import World, small_steps
-from tests.sim.cluster.resizing import Violation
+from tests.sim.cluster.large_keys import small_steps
 from tests.sim.cluster.spread import SpreadWorld
-from tests.sim.seeds import cover
 
 ELEMENTS = [f"{number:030}" for number in range(150)]
 MOVE = f"MAKO MOVE SLOTS {slot_of(b'b')} {slot_of(b'b')} TO 2"
-
-
-@pytest.mark.parametrize(
-    ("seed", "seconds"), [(0, 1), (9, 1), *(pytest.param(seed, 6, marks=pytest.mark.long) for seed in range(1, 30))]
-)
-def test_twins_stay_equal(seed, seconds):
-    def run(each):
-        twins = World(each, seconds=seconds)
-        twins.run()
-        return twins.world.counts
-
-    cover(run, [seed], {} if seconds > 1 else {"last steps": 5})
-
-
-@pytest.mark.long
-def test_a_last_step_that_ignores_recent_writes_is_noticed(monkeypatch):
-    last_step = staging.Copy.last_step
-
-    def without_elements(copy, *arguments):
-        effects = last_step(copy, *arguments)
-        return effects and [each for each in effects if not isinstance(each, StageElements)]
-
-    monkeypatch.setattr(staging.Copy, "last_step", without_elements)
-    with pytest.raises(Violation, match="the twins differ"):
-        for seed in range(10):
-            World(seed).run()
-
-
-@pytest.mark.long
-def test_a_copy_that_outlives_its_journal_is_noticed(monkeypatch):
-    monkeypatch.setattr(JournalCopy, "is_valid", lambda copy: True)
-    with pytest.raises((Violation, AssertionError)):
-        for seed in range(1, 20, 2):
-            World(seed).run()
-
-
 FILLS = {
     "zset": (["ZADD", "b", *[word for number in range(150) for word in (number, ELEMENTS[number])]], "ZRANGE b 0 -1"),
     "set": (["SADD", "b", *ELEMENTS], "SMEMBERS b"),
@@ -86,6 +48,47 @@ def test_a_collection_in_memory_moves_in_steps_across_a_restart_of_the_target(ki
         world.node(2).start()
         finish(world, read)
     assert not world.participant(1).written.copied.by_db
+
+
+def write_until_it_has_moved():
+    with small_steps():
+        world, expected = copying(FILLS["list"][0]), [*ELEMENTS]
+        while not has_moved(world):
+            expected.append(f"new{len(expected)}")
+            world.ask(1, f"RPUSH b {expected[-1]}")
+        assert world.ask(2, "LRANGE b 0 -1") == expected, "the copy differs"
+
+
+def test_the_last_step_has_the_recent_writes():
+    write_until_it_has_moved()
+
+
+def test_a_last_step_that_ignores_recent_writes_is_noticed(monkeypatch):
+    def without_elements(copy, *arguments, last_step=staging.Copy.last_step):
+        effects = last_step(copy, *arguments)
+        return effects and [each for each in effects if not isinstance(each, StageElements)]
+
+    monkeypatch.setattr(staging.Copy, "last_step", without_elements)
+    with pytest.raises(AssertionError, match="the copy differs"):
+        write_until_it_has_moved()
+
+
+def replace_it_while_it_moves():
+    with small_steps(is_cold=False):
+        world = copying(FILLS["list"][0])
+        world.ask(1, "MULTI", ["RPUSH", "{b}new", *ELEMENTS[::-1]], "RENAME {b}new b", "EXEC")
+        world.until(lambda: has_moved(world))
+        assert world.ask(2, "LRANGE b 0 -1") == ELEMENTS[::-1], "the copy differs"
+
+
+def test_a_collection_that_is_replaced_is_copied_again():
+    replace_it_while_it_moves()
+
+
+def test_a_copy_that_outlives_its_journal_is_noticed(monkeypatch):
+    monkeypatch.setattr(JournalCopy, "is_valid", lambda copy: True)
+    with pytest.raises(AssertionError, match="the copy differs"):
+        replace_it_while_it_moves()
 
 
 def test_short_steps_do_not_each_wait_for_the_watermark(monkeypatch):

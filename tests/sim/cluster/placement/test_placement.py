@@ -1,6 +1,5 @@
 """Each shard on some of the nodes: replicas that move, come back and go, and the rules of docs/adr/0100."""
 
-from collections import Counter
 from dataclasses import replace
 from typing import Any
 from unittest.mock import Mock
@@ -13,7 +12,6 @@ from makoredis.cluster.group import local_replicas
 from makoredis.cluster.membership.members import notes_of
 from makoredis.cluster.net.chunked_stream import AHEAD_BYTES
 from makoredis.cluster.net.messages import Consensus
-from makoredis.consensus.core import ElectionRule
 from makoredis.consensus.state import RaftState
 from makoredis.placement.model import Labels
 from makoredis.storage.layout import key_shard
@@ -21,7 +19,6 @@ from resp.replies import OK
 from tests.sim.cluster.moving import MovingWorld
 from tests.sim.cluster.resizing import ACCOUNTS, COUNTERS, Violation, check
 from tests.sim.cluster.world import World, in_turn
-from tests.sim.seeds import cover
 
 KEYS = [f"key:{number}" for number in range(40)]
 
@@ -314,26 +311,10 @@ def test_an_added_observer_votes_once_it_is_promoted() -> None:
     assert [new.group(shard).core.status().configuration.voters for shard in (0, 1, 2)] == [(1, 2, 3, 4)] * 3
 
 
-@pytest.mark.parametrize(
-    ("seeds", "seconds"), [(range(1, 2), 3), pytest.param(range(20), 12, marks=pytest.mark.long)], ids=str
-)
-def test_under_faults_and_random_moves_nothing_is_lost(seeds: range, seconds: int) -> None:
-    """Shards are added and removed meanwhile, and moves are cancelled before they are done."""
-
-    def run(seed: int) -> Counter[str]:
-        world = MovingWorld(seed, has_faults=True, election_rule=ElectionRule(seed % 2))
-        world.shuffles_per_second = 2
-        world.play(seconds)
-        return world.counts
-
-    cover(run, seeds, dict.fromkeys(("moves", "deleted", "writes", "reads"), len(seeds)))
-
-
 @pytest.mark.long
 @pytest.mark.parametrize("victim", ["old", "new", "leader"])
 def test_a_move_and_its_way_back_survive_a_crash_behind_every_write(victim: str) -> None:
     world = MovingWorld()
-    world.has_faults = True
     first = world.voters(1)
     nodes = {"old": world.follower(1), "new": world.stranger(1), "leader": world.leader(1)}
     process, crashes = nodes[victim], 0

@@ -1,6 +1,5 @@
 """Adding and removing shards in simulation, and that each rule of docs/adr/0083 shows when it is broken."""
 
-from collections import Counter
 from collections.abc import Callable
 from typing import Any
 
@@ -20,7 +19,6 @@ from makoredis.txn.watermark.tracker import Knowledge
 from resp.replies import OK
 from tests.sim.cluster.resizing import ACCOUNTS, COUNTERS, ResizingWorld, Violation, check
 from tests.sim.cluster.world import Client
-from tests.sim.seeds import cover
 
 KEY_COUNT = len(ACCOUNTS) + len(COUNTERS)
 Scenario = Callable[[ResizingWorld], None]
@@ -33,19 +31,13 @@ DEPLOYMENTS = pytest.mark.parametrize(
 def test_without_faults_no_client_gets_an_error(settings: dict[str, int]) -> None:
     """Both begin with one shard."""
     world = ResizingWorld(0, **settings)
-    world.play(30 // settings["size"])  # each node has an operator
+    world.add_clients()
+    for new in (2, 3):
+        change(world, world.node(1), b"ADDSHARD", b"%d" % new)
+        change(world, world.node(1), b"MOVE", b"SLOTS", b"4000", b"12000", b"TO", b"%d" % new)
+        change(world, world.node(1), b"REMOVESHARD", b"%d" % (new - 1))
+    world.finish()
     assert min(world.counts[name] for name in ("added", "removed", "writes", "reads", "snapshots")) >= 2
-
-
-@DEPLOYMENTS
-@pytest.mark.parametrize("seeds", [range(1, 2), pytest.param(range(2, 60), marks=pytest.mark.long)], ids=str)
-def test_under_faults_nothing_is_lost_and_every_change_ends(seeds: range, settings: dict[str, int]) -> None:
-    def run(seed: int) -> Counter[str]:
-        world = ResizingWorld(seed, has_faults=True, **settings)
-        world.play(25)
-        return world.counts
-
-    cover(run, seeds, dict.fromkeys(("added", "removed", "writes", "reads", "snapshots"), 2 * len(seeds)))
 
 
 def nodes(world: ResizingWorld) -> tuple[Any, Any]:
