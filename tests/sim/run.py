@@ -23,7 +23,6 @@ from typing import NamedTuple
 from tests.sim.cluster import (
     bystanders,
     disasters,
-    upgrades,
 )
 from tests.sim.cluster.system import IS_COMPILED, System
 from tests.sim.compiled import use_sources
@@ -36,13 +35,12 @@ SERVERS = {
     "mistakes": disasters.Crowd,
     "lost-majority": disasters.LostMajority,
     "restarted": disasters.Restarted,
-    "upgrades": upgrades.Crowd,
-    "upgrades-blocks": upgrades.ToBlocks,
 }
 KINDS = ("swarm", "model", "cluster", *SERVERS)
 SWARM_WEIGHT = 2 * (len(KINDS) - 1)
 _PLACED = "nodes=5,replication_factor,dead_after_ms,zone,add,remove,death,unattended-death,move-replica"
 _CROWD = "nodes=3,shards,crowd,crowd-throngs"
+_UPGRADES = "nodes=3,crowd,old-release,upgrade,step-back,finalize,late-step-back"
 PRESETS = {
     "swarm": "",
     "chase": "chase",
@@ -63,6 +61,8 @@ PRESETS = {
         "shards,busy-key,several-databases,staging.STEP_BYTES=300,parts.PART_LENGTH=8,parts.PART_BYTES,"
         "paging.SHARED_BYTES_MIN,journal_copy.STEP_SHARE,large_keys.ABANDONED_SECONDS"
     ),
+    "upgrades": f"{_UPGRADES},old-level=1",
+    "upgrades-blocks": f"{_UPGRADES},old-level=5,checkpoint_log_bytes=1500,log_keep_bytes=1000",
     "once": "crowd,crowd-resends,once,atomic",
     "listening": "subscribers,notify-keyspace-events=KEA",
     "placed": f"{_PLACED},crowd",

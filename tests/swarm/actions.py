@@ -2,6 +2,7 @@
 
 from contextlib import suppress
 
+from makoredis.base.levels import LEVEL_MAX
 from makoredis.data.slots import slot_of
 from tests.swarm.clients import Client
 from tests.swarm.connection import Unavailable, ask, try_to_ask
@@ -230,6 +231,47 @@ def finalize(run, rng):
         return False
     run.driver.may_be_finalized = True
     return _ok(run, rng, "finalize")
+
+
+@ACTIONS.row(0.3)
+def late_step_back(run, rng):
+    """A node returns to the old release just when `finalize` has counted on it. It may be refused then."""
+    if run.driver.may_be_finalized or not _upgrade_all(run):
+        return False
+    run.driver.may_be_finalized = True
+    run.wait(run.driver.is_led, 2, 0.01)
+    run.driver.sleep(0.3)  # the nodes connect to each other
+    run.driver.spawn(try_to_ask, run.any_node(rng), "MAKO FINALIZE")
+    run.wait(lambda: any(node.levels()[1] == LEVEL_MAX for node in run.nodes()), 0.2, 0.0002)
+    if not (late := [node for node in run.nodes() if 0 < node.levels()[0] < LEVEL_MAX]) or len(run.nodes()) < 2:
+        return False
+    node = rng.choice(late)
+    node.kill()
+    node.is_old = True
+    node.start()
+    run.endure(rng)
+    return _upgrade_all(run)
+
+
+def _upgrade_all(run):
+    for node in list(run.driver.nodes):
+        if node.is_old:
+            _switch(node, is_old=False)
+    return not any(node.is_old for node in run.driver.nodes)
+
+
+def finish_upgrade(run):
+    """Upgrades the remaining nodes and finalizes. All have to get to the new level."""
+
+    def has_level():
+        run.await_calm()
+        if not (is_done := all(node.levels()[0] == LEVEL_MAX for node in run.nodes())):
+            finalize(run, run.rng)
+        return is_done
+
+    with run.excuses.playing("upgrade"):
+        _upgrade_all(run)
+        run.insist(has_level, "all nodes get to the new level")
 
 
 @ACTIONS.row(0.05, When.REST)

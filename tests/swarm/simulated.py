@@ -26,6 +26,7 @@ from makoredis.admin.start.stopping import Stopping
 from makoredis.admin.web.recorder import Recorder
 from makoredis.base.levels import LEVEL_MAX
 from makoredis.cluster.directory.slot_migration import Mover
+from makoredis.cluster.membership.members import notes_of
 from makoredis.cluster.state.budget import UNLIMITED
 from makoredis.cluster.state.capture import Capture
 from makoredis.cluster.state.checkpointer import ShardCheckpointer
@@ -53,6 +54,7 @@ from tests.swarm.connection import try_to_ask
 from tests.swarm.contents import ABSOLUTE_MS
 from tests.swarm.driver import SECOND_SITE_ID, Driver, Tool
 from tests.swarm.forced import FORCED, force
+from tests.swarm.levels import LevelChecker
 from tests.swarm.quorums import Quorums
 from tests.swarm.tasks import Event, Program, Task, substitute_threads
 
@@ -236,6 +238,7 @@ class Node:
         self._log_ends, self.starting = {}, None
         self.elected_at, self._led = 0, set()
         self.caught_up_at = inf
+        self._levels = LevelChecker(self) if "old-release" in driver.plan else None
         self._clock_ms = process.stalled_us = 0
         self.pause, self.resume = process.pause, process.resume
         self._restarts, self._turns_to_skip, self._is_replaced = RestartChecker(process), 0, False
@@ -281,6 +284,8 @@ class Node:
             self._turns_to_skip = (self._restarts.count - count) * len(self.process.rows.by_key) // 2  # bounds the cost
             self.driver.spent["turns"] += self._turns_to_skip
         self._row_times.look()
+        if self._levels:
+            self._levels.look()
         self.driver.quorums.look(self.process)
         self._check_logs(node)
         if self.process.durability == "interval" and node.disk.is_idle and not self.process.rows.delay_us:
@@ -303,6 +308,12 @@ class Node:
     def coordinated(self):
         """Returns how many transactions over several shards the node is coordinating."""
         return len(self.process.node.shards.coordinator) if self.is_up else 0
+
+    def levels(self):
+        """Returns the feature level that the node has recorded, and that of its latest configuration."""
+        if not self.is_up:
+            return 0, 0
+        return self.process.node.levels.active, notes_of(self.process.group(0).core.state.configuration).level
 
     def begin_checkpoint(self):
         self.driver.spawn(try_to_ask, self, "BGREWRITEAOF")
@@ -533,7 +544,8 @@ class Simulated(Driver):
         return any(node.caught_up_at >= seconds for node in self.nodes)
 
     def level_of(self, node):
-        return LEVEL_MAX - node.is_old * self.plan.rng("level").choice((1, 2))
+        old = self.plan["old-level"] or LEVEL_MAX - self.plan.rng("level").choice((1, 2))
+        return old if node.is_old else LEVEL_MAX
 
     def _new_node(self):
         number = max(self.network.processes | self.network.dead) + 1

@@ -10,6 +10,7 @@ import pytest
 from makoredis.base.errors import ClientError
 from makoredis.cluster.directory.journal_copy import JournalCopy
 from makoredis.cluster.membership import driver
+from makoredis.cluster.state.block_capture import BlockCapture
 from makoredis.commands.guards import Guards
 from makoredis.consensus.progress import Progress
 from makoredis.server.crossshard.delta_fetch import Borrowing
@@ -36,6 +37,8 @@ PLACED = "strings,nodes=4,shards=2,replication_factor=3,zone=abc,chase=3,kill,mo
 SHORT = {
     "fast-path": "strings,chase=2",
     "checkpoints": "strings,chase=2",
+    "upgrades": "strings,shards=2,chase=2",
+    "upgrades-blocks": "strings,chase=2",
     "resizing": "strings,nodes=3,shards=2,chase=2,kill",
     "large-keys": "lists,nodes=3,shards=2,chase=2,transfer",
 }
@@ -50,10 +53,12 @@ WANTED = {
     "checkpoints": {"loaded checkpoints": 20},
     "resizing": {"add-shard": 1, "remove-shard": 1, "counted leaders": 2, "counted snapshots": 2},
     "large-keys": {"last steps": 1},
+    "upgrades": {"late-step-back": 1},
+    "upgrades-blocks": {"crowd": 1, "blocks": 1},
     "once": {"once": 1, "crowd": 1},
     "listening": dict.fromkeys(History(lambda: 0).counts(), 1),
 }
-SEARCHED = ["foretold", "replicas", "fast-path", "checkpoints", "resizing", "large-keys"]
+SEARCHED = ["foretold", "replicas", "fast-path", "checkpoints", "resizing", "large-keys", "upgrades", "upgrades-blocks"]
 
 
 @pytest.fixture
@@ -61,9 +66,9 @@ def counts(monkeypatch):
     """Counts how often requests have shared some work."""
 
     def spy(owner, name, count):
-        def call(*arguments):
+        def call(*arguments, **options):
             found.update(count(*arguments))
-            return real(*arguments)
+            return real(*arguments, **options)
 
         real = getattr(owner, name)
         monkeypatch.setattr(owner, name, call)
@@ -83,6 +88,7 @@ def counts(monkeypatch):
     spy(RestartChecker, "_restart", lambda *_: {"loaded checkpoints": 1})
     spy(Node, "kill", lambda node: {"fast": node.is_up and node.process.server.requests.fast_path.success_count})
     spy(JournalCopy, "last_step", lambda *_: {"last steps": 1})
+    spy(BlockCapture, "_write_block", lambda *_: {"blocks": 1})
     return found
 
 

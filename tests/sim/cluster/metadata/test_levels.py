@@ -1,4 +1,4 @@
-"""Feature levels: stories on the simulated network, and mixed programs among the other faults."""
+"""Feature levels: stories on the simulated network. The presets `upgrades` and `upgrades-blocks` add faults."""
 
 from dataclasses import replace
 from typing import Any
@@ -8,9 +8,11 @@ import pytest
 from makoredis.base.errors import ClientError, Fatal
 from makoredis.cluster.identity.levels import Levels
 from makoredis.cluster.membership.members import notes_of
-from tests.sim.cluster.damage.test_disasters import events_of
-from tests.sim.cluster.upgrades import NEW, OLD, Crowd, ToBlocks, use
+from makoredis.cluster.net.messages import Consensus
+from tests.sim.cluster.upgrades import NEW, OLD, use
 from tests.sim.cluster.world import Network, World, in_turn
+from tests.swarm.connection import ask
+from tests.swarm.test_findings import tell
 
 
 def levels(world: Network) -> set[int]:
@@ -143,26 +145,24 @@ def test_the_workers_of_one_server_need_no_operator() -> None:
     assert levels(world) == {NEW}
 
 
-def test_mixed_programs_lose_nothing() -> None:
-    wanted = ("went back", "new forms")
-    events = events_of(Crowd, range(10), wanted)
-    assert all(events[name] for name in wanted), events
+def finalize_past_a_late_metadata_replica(run, first, second, late):
+    for node in run.nodes():
+        node.kill()
+        node.is_old = False
+    run.await_health()
+    run.insist(lambda: run.ctl(run.rng, "transfer", first.id, "--shard", "all").status == 0, "one node leads")
+    receivers = late.process.node.inbox.receivers
+    receivers[Consensus] = lambda sender, message, step=receivers[Consensus]: message.shard and step(sender, message)
+    run.driver.may_be_finalized = True
+    ask(first, "MAKO FINALIZE")
+    run.driver.sleep(0.3)
 
 
-def test_checkpoints_turn_into_blocks_in_mid_run() -> None:
-    wanted = ("turns with blocks", "snapshots")
-    events = events_of(ToBlocks, range(10), wanted)
-    assert all(events[name] for name in wanted), events
+def test_a_level_arrives_before_anything_of_it():
+    tell("lists,nodes=3,old-release,prefer_spread_leaders=False", finalize_past_a_late_metadata_replica)
 
 
-@pytest.mark.long
 def test_mutation_a_level_that_only_the_log_carries_is_noticed(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(Levels, "refusal", lambda self, hello: None)
     with pytest.raises(AssertionError, match="a new form has reached node"):
-        events_of(Crowd, range(30), ("never",))
-
-
-@pytest.mark.long
-@pytest.mark.parametrize("seed", range(100))
-def test_much_more_of_it(seed: int) -> None:
-    Crowd(seed).run()
+        test_a_level_arrives_before_anything_of_it()
