@@ -20,23 +20,14 @@ from itertools import count, islice, takewhile
 from math import inf
 from typing import NamedTuple
 
-from tests.sim.cluster import (
-    bystanders,
-    disasters,
-)
+from tests.sim.cluster import bystanders
 from tests.sim.cluster.system import IS_COMPILED, System
 from tests.sim.compiled import use_sources
 from tests.sim.marks import all_marks, recording
 from tests.sim.txn.run import Simulation
 from tests.swarm import hunt
 
-SERVERS = {
-    "bystanders": bystanders.AnySeed,
-    "mistakes": disasters.Crowd,
-    "lost-majority": disasters.LostMajority,
-    "restarted": disasters.Restarted,
-}
-KINDS = ("swarm", "model", "cluster", *SERVERS)
+KINDS = ("swarm", "model", "cluster", "bystanders")
 SWARM_WEIGHT = 2 * (len(KINDS) - 1)
 _PLACED = "nodes=5,replication_factor,dead_after_ms,zone,add,remove,death,unattended-death,move-replica"
 _CROWD = "nodes=3,shards,crowd,crowd-throngs"
@@ -63,6 +54,9 @@ PRESETS = {
     ),
     "upgrades": f"{_UPGRADES},old-level=1",
     "upgrades-blocks": f"{_UPGRADES},old-level=5,checkpoint_log_bytes=1500,log_keep_bytes=1000",
+    "mistakes": "nodes=3,crowd,stranger,empty-disk",
+    "lost-majority": "nodes=5,shards=4,replication_factor,lost-majority,kill",
+    "restarted": "nodes=3,shards=3,restarted-survivors,kill,slow-link",
     "once": "crowd,crowd-resends,once,atomic",
     "listening": "subscribers,notify-keyspace-events=KEA",
     "placed": f"{_PLACED},crowd",
@@ -103,7 +97,8 @@ def run(seed: int, kind: str, options: argparse.Namespace) -> Outcome:
                 result = hunt.run_seed(seed, "sim", options, PRESETS[kind] + f",shards={shards}" * bool(shards))
                 problems, story, now_us = [result.problem] * bool(result.problem), result.story, result.seconds * 1e6
             else:
-                problems, story, now_us = (_run_servers if kind in SERVERS else _run_protocol)(seed, kind, shards)
+                play = _run_bystanders if kind == "bystanders" else _run_protocol
+                problems, story, now_us = play(seed, kind, shards)
     except Exception:  # noqa: BLE001 - see above
         problems, story, now_us = [traceback.format_exc(limit=-4)], "", 0
     finally:
@@ -118,8 +113,8 @@ def _run_protocol(seed: int, kind: str, shards: int | None) -> tuple[list[str], 
     return problems, f"{simulation.options}\n  {simulation.world.statistics}", simulation.world.now_us
 
 
-def _run_servers(seed: int, kind: str, shards: int | None) -> tuple[list[str], str, int]:
-    world, problems = SERVERS[kind](seed, shards), []
+def _run_bystanders(seed: int, kind: str, shards: int | None) -> tuple[list[str], str, int]:
+    world, problems = bystanders.AnySeed(seed, shards), []
     try:
         world.run()
     except AssertionError as error:

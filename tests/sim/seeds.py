@@ -25,9 +25,3 @@ def cover(run: Callable[[int], Mapping[str, int]], seeds: Iterable[int], wanted:
             print(dict(counts))
             return
     raise AssertionError(f"too little has happened: {dict(counts)}, and not {wanted}")
-
-
-def events_after(world: Any, *arguments: int) -> Counter[str]:
-    """Runs a world, and returns the counts of its events and of its answered requests."""
-    world.run(*arguments)
-    return world.events + Counter(answered=world.answered)

@@ -159,6 +159,19 @@ def remove(run, rng):
 
 
 @ACTIONS.row(0.08, When.MEMBERS)
+def readmit(run, rng):
+    """A node is removed and added again. It keeps running, with its directory and its clients."""
+    node = rng.choice(run.voters())
+    if len(run.voters()) <= (run.plan["replication_factor"] or 2):
+        return False
+    run.change_members(rng, ["remove", node.id], gone=node, stays_up=True)
+    run.endure(rng)
+    run.change_members(rng, ["add", node.id, node.peer_address], new=node)
+    run.driver.leaving.remove(node.id)
+    return True
+
+
+@ACTIONS.row(0.08, When.MEMBERS)
 def replace(run, rng):
     old, new = rng.choice(run.voters()), run.driver.add_node()
     return run.change_members(rng, ["replace", old.id, f"{new.id}={new.peer_address}"], new=new, gone=old)

@@ -53,7 +53,8 @@ class Census:
                 return
         if words in counts and not any(run.excuses.is_refusal(each, sent) for each in replies):
             assert not isinstance(replies[-1], Error), f"DBSIZE has failed: {replies}"
-            assert replies[-1] == COUNT or self._may_be_older(words, sent), f"DBSIZE is wrong: {replies} at {connection}"
+            is_right = replies[-1] == COUNT or self._may_be_older(words, sent)
+            assert is_right, f"DBSIZE is wrong: {replies} at {connection}"
             run.succeeded["counted snapshots" if "READONLY" in words else "counted leaders"] += 1
 
     def _may_be_older(self, words: list[Any], sent: float) -> bool:

@@ -17,7 +17,7 @@ Cause = Callable[[Any, float], bool]
 HARMLESS = ("backup", "export", "sync", "full-backup", "snapshot", "many-checkpoints", "look", "verify", "config-set")
 HARMLESS += ("restart-tool", "standby-faults")
 """These events excuse nothing."""
-KILLS = ("kill", "power-cut", "lost-tail", "lost-entries")
+KILLS = ("kill", "power-cut", "lost-tail", "lost-entries", "stranger", "empty-disk")
 MILD = (*KILLS, "pause", "partition", "isolate", "slow-link", "narrow-link", "broken-link", "skew", "transfer")
 MILD += ("reshard", "add-shard", "busy-key")
 """In the simulation, a request outlasts these events unless its own node is killed."""
@@ -77,11 +77,11 @@ def _new_history(run: Any, sent: float) -> bool:
 
 _OUTAGE = either(during(), _failover)
 _GIVEN_UP = both(either(_OUTAGE, _short_timeout), _may_give_up)
-_MAY_RETRY = either(_may_give_up, rows("long-values", "large-collections"))
+_MAY_RETRY = either(_may_give_up, rows("long-values", "large-collections", "empty-disk"))
 _OWN_KEYS = ("once", "crowd-resends", "subscribers", "leases", "census")
 _LOST_LOG = rows(
     *["full-disk", "remove-shard", "empty-disk", "damaged-disk", "repair", "death", "remove", "replace", "salvage"],
-    *["unattended-death", "move-replica"],
+    *["unattended-death", "move-replica", "readmit"],
 )
 REFUSALS: dict[str, Cause] = {
     "CLUSTERDOWN": _GIVEN_UP,

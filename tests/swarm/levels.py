@@ -51,7 +51,7 @@ class LevelChecker:
 
     def _receive(self, handle: Any, sender: int, message: Any, *more: Any) -> None:
         if self.driver.may_be_finalized and self.process.node.levels.active < LEVEL_MAX:
-            assert NEW_FORM.encode() not in wire_encode(message), f"a new form has reached node {self.owner.id} too early"
+            assert NEW_FORM.encode() not in wire_encode(message), f"a new form has reached node {self.owner.id}"
         handle(sender, message, *more)
 
     def _turn(self) -> None:

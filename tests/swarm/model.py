@@ -22,7 +22,7 @@ from makoredis.data.values import sorted_set as sorted_set_values
 from resp.encode import encode
 from resp.replies import Error as ErrorReply
 from tests.swarm.contents import CATALOG, DEFINITIONS, LIBRARIES, Contents, family_of, short
-from tests.swarm.replies import Error, agrees, is_same_encoding, new_reader
+from tests.swarm.replies import Error, agrees, differs_in_bytes, new_reader
 
 ANY = object()
 """This stands for a reply that was lost, or that may be anything."""
@@ -99,9 +99,9 @@ class Model:
                 verdict(expected)
             if found is not ANY and not agrees(name_of(words), expected, found):
                 complaint = complaint or f"{short(words)} in db {db} gave {short(found)}, not {short(expected)}"
-            elif data and found is not ANY and self._last_call[0] is words:
-                if not is_same_encoding(name_of(words), expected, found, own := self._last_call[1], data):
-                    complaint = complaint or f"{short(words)} in db {db} gave {data[:200]}, not {own[:200]}"
+            called, own = self._last_call
+            if data and found is not ANY and called is words and differs_in_bytes(words, expected, found, own, data):
+                complaint = complaint or f"{short(words)} in db {db} gave {data[:200]}, not {own[:200]}"
         self._end()
         self.peak_bytes = max(self.peak_bytes, sum(self.space.counts()))
 

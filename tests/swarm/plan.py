@@ -16,10 +16,11 @@ from tests.swarm.events import When
 from tests.swarm.faults import FAULTS
 from tests.swarm.forced import FORCED
 from tests.swarm.placement import PLACEMENT
+from tests.swarm.recovery import RECOVERY
 from tests.swarm.settings import FILE_KEYS, LIMITS, MUTABLE, SETTINGS
 
 CORE = ("strings", "lists", "hashes", "sets", "sorted-sets", "streams")
-EVENTS = ACTIONS | COPIES | FAULTS | PLACEMENT
+EVENTS = ACTIONS | COPIES | FAULTS | PLACEMENT | RECOVERY
 CHANCES = {
     **{name: 0.35 if name in CORE else 0.2 if name in TYPED else 0.55 for name in SECTIONS},
     **SHAPES,
@@ -170,7 +171,7 @@ def impossible(plan):
         (
             plan.driver == "sim",
             "It needs real processes, files or sockets.",
-            """workers redis.conf tls masterauth damaged-disk stranger salvage alone grow sync migrate redis-replica
+            """workers redis.conf tls masterauth damaged-disk salvage alone grow sync migrate redis-replica
             write-buffer""",
         ),
         (
@@ -192,8 +193,13 @@ def impossible(plan):
             nodes == 1,
             "It needs peers.",
             """redirect witness observer zone consensus fast_path peer_delay_ms min-replicas-to-write partition
-            slow-link broken-link stranger add join remove replace set recover alone replica-reads isolate lost-tail
-            chase crowd-waits narrow-link lost-entries""",
+            slow-link broken-link stranger add join remove readmit replace set recover alone replica-reads isolate
+            lost-tail chase crowd-waits narrow-link lost-entries""",
+        ),
+        (
+            plan.driver != "sim" or nodes < 3 or "witness" in plan,
+            "It needs three simulated voters with data.",
+            " ".join(RECOVERY),
         ),
         (nodes < 3, "Fewer than three nodes have none to spare.", "witness replication_factor abandoned-pops"),
         (nodes - ("witness" in plan) < 3, "It needs two other copies.", "empty-disk damaged-disk wrong-value"),
@@ -203,6 +209,7 @@ def impossible(plan):
         ("replication_factor" in plan, "No node may have all data.", "recover alone"),
         ("replication_factor" not in plan, "It needs a placement.", "dead_after_ms balancer death"),
         ("witness" in plan, "A witness cannot return empty, and needs both full replicas.", "recover remove replace"),
+        ("witness" in plan, "A witness needs both full replicas.", "readmit"),
         ("replication_factor" not in plan or plan.driver != "sim", "It needs a simulated planner.", "move-replica"),
         ("dead_after_ms" not in plan or plan.driver != "sim", "It needs a simulated planner.", "unattended-death"),
         ("set" in plan, "The action `set` may restore the default of `dead_after_ms`.", "unattended-death"),
@@ -226,7 +233,11 @@ def impossible(plan):
         ("crowd" not in plan, "It needs the crowd.", " ".join(MANNERS)),
         ("chase" in plan, "A chase has only short faults.", "long-faults"),
         ("redis.conf" not in plan or "workers" in plan or is_volatile, "It needs a dump.rdb.", "dump-file"),
-        ("old-release" not in plan, "It needs an older release.", "upgrade step-back finalize late-step-back old-level"),
+        (
+            "old-release" not in plan,
+            "It needs an older release.",
+            "upgrade step-back finalize late-step-back old-level",
+        ),
         ("old-level" in plan, "This feature level lacks it.", "crowd-waits leases search repair"),
         (
             plan.driver == "chaos" and "old-release" in plan,

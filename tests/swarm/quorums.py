@@ -12,7 +12,7 @@ from makoredis.consensus.types import Configuration
 from tests.sim.cluster.node import Process
 from tests.swarm.faults import FAULTS
 
-FORGETFUL = ("empty-disk", "repair", "wrong-value", "blackout")
+FORGETFUL = ("empty-disk", "repair", "wrong-value", "blackout", "lost-majority", "restarted-survivors")
 """With these rows, a voter may lose its log or give up its replicas, so the rules do not apply."""
 
 

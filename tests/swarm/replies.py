@@ -108,10 +108,10 @@ def agrees(name, expected, found):
     return repr(expected) == repr(found)  # in RESP3 it may have a NaN
 
 
-def is_same_encoding(name, expected, found, expected_bytes, found_bytes):
+def differs_in_bytes(words, expected, found, expected_bytes, found_bytes):
     """Equal replies and all errors need equal bytes. A parser takes several types for the same."""
     is_comparable = isinstance(found, Error) or repr(expected) == repr(found)
-    return expected_bytes == found_bytes or not is_comparable or name.startswith("OBJECT|")
+    return expected_bytes != found_bytes and is_comparable and words[0] != b"OBJECT"
 
 
 def _normal(name, reply):

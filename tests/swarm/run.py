@@ -468,11 +468,11 @@ class Run:
             self.tell(f"  {' '.join(map(str, words))}: {self.last_refusal[-200:].strip() if tool.status else 'done'}")
         return tool
 
-    def change_members(self, rng, words, new=None, gone=None):
+    def change_members(self, rng, words, new=None, gone=None, *, stays_up=False):
         """Repeats a change until it is complete, and then stops the node that has left."""
 
         def is_done():
-            node = rng.choice([each for each in self.nodes() if each is not gone] or [new])
+            node = rng.choice([each for each in self.nodes() if each not in (gone, new)] or [new])
             status = self.ctl(rng, "status", node=node).json()
             roles = {each["id"]: each["role"] for each in status.get("nodes", ())}
             is_added = new is None or roles.get(new.id) in ("voter", "leader")
@@ -486,7 +486,7 @@ class Run:
         self.insist(is_done, f"a change of members ends: {words}")
         if new is not None:
             new.role = "voter"
-        if gone is not None:
+        if gone is not None and not stays_up:
             self.await_calm()
             self.driver.sleep(1)
             gone.retire()

@@ -2,7 +2,7 @@
 
 from makoredis.data.eviction import POLICIES
 from makoredis.server.memory.policy import STARTUP_BYTES
-from tests.sim.cluster.faults import LIMITS as PROTOCOL_LIMITS
+from tests.swarm.limits import LIMITS as PROTOCOL_LIMITS
 
 DEPLOYMENTS = {
     "chase": (0.7, (3, 4, 6)),

@@ -4,7 +4,7 @@ import shutil
 import socket
 import sys
 from collections import Counter
-from contextlib import ExitStack
+from contextlib import ExitStack, contextmanager
 from copy import copy
 from dataclasses import replace
 from functools import cache, partial
@@ -44,7 +44,6 @@ from tests.recount import check_counts
 from tests.sim.cluster import node as processes
 from tests.sim.cluster import world
 from tests.sim.cluster.cold import ReadEvents
-from tests.sim.cluster.faults import set_limit
 from tests.sim.cluster.restarts import RestartChecker, RowTimeChecker
 from tests.sim.cluster.sockets import ClientSocket
 from tests.sim.cluster.starting import Start, join
@@ -55,7 +54,9 @@ from tests.swarm.contents import ABSOLUTE_MS
 from tests.swarm.driver import SECOND_SITE_ID, Driver, Tool
 from tests.swarm.forced import FORCED, force
 from tests.swarm.levels import LevelChecker
+from tests.swarm.limits import set_limit
 from tests.swarm.quorums import Quorums
+from tests.swarm.strangers import stranger_for
 from tests.swarm.tasks import Event, Program, Task, substitute_threads
 
 for _module in walk_packages(admin.__path__, "makoredis.admin."):  # the tools import some only when they need them
@@ -237,7 +238,7 @@ class Node:
         self.peer_address = ":".join(map(str, process.settings.listen or ()))
         self._log_ends, self.starting = {}, None
         self.elected_at, self._led = 0, set()
-        self.caught_up_at = inf
+        self.caught_up_at, self._is_displaced = inf, False
         self._levels = LevelChecker(self) if "old-release" in driver.plan else None
         self._clock_ms = process.stalled_us = 0
         self.pause, self.resume = process.pause, process.resume
@@ -346,7 +347,8 @@ class Node:
 
     def start(self, *words, damage=""):
         is_starting = self.starting is not None and self.starting.is_running
-        if not self.is_up and not is_starting and self in self.driver.nodes and self.process.free_bytes:
+        is_busy = self.is_up or is_starting or self._is_displaced
+        if not is_busy and self in self.driver.nodes and self.process.free_bytes:
             before, self._started_with = node_settings(self._started_with), self.plan
             edits = {name: value for name, value in node_settings(self.plan).items() if value != before[name]}
             self.process.settings = replace(self.process.settings, level_max=self.driver.level_of(self), **edits)
@@ -404,6 +406,16 @@ class Node:
     def set_clock(self, ms):
         self._clock_ms = ms
         self.process.skew_us = 1000 * ms - self.process.stalled_us  # a stall advances only this node's clocks
+
+    @contextmanager
+    def displaced(self):
+        if self._is_displaced:
+            yield
+            return
+        self._is_displaced = True
+        with stranger_for(self):
+            yield
+        self._is_displaced = False
 
     def wipe(self):
         self.process.wipe()

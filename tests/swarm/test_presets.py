@@ -37,6 +37,9 @@ PLACED = "strings,nodes=4,shards=2,replication_factor=3,zone=abc,chase=3,kill,mo
 SHORT = {
     "fast-path": "strings,chase=2",
     "checkpoints": "strings,chase=2",
+    "mistakes": "strings,chase=2",
+    "lost-majority": "strings,shards=3,chase=1",
+    "restarted": "strings,chase=1",
     "upgrades": "strings,shards=2,chase=2",
     "upgrades-blocks": "strings,chase=2",
     "resizing": "strings,nodes=3,shards=2,chase=2,kill",
@@ -55,10 +58,14 @@ WANTED = {
     "large-keys": {"last steps": 1},
     "upgrades": {"late-step-back": 1},
     "upgrades-blocks": {"crowd": 1, "blocks": 1},
+    "mistakes": {"stranger": 1, "empty-disk": 1},
+    "lost-majority": {"lost-majority": 1},
+    "restarted": {"restarted-survivors": 1},
     "once": {"once": 1, "crowd": 1},
     "listening": dict.fromkeys(History(lambda: 0).counts(), 1),
 }
 SEARCHED = ["foretold", "replicas", "fast-path", "checkpoints", "resizing", "large-keys", "upgrades", "upgrades-blocks"]
+SEARCHED += ["mistakes", "lost-majority", "restarted"]
 
 
 @pytest.fixture

@@ -12,11 +12,11 @@ from makoredis import command_line
 from makoredis.admin.ctl import options
 from makoredis.server.lookup.routes import Routes
 from tests.sim import run
-from tests.sim.cluster.faults import set_limit
 from tests.sim.marks import all_marks
 from tests.swarm import actions, commands, settings
 from tests.swarm.forced import FORCED
 from tests.swarm.known_faults import read_faults
+from tests.swarm.limits import set_limit
 from tests.swarm.model import Model, name_of
 from tests.swarm.plan import CHANCES, draw
 from tests.swarm.replies import Error

@@ -1,4 +1,4 @@
-"""A world for stories in which shards come and go. Its clients must get no error, so a story with them has no faults."""
+"""A world for stories in which shards come and go. Its clients accept no error, so they meet no faults."""
 
 from collections import Counter
 from collections.abc import Generator

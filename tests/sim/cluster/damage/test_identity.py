@@ -14,10 +14,10 @@ from makoredis.cluster.membership.members import notes_of
 from makoredis.cluster.net.messages import Standing
 from makoredis.consensus.core import ElectionRule
 from makoredis.storage.log import hard_state_op, load_hard_states
-from tests.sim.cluster.disasters import copy_into_another_cluster
 from tests.sim.cluster.node import Process
 from tests.sim.cluster.sockets import PeerSocket
 from tests.sim.cluster.world import Network, World, replies
+from tests.swarm.strangers import copy_into_another_cluster
 
 KEYS = [f"key{number}" for number in range(100)]
 DEPLOYMENTS = {

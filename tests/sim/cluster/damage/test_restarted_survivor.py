@@ -2,11 +2,9 @@
 
 import pytest
 
-from tests.sim.cluster.disasters import Restarted
 from tests.sim.cluster.recovering import continue_alone, recover
 from tests.sim.cluster.spread import SpreadWorld
 from tests.sim.cluster.world import MS
-from tests.sim.seeds import cover, events_after
 
 BOTH_WAYS = pytest.mark.parametrize("is_offline", [False, True], ids=["recover", "alone"])
 
@@ -62,12 +60,3 @@ def test_mutation_a_recovery_that_ignores_the_logs_cannot_replay_them(monkeypatc
     monkeypatch.setattr("makoredis.cluster.identity.evidence.learn_omitted", lambda records, knowledge: None)
     with pytest.raises(AssertionError):
         test_a_write_keeps_the_transaction_that_it_builds_on(is_offline)
-
-
-@pytest.mark.parametrize("seed", [33, 35])
-def test_among_other_faults(seed):
-    def run(each):
-        events = events_after(Restarted(each))
-        return {"recoveries": events["forced groups"] + events["alone"]}
-
-    cover(run, [seed], {"recoveries": 1})

@@ -3,7 +3,6 @@ the log, whatever stands between its writes."""
 
 import pytest
 
-from tests.sim.cluster.crowd import Throng
 from tests.sim.cluster.spread import SpreadWorld
 from tests.sim.cluster.world import World, replies
 
@@ -191,7 +190,14 @@ def test_an_eviction_is_logged_in_its_turn() -> None:
 
 def test_a_request_that_queues_for_locks_does_not_break_its_batch() -> None:
     """With synchronous execution, it queued for a key of a request that had been admitted already."""
-    Throng(89387338).run()
+    world = World(is_synchronous=True)
+    world.leader().disk_us = (20_000, 20_000)
+    node = world.follower().id
+    for requests in (["SET b 0"], ["SET a 1", "MSET a 2 b 2"], ["MSET c 1 a 3"]):
+        clients = [world.send(node, each) for each in requests]
+        world.run(2)
+    world.until(lambda: all(map(replies, clients)))
+    assert world.ask(node, "MGET a b") == ["3", "2"]
 
 
 @pytest.mark.parametrize("is_script_first", [False, True])
