@@ -399,7 +399,7 @@ class Client:
 
     def _take_silence(self, transaction, connection):
         if (reply := connection.receive()) != b"OK":
-            assert self.excuses.is_refusal(reply, transaction.sent), f"a silent command has replied: {transaction}"
+            assert self.excuses.is_refusal(reply, transaction.sent), f"a silent command has replied: {reply}"
             connection.close()  # nobody knows how many replies follow
             raise Unavailable
         if not self.excuses.grant("unseen refusal", transaction.sent):

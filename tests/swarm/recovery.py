@@ -114,7 +114,7 @@ def _lose_majority(run: Any, rng: Random, *, restarts: bool) -> bool:
         run.driver.sleep(rng.choice((0.05, 0.3, 1)) * rng.random())
         _slow_some_links(run, rng, lost)
         run.has_new_history = True
-        run.story[-1] += f"; nodes {[node.id for node in lost]} die"
+        run.tell(f"nodes {[node.id for node in lost]} die")
         for node in lost:
             node.retire()
         for node in run.nodes() if restarts else ():

@@ -4,8 +4,7 @@ import pytest
 
 from makoredis.cluster.identity import plan
 from makoredis.cluster.identity.driver import NodeIdentity
-from tests.sim.cluster.recovering import recovery
-from tests.sim.cluster.world import MS, World
+from tests.sim.cluster.world import World
 from tests.swarm.connection import ask
 from tests.swarm.recovery import lost_majority
 from tests.swarm.test_findings import tell
@@ -29,18 +28,18 @@ def test_mutation_a_stranger_that_is_not_screened_is_noticed(monkeypatch: pytest
 
 def test_a_recovery_that_began_under_the_last_leader_goes_on_without_it():
     """A restarted node holds MAKO RECOVER while it sees a leader, which has lost its majority."""
-    world = World(size=5)
+    world = World(size=5, lease_reads=False)
     leader, restarted = world.leader(0), world.follower(0)
     restarted.crash()
-    lost = [each for each in world.up() if each is not leader]
-    world.run(300)
-    for each in lost:
+    for each in [each for each in world.up() if each is not leader]:
         world.kill(each)
     restarted.start()
-    world.until(lambda: restarted.node.shards.leaders.of(0)[0] == leader.id)
-    began_us = world.clock.now
-    assert recovery(world, [each.id for each in lost]).plan() is not None
-    assert world.clock.now - began_us < 5000 * MS
+    world.until(lambda: restarted.node.metadata.leader == leader.id and restarted.node.is_connected(leader.id))
+    client = world.send(restarted.id, "MAKO RECOVER STATE")
+    world.run(20)
+    assert not client.replies
+    world.until(lambda: client.replies, 3000)
+    assert client.replies.startswith(b"$")
 
 
 def test_mutation_a_refusal_despite_a_surviving_copy_is_noticed(monkeypatch):

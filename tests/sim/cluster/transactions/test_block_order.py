@@ -190,14 +190,13 @@ def test_an_eviction_is_logged_in_its_turn() -> None:
 
 def test_a_request_that_queues_for_locks_does_not_break_its_batch() -> None:
     """With synchronous execution, it queued for a key of a request that had been admitted already."""
-    world = World(is_synchronous=True)
-    world.leader().disk_us = (20_000, 20_000)
-    node = world.follower().id
-    for requests in (["SET b 0"], ["SET a 1", "MSET a 2 b 2"], ["MSET c 1 a 3"]):
-        clients = [world.send(node, each) for each in requests]
-        world.run(2)
+    world = SpreadWorld(is_synchronous=True)
+    world.slow[3, 1] = 40_000
+    world.send(1, "MSET {b}x 0 a 0")
+    world.until(lambda: world.participant(1).pending.has_bound and world.participant(1).locks.is_empty())
+    clients = [world.send(2, each) for each in ("SET b 1", "SET {b}x 1", "MSET {b}x 2 b 2")]
     world.until(lambda: all(map(replies, clients)))
-    assert world.ask(node, "MGET a b") == ["3", "2"]
+    assert [replies(each) for each in clients] == [["OK"]] * 3
 
 
 @pytest.mark.parametrize("is_script_first", [False, True])
