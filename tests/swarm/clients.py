@@ -399,7 +399,9 @@ class Client:
 
     def _take_silence(self, transaction, connection):
         if (reply := connection.receive()) != b"OK":
-            assert self.excuses.is_refusal(reply, transaction.sent), f"a silent command has replied: {reply}"
+            if not self.excuses.is_refusal(reply, transaction.sent):
+                assert isinstance(reply, Error) and reply.code == "UNKNOWN", f"a silent command has replied: {reply}"
+                self.excuses.require("UNKNOWN", transaction.sent, transaction)  # ECHO shares the fate of its batch
             connection.close()  # nobody knows how many replies follow
             raise Unavailable
         if not self.excuses.grant("unseen refusal", transaction.sent):

@@ -29,12 +29,12 @@ COMMAND_BYTES_MAX = 1_400_000
 STREAM_MS = 9_000_000_000_000
 FILL_COUNT = 60
 FILLS = {
-    "lists": "RPUSH <list> <value>",
-    "hashes": "HSET <hash> <member> <value>",
-    "field-deadlines": "HSETEX <hash> PXAT <at-ms> FIELDS 1 <member> <value>",
-    "sets": "SADD <set> <member> <value>",
-    "sorted-sets": "ZADD <zset> <score> <member> <score> <value>",
-    "streams": "XADD <stream> <new-id> f <value>",
+    "lists": "RPUSH <list> <element>",
+    "hashes": "HSET <hash> <member> <element>",
+    "field-deadlines": "HSETEX <hash> PXAT <at-ms> FIELDS 1 <member> <element>",
+    "sets": "SADD <set> <member> <element>",
+    "sorted-sets": "ZADD <zset> <score> <member> <score> <element>",
+    "streams": "XADD <stream> <new-id> f <element>",
 }
 """The sections whose values can change shards in steps are here, each with a line that makes a value grow."""
 _BLANK = re.compile(r"<([a-z-]+)>")
@@ -259,6 +259,9 @@ class Commands:
         self.serial += 1
         length = self._length()
         return (f"{self.serial}v" * length)[:length]
+
+    def _element(self):
+        return self._value().ljust(40, "e")
 
     def _member(self):
         number = self.rng.randrange(self.spread if self._repeats < 4 else 8 * self._repeats)

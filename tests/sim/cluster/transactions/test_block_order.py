@@ -192,11 +192,13 @@ def test_a_request_that_queues_for_locks_does_not_break_its_batch() -> None:
     """With synchronous execution, it queued for a key of a request that had been admitted already."""
     world = SpreadWorld(is_synchronous=True)
     world.slow[3, 1] = 40_000
-    world.send(1, "MSET {b}x 0 a 0")
-    world.until(lambda: world.participant(1).pending.has_bound and world.participant(1).locks.is_empty())
-    clients = [world.send(2, each) for each in ("SET b 1", "SET {b}x 1", "MSET {b}x 2 b 2")]
-    world.until(lambda: all(map(replies, clients)))
-    assert [replies(each) for each in clients] == [["OK"]] * 3
+    for _ in range(3):
+        world.send(1, "MSET {b}x 0 a 0")
+        world.until(lambda: not world.participant(1).locks.is_empty())
+        world.until(world.participant(1).locks.is_empty)
+        clients = [world.send(2, each) for each in ("SET b 1", "SET {b}x 1", "MSET {b}x 2 b 2")]
+        world.run(200)
+        assert [replies(each) for each in clients] == [["OK"]] * 3
 
 
 @pytest.mark.parametrize("is_script_first", [False, True])
