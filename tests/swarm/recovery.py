@@ -129,11 +129,12 @@ def _lose_majority(run: Any, rng: Random, *, restarts: bool) -> bool:
 
 
 def _slow_some_links(run: Any, rng: Random, lost: list[Any]) -> None:
-    """The survivors lag behind the nodes that are about to die, each by its own time."""
-    for sender in lost:
-        for to in (each for each in run.nodes() if each not in lost and rng.random() < 0.5):
-            run.driver.set_link(sender, to, rng.choice((0.02, 0.2)))
-    run.load.stir(rng)
+    """The survivors lag behind some of the nodes that are about to die, so they have only a part of some commits."""
+    for sender in rng.sample(lost, rng.choice((0, 1, 1, 1, 2))):
+        for to in (each for each in run.nodes() if each not in lost):
+            run.driver.set_link(sender, to, rng.choice((0.02, 0.3, 0.3)))
+    for _ in range(2):
+        run.load.stir(rng)
 
 
 def _recover(run: Any, rng: Random, lost: list[Any], pairs: Pairs, *, may_be_alone: bool) -> None:

@@ -8,6 +8,7 @@ from tests.sim.cluster.world import World
 from tests.swarm.connection import ask
 from tests.swarm.recovery import lost_majority
 from tests.swarm.test_findings import tell
+from tests.swarm.test_seeds import first_failure
 
 
 def test_a_stranger_takes_no_part() -> None:
@@ -46,3 +47,9 @@ def test_mutation_a_refusal_despite_a_surviving_copy_is_noticed(monkeypatch):
     monkeypatch.setattr(plan, "lost_groups", lambda groups, kept, founding: list(groups))
     with pytest.raises(AssertionError, match="refused despite a copy"):
         tell("lists,nodes=3", lambda run, *nodes: lost_majority(run, run.rng))
+
+
+@pytest.mark.long
+def test_mutation_a_partial_transaction_that_is_not_listed_is_noticed(monkeypatch):
+    monkeypatch.setattr("makoredis.admin.ctl.recovery.partial_transactions", lambda *arguments: [])
+    assert "partial and not listed" in first_failure("lists,nodes=3,shards=3,chase=1,lost-majority").problem
