@@ -362,7 +362,7 @@ class Client:
             connection.shut_down()
             self.excuses.half_closed_at = now()
         self._hear(connection, pipeline, hellos, requests)
-        if is_last:
+        if is_last and connection.socket is not None:
             with suppress(Unavailable):
                 raise AssertionError(f"a reply came for nothing: {connection.receive()}: {pipeline}")
             self.run.succeeded["half-close"] += 1

@@ -253,7 +253,8 @@ class Member:
 
     def _try_to_overtake(self, key: str) -> None:
         """Appends to one key of a write that got UNKNOWN, while that write may still wait for its other keys."""
-        self._append(key, "alone")
+        other = self.rng.choice([each for each in self.keys if each != key])
+        self._exchange_one(self.rng.choice(("multi", "script")), [key, other][: self.rng.choice((1, 2, 2))])
 
     def _append(self, key: str, form: str, words_of: Callable[[bytes], list[bytes]] | None = None) -> None:
         """Appends to one key, by other words if they are given. With the reply 0, the element must never appear."""
@@ -286,7 +287,11 @@ class Member:
             self._append(rng.choice(crowd.keys[6:]), form)
             return
         keys = rng.sample(crowd.keys[:3], 2) if form == "multi" else [crowd.keys[tag], crowd.keys[3 + tag]]
-        operations = [("append", key, next(crowd.numbers)) for key in keys]
+        self._exchange_one(form, keys)
+
+    def _exchange_one(self, form: str, keys: list[str]) -> None:
+        """Appends to some keys in a block, or in a script that declares only the first."""
+        operations = [("append", key, next(self.crowd.numbers)) for key in keys]
         request, words = self._invoke(form, operations), self._words(form, operations, declared=1)
         self.session.send(words)
         self._complete(request, operations, [self.session.receive() for _ in words])

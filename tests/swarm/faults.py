@@ -1,6 +1,6 @@
 """The table of faults. Each ends by itself, and several may overlap, also on one node."""
 
-from contextlib import suppress
+from contextlib import closing, suppress
 from functools import partial
 
 from tests.swarm.connection import Connection, Unavailable, ask, try_to_ask
@@ -196,6 +196,32 @@ def abandoned_pops(run, rng):
         assert is_kept or run.excuses.grant("evicted key"), f"a job is lost to a silent node: {silent.id}, {key}"
     run.insist(lambda: ask(other, f"DEL {' '.join(workers)}", "PING"), "the queues are deleted")
     return bool(pushed)
+
+
+@FAULTS.row(0.25, When.REST)
+def late_writes(run, rng):
+    """Writes stay in the network until they have got UNKNOWN. They must not run behind the next writes of their
+    connections. Nothing else lets a request pass another of the same connection."""
+    node, keys = rng.choice(run.nodes()), {tag: f"{{{tag}}}late" for tag in "abc"}
+    timeout, value = "CONFIG SET request-timeout-ms", f"old{rng.getrandbits(60)}"
+
+    def overtake(tag):
+        with closing(Connection(node)) as connection:
+            with suppress(Unavailable):
+                connection.ask(f"APPEND {keys[tag]} {value}")
+            with suppress(Unavailable):  # a request to the same leader would supersede the first without a fence
+                connection.ask("MULTI", f"APPEND {keys[tag]} new", "EXISTS {a}none {b}none {c}none", "EXEC")
+
+    run.insist(lambda: ask(node, f"{timeout} 300"), "the timeout is short")
+    with run.driver.holding_requests(value.encode()) as held:
+        for task in [run.driver.spawn(overtake, tag) for tag in keys]:
+            task.get()
+    run.insist(lambda: ask(node, f"{timeout} {run.plan['request-timeout-ms'] or 30_000}"), "the timeout is reset")
+    run.await_late_writes()
+    found = run.insist(lambda: ask(node, f"MGET {' '.join(keys.values())}"), "the keys are read")
+    assert "newold" not in repr(found), f"a write that was given up has run behind a later one: {found}"
+    run.insist(lambda: ask(node, f"DEL {' '.join(keys.values())}", "PING"), "the keys are deleted")
+    return bool(held)
 
 
 @FAULTS.row(0.15)

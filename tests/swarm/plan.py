@@ -179,7 +179,11 @@ def impossible(plan):
             "It changes the program's memory.",
             " ".join([*LIMITS, *FORCED, "wrong-value", "slow-checkpoints", "slow-migrations"]),
         ),
-        (plan.driver == "chaos", "It looks into the program's memory.", "chase pause-in-turn late-step-back"),
+        (
+            plan.driver == "chaos",
+            "It looks into the program's memory.",
+            "chase pause-in-turn late-step-back late-writes",
+        ),
         (plan.driver == "chaos", "Only the last release is built.", "old-level"),
         (plan.driver == "chaos", "It needs simulated sockets.", "slow-sockets narrow-link"),
         (plan.driver == "chaos", "The referee's version of Redis decides which arguments are wrong.", "documented"),
@@ -194,14 +198,18 @@ def impossible(plan):
             "It needs peers.",
             """redirect witness observer zone consensus fast_path peer_delay_ms min-replicas-to-write partition
             slow-link broken-link stranger add join remove readmit replace set recover alone replica-reads isolate
-            lost-tail chase crowd-waits narrow-link lost-entries""",
+            lost-tail chase crowd-waits narrow-link lost-entries late-writes""",
         ),
         (
             plan.driver != "sim" or nodes < 3 or "witness" in plan,
             "It needs three simulated voters with data.",
             " ".join(RECOVERY),
         ),
-        (nodes < 3, "Fewer than three nodes have none to spare.", "witness replication_factor abandoned-pops"),
+        (
+            nodes < 3,
+            "Fewer than three nodes have none to spare.",
+            "witness replication_factor abandoned-pops",
+        ),
         (nodes - ("witness" in plan) < 3, "It needs two other copies.", "empty-disk damaged-disk wrong-value"),
         (nodes - ("witness" in plan) < 3 and "grow" not in plan, "It needs two other copies.", "repair"),
         (nodes == 1 and "grow" not in plan, "It needs peers.", "transfer drain"),
@@ -229,7 +237,7 @@ def impossible(plan):
             "Its checker needs all of its keys.",
             "crowd queues subscribers leases census",
         ),
-        (not plan.has("shards", "workers", "add-shard"), "It needs several shards.", "busy-key"),
+        (not plan.has("shards", "workers", "add-shard"), "It needs several shards.", "busy-key late-writes"),
         ("crowd" not in plan, "It needs the crowd.", " ".join(MANNERS)),
         ("chase" in plan, "A chase has only short faults.", "long-faults"),
         ("redis.conf" not in plan or "workers" in plan or is_volatile, "It needs a dump.rdb.", "dump-file"),

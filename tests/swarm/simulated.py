@@ -25,8 +25,10 @@ from makoredis.admin.from_redis import follow, rdb_tool
 from makoredis.admin.start.stopping import Stopping
 from makoredis.admin.web.recorder import Recorder
 from makoredis.base.levels import LEVEL_MAX
+from makoredis.base.record import wire_encode
 from makoredis.cluster.directory.slot_migration import Mover
 from makoredis.cluster.membership.members import notes_of
+from makoredis.cluster.net.batch_messages import Submit
 from makoredis.cluster.state.budget import UNLIMITED
 from makoredis.cluster.state.capture import Capture
 from makoredis.cluster.state.checkpointer import ShardCheckpointer
@@ -608,6 +610,27 @@ class Simulated(Driver):
         for process in self.network.up():
             for fd in process.files:
                 process.notify(fd)
+
+    @contextmanager
+    def holding_requests(self, word):
+        """Keeps the forwarded requests that have a word in the network, while all other messages pass."""
+
+        def take(node, real, sender, message):
+            if word in wire_encode(message):
+                held.append((node, node.process.server, partial(real, sender, message)))
+            else:
+                real(sender, message)
+
+        held = []
+        with ExitStack() as stack:
+            for node in (each for each in self.nodes if each.is_up):
+                receivers = node.process.node.inbox.receivers
+                stack.callback(receivers.__setitem__, Submit, receivers[Submit])
+                receivers[Submit] = partial(take, node, receivers[Submit])
+            yield held
+        for node, server, action in held:
+            if node.process.server is server:
+                node.process.deliver(action)
 
     def break_link(self, sender, to):
         sender.process.hang_up(to.id)

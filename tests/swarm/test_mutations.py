@@ -8,6 +8,7 @@ from makoredis.base.clock import HybridClock
 from makoredis.cluster.group.replica import Roster
 from makoredis.server.execute import wire
 from makoredis.server.execute.watching import Watching
+from makoredis.server.request.delays.fences import Fences
 from makoredis.server.sessions.caller import ALL_RIGHTS
 from makoredis.server.state.peer_leases import PeerLeases
 from tests.swarm.hunt import play
@@ -29,6 +30,7 @@ MUTATIONS = {
         *("nodes=3,chase=3,transfer,crowd,crowd-rights", "without the right"),
     ),
     "endless-lease": (PeerLeases, "_silent_seconds", lambda *_: 0.0, f"{SHARDS},abandoned-pops", "a job is lost"),
+    "no-fence": (Fences, "add", lambda *_: None, f"{SHARDS},chase=1,late-writes", "given up has run behind"),
     "time-by-the-wall": (HybridClock, "read_ms", by_the_wall_clock, f"{SHARDS},chase=4,skew,leases", " then Sight"),
     "repeat-time": (HybridClock, "show_us", lambda clock: clock.now_us, f"{SHARDS},chase=4,skew,leases", " then Sight"),
 }
