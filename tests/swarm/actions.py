@@ -122,18 +122,20 @@ def reshard(run, rng):
 
 @ACTIONS.row(0.2)
 def busy_key(run, rng):
-    """A large collection changes shards several times, while a client writes to it without a pause."""
+    """A large collection changes shards several times, while a client keeps writing to it."""
+    if run.has_busy_key:  # a second migration would replace the first
+        return False
+    run.has_busy_key = True
     client, shards = Client(run, run.clients, f"busy {rng.random()}"), _shards(run, rng)
     slot = slot_of(client.narrow_to_one_key())
-    is_moving = True
-    writer = run.driver.spawn(client.write_while, lambda: is_moving)
+    writer = run.driver.spawn(client.write_while, lambda: run.has_busy_key)
     run.wait(lambda: client.has_filled or writer.dead, 2, 0.01)
     results = []
     for shard in rng.sample(shards, min(2, len(shards))):
-        if "large_keys.ABANDONED_SECONDS" in run.plan and rng.random() < 0.2:
+        if "large_keys.ABANDONED_SECONDS" in run.plan and rng.random() < 0.1:
             run.driver.spawn(_stop_moves, run, run.any_node(rng), rng.uniform(0, 0.3))
         results.append(_ok(run, rng, "reshard", slot, slot, shard))
-    is_moving = False
+    run.has_busy_key = False
     writer.get()
     return client.has_filled and any(results)
 

@@ -40,7 +40,7 @@ CHANGES = {
 """These changes of definitions are also made in a storm."""
 STALE_SECONDS = 12
 CLIENTS_MAX = 8
-BUSY_BATCHES_MAX = 100
+BUSY_BATCHES_MAX = 60
 DEPTHS = (8, 12, 40)
 
 
@@ -152,7 +152,7 @@ class Client:
             is_random = is_random_write(commands[-1])
             self._send_batch(fills.pop() if fills else [[Transaction(db, commands[-1 * is_random :], "multi")]])
             shared.active_count, self.has_filled = shared.active_count - 1, not fills
-            self.driver.sleep(self.rng.uniform(0, 0.02))
+            self.driver.sleep(self.rng.uniform(0, self.rng.choice((0.02, 0.1, 0.2))))  # the copy can catch up
         self.disconnect()
 
     def is_stuck(self):

@@ -64,7 +64,7 @@ class Run:
         self.load.end()
         self.standby = None
         """It is the `Run` of a second cluster, which has no clients of its own."""
-        self.is_last_rest = self.has_wrong_clocks = self.has_new_history = False
+        self.is_last_rest = self.has_wrong_clocks = self.has_new_history = self.has_busy_key = False
         self.long_victim, self.last_refusal, self.last_tool = None, "", None
         self.at_rest, self.services, self.files = [], [], defaultdict(list)
         self._faults, self.aimed_at, self._followers = [], None, {}

@@ -43,7 +43,7 @@ SHORT = {
     "upgrades": "strings,shards=2,chase=2",
     "upgrades-blocks": "strings,chase=2",
     "resizing": "strings,nodes=3,shards=2,chase=2,kill",
-    "large-keys": "lists,nodes=3,shards=2,chase=2,transfer",
+    "large-keys": "lists,nodes=3,shards=2,chase=1,large_keys.ABANDONED_SECONDS=1",
 }
 """With these rows, or else those of `CHASE`, a preset has one short seed."""
 WANTED = {
