@@ -143,12 +143,13 @@ class Client:
         """Fills the key, also in a second database, and keeps changing it until a reply is lost."""
         shared, family, databases = self.shared, self.family, sorted({*self.commands.databases})[:2]
         fills = [[[Transaction(db, [*self._fill], "multi")]] for db in databases]
+        share = self.rng.choice((0.05, 0.2, 0.7))  # these commands may replace the value, whose copy then begins again
         for _ in range(BUSY_BATCHES_MAX):
             self.run.wait(lambda: not shared.is_exclusive, 0.5, 0.01)
             if shared.is_exclusive or self.family != family or not condition() or self.driver.is_over_budget():
                 break
             db, shared.active_count = self.rng.choice(databases), shared.active_count + 1
-            commands = [self.rng.choice(self._fill), self.commands.draw(family)][: self.rng.choice((1, 2, 2))]
+            commands = [self.rng.choice(self._fill), self.commands.draw(family)][: 1 + (self.rng.random() < share)]
             is_random = is_random_write(commands[-1])
             self._send_batch(fills.pop() if fills else [[Transaction(db, commands[-1 * is_random :], "multi")]])
             shared.active_count, self.has_filled = shared.active_count - 1, not fills
