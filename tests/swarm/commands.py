@@ -2,13 +2,13 @@
 
 import re
 from functools import cache
+from importlib import import_module
 from pathlib import Path
 
 from makoredis.commands.table import TABLE
 from makoredis.data import blocks
 from makoredis.data.rdb.payload import dump_libraries
 from tests.swarm.contents import ABSOLUTE_MS, RELATIVE_MS
-from tests.swarm.documented import draw_documented
 from tests.swarm.model import Model, name_of
 
 TYPES = "string number bits list hash set zset geo stream hll json series vectors bloom cuckoo sketch top digest words"
@@ -166,6 +166,8 @@ class Commands:
         self.counts = plan.rng("counts").sample(COUNTS, 2)
         self.databases = (0, 1, plan.rng("shapes").choice((1, 2, 3))) if "several-databases" in plan else (0,)
         self.serial = 0
+        # It loads Hypothesis, which gevent disturbs, so `make chaos` must not import it.
+        self._documented = import_module("tests.swarm.documented") if "documented" in plan else None
         self.refocus()
 
     def refocus(self):
@@ -206,8 +208,8 @@ class Commands:
         return self.rng.choices(choices, self._tastes[token])[0] if len(choices) > 1 else choices[0]
 
     def draw(self, family):
-        if "documented" in self.plan and self.rng.random() < 0.4:
-            return draw_documented(self.rng, b"%d:" % family)
+        if self._documented and self.rng.random() < 0.4:
+            return self._documented.draw_documented(self.rng, b"%d:" % family)
         return self.expand(self.rng.choices(list(self.weights), list(self.weights.values()))[0], family)
 
     def expand(self, line, family):
