@@ -21,8 +21,8 @@ KILLS = ("kill", "power-cut", "lost-tail", "lost-entries", "stranger", "empty-di
 MILD = (*KILLS, "pause", "partition", "isolate", "slow-link", "narrow-link", "broken-link", "skew", "transfer")
 MILD += ("reshard", "add-shard", "busy-key")
 """In the simulation, a request outlasts these events unless its own node is killed."""
-LONG_SECONDS, STALE_SECONDS = 25, 9
-"""These are a little below the defaults of `request-timeout-ms` and `max_staleness_ms`."""
+LONG_SECONDS, STALE_SECONDS = 25, 6
+"""These are below the defaults of `request-timeout-ms` and `max_staleness_ms`."""
 SEVERAL_SHARDS = ("shards", "add-shard", "workers")
 
 
