@@ -246,7 +246,8 @@ def impossible(plan):
             "It needs an older release.",
             "upgrade step-back finalize late-step-back old-level",
         ),
-        ("old-level" in plan, "This feature level lacks it.", "crowd-waits leases search repair"),
+        (plan["old-level"] == 1, "Level 1 lacks read floors, script times and repairs.", "crowd-waits leases repair"),
+        ("old-level" in plan, "Below feature level 6, a block does not wait for its indexes.", "search"),
         (
             plan.driver == "chaos" and "old-release" in plan,
             "The last release misses rights, invalidations and vanished workers.",
