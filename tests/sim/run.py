@@ -1,7 +1,7 @@
 """`python -m tests.sim [--sources] [--minutes N] [--runs N] [--seed N | --seeds N] [--kind KIND] [--shards N] …`.
 
 By default it runs fresh seeds for 30 minutes. The random test (`swarm`, see tests/README.md) gets two thirds of the
-time, and the three kinds with checkers of their own (tests/sim/README.md) share the rest. A preset is the random test with
+time, and the kinds with checkers of their own (tests/sim/README.md) share the rest. A preset is the random test with
 some rows fixed.
 Says how to repeat what fails, and which rare branches no run has reached.
 Consensus alone has `tests.sim.consensus.run`.
