@@ -280,6 +280,9 @@ def finish_upgrade(run):
 
     def has_level():
         run.await_calm()
+        for node in run.nodes():
+            if node.process.settings.level_max < LEVEL_MAX:  # it was just starting when its turn came
+                _switch(node, is_old=False)
         if not (is_done := all(node.levels()[0] == LEVEL_MAX for node in run.nodes())):
             finalize(run, run.rng)
         return is_done
