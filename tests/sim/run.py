@@ -26,12 +26,18 @@ from tests.sim.compiled import use_sources
 from tests.sim.marks import all_marks, recording
 from tests.sim.txn.run import Simulation
 from tests.swarm import hunt
+from tests.swarm.events import When
+from tests.swarm.excuses import HARMLESS, IMPATIENT, LARGE, MILD, REFUSING
+from tests.swarm.plan import EVENTS
 
 KINDS = ("swarm", "model", "cluster", "bystanders")
 SWARM_WEIGHT = 2 * (len(KINDS) - 1)
 _PLACED = "nodes=5,replication_factor,dead_after_ms,zone,add,remove,death,unattended-death,move-replica"
 _CROWD = "nodes=3,shards,crowd,crowd-throngs"
-_UPGRADES = "nodes=3,crowd,old-release,upgrade,step-back,finalize,late-step-back"
+_HARSH = [name for name, event in EVENTS.items() if name not in HARMLESS + MILD and event.when is not When.THROUGHOUT]
+_STRICT = ",".join(f"-{name}" for name in (*IMPATIENT, *LARGE, *REFUSING, *_HARSH, "long-faults"))
+"""This excludes the rows that widen the excuses for errors. A preset may name some of them again behind it."""
+_UPGRADES = f"{_STRICT},nodes=3|3|4|5,crowd,old-release,upgrade,step-back,finalize,late-step-back"
 PRESETS = {
     "swarm": "",
     "chase": "chase",
@@ -40,12 +46,18 @@ PRESETS = {
     "throng": f"{_CROWD},chase,crowd-pipelines",
     "tagged": f"{_CROWD},crowd-watches",
     "loans": f"{_CROWD},crowd-watches,homes.HOT_COUNT=0,homes.RIVAL_SHARE_MAX=2.0",
-    "foretold": "exact-replies,resp3,deep-pipelines,silence,half-close,documented,slow-sockets,multi,watch,expiry",
-    "replicas": "crowd,crowd-pipelines,crowd-conditions,crowd-vanishes,slow-sockets",
-    "fast-path": "nodes=5,fast_path=always,chase,lost-entries,crowd,crowd-singles,crowd-conditions",
+    "foretold": (
+        f"{_STRICT},exact-replies,resp3,deep-pipelines,silence,half-close,documented,slow-sockets,multi,watch,expiry,"
+        "every-checkpoint"
+    ),
+    "replicas": f"{_STRICT},crowd,crowd-pipelines,crowd-conditions,crowd-vanishes,slow-sockets",
+    "fast-path": (
+        f"{_STRICT},nodes=3|4|5|5,fast_path=always|always|always|adaptive,chase,lost-entries,crowd,crowd-singles,"
+        "crowd-conditions"
+    ),
     "checkpoints": (
-        "nodes=3,shards=3,peer_delay_ms=10,crowd,crowd-latecomers,transfer,skew,checkpoint_log_bytes=500,"
-        "write_times.WRITES_MAX=0"
+        f"{_STRICT},nodes=3,shards=3,peer_delay_ms=10,crowd,crowd-latecomers,transfer,skew,checkpoint_log_bytes=500,"
+        "write_times.WRITES_MAX=0,every-checkpoint"
     ),
     "resizing": "census,crowd,crowd-snapshots,add-shard,remove-shard,reshard,flushes",
     "large-keys": (
@@ -54,9 +66,9 @@ PRESETS = {
     ),
     "upgrades": f"{_UPGRADES},old-level=1",
     "upgrades-blocks": f"{_UPGRADES},old-level=5,checkpoint_log_bytes=1500,log_keep_bytes=1000",
-    "mistakes": "nodes=3,crowd,stranger,empty-disk",
-    "lost-majority": "nodes=5,shards=4,replication_factor,lost-majority,kill",
-    "restarted": "nodes=3,shards=3,restarted-survivors,kill,slow-link",
+    "mistakes": f"{_STRICT},nodes=3|3|4|5,crowd,stranger,empty-disk",
+    "lost-majority": f"{_STRICT},nodes=3|4|5|5,shards=|2|3|4,replication_factor=|3|3,lost-majority,kill",
+    "restarted": f"{_STRICT},nodes=3|3|4|5,shards=|2|3|4,restarted-survivors,kill,slow-link",
     "once": "crowd,crowd-resends,once,atomic",
     "listening": "subscribers,notify-keyspace-events=KEA",
     "placed": f"{_PLACED},crowd",

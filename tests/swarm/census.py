@@ -51,16 +51,16 @@ class Census:
             except Unavailable:
                 run.driver.sleep(0.03)
                 return
-        if words in counts and not any(run.excuses.is_refusal(each, sent) for each in replies):
+        if words in counts and not any(run.excuses.is_refusal(each, sent, connection) for each in replies):
             assert not isinstance(replies[-1], Error), f"DBSIZE has failed: {replies}"
-            is_right = replies[-1] == COUNT or self._may_be_older(words, sent)
+            is_right = replies[-1] == COUNT or (replies[-1] == 0 and self._may_be_older(words, sent, connection))
             assert is_right, f"DBSIZE is wrong: {replies} at {connection}"
             run.succeeded["counted snapshots" if "READONLY" in words else "counted leaders"] += 1
 
-    def _may_be_older(self, words: list[Any], sent: float) -> bool:
+    def _may_be_older(self, words: list[Any], sent: float, connection: Connection) -> bool:
         """A node that has started again may show a snapshot from before the keys were written."""
         is_recent = "READONLY" in words and sent < self.filled_at + STALE_SECONDS
-        return is_recent and self.run.excuses.grant("snapshot from before a restart", self.began)
+        return is_recent and self.run.excuses.grant("snapshot from before a restart", self.began, connection)
 
     def settle(self, contents: Contents) -> None:
         """Every reply has been checked at once."""

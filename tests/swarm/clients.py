@@ -361,7 +361,6 @@ class Client:
         connection.send(words, "segments" in self.plan and rng)
         if is_last := "half-close" in self.plan and rng.random() < 0.1 and not any(map(may_block, pipeline)):
             connection.shut_down()
-            self.excuses.half_closed_at = now()
         self._hear(connection, pipeline, hellos, requests)
         if is_last and connection.socket is not None:
             with suppress(Unavailable):
@@ -383,7 +382,7 @@ class Client:
         at, sent = 0, pipeline[0].sent
         try:
             for at, each in enumerate(pipeline):
-                if hellos[at] and not self.excuses.is_refusal(hello := connection.receive(), sent):
+                if hellos[at] and not self.excuses.is_refusal(hello := connection.receive(), sent, connection):
                     assert not isinstance(hello, Error), f"HELLO has failed: {hello}"
                     connection.protocol = int(hellos[at][0][-1])
                 each.protocol = connection.protocol
@@ -392,20 +391,21 @@ class Client:
                 else:
                     self._take(each, [connection.receive() for _ in requests[at]], connection.encoded)
         except Unavailable:
-            self.excuses.require("closed connection", connection.opened, pipeline)
+            self.excuses.require("closed connection", connection.opened, pipeline, connection)
             lost, before = [*filter(is_write, pipeline[at:])], None
-            for each in lost if len(lost) > 1 and not self.excuses.grant("unseen refusal", sent) else ():
+            for each in lost if len(lost) > 1 and not self.excuses.grant("unseen refusal", sent, connection) else ():
                 each.follows = before
                 before = each if each.form in ("alone", "multi", "script") and not may_block(each) else before
 
     def _take_silence(self, transaction, connection):
         if (reply := connection.receive()) != b"OK":
-            if not self.excuses.is_refusal(reply, transaction.sent):
+            if not self.excuses.is_refusal(reply, transaction.sent, connection):
                 assert isinstance(reply, Error) and reply.code == "UNKNOWN", f"a silent command has replied: {reply}"
-                self.excuses.require("UNKNOWN", transaction.sent, transaction)  # ECHO shares the fate of its batch
+                # ECHO shares the fate of its batch.
+                self.excuses.require("UNKNOWN", transaction.sent, transaction, connection)
             connection.close()  # nobody knows how many replies follow
             raise Unavailable
-        if not self.excuses.grant("unseen refusal", transaction.sent):
+        if not self.excuses.grant("unseen refusal", transaction.sent, connection):
             transaction.replies, transaction.answered = [ANY] * len(transaction.commands), self.driver.now()
             self.run.succeeded["silence"] += 1
 
@@ -422,7 +422,7 @@ class Client:
         """Notes the outcome of a transaction, and removes its commands that were refused."""
         last, form, commands, sent = replies[-1], transaction.form, transaction.commands, transaction.sent
         if isinstance(last, Error) and last.code == "UNKNOWN":
-            self.excuses.require("UNKNOWN", sent, transaction)
+            self.excuses.require("UNKNOWN", sent, transaction, transaction.connection)
             return
         transaction.answered = self.driver.now()
         is_guarded = form in ("atomic", "once")
@@ -441,7 +441,8 @@ class Client:
             assert form == "atomic" and last.code == "EXECABORT", f"a transaction failed: {last}: {transaction}"
             transaction.is_aborted, transaction.replies = True, [last]
             return
-        places = [at for at, reply in enumerate(results) if not self.excuses.is_refusal(reply, sent)]
+        connection = transaction.connection
+        places = [at for at, reply in enumerate(results) if not self.excuses.is_refusal(reply, sent, connection)]
         assert len(results) in (0, len(commands)), f"replies are missing: {transaction}"
         kept = [(commands[at], results[at]) for at in places]
         if encoded and kept and form not in FORMS[4:] and not (last is None and may_block(transaction)):
@@ -455,7 +456,7 @@ class Client:
     def _has_cause(self, transaction, replies):
         """Returns whether a block or a script has failed as a whole for a reason outside its commands."""
         excuses, last = self.excuses, replies[-1]
-        if any(excuses.is_refusal(each, transaction.sent) for each in replies):
+        if any(excuses.is_refusal(each, transaction.sent, transaction.connection) for each in replies):
             return True
         if last is None:
             excuse = excuses.of_watch(transaction.sent)
@@ -536,8 +537,15 @@ class Client:
     def _read_replica(self, db):
         """Reads some keys from a replica, which has to show one recent moment."""
         names = [name for name in self.run.model.families.get(self.family, {}) if name[0] == db][-8:]
-        since = self.driver.now() - STALE_SECONDS
-        with closing(Connection(self.run.any_node(self.rng))) as connection, suppress(Unavailable):
-            connection.ask("READONLY")
-            contents, what = connection.read(names, Contents(self.run.model.start_ms)), f"a read at {connection}"
-            self.run.history.check(what, contents, since, self.driver.now(), [self.family], lambda at, _: at in names)
+        sent = self.driver.now()
+        with closing(Connection(self.run.any_node(self.rng))) as connection:
+            try:
+                connection.ask("READONLY")
+                contents = connection.read(names, Contents(self.run.model.start_ms))
+            except Unavailable as error:
+                if error.reply and not self.excuses.is_refusal(error.reply, sent, connection):
+                    assert error.reply.code == "UNKNOWN", f"a read of a replica has failed: {error}"
+                    self.excuses.require("UNKNOWN", sent, error)
+                return
+        what, since = f"a read at {connection}", sent - STALE_SECONDS
+        self.run.history.check(what, contents, since, self.driver.now(), [self.family], lambda at, _: at in names)

@@ -25,13 +25,17 @@ return found
 class Unavailable(Exception):
     """A request got an error, or lost its connection."""
 
+    def __init__(self, text="", reply=None):
+        super().__init__(text)
+        self.reply = reply
+
 
 class Connection:
     def __init__(self, node, *, keeps_bytes=False):
         self.node, self._reader, self._db, self.protocol = node, new_reader(), 0, 2
         self._unread, self.encoded = bytearray() if keeps_bytes else None, None
         """With `keeps_bytes`, this has the bytes of the last reply."""
-        self.opened = node.driver.now()
+        self.opened, self.is_shut_down = node.driver.now(), False
         try:
             self.socket = node.connect(PATIENCE_SECONDS)
         except OSError:
@@ -104,11 +108,12 @@ class Connection:
         replies = [self.receive() for _ in requests]
         for reply in replies:
             if isinstance(reply, Error):
-                raise Unavailable(f"{self}: {reply.text}")
+                raise Unavailable(f"{self}: {reply.text}", reply)
         return replies[-1]
 
     def shut_down(self):
         """Closes only the sending side."""
+        self.is_shut_down = True
         with suppress(OSError):
             if self.socket is not None:
                 self.socket.shutdown(SHUT_WR)

@@ -309,7 +309,7 @@ class Member:
         request.completed_us, request.process = self.crowd.now_us(), session.process
         if not isinstance(last, list):
             is_denied = "NOPERM" in repr(replies) and session.is_limited and "secret" in repr(operations)
-            request.is_failed = is_denied or any(self.excuses.is_refusal(each, sent) for each in replies)
+            request.is_failed = is_denied or any(self.excuses.is_refusal(each, sent, session) for each in replies)
             assert request.is_failed, f"a transaction failed: {replies}: {request}"
             return
         request.operations = []
@@ -318,7 +318,7 @@ class Member:
                 assert isinstance(result, Error), f"a user has used a key without the right: {key}: {request}"
                 self.run.succeeded["denials"] += 1
             elif isinstance(result, Error):
-                assert self.excuses.is_refusal(result, sent), f"a command failed: {result}: {request}"
+                assert self.excuses.is_refusal(result, sent, session), f"a command failed: {result}: {request}"
             elif kind == "append":
                 request.operations.append((kind, key, value))
                 request.lengths[value] = self.crowd.lengths[key] = result

@@ -41,7 +41,11 @@ class Driver:
         """Returns whether a leader may have changed. Among real processes, a busy machine can always cause that."""
         return self.plan.has("nodes", "workers", "grow", "full-disk", "add-shard")
 
-    def was_starting_since(self, seconds):
+    def has_lagged(self, node, since):
+        """Returns whether a node's replicas may have been several seconds old."""
+        return True
+
+    def was_starting_since(self, node, seconds):
         """Returns whether a node may have been catching up for the first time since its start."""
         return True
 

@@ -8,12 +8,19 @@ from collections import Counter
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from math import inf
-from typing import Any
+from typing import Any, NamedTuple
 
 from tests.swarm.replies import Error
 
-Cause = Callable[[Any, float], bool]
-"""A cause takes the run, and the time at which the request was sent."""
+
+class Request(NamedTuple):
+    sent: float
+    connection: Any
+    """Without it, no excuse applies that concerns one client or one node."""
+
+
+Cause = Callable[[Any, Request], bool]
+"""A cause takes the run and the request."""
 HARMLESS = ("backup", "export", "sync", "full-backup", "snapshot", "many-checkpoints", "look", "verify", "config-set")
 HARMLESS += ("restart-tool", "standby-faults")
 """These events excuse nothing."""
@@ -23,6 +30,10 @@ MILD += ("reshard", "add-shard", "busy-key")
 """In the simulation, a request outlasts these events unless its own node is killed."""
 LONG_SECONDS, STALE_SECONDS = 25, 6
 """These are below the defaults of `request-timeout-ms` and `max_staleness_ms`."""
+IMPATIENT = ("request-timeout-ms", "search", "libraries")
+"""With these rows a request may be given up. A flush that drops indexes or functions may give up its second commit."""
+LARGE = ("long-values", "large-collections")
+REFUSING = ("maxmemory", "old-release", "min-replicas-to-write")
 SEVERAL_SHARDS = ("shards", "add-shard", "workers")
 
 
@@ -32,52 +43,54 @@ def rows(*names: str) -> Cause:
 
 def during(*names: str) -> Cause:
     """Returns the cause that one of these events has met the request. Without names, any harmful event counts."""
-    return lambda run, sent: run.excuses.has_met(names, sent - run.driver.aftermath_seconds)
+    return lambda run, request: run.excuses.has_met(names, request.sent - run.driver.aftermath_seconds)
 
 
 def either(*causes: Cause) -> Cause:
-    return lambda run, sent: any(cause(run, sent) for cause in causes)
+    return lambda run, request: any(cause(run, request) for cause in causes)
 
 
 def both(*causes: Cause) -> Cause:
-    return lambda run, sent: all(cause(run, sent) for cause in causes)
+    return lambda run, request: all(cause(run, request) for cause in causes)
 
 
-def _failover(run: Any, sent: float) -> bool:
-    return run.driver.has_elected_since(sent - (1 if "nodes" in run.plan else 0.1))
+def _failover(run: Any, request: Request) -> bool:
+    return run.driver.has_elected_since(request.sent - (1 if "nodes" in run.plan else 0.1))
 
 
-def _short_timeout(run: Any, sent: float) -> bool:
-    return "request-timeout-ms" in run.plan and run.driver.now() - sent >= 0.25
+def _short_timeout(run: Any, request: Request) -> bool:
+    return "request-timeout-ms" in run.plan and run.driver.now() - request.sent >= 0.25
 
 
-def _may_give_up(run: Any, sent: float) -> bool:
-    """A flush that also drops indexes or functions may give up its second commit."""
+def _may_give_up(run: Any, request: Request) -> bool:
     return (
-        run.plan.driver != "sim"
-        or run.plan.has("request-timeout-ms", "search", "libraries")
-        or run.driver.now() - sent > LONG_SECONDS
-        or run.excuses.half_closed_at >= sent
-        or not run.excuses.has_been_mild()
+        not run.excuses.is_patient()
+        or run.driver.now() - request.sent > LONG_SECONDS
+        or (request.connection is not None and request.connection.is_shut_down)
     )
 
 
-def _may_lag(run: Any, sent: float) -> bool:
+def _was_starting(run: Any, request: Request) -> bool:
+    return request.connection is not None and run.driver.was_starting_since(request.connection.node, request.sent)
+
+
+def _may_lag(run: Any, request: Request) -> bool:
     """A node that has started cannot know how old its replicas are until it has caught up once."""
-    return run.driver.was_starting_since(sent) or run.driver.now() - run.excuses.first_harm_at > STALE_SECONDS
+    is_late = request.connection is not None and run.driver.now() - run.excuses.first_harm_at > STALE_SECONDS
+    return _was_starting(run, request) or (is_late and run.driver.has_lagged(request.connection.node, request.sent))
 
 
-def _eviction(run: Any, sent: float) -> bool:
+def _eviction(run: Any, request: Request) -> bool:
     return run.model.policy != "noeviction"
 
 
-def _new_history(run: Any, sent: float) -> bool:
+def _new_history(run: Any, request: Request) -> bool:
     return run.has_new_history
 
 
 _OUTAGE = either(during(), _failover)
 _GIVEN_UP = both(either(_OUTAGE, _short_timeout), _may_give_up)
-_MAY_RETRY = either(_may_give_up, rows("long-values", "large-collections", "empty-disk"))
+_MAY_RETRY = either(_may_give_up, rows(*LARGE, "empty-disk"))
 _OWN_KEYS = ("once", "crowd-resends", "subscribers", "leases", "census")
 _LOST_LOG = rows(
     *["full-disk", "remove-shard", "empty-disk", "damaged-disk", "repair", "death", "remove", "replace", "salvage"],
@@ -100,9 +113,7 @@ EXCUSES: dict[str, Cause] = REFUSALS | {
     "UNKNOWN": _GIVEN_UP,
     "lost connection": either(_OUTAGE, _short_timeout),
     "closed connection": either(_GIVEN_UP, during(*KILLS)),
-    "unseen refusal": either(
-        _GIVEN_UP, both(_OUTAGE, _MAY_RETRY), rows("maxmemory", "old-release", "min-replicas-to-write")
-    ),
+    "unseen refusal": either(_GIVEN_UP, both(_OUTAGE, _MAY_RETRY), rows(*REFUSING)),
     "many lost replies": rows("deep-pipelines"),
     "pop that timed out unserved": _OUTAGE,
     "WATCH after a failover": _failover,
@@ -119,7 +130,7 @@ EXCUSES: dict[str, Cause] = REFUSALS | {
     "DBSIZE with other keys": rows(
         *_OWN_KEYS, "listeners", "expiry", "standby", "changes", "redis-replica", "dump-file"
     ),
-    "snapshot from before a restart": lambda run, sent: run.driver.was_starting_since(sent),
+    "snapshot from before a restart": _was_starting,
     "search in a changing index": lambda run, _: run.clients.are_indexes_stale,
     "time under wrong clocks": lambda run, _: run.has_wrong_clocks,
     # Data and copies
@@ -145,7 +156,7 @@ class Excuses:
     def __init__(self, run: Any) -> None:
         self.run, self.used = run, Counter[str]()
         self._running, self._ended = Counter[str](), dict[str, float]()
-        self.first_harm_at, self.half_closed_at = inf, -inf
+        self.first_harm_at = inf
 
     @contextmanager
     def playing(self, event: str) -> Iterator[None]:
@@ -160,26 +171,28 @@ class Excuses:
         names = events or [name for name in self._running if name not in HARMLESS]
         return any(self._running[name] or self._ended.get(name, -inf) > since for name in names)
 
-    def has_been_mild(self) -> bool:
-        return all(name in HARMLESS or name in MILD for name in self._running)
+    def is_patient(self) -> bool:
+        """Returns whether no setting, and no event so far, lets a node give up a request early."""
+        is_mild = all(name in HARMLESS or name in MILD for name in self._running)
+        return is_mild and self.run.plan.driver == "sim" and not self.run.plan.has(*IMPATIENT)
 
-    def applies(self, name: str, sent: float = -inf) -> bool:
-        return EXCUSES[name](self.run, sent)
+    def applies(self, name: str, sent: float = -inf, connection: Any = None) -> bool:
+        return EXCUSES[name](self.run, Request(sent, connection))
 
-    def grant(self, name: str, sent: float = -inf) -> bool:
+    def grant(self, name: str, sent: float = -inf, connection: Any = None) -> bool:
         """Returns whether an excuse applies, and counts it then. So it comes last in a condition."""
-        is_granted = self.applies(name, sent)
+        is_granted = self.applies(name, sent, connection)
         self.used[name] += is_granted
         return is_granted
 
-    def require(self, name: str, sent: float, detail: object) -> None:
-        assert self.grant(name, sent), f"{name} has no cause: at {self.run.driver.now():.3f}: {detail}"
+    def require(self, name: str, sent: float, detail: object, connection: Any = None) -> None:
+        assert self.grant(name, sent, connection), f"{name} has no cause: at {self.run.driver.now():.3f}: {detail}"
 
-    def is_refusal(self, reply: object, sent: float) -> bool:
+    def is_refusal(self, reply: object, sent: float, connection: Any = None) -> bool:
         """Returns whether a reply is one of the `REFUSALS`. One without its cause fails the run."""
         for code in REFUSALS if isinstance(reply, Error) else ():
             if f" {code} " in f" {reply.text}":
-                self.require(code, sent, reply.text)
+                self.require(code, sent, f"{reply.text} at {connection}", connection)
                 return True
         return False
 

@@ -116,9 +116,9 @@ def draw(seed, driver, wanted="", unwanted="", *, is_exact=False):
 
     Raises: Impossible.
     """
-    unwanted, texts = unwanted.split(","), (each.partition("=") for each in wanted.split(",") if each)
-    wanted = {name: _parsed(text) if has_value else _value(seed, name) for name, has_value, text in texts}
-    wanted = {name: value for name, value in wanted.items() if name not in unwanted}
+    asked = asked_for(seed, wanted) | dict.fromkeys(unwanted.split(","))
+    wanted = {name: value for name, value in asked.items() if value is not None}
+    unwanted = asked.keys() - wanted.keys()
 
     def is_drawn(name, chances):
         return not is_exact and name not in unwanted and Random(f"{seed} {name}?").random() < chances[name]
@@ -130,6 +130,22 @@ def draw(seed, driver, wanted="", unwanted="", *, is_exact=False):
     if rows.keys().isdisjoint(TYPED):
         rows[Random(f"{seed} type").choice([each for each in TYPED if each not in (*unwanted, "time-series")])] = True
     return Plan(seed, driver, {name: rows[name] for name in CHANCES if name in rows})
+
+
+def asked_for(seed, text):
+    """Returns the values of some rows. `-name` excludes a row, the seed chooses in `nodes=3|5`, and the last one wins.
+
+    An excluded row has the value None, and so has an empty choice.
+    """
+    rows = {}
+    for name, has_value, values in (each.partition("=") for each in text.split(",") if each):
+        if name.startswith("-"):
+            rows[name[1:]] = None
+        elif "|" in values:
+            rows[name] = _parsed(choice) if (choice := Random(f"{seed} {name}|").choice(values.split("|"))) else None
+        else:
+            rows[name] = _parsed(values) if has_value else _value(seed, name)
+    return rows
 
 
 def _make_room(plan, wanted, free):
@@ -182,7 +198,7 @@ def impossible(plan):
         (
             plan.driver == "chaos",
             "It looks into the program's memory.",
-            "chase pause-in-turn late-step-back late-writes",
+            "chase pause-in-turn late-step-back late-writes every-checkpoint",
         ),
         (plan.driver == "chaos", "Only the last release is built.", "old-level"),
         (plan.driver == "chaos", "It needs simulated sockets.", "slow-sockets narrow-link"),

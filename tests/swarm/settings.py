@@ -29,13 +29,15 @@ DEPLOYMENTS = {
     "slow-checkpoints": (0.7, (3, 30, 30, 300, 1500)),
     "slow-migrations": (0.7, (True,)),
     "slow-sockets": (0.15, (True,)),
+    "every-checkpoint": (0.03, (True,)),
 }
 """A chase has its number of strikes, and a chance that gives it half of the CPU time.
 A long fault has its seconds: 45 outlast a request's timeout, a replica's staleness, and the memory of committed
 transactions. A slow checkpoint has the milliseconds of its longest pause. With a small write buffer, little data makes
 LevelDB switch its logs and compact. A lone notifier is the only node whose file has `notify-keyspace-events`.
 An old level is that of a much older release, whose upgrade the operator finishes with the first storm.
-Slow sockets of clients often take and give only a few bytes."""
+Slow sockets of clients often take and give only a few bytes.
+With `every-checkpoint`, the check of checkpoints skips none to save time."""
 FILE_KEYS = {
     "shards": (0.6, (2, 2, 2, 3, 3, 4)),
     "first_shards": (0.05, (1,)),

@@ -54,6 +54,7 @@ from tests.swarm import settings
 from tests.swarm.connection import try_to_ask
 from tests.swarm.contents import ABSOLUTE_MS
 from tests.swarm.driver import SECOND_SITE_ID, Driver, Tool
+from tests.swarm.excuses import STALE_SECONDS
 from tests.swarm.forced import FORCED, force
 from tests.swarm.levels import LevelChecker
 from tests.swarm.limits import set_limit
@@ -241,6 +242,7 @@ class Node:
         self._log_ends, self.starting = {}, None
         self.elected_at, self._led = 0, set()
         self.caught_up_at, self._is_displaced = inf, False
+        self.lagged_at, self._fresh_at = -inf, 0
         self._levels = LevelChecker(self) if "old-release" in driver.plan else None
         self._clock_ms = process.stalled_us = 0
         self.pause, self.resume = process.pause, process.resume
@@ -270,7 +272,9 @@ class Node:
         node = self.process.node
         self.set_clock(self._clock_ms)
         self.driver.spent["turns"] += 1
-        self.caught_up_at = min(self.caught_up_at, self.driver.now()) if node.shards.freshness.at() else inf
+        self.lagged_at = self.driver.now() if self.lags() else self.lagged_at  # this was the state before the turn
+        self._fresh_at = node.shards.freshness.at()
+        self.caught_up_at = min(self.caught_up_at, self.driver.now()) if self._fresh_at else inf
         led = {(at, each.core.state.term) for at, each in node.shards.replicas.items() if each.is_leader}
         if led != self._led:
             self.driver.elected_at = self.driver.now()
@@ -281,7 +285,7 @@ class Node:
         if not planted:
             assert not (problems := node.verifier.problems()), f"replicas differ: {problems}"
         self._turns_to_skip -= 1
-        if not self.planted and node.store.is_open and self._turns_to_skip < 0:
+        if not self.planted and node.store.is_open and (self._turns_to_skip < 0 or "every-checkpoint" in self.plan):
             count = self._restarts.count
             self._restarts.look()
             self._turns_to_skip = (self._restarts.count - count) * len(self.process.rows.by_key) // 2  # bounds the cost
@@ -296,6 +300,9 @@ class Node:
         if node.repairs.is_removed and not self._is_replaced:
             self._is_replaced = True
             self.driver.spawn(self._restart_for, node.repairs.damage.reason)
+
+    def lags(self):
+        return self.process.uptime_us() / 1e6 - self._fresh_at > STALE_SECONDS
 
     def _check_logs(self, node):
         """Loads a log that has become shorter, as a restart would. The next entries would hide what is left over."""
@@ -554,8 +561,11 @@ class Simulated(Driver):
     def has_elected_since(self, seconds):
         return self.elected_at >= seconds or not self.is_led()
 
-    def was_starting_since(self, seconds):
-        return any(node.caught_up_at >= seconds for node in self.nodes)
+    def has_lagged(self, node, since):
+        return node.lagged_at >= since or node.lags()
+
+    def was_starting_since(self, node, seconds):
+        return node.caught_up_at >= seconds
 
     def level_of(self, node):
         old = self.plan["old-level"] or LEVEL_MAX - self.plan.rng("level").choice((1, 2))

@@ -99,12 +99,6 @@ def counts(monkeypatch):
     return found
 
 
-@pytest.mark.parametrize("kind", PRESETS)
-def test_a_preset_has_all_its_rows(kind):
-    names = {each.partition("=")[0] for each in PRESETS[kind].split(",") if each}
-    assert all(names <= draw(seed, "sim", PRESETS[kind]).rows.keys() for seed in range(2))
-
-
 @pytest.mark.parametrize("kind", WANTED)
 def test_a_preset_reaches_its_subject(kind, counts):
     def run(seed):

@@ -18,7 +18,7 @@ from tests.swarm.forced import FORCED
 from tests.swarm.known_faults import read_faults
 from tests.swarm.limits import set_limit
 from tests.swarm.model import Model, name_of
-from tests.swarm.plan import CHANCES, draw
+from tests.swarm.plan import CHANCES, asked_for, draw
 from tests.swarm.replies import Error
 from tools import chaos
 from tools.gen_configuration import FILE_KEYS, MEANINGS, NODE_KEYS
@@ -68,9 +68,10 @@ def test_every_row_is_possible():
         *(("chaos", rows) for rows in (*chaos.PRESETS.values(), "consensus=paxos", "salvage", "workers,backup")),
     ],
 )
-def test_every_plan_has_the_rows_that_were_asked_for(driver, rows):
+def test_every_plan_has_the_rows_that_were_asked_for_and_no_excluded_ones(driver, rows):
     for seed in range(5):
-        assert {each.partition("=")[0] for each in rows.split(",") if each} <= draw(seed, driver, rows).rows.keys()
+        plan = draw(seed, driver, rows)
+        assert {name: plan[name] for name in asked_for(seed, rows)} == asked_for(seed, rows)
 
 
 @pytest.mark.parametrize("words", ["--with workers", "--with consensus --without nodes", "--only lists,partition"])
