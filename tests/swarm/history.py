@@ -18,6 +18,8 @@ from tests.swarm.model import ANY, is_random_write, name_of
 SCRIPTS = ("script", "undeclared-script", "function")
 LOST_MAX = 6
 """Each subset of a batch's writes without a reply is tried, so there may be only this many."""
+STATES_MAX = 3000
+"""The search through a pipeline with more of them gives up after so many states."""
 
 
 @dataclass(eq=False)
@@ -163,7 +165,9 @@ class History:
         since = min((each.sent for each in batch), default=0)
         is_long = sum(each.replies is None and not each.follows for each in batch) > LOST_MAX
         # Under eviction, the replies would have said which keys were evicted.
-        if (batch and self.excuse("lost reply under eviction")) or (is_long and self.excuse("many lost replies")):
+        if (is_unknown := batch and self.excuse("lost reply under eviction")) or is_long:
+            if not is_unknown:
+                self._check_pipeline(batch, families[0], contents.families[families[0]])
             self.adopt(contents, families, since)
             return
         for each in batch:
@@ -172,6 +176,36 @@ class History:
         self._settle_lost(batch, [each for each in families if each != DEFINITIONS], contents)
         if DEFINITIONS in families:  # a flush drops the indexes in a second commit
             self.adopt(contents, [DEFINITIONS], since)
+
+    def _check_pipeline(self, batch, family, found):
+        """Checks that a long pipeline, without some of the writes whose replies are lost, leads to a family's entries.
+
+        A key has to be right once no later command names it, which ends most branches of the search early.
+        """
+
+        def is_possible(at):
+            names = self.model.differing(self.model.families.get(family, {}), found)
+            return all(key in named[at] or at <= last_series for _, key in names)
+
+        def search(at):
+            state = at, frozenset(self.model.families.get(family, {}).items())
+            if state in seen or not is_possible(at):
+                return False
+            seen.add(state)
+            if at == len(batch) or (len(seen) > STATES_MAX and self.excuse("many lost replies")):
+                return True
+            complaint, roll_back = self._apply(batch[at])
+            is_found = not complaint and search(at + 1)
+            roll_back()
+            return is_found or (batch[at].replies is None and search(at + 1))
+
+        seen, commands = set(), [each.commands for each in batch]
+        named = [{word for each in commands[at:] for words in each for word in words} for at in range(len(batch) + 1)]
+        # A time series also writes to its compactions.
+        last_series = max((at for at, each in enumerate(commands) if any(map(_is_series, each))), default=-1)
+        has_script = any(each.replies is None and each.form in SCRIPTS for each in batch)
+        is_right = search(0) or (has_script and is_possible(0) and self.excuse("lost script refused in part"))
+        assert is_right, f"no part of this pipeline leads to the stored {short(found)}: {batch}"
 
     def _settle_lost(self, batch, families, contents):
         """A script goes on behind a command that is refused for lack of room, and only its reply would tell."""
@@ -229,6 +263,10 @@ class History:
             if names and not (is_mixed and self.excuse("copy against real time")):
                 detail = "".join(verdicts) or difference(expected.get(names[0]), found.get(names[0]))
                 raise AssertionError(f"{what} differs from the model: {when}, in {short(names)}: {detail}")
+
+
+def _is_series(words):
+    return name_of(words).startswith("TS.") or words[0] in (b"RENAME", b"RENAMENX")
 
 
 def _kept(entries, keeps):

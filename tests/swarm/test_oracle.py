@@ -57,6 +57,17 @@ def test_a_script_without_a_reply_may_have_gone_on_behind_a_refusal(history, is_
         history.resolve([script], [1], stored("SET 1:a old PXAT 5000000000000"))
 
 
+@pytest.mark.parametrize(
+    ("writes", "is_right"),
+    [(["MSET 1:a old136 1:b old"], True), (["MSET 1:a 136 1:b old"], False), (["SET 1:a old136"], False)],
+)
+def test_many_lost_replies_excuse_no_loss_of_acknowledged_data(history, writes, is_right):
+    history.settle([sent("MSET 1:a old 1:b old", b"OK", 0, 1)], [1])
+    batch = [Transaction(0, [[b"APPEND", b"1:a", b"%d" % at]], sent=2, number=at) for at in range(8)]
+    with nullcontext() if is_right else pytest.raises(AssertionError, match="no part of this pipeline"):
+        history.resolve(batch, [1], stored(*writes))
+
+
 def test_an_atomic_block_is_aborted_only_if_a_command_fails(history):
     block = sent("INCR 1:a", None, 2, 3)
     block.is_aborted = True
