@@ -28,6 +28,8 @@ class Request(Event):
     form: str = "alone"
     connection: Any = None
     is_given_up: bool = False
+    lost_session: int = 0
+    """This is the process of its session, as long as it has got no reply at all."""
     lengths: dict[int, int] = field(default_factory=dict)
     """For each appended element, this has the length in its reply."""
 
@@ -62,7 +64,7 @@ class Appends:
         self.writers = {value: each for each in self.writes for _, value in each.of_kind("append")}
         self._prefixes = cache(self._find_prefixes)
 
-    def check(self, now_us: int, skew_seconds: float) -> None:
+    def check(self, now_us: int, skew_seconds: float, *, is_patient: bool = False) -> None:
         """Raises: AssertionError."""
         keys = dict.fromkeys([*self.final, *(key for each in self.requests for _, key, _ in each.operations)])
         last = Event(0, [("r", key, self.final[key]) for key in keys], now_us, now_us)
@@ -75,7 +77,7 @@ class Appends:
         self._check_lengths()
         self._check_sessions()
         if not self.excuses.applies("transaction split by a recovery"):
-            self._check_pipelines()
+            self._check_pipelines(is_patient=is_patient)
         for each in self.requests:
             if each.is_stale and each.completed_us and not each.is_failed and skew_seconds < inf:
                 problem = self._cut_problem(dict(each.of_kind("r")), each.invoked_us / 1e6 - STALE_SECONDS, inf)
@@ -104,13 +106,17 @@ class Appends:
                         name = each.connection, key, is_stale
                         seen[name] = max(seen[name], before + (kind == "append"))
 
-    def _check_pipelines(self) -> None:
-        """Checks that one order of all transactions keeps that of each connection, also across different keys."""
+    def _check_pipelines(self, *, is_patient: bool) -> None:
+        """Checks that one order of all transactions keeps that of each connection, also across different keys.
+
+        Unless a node may have given up requests, that includes the writes whose connection was lost.
+        """
         operations = []
         for each in (each for each in self.requests if not (each.is_failed or each.is_stale)):
             reads = each.of_kind("r") if each.completed_us else []
             appends, end = each.of_kind("append"), each.completed_us or None
-            operations.append(Operation(str(each.process), each.process, each.invoked_us, appends, end, reads))
+            session = each.lost_session if is_patient and each.lost_session and not end else each.process
+            operations.append(Operation(str(each.process), session, each.invoked_us, appends, end, reads))
         check_order(operations, self.final)
 
     def has_rival(self, watcher: Request, keys: list[str]) -> bool:

@@ -79,7 +79,8 @@ class Crowd:
                 if each.of_kind("append") and each not in appends.writes:
                     run.excuses.require("write lost in a disaster", -inf, each)
                 each.completed_us, each.process = 0, next(self.numbers)
-        appends.check(self.now_us(), run.skew_seconds)
+        is_patient = run.excuses.is_patient() and not (self.loss or run.plan.has("old-release", "long-faults"))
+        appends.check(self.now_us(), run.skew_seconds, is_patient=is_patient)
         for request, keys, excuse in self.failed_watches:
             is_right = self.loss or appends.has_rival(request, keys) or (excuse and run.excuses.grant(excuse))
             assert is_right, f"WATCH has failed without a cause: {request}"
@@ -216,6 +217,7 @@ class Member:
         crowd.forbidden.update(each[2] for each in operations if session.forbids(each))
         request = Request(next(crowd.numbers), allowed, crowd.now_us(), form=form, connection=session)
         request.is_stale = session.is_readonly and not request.of_kind("append")
+        request.lost_session = 0 if form == "once" else session.process
         crowd.requests.append(request)
         return request
 
@@ -299,6 +301,7 @@ class Member:
     def _complete(self, request: Request, operations: list[Operation], replies: list[Any]) -> None:
         """Notes an outcome. The last reply is an error, or has a result for each operation."""
         session, sent, last = self.session, request.invoked_us / 1e6, replies[-1]
+        request.lost_session = 0
         for key, _ in request.of_kind("append"):
             session.cache.pop(key, None)
         if isinstance(last, Error) and last.code == "UNKNOWN":
