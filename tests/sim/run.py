@@ -61,7 +61,7 @@ PRESETS = {
     ),
     "resizing": "census,crowd,crowd-snapshots,add-shard,remove-shard,reshard,flushes",
     "large-keys": (
-        "shards,busy-key,several-databases,staging.STEP_BYTES=300,parts.PART_LENGTH=8,parts.PART_BYTES,"
+        "shards,busy-key,census,several-databases,staging.STEP_BYTES=300,parts.PART_LENGTH=8,parts.PART_BYTES,"
         "paging.SHARED_BYTES_MIN,journal_copy.STEP_SHARE,large_keys.ABANDONED_SECONDS"
     ),
     "upgrades": f"{_UPGRADES},old-level=1",
