@@ -48,7 +48,7 @@ PRESETS = {
     "loans": f"{_CROWD},crowd-watches,homes.HOT_COUNT=0,homes.RIVAL_SHARE_MAX=2.0",
     "foretold": (
         f"{_STRICT},exact-replies,resp3,deep-pipelines,silence,half-close,documented,slow-sockets,multi,watch,expiry,"
-        "every-checkpoint"
+        "wakes,frames,every-checkpoint"
     ),
     "replicas": f"{_STRICT},crowd,crowd-pipelines,crowd-conditions,crowd-vanishes,slow-sockets",
     "fast-path": (

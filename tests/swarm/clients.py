@@ -14,11 +14,13 @@ from tests.swarm.contents import DEFINITIONS, Contents
 from tests.swarm.history import Transaction
 from tests.swarm.model import ANY, is_random_write, name_of
 from tests.swarm.replies import Error, elements_of
+from tests.swarm.scenes import BLOCK_SECONDS, FRAMES, TOUCHES, draw_wait, expand
 
 FORMS = ("multi", "watch", "atomic", "once", "script", "undeclared-script", "function")
 HABITS = dict.fromkeys(FORMS, 0.25) | {"pipelines": 0.5, "races": 0.4, "expiry": 0.25, "replica-reads": 0.2}
 HABITS |= {"saves": 0.5, "segments": 0.5, "user": 0.25}
 HABITS |= {"resp3": 0.2, "exact-replies": 0.25, "deep-pipelines": 0.15, "silence": 0.12, "half-close": 0.12}
+HABITS |= {"wakes": 0.15, "frames": 0.1}
 """These rows say how commands are sent. Each has its chance."""
 SCRIPT = b"""
 local replies, at = {}, 1
@@ -42,6 +44,8 @@ STALE_SECONDS = 12
 CLIENTS_MAX = 8
 BUSY_BATCHES_MAX = 60
 DEPTHS = (8, 12, 40)
+TOUCH_SECONDS = 0.02
+"""A simulated node knows this much later that an absolute deadline has passed, unless it hangs within a turn."""
 
 
 def row_of(words):
@@ -197,6 +201,8 @@ class Client:
             self._read_replica(db)
         elif 0.3 < chance < 0.35 and self is shared.all[0] and self.plan.has("libraries", "search"):
             self._change_definition()
+        elif "wakes" in self.plan and 0.5 < chance < 0.6 and not self.evicts:
+            self._wait_and_wake(db)
         elif 0.4 < chance < 0.44:
             self.run.check_time(self._connection(0))
         else:
@@ -220,6 +226,9 @@ class Client:
 
     def _draw_transaction(self, db, form=None):
         form, commands = form or self.rng.choice(self.forms), self.commands
+        if "frames" in self.plan and not self.evicts and self.rng.random() < 0.06:
+            words = [b"SET", b"%d:framed" % self.family, b"%d" % self.rng.getrandbits(30)]
+            return Transaction(db, [words], self.rng.choice([*FRAMES]))
         count = 1 if form == "alone" else self.rng.choices((1, 2, 4, 12, 50), (10, 15, 10, 10, 1))[0]
         drawn = [commands.draw(self.family) for _ in range(count)]
         if 1 < count < 50 and self.rng.random() < 0.2:  # a command that comes twice may hide what is in between
@@ -315,6 +324,8 @@ class Client:
     def _requests(self, transaction):
         rng, commands = self.rng, transaction.commands
         keys = list(dict.fromkeys(key for words in commands for key in row_of(words).keys(words)))
+        if frame := FRAMES.get(transaction.form):
+            return expand(rng, frame.requests, KEY=keys, NONE=[keys[0] + b"-none"], **{"*": commands[0]})
         match transaction.form:
             case "alone":
                 return commands
@@ -388,14 +399,29 @@ class Client:
                 each.protocol = connection.protocol
                 if each.is_silent:
                     self._take_silence(each, connection)
+                elif each.form in FRAMES:
+                    self._take_framed(each, [connection.receive() for _ in requests[at]])
                 else:
                     self._take(each, [connection.receive() for _ in requests[at]], connection.encoded)
         except Unavailable:
-            self.excuses.require("closed connection", connection.opened, pipeline, connection)
+            is_waiting = any(each.is_waiting for each in pipeline)  # in an outage, a blocked client is disconnected
+            excuse = "lost connection" if is_waiting else "closed connection"
+            self.excuses.require(excuse, connection.opened, pipeline, connection)
             lost, before = [*filter(is_write, pipeline[at:])], None
             for each in lost if len(lost) > 1 and not self.excuses.grant("unseen refusal", sent, connection) else ():
                 each.follows = before
                 before = each if each.form in ("alone", "multi", "script") and not may_block(each) else before
+
+    def _take_framed(self, transaction, replies):
+        frame, sent, connection = FRAMES[transaction.form], transaction.sent, transaction.connection
+        if any(isinstance(each, Error) and each.code == "UNKNOWN" for each in replies):
+            self.excuses.require("UNKNOWN", sent, transaction, connection)
+        elif not any(self.excuses.is_refusal(each, sent, connection) for each in replies):
+            is_right = all(replies[at] == (text and Error(text)) for at, text in frame.outcomes.items())
+            assert is_right, f"a reply is wrong: {replies}: {transaction}"
+            self.run.succeeded["frames"] += 1
+        transaction.form = "alone"
+        self._take(transaction, [replies[frame.requests.split("; ").index("*")]])
 
     def _take_silence(self, transaction, connection):
         if (reply := connection.receive()) != b"OK":
@@ -487,6 +513,24 @@ class Client:
             self.shared.has_new_indexes |= line.startswith("FT.")
             self._settle(self._exchange([Transaction(0, [self.commands.expand(line, 1)])], 0), [DEFINITIONS])
 
+    def _wait_and_wake(self, db):
+        """Blocks in the middle of a pipeline, until another connection writes the key."""
+        rng, families = self.rng, [self.family]
+        setup, words, write, delete = draw_wait(rng, b"%d:" % self.family)
+        wait = Transaction(db, [words], is_waiting=True)
+        fill = Transaction(db, [write], rng.choice(("alone", "alone", "multi", "script", "undeclared-script")))
+        others = [each for each in [self._draw_transaction(db, "alone")] if is_plain(each)]
+        pipeline = [Transaction(db, setup, "multi"), wait, *others, Transaction(db, [delete])]
+        waiter = self.driver.spawn(self._exchange, pipeline[rng.choice((0, len(setup) == 1)) :], 0)
+        self.driver.sleep(rng.choice((0.005, 0.05, 0.3)) * rng.random())
+        batch = self._exchange([fill], 1) + waiter.get()
+        if wait.replies == [None]:
+            if fill.replies and fill.answered < wait.sent + BLOCK_SECONDS / 2:
+                self.excuses.require("pop that timed out unserved", wait.sent, batch)
+            wait.commands = []
+        self.run.succeeded["wakes"] += bool(wait.commands and wait.replies)
+        self._settle(batch, families)
+
     def _expire(self, db):
         """Gives a key or a field a near deadline. It has to vanish then and not before, unless it is renewed."""
         entries = [
@@ -503,17 +547,29 @@ class Client:
             renew = self.rng.choice(([prefix + b"PERSIST", key], [prefix + b"PEXPIRE", key, b"1000000000"]))
             self._send_batch([[Transaction(db, [expire, [*renew, *fields]], "multi")]])
             return
-        if self.rng.random() < 0.5:
+        if is_absolute := self.rng.random() < 0.5:
             at_ms = self.driver.timestamp_of(began) // 1000 + ms
             expire = [prefix + b"PEXPIREAT", key, b"%d" % at_ms, *fields]
         batch = self._exchange([transaction := Transaction(db, [expire])], 0)
         if batch and transaction.commands:
             transaction.commands, transaction.sent = [[prefix + b"DEL", key, *field]], began
             transaction.replies, transaction.encoded = transaction.replies and [ANY], None
-            if self._settle(batch, [self.family]) and not self._awaits(
-                transaction, [prefix + b"EXISTS", key, *field], ms
-            ):
+            if not self._settle(batch, [self.family]):
+                return
+            if is_absolute and self.plan.driver == "sim" and not self.plan.has("clock-step", "pause-in-turn"):
+                self.driver.sleep(max(0, began + ms / 1000 + TOUCH_SECONDS - self.driver.now()))
+                self._touch(db, key, field)
+            elif not self._awaits(transaction, [prefix + b"EXISTS", key, *field], ms):
                 self._leave([], [self.family])
+
+    def _touch(self, db, key, field):
+        """Uses a key or a field that has just expired, before anything else has looked at it."""
+        blanks = {"KEY": [key], "FIELD": field or [b"f"], "TARGET": [b"%d:touched" % self.family]}
+        commands = expand(self.rng, self.rng.choice(TOUCHES), **blanks)
+        form = self.rng.choice(("alone", "alone", "multi", "script", "undeclared-script"))
+        parts = [[words] for words in commands] if form == "alone" else [commands]
+        self._send_batch([[Transaction(db, each, form) for each in parts]])
+        self.run.succeeded["touches"] += 1
 
     def _awaits(self, transaction, look, ms):
         """Returns whether something is known to have expired."""

@@ -43,6 +43,8 @@ class Transaction:
     """With the row `exact-replies`, this has the bytes of each reply."""
     is_silent: bool = False
     """CLIENT REPLY turns its replies off."""
+    is_waiting: bool = False
+    """It blocks until another connection writes its key."""
     follows: "Transaction | None" = None
     """Both replies were lost with their connection, and this one can have taken effect only behind the other."""
 
