@@ -20,6 +20,8 @@ from tests.swarm.connection import try_to_ask
 
 NEW_FORM = "{new-level}"
 """This key stands for what only the new release reads. It is written through each node that gets to the new level."""
+WRITE_SHARE, WRITES_MAX = 0.02, 50
+"""While another node lacks the level, it is written again after this share of the turns."""
 
 
 class LevelChecker:
@@ -27,7 +29,7 @@ class LevelChecker:
 
     def __init__(self, owner: Any) -> None:
         self.owner, self.driver, self.process = owner, owner.driver, owner.process
-        self._node, self._has_written = None, False
+        self._node, self._write_count, self._rng = None, 0, owner.driver.plan.rng(f"new form {owner.id}")
         self.process.turn = self._turn
 
     def look(self) -> None:
@@ -42,12 +44,16 @@ class LevelChecker:
             start, stop = table_range(BLOCK_TABLE)
             has_block = any(start <= key < stop for key in self.process.rows.by_key)
             assert not has_block, f"a block is stored too early: node {self.owner.id}"
-        if node.levels.active == LEVEL_MAX and not self._has_written:
-            self._has_written = True
+        if node.levels.active == LEVEL_MAX and (not self._write_count or self._writes_again()):
+            self._write_count += 1
             if len(self.driver.nodes) > 1:  # a lone node needs no operator
                 assert self.driver.may_be_finalized, f"the level has risen by itself: node {self.owner.id}"
                 self.driver.spawn(try_to_ask, self.owner, "MULTI", f"SET {NEW_FORM} 1", f"DEL {NEW_FORM}", "EXEC")
             self.driver.may_be_finalized = True
+
+    def _writes_again(self) -> bool:
+        is_drawn = self._write_count < WRITES_MAX and self._rng.random() < WRITE_SHARE
+        return is_drawn and any(each.is_old or 0 < each.levels()[0] < LEVEL_MAX for each in self.driver.nodes)
 
     def _receive(self, handle: Any, sender: int, message: Any, *more: Any) -> None:
         if self.driver.may_be_finalized and self.process.node.levels.active < LEVEL_MAX:

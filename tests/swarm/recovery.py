@@ -123,9 +123,19 @@ def _lose_majority(run: Any, rng: Random, *, restarts: bool) -> bool:
         run.await_calm()
         _recover(run, rng, lost, pairs, may_be_alone=restarts)
         pairs.stopped = [each for each in pairs.writes if each.has_node_stopped()]
+    run.insist(lambda: _has_all_voters(run), "each group has living voters, and as many as it can")
     while len(run.voters()) < (run.plan["replication_factor"] or 0):
         add(run, rng)
     return True
+
+
+def _has_all_voters(run: Any) -> bool:
+    run.await_calm()
+    living, size = {node.id for node in run.nodes()}, len(run.voters())
+    cores = [core for node in run.voters() if node.is_up for core in node.process.node.cores().values()]
+    run.last_refusal = found = {core.state.configuration.voters for core in cores}
+    least = min(size, run.plan["replication_factor"] or size)
+    return bool(found) and all(len(voters) >= least and {*voters} <= living for voters in found)
 
 
 def _slow_some_links(run: Any, rng: Random, lost: list[Any]) -> None:

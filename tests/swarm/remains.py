@@ -41,6 +41,7 @@ def _remains(own: Any, nodes: list[Any]) -> list[str]:
             "not caught up": not shards.freshness.at(),
             "a shard without a watermark": {*shards.slots.shards} - {*shards.knowledge.watermarks},
             "an old snapshot": snapshot.ts < max(watermarks, default=0) or not snapshot.is_whole,
+            "a transaction that waits for the snapshot": snapshot.waiting_count(),
             "a replica behind its snapshot": any(
                 each.ts < min(snapshot.ts, each.complete_to) for each in snapshot.local.values()
             ),

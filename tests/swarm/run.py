@@ -32,6 +32,7 @@ from tests.swarm.model import Model
 from tests.swarm.placement import await_convergence
 from tests.swarm.plan import EVENTS
 from tests.swarm.queues import Queues
+from tests.swarm.recovery import RECOVERY
 from tests.swarm.remains import await_no_remains
 from tests.swarm.subscribers import Subscribers
 
@@ -90,7 +91,9 @@ class Run:
             self._rest()
             self._check_copies()
             for name in self.rows(When.REST):
-                if (rng := self.plan.rng(f"{name} {number}")).random() < 0.6 and not self.driver.is_over_budget():
+                rng = self.plan.rng(f"{name} {number}")
+                is_drawn = rng.random() < 0.6 or (name in RECOVERY and not number)
+                if is_drawn and not self.driver.is_over_budget():
                     self.play_event(name, rng)
                     self._rest()
             if self.is_last_rest:
