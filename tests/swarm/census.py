@@ -42,17 +42,17 @@ class Census:
         self.began = run.driver.now()
 
     def work(self) -> None:
-        movers = [self.run.driver.spawn(self._move_large_key)] if "busy-key" in self.run.plan else []
+        movers = [self.run.driver.spawn(self.move_large_key)] if "busy-key" in self.run.plan else []
         self.run.load.employ(lambda: self._act, 3, self.rng, 0.5)
         for task in movers:
             task.get()
 
-    def _move_large_key(self) -> None:
+    def move_large_key(self) -> None:
         """Moves the long list while no other large key moves, and counts at short intervals meanwhile."""
         run, rng, slot = self.run, self.rng, slot_of(LARGE)
         shards = [each["id"] for each in run.ctl(rng, "status").json().get("shards", ())]
         for shard in rng.sample(shards, min(2, len(shards))):
-            if run.has_busy_key or not run.load.is_on:
+            if not run.wait(lambda: not run.has_busy_key, 20) or run.driver.is_over_budget():
                 break
             with run.excuses.playing("busy-key"):
                 tool = run.driver.spawn(run.ctl, rng, "reshard", slot, slot, shard)

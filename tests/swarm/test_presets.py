@@ -11,6 +11,7 @@ from makoredis.base.errors import ClientError
 from makoredis.cluster.directory.journal_copy import JournalCopy
 from makoredis.cluster.membership import driver
 from makoredis.cluster.state.block_capture import BlockCapture
+from makoredis.cluster.state.snapshots import SnapshotReceiver
 from makoredis.commands.guards import Guards
 from makoredis.consensus.progress import Progress
 from makoredis.server.crossshard.delta_fetch import Borrowing
@@ -24,8 +25,10 @@ from tests.sim.cluster.system import System
 from tests.sim.cluster.world import MS, Client
 from tests.sim.run import PRESETS
 from tests.sim.seeds import cover
+from tests.swarm.census import Census
 from tests.swarm.connection import Connection
 from tests.swarm.hunt import play
+from tests.swarm.levels import NEW_FORM
 from tests.swarm.placement import move_replica
 from tests.swarm.plan import draw
 from tests.swarm.simulated import Node
@@ -35,37 +38,57 @@ from tests.swarm.test_seeds import check, first_failure
 CHASE = "strings,nodes=3,shards=3,chase=3,isolate,kill"
 PLACED = "strings,nodes=4,shards=2,replication_factor=3,zone=abc,chase=3,kill,move-replica"
 SHORT = {
-    "fast-path": "strings,chase=2",
+    "foretold": f"{CHASE},hashes",
+    "fast-path": "strings,nodes=5,fast_path=always,chase=2",
     "checkpoints": "strings,chase=2",
-    "mistakes": "strings,chase=2",
-    "lost-majority": "strings,shards=3,chase=1",
-    "restarted": "strings,chase=1",
-    "upgrades": "strings,shards=2,chase=2",
-    "upgrades-blocks": "strings,chase=2",
+    "mistakes": "strings,nodes=3,chase=2",
+    "lost-majority": "strings,nodes=5,shards=3,replication_factor=3,chase=1",
+    "restarted": "strings,nodes=3,shards=3,chase=1",
+    "upgrades": "strings,nodes=3,shards=2,chase=2",
+    "upgrades-blocks": "strings,nodes=3,chase=2,kill",
     "resizing": "strings,nodes=3,shards=2,chase=2,kill",
-    "large-keys": "lists,nodes=3,shards=2,chase=1,large_keys.ABANDONED_SECONDS=1",
+    "large-keys": "lists,nodes=3,shards=2,chase=1,kill,cold-values=always,large_keys.ABANDONED_SECONDS=1",
 }
 """With these rows, or else those of `CHASE`, a preset has one short seed."""
 WANTED = {
     "crowd": {"borrowed": 20, "joined": 20},
     "throng": {"parts beside locks": 3, "parts by shards": 3},
     "loans": {"loans": 20},
-    "foretold": {"silence": 1, "half-close": 1},
+    "foretold": {"silence": 1, "half-close": 1, "wakes": 1, "touches": 1, "frames": 1},
     "replicas": {"refused conditions": 3},
     "fast-path": {"fast": 1, "lost-entries": 1},
     "checkpoints": {"loaded checkpoints": 20},
     "resizing": {"add-shard": 1, "remove-shard": 1, "counted leaders": 2, "counted snapshots": 2},
-    "large-keys": {"last steps": 1},
-    "upgrades": {"late-step-back": 1},
-    "upgrades-blocks": {"crowd": 1, "blocks": 1},
+    "large-keys": {"last steps": 1, "kill": 1},
+    "upgrades": {"late-step-back": 1, "new forms": 1},
+    "upgrades-blocks": {"crowd": 1, "blocks": 1, "snapshots": 1},
     "mistakes": {"stranger": 1, "empty-disk": 1},
     "lost-majority": {"lost-majority": 1},
     "restarted": {"restarted-survivors": 1},
     "once": {"once": 1, "crowd": 1},
     "listening": dict.fromkeys(History(lambda: 0).counts(), 1),
 }
-SEARCHED = ["foretold", "replicas", "fast-path", "checkpoints", "resizing", "large-keys", "upgrades", "upgrades-blocks"]
-SEARCHED += ["mistakes", "lost-majority", "restarted"]
+SMALL_LOGS = "checkpoint_log_bytes=1500,log_keep_bytes=1000"
+SHAPES = {
+    "standalone": (
+        f"strings,{SMALL_LOGS},kill,add-shard,remove-shard,census,crowd",
+        {"kill": 3, "loaded checkpoints": 10, "add-shard": 1, "remove-shard": 1, "counted leaders": 2, "crowd": 2},
+    ),
+    "replicas that were away": (f"{CHASE},{SMALL_LOGS},shards=1,crowd", {"kill": 1, "snapshots": 2}),
+    "moves while shards change": (
+        f"{PLACED},chase=2,add-shard,remove-shard,census",
+        {"move-replica": 1, "add-shard": 1, "remove-shard": 1, "kill": 1},
+    ),
+    "fast path on three nodes with paxos": (
+        f"{PRESETS['fast-path']},strings,nodes=3,consensus=paxos,fast_path=always,chase=2,kill",
+        {"fast": 1},
+    ),
+}
+"""Each has its rows, and what has to happen."""
+SEED_COUNTS = {"foretold": 300, "replicas": 600, "fast-path": 200, "checkpoints": 20, "resizing": 120, "large-keys": 30}
+SEED_COUNTS |= dict.fromkeys(("upgrades", "upgrades-blocks", "mistakes", "lost-majority", "restarted"), 100)
+FULL_SEEDS = 20
+"""So many seeds of a long search draw further rows. The others are short, and cost a tenth as much."""
 
 
 @pytest.fixture
@@ -87,7 +110,15 @@ def counts(monkeypatch):
         is_split = not all(is_free) and (any(is_free) or bool(writes))
         return {"parts beside locks": is_split, "parts by shards": len(awaited) > 1}
 
+    def count_staged(census, words):
+        spaces = [space for node in census.run.nodes() if node.is_up for space in node.process.node.spaces()]
+        is_staged = any(each.staged and each.staged.size for each in spaces)
+        return {"counts beside a staged key": is_staged and words in census.counts}
+
     found = Counter()
+    spy(Census, "_send", count_staged)
+    spy(SnapshotReceiver, "install", lambda *_: {"snapshots": 1})
+    spy(Connection, "ask", lambda _, *requests: {"new forms": f"SET {NEW_FORM} 1" in requests})
     spy(Leader, "_run_others", count_parts)
     spy(Borrowing, "_borrow", lambda *_: {"borrowed": 1})
     spy(Home, "commit", lambda *_: {"loans": 1})
@@ -99,20 +130,43 @@ def counts(monkeypatch):
     return found
 
 
-@pytest.mark.parametrize("kind", WANTED)
-def test_a_preset_reaches_its_subject(kind, counts):
+def short_rows(kind):
+    return f"{PRESETS[kind]},{SHORT.get(kind, CHASE)}"
+
+
+def reach(rows, wanted, counts):
     def run(seed):
         counts.clear()
-        return check(draw(seed, "sim", f"{PRESETS[kind]},{SHORT.get(kind, CHASE)}", is_exact=True)).succeeded + counts
+        return check(draw(seed, "sim", rows, is_exact=True)).succeeded + counts
 
-    cover(run, [0], WANTED[kind])
+    cover(run, [0], wanted)
+
+
+@pytest.mark.parametrize("kind", WANTED)
+def test_a_preset_reaches_its_subject(kind, counts):
+    reach(short_rows(kind), WANTED[kind], counts)
+
+
+@pytest.mark.parametrize("name", SHAPES)
+def test_nothing_is_wrong_in_another_shape(name, counts):
+    reach(*SHAPES[name], counts)
+
+
+def test_a_large_key_moves_in_steps_and_is_counted_once(counts):
+    def story(run, *nodes):
+        census = Census(run, run.rng)
+        for _ in range(10):
+            if counts["last steps"] < 5:
+                census.move_large_key()
+
+    tell(short_rows("large-keys"), story)
+    assert counts["last steps"] >= 5 and counts["counts beside a staged key"], counts
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("seed", range(20))
-@pytest.mark.parametrize("kind", SEARCHED)
+@pytest.mark.parametrize(("kind", "seed"), [(kind, at) for kind, count in SEED_COUNTS.items() for at in range(count)])
 def test_nothing_is_wrong_in_a_preset(kind, seed):
-    check(draw(seed, "sim", PRESETS[kind]))
+    check(draw(seed, "sim", PRESETS[kind] if seed < FULL_SEEDS else short_rows(kind), is_exact=seed >= FULL_SEEDS))
 
 
 def test_a_reply_of_another_type_with_the_same_text_is_noticed(monkeypatch):

@@ -27,10 +27,13 @@ def test_mutation_a_stranger_that_is_not_screened_is_noticed(monkeypatch: pytest
         test_a_stranger_takes_no_part()
 
 
-def test_a_recovery_that_began_under_the_last_leader_goes_on_without_it():
+@pytest.mark.parametrize("is_voter", [True, False], ids=["voter", "learner"])
+def test_a_recovery_that_began_under_the_last_leader_goes_on_without_it(is_voter):
     """A restarted node holds MAKO RECOVER while it sees a leader, which has lost its majority."""
-    world = World(size=5, lease_reads=False)
-    leader, restarted = world.leader(0), world.follower(0)
+    world = World(size=5, lease_reads=False, replication_factor=0 if is_voter else 3)
+    leader = world.leader(0)
+    voters = leader.group(0).core.state.configuration.voters
+    restarted = next(each for each in world.up() if each is not leader and (each.id in voters) == is_voter)
     restarted.crash()
     for each in [each for each in world.up() if each is not leader]:
         world.kill(each)
