@@ -47,7 +47,7 @@ SHORT = {
     "upgrades": "strings,nodes=3,shards=2,chase=2",
     "upgrades-blocks": "strings,nodes=3,chase=2,kill",
     "resizing": "strings,nodes=3,shards=2,chase=2,kill",
-    "large-keys": "lists,nodes=3,shards=2,chase=1,kill,cold-values=always,large_keys.ABANDONED_SECONDS=1",
+    "large-keys": "lists,nodes=3,shards=2,chase=1,kill,large_keys.ABANDONED_SECONDS=1",
 }
 """With these rows, or else those of `CHASE`, a preset has one short seed."""
 WANTED = {
@@ -78,6 +78,10 @@ SHAPES = {
     "moves while shards change": (
         f"{PLACED},chase=2,add-shard,remove-shard,census",
         {"move-replica": 1, "add-shard": 1, "remove-shard": 1, "kill": 1},
+    ),
+    "cold large keys": (
+        f"{PRESETS['large-keys']},{SHORT['large-keys']},cold-values=always",
+        {"busy-key": 1, "kill": 1, "counts beside a staged key": 1},
     ),
     "fast path on three nodes with paxos": (
         f"{PRESETS['fast-path']},strings,nodes=3,consensus=paxos,fast_path=always,chase=2,kill",
