@@ -23,6 +23,7 @@ TINY = ("--scale", 0.0001, "--seconds", 0.3, *PROGRAM)
 TASKS = ["load", "writes", "restart after kill -9", "backup", "replace a replica", "add a shard", "verify", "restore"]
 
 
+@pytest.mark.release
 @pytest.mark.parametrize("name", ["replicas", *(pytest.param(name, marks=pytest.mark.long) for name in SINGLE)])
 def test_a_deployment_goes_through_all_tasks(name):
     makoctl = shlex.join([sys.executable, "-m", "makoredis.admin.makoctl"])
@@ -32,6 +33,7 @@ def test_a_deployment_goes_through_all_tasks(name):
     assert rows == [task for task in TASKS if name == "replicas" or task != "replace a replica"], done.stdout
 
 
+@pytest.mark.release
 @pytest.mark.parametrize(
     ("program", "message"),
     [("false", "makoctl backup ended with status 1"), ("true", "has other data after this task: restore")],

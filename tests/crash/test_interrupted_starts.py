@@ -68,8 +68,9 @@ CASES = {
 }
 
 
-def cases(*short):
-    return [pytest.param(name, marks=[] if name in short else [pytest.mark.long]) for name in CASES]
+def cases(default, release):
+    marks = {default: [], release: [pytest.mark.release]}
+    return [pytest.param(name, marks=marks.get(name, [pytest.mark.long])) for name in CASES]
 
 
 @pytest.fixture(scope="module")
@@ -150,7 +151,7 @@ def test_every_outcome_has_a_case():
     assert {case.outcome for case in CASES.values()} == {*Outcome}
 
 
-@pytest.mark.parametrize("name", cases("replace and join"))
+@pytest.mark.parametrize("name", cases("found", "replace and join"))
 def test_a_power_cut(name, stopped, tmp_path):
     run, tried = Start(name, stopped, tmp_path), []
     run.reset()
@@ -182,7 +183,7 @@ def full_from(number, syncs):
     return patch.multiple(os, fsync=sync, fdatasync=sync)
 
 
-@pytest.mark.parametrize("name", cases("repair and rejoin", "alone"))
+@pytest.mark.parametrize("name", cases("alone", "repair and rejoin"))
 def test_a_full_disk(name, stopped, tmp_path):
     run = Start(name, stopped, tmp_path)
     for number in count():

@@ -50,8 +50,8 @@ DEPLOYMENTS = {
 }
 """The commit, nodes and shards."""
 RELEASES = {name.partition("-")[0]: commit for name, (commit, _, _) in DEPLOYMENTS.items()}
-LONG = ("level3", "level3-three-shards")
-"""Only the release check runs these, so that a new release does not make CI longer."""
+BETWEEN = ("level3", "level4", "level5", "level6")
+"""Only the release check runs these levels. CI has the first release of each format, and the last release."""
 ROUNDS = 4
 HISTORY_FIELDS = ("cmdstat_", "errorstat_", "latency_percentiles_")
 """INFO has these for the commands that a process happens to have run."""
@@ -99,7 +99,7 @@ def sources_of(commit: str, tmp_path_factory: pytest.TempPathFactory) -> Path:
 
 
 def cases(names: Iterable[str]) -> list[Any]:
-    return [pytest.param(name, marks=[pytest.mark.long] * (name in LONG)) for name in names]
+    return [pytest.param(name, marks=[pytest.mark.release] * name.startswith(BETWEEN)) for name in names]
 
 
 @pytest.fixture(scope="module", params=cases(RELEASES))

@@ -245,10 +245,10 @@ def home_last_requests(cluster: UpgradableCluster) -> int:
     ("commit", "level"),
     [
         pytest.param(THIRD_RELEASE, 2, id="0.2.0"),
-        pytest.param(FOURTH_RELEASE, 3, id="0.3.0"),
-        pytest.param(FIFTH_RELEASE, 4, id="0.4.0"),
-        pytest.param(SIXTH_RELEASE, 5, id="0.5.0", marks=pytest.mark.long),
-        pytest.param(SEVENTH_RELEASE, 6, id="0.6.0"),
+        pytest.param(FOURTH_RELEASE, 3, id="0.3.0", marks=pytest.mark.release),
+        pytest.param(FIFTH_RELEASE, 4, id="0.4.0", marks=pytest.mark.release),
+        pytest.param(SIXTH_RELEASE, 5, id="0.5.0", marks=pytest.mark.release),
+        pytest.param(SEVENTH_RELEASE, 6, id="0.6.0", marks=pytest.mark.release),
         pytest.param(EIGHTH_RELEASE, 7, id="0.7.0"),
     ],
 )
