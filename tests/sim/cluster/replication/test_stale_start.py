@@ -1,5 +1,7 @@
 """A node that has started refuses READONLY reads until it has caught up, and only then is STALE excused."""
 
+from types import SimpleNamespace
+
 import pytest
 
 from makoredis.cluster.watermark.freshness import Freshness
@@ -78,14 +80,17 @@ def test_a_leader_that_has_hung_shows_nothing_old_and_makes_no_follower_do_so() 
 
 
 def test_the_random_test_excuses_stale_only_until_the_node_has_caught_up() -> None:
-    def story(run, node, *others):
+    def story(run, node, other, *_):
+        def is_excused_at(asked):
+            return run.excuses.applies("STALE", run.driver.now(), SimpleNamespace(node=asked))
+
         with run.excuses.playing("kill"):
             node.kill()
             node.start()
-            assert run.excuses.applies("STALE", run.driver.now())
+            assert is_excused_at(node) and not is_excused_at(other)
             run.insist(lambda: has_caught_up(node.process), "it catches up")
             run.driver.sleep(0.01)
-            assert not run.excuses.applies("STALE", run.driver.now())
+            assert not is_excused_at(node)
 
     tell("lists,nodes=3", story)
 
