@@ -92,7 +92,7 @@ SHAPES = {
 SEED_COUNTS = {"foretold": 300, "replicas": 600, "fast-path": 200, "checkpoints": 20, "resizing": 120, "large-keys": 30}
 SEED_COUNTS |= dict.fromkeys(("upgrades", "upgrades-blocks", "mistakes", "lost-majority", "restarted"), 100)
 FULL_SEEDS = 20
-"""So many seeds of a long search draw further rows. The others are short, and cost a tenth as much."""
+"""This many seeds of a long search draw further rows. The others are short, and cost a tenth as much."""
 
 
 @pytest.fixture
