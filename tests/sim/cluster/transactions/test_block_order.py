@@ -191,14 +191,16 @@ def test_an_eviction_is_logged_in_its_turn() -> None:
 def test_a_request_that_queues_for_locks_does_not_break_its_batch() -> None:
     """With synchronous execution, it queued for a key of a request that had been admitted already."""
     world = SpreadWorld(is_synchronous=True)
-    world.slow[3, 1] = 40_000
-    for _ in range(3):
-        world.send(1, "MSET {b}x 0 a 0")
-        world.until(lambda: not world.participant(1).locks.is_empty())
-        world.until(world.participant(1).locks.is_empty)
-        clients = [world.send(2, each) for each in ("SET b 1", "SET {b}x 1", "MSET {b}x 2 b 2")]
-        world.run(200)
-        assert [replies(each) for each in clients] == [["OK"]] * 3
+    world.slow[1, 2] = world.slow[1, 3] = 40_000
+    clients = [world.send(2, "PING") for _ in range(3)]
+    world.run(5)
+    world.send(1, "SET {b}y 0")
+    world.until(lambda: not world.participant(1).locks.is_empty())
+    # The first request queues for `{b}x` too, so the third one queues for `b`, which the second one needs.
+    for client, line in zip(clients, (b"MSET {b}y 1 {b}x 1", b"SET b 1", b"MSET {b}x 2 b 2")):
+        client.say(line.split())
+    world.run(1000)
+    assert [replies(each) for each in clients] == [["PONG", "OK"]] * 3
 
 
 @pytest.mark.parametrize("is_script_first", [False, True])
