@@ -206,7 +206,7 @@ class Routes:
         return route if route.accepts(len(argv)) else None
 
     def find_admitted(self, argv: Sequence[bytes]) -> Route:
-        """The same at a leader, where the commands that a node adds have their own names, even if they are renamed."""
+        """Returns a route at a leader, where the commands that a node adds keep their names even if renamed."""
         if argv[0] == CONDITIONAL_EXEC:
             return self.conditional_exec
         if argv[0] in (b"MAKO", b"CLUSTER"):
