@@ -205,7 +205,9 @@ def archive(run, rng):
     service = _Service(run, rng, "makoctl", lambda node: [*node.address(), "archive", place])
 
     def periods():
-        found = run.ctl(rng, "archive-status", place).json().get("periods", ())
+        status = run.ctl(rng, "archive-status", place).json()
+        found, steps = status.get("periods", ()), status.get("clock_steps")
+        assert not steps or "clock-step" in run.plan, f"the archive has a step of a clock that was right: {steps}"
         return [[driver.time_of(parse_moment(each[end], 0)) for end in ("from", "to")] for each in found]
 
     def restorable(moment):

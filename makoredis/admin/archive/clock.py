@@ -40,7 +40,7 @@ def is_credible(last: Reading | None, now: Reading, committed_ts: int) -> bool:
 
 def with_reading(manifest: Manifest, last: Reading | None, now: Reading) -> Manifest:
     """Records what the clock has done since this process's last reading."""
-    leads, is_ahead = list(manifest.leads), now.ts - now.wall_us > STEP_US_MIN
+    leads = list(manifest.leads)
     readings = leads.pop().readings if manifest.has_open_lead() else []
     if last is None:
         last_ts, has_jumped = manifest.restorable_ts(), False
@@ -49,6 +49,9 @@ def with_reading(manifest: Manifest, last: Reading | None, now: Reading) -> Mani
         least_us, most_us = now.sent_us - last.received_us - STEP_US_MIN, now.received_us - last.sent_us + STEP_US_MIN
         last_ts, has_jumped = last.ts, now.ts - last.ts > most_us
         has_stepped = not least_us <= now.wall_us - last.wall_us <= most_us
+    # A node that replies late reports commits that followed the others' readings of the wall clock.
+    late_us = 0 if readings or has_stepped else now.received_us - now.sent_us
+    is_ahead = now.ts - now.wall_us > STEP_US_MIN + late_us
     if readings:
         if last is not None and not last.is_shared and len(readings) > 1 and readings[-1][1] == now.ts:
             readings = readings[:-1]

@@ -80,6 +80,15 @@ def test_a_clock_that_is_ahead_leaves_a_step_only_if_a_log_has_it(is_committed):
     assert bool(manifest.jumps) == bool(manifest.leads) == is_committed
 
 
+@pytest.mark.parametrize("set_back_seconds", [0, 1])
+@pytest.mark.parametrize("is_first", [False, True])
+def test_a_late_reply_neither_shows_nor_hides_a_step(set_back_seconds, is_first):
+    """The leader replies at once. A paused node replies 1.5 s later, with what was committed by then."""
+    last, sent, received = None if is_first else Reading(START, START, START, START), START + 1, START + 1_500_000
+    late = Reading(sent - set_back_seconds * SECOND, received, sent, received)
+    assert bool(with_reading(EMPTY, last, late).leads) == bool(set_back_seconds)
+
+
 def test_a_long_lead_keeps_the_manifest_small_and_its_time_counts(monkeypatch):
     monkeypatch.setattr(clock, "READINGS_MAX", 20)
     manifest, _ = archived({100: 10**8, 103: 0})
