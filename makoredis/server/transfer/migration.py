@@ -138,10 +138,11 @@ class Migration(ClientThread):
         for key, (payload, ttl) in found.items():
             replace = (b"REPLACE",) if order.replaces or key in self._ours else ()
             restores.append((b"RESTORE", key, b"%d" % ttl, payload, *replace))
+        if order.db:  # after a refused SELECT, a RESTORE of the same batch would write to database 0
+            _check_accepted(there.ask(first))
+            first = []
         replies = there.ask([*first, *restores])
-        for reply in replies[: len(first)]:
-            if isinstance(reply, Error):
-                raise Ends(_refused(reply))
+        _check_accepted(replies[: len(first)])
         there.is_ready = True
         taken = []
         for key, reply in zip(found, replies[len(first) :]):
@@ -164,7 +165,8 @@ class Migration(ClientThread):
         """Deletes at the target what was deleted here meanwhile."""
         if keys:
             self._ours.difference_update(keys)
-            there.ask([(b"DEL", *keys)])
+            if isinstance(there.ask([(b"DEL", *keys)])[0], Error):
+                self._refusal = self._refusal or GONE
 
 
 def _connect(order: Order) -> Connection:
@@ -177,6 +179,13 @@ def _connect(order: Order) -> Connection:
         raise Ends(NOT_WRITTEN) from None
     sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
     return Connection(sock, order.timeout_seconds, NOT_WRITTEN, NOT_READ)
+
+
+def _check_accepted(replies: list[Reply]) -> None:
+    """Raises Ends for the first error among the target's replies."""
+    for reply in replies:
+        if isinstance(reply, Error):
+            raise Ends(_refused(reply))
 
 
 def _refused(error: Error) -> Error:

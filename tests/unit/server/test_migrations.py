@@ -18,7 +18,7 @@ from tests.unit.server.clients import Client
 
 
 @contextmanager
-def held_target():
+def held_target(refused=b""):
     """Yields the port and the keys of a target, and the event before which it answers no RESTORE."""
     keys, may_answer = set(), Event()
 
@@ -27,6 +27,9 @@ def held_target():
             parser = ReplyParser()
             while data := self.request.recv(1 << 16):
                 for name, key, *_ in parser.parse(data):
+                    if name == refused:
+                        self.request.sendall(b"-ERR refused\r\n")
+                        continue
                     if name == b"RESTORE":
                         keys.add(key)
                         may_answer.wait(10)
@@ -69,6 +72,32 @@ def test_only_a_clients_deletion_is_repeated_at_the_target(
             server.reactor.turn(0.001)
         assert replies[0] + first.receive() + replies[1] + second.receive() == expected
         assert keys == left and first.say("EXISTS key") == b":0\r\n"
+
+
+def test_nothing_is_restored_in_another_database_if_the_target_refuses_select(server):
+    client = Client(server)
+    client.say("SET key value")
+    with held_target(refused=b"SELECT") as (port, keys, may_answer):
+        may_answer.set()
+        reply, deadline = client.say(f"MIGRATE 127.0.0.1 {port} key 99 10000 REPLACE"), time.monotonic() + 30
+        while server.migrations and time.monotonic() < deadline:
+            server.reactor.turn(0.001)
+    assert reply + client.receive() == b"-ERR Target instance replied with error: ERR refused\r\n"
+    assert not keys and client.say("EXISTS key") == b":1\r\n"
+
+
+def test_a_deleted_key_that_the_target_refuses_to_delete_is_reported(server):
+    first, second = Client(server), Client(server)
+    first.say("SET key value")
+    with held_target(refused=b"DEL") as (port, keys, may_answer):
+        reply, deadline = first.say(f"MIGRATE 127.0.0.1 {port} key 0 10000"), time.monotonic() + 30
+        while not keys and time.monotonic() < deadline:
+            reply += first.receive()
+        second.say("DEL key")
+        may_answer.set()
+        while server.migrations and time.monotonic() < deadline:
+            server.reactor.turn(0.001)
+    assert reply + first.receive() == b"-%b\r\n" % GONE.text
 
 
 def test_the_timeout_limits_a_pause_and_not_the_transfer():
