@@ -13,6 +13,7 @@ from typing import Final, NamedTuple
 import numpy as np
 from numpy.typing import NDArray
 
+from makoredis.base.errors import ClientError
 from makoredis.search.text.entries import SIGNS
 
 _ENDS: Final = "\n"
@@ -69,7 +70,7 @@ class Lexicon:
             found = joined.find(sought, end)
 
     def like(self, pattern: str) -> Iterator[str]:
-        """Words that a pattern of `*` and `?` means; none if it is not UTF-8."""
+        """Words that a pattern of `*` and `?` means; none if it is not UTF-8. Raises: ClientError."""
         import re2  # needs no more time than there are letters, whatever the pattern
 
         if any("\ud800" <= each <= "\udfff" for each in pattern):
@@ -77,7 +78,11 @@ class Lexicon:
         if not self._encoded:
             self._encoded = self._join().encode(errors="surrogateescape")
         escaped = "".join({"*": r"[^\n]*", "?": r"[^\n]"}.get(each, re2.escape(each)) for each in pattern)
-        for match in re2.finditer(f"(?m)^{escaped}$".encode(), self._encoded):
+        try:
+            expression = re2.compile(f"(?m)^{escaped}$".encode())
+        except re2.error:
+            raise ClientError("ERR the wildcard pattern is too long") from None
+        for match in expression.finditer(self._encoded):
             if match[0]:  # there is nothing before the first end
                 yield match[0].decode(errors="surrogateescape")
 

@@ -104,6 +104,13 @@ def test_deleted_words_do_not_use_up_the_expansions(run):
         assert run(f"FT.SEARCH i {query} NOCONTENT DIALECT 2") == [1, "new"]
 
 
+def test_a_wildcard_pattern_that_cannot_be_compiled_is_refused(run):
+    run("HSET a t hello")
+    with pytest.raises(ClientError, match="wildcard pattern is too long"):
+        run("FT.SEARCH i", b"w'%b'" % (b"?" * 180_000), b"DIALECT", b"2")
+    assert run("FT.SEARCH i w'h?l*' NOCONTENT DIALECT 2") == [1, "a"]
+
+
 def test_undefined_scores_hide_no_documents(run):
     for number in range(210):
         run(f"HSET {number} t w{number}")
