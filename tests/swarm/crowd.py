@@ -388,12 +388,16 @@ class Member:
             request.lengths = {value: length for (_, _, value), length in zip(operations, answers[0][2:], strict=True)}
 
     def _wait_for_replicas(self, key: str, value: int) -> None:
-        """If WAIT counts all other nodes, each of them has to show the write."""
+        """If WAIT counts all other nodes, each of them has to show the write.
+
+        WAIT always counts a majority, so with two nodes only the client's own node is known to show it.
+        """
         nodes = list(self.run.driver.nodes)
         self.session.send([f"WAIT {len(nodes) - 1} {self.rng.choice((5, 300))}"])
         if self.session.receive() == len(nodes) - 1 and nodes == self.run.driver.nodes:
             with suppress(Unavailable):
-                found = elements(ask(node := self.rng.choice(nodes), "READONLY", _command(("r", key, None))))
+                node = self.rng.choice(nodes if len(nodes) > 2 else [self.session.node])
+                found = elements(ask(node, "READONLY", _command(("r", key, None))))
                 assert value in found or self.crowd.loss, f"WAIT has counted a late replica: node {node.id}, {value}"
                 self.run.succeeded["WAIT"] += 1
 
