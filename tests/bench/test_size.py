@@ -10,6 +10,7 @@ import pytest
 from tests.bench.conftest import PROGRAM, makobench
 
 
+@pytest.mark.release
 @pytest.mark.skipif(not shutil.which("redis-server"), reason="no redis-server")
 def test_both_servers_are_filled_killed_and_compared():
     done = makobench("size", "--scale", 0.001, "--seconds", 0.3, *PROGRAM)

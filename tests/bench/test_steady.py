@@ -10,6 +10,7 @@ from makobench.cli import main
 TINY = ["--keys", "2000", "--rate", "200", "--seconds", "0.3", "--rounds", "1"]
 
 
+@pytest.mark.release
 @pytest.mark.parametrize(
     ("kind", "jobs"),
     [

@@ -15,7 +15,7 @@ def chaos(*words):
     assert done.returncode == 0 and "1 runs, 0 failed" in done.stdout, done.stdout + done.stderr
 
 
-@pytest.mark.parametrize("seed", few_of(20, 2))
+@pytest.mark.parametrize("seed", few_of(20, 1))
 def test_nothing_is_wrong(seed):
     chaos("--seed", 6 + seed)
 

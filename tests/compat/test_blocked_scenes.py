@@ -141,7 +141,7 @@ def compare(path, seeds, kind=Scene):
 
 
 @pytest.mark.redis
-@pytest.mark.parametrize("first", [0, 15, 30])
+@pytest.mark.parametrize("first", [0, *(pytest.param(first, marks=pytest.mark.release) for first in (15, 30))])
 def test_blocked_clients_are_served_as_in_redis(redis_server, first):
     compare(redis_server, range(first, first + 15))
 

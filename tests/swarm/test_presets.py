@@ -146,11 +146,13 @@ def reach(rows, wanted, counts):
     cover(run, [0], wanted)
 
 
+@pytest.mark.release
 @pytest.mark.parametrize("kind", WANTED)
 def test_a_preset_reaches_its_subject(kind, counts):
     reach(short_rows(kind), WANTED[kind], counts)
 
 
+@pytest.mark.release
 @pytest.mark.parametrize("name", SHAPES)
 def test_nothing_is_wrong_in_another_shape(name, counts):
     reach(*SHAPES[name], counts)

@@ -163,6 +163,7 @@ def test_a_manifest_that_would_take_several_pods_away_is_refused(space):
         assert list(space.pods().values()) == [("makoredis", True)] * replicas
 
 
+@pytest.mark.release
 def test_a_changed_secret_restarts_each_pod_once(space):
     space.kubectl("apply", "-f", space.manifest())
     space.run_all(3)
@@ -175,6 +176,7 @@ def test_a_changed_secret_restarts_each_pod_once(space):
     assert sorted(space.roll_out(space.manifest(maxmemory="2gb"))) == names
 
 
+@pytest.mark.release
 def test_fewer_replicas_and_a_new_image_take_one_pod_at_a_time(space):
     space.kubectl("apply", "-f", space.manifest(replicas=4))
     space.run_all(4)

@@ -71,6 +71,7 @@ def sources_of(commit, tmp_path_factory):
     return extract_release(tmp_path_factory.getbasetemp() / f"release-{commit[:8]}", commit)
 
 
+@pytest.mark.release
 def test_no_type_counts_a_tenth_more_than_in_a_release(tmp_path, tmp_path_factory):
     requests = {
         shape: [words for at in range(count) for words in make(f"key:{at}")] for shape, (count, make) in SHAPES.items()

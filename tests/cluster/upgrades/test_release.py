@@ -187,6 +187,7 @@ def assert_every_node_has(cluster: Cluster, expected: dict[object, Any]) -> None
             wait_for(lambda node=node: read_all(node, as_replica=True) == expected, f"{node.name} has all data")
 
 
+@pytest.mark.release
 def test_directories_open_with_cold_values(released: Released, tmp_path: Path) -> None:
     cluster = released.cluster
     originals = [shutil.copytree(node.data, tmp_path / node.name) for node in cluster.nodes]
