@@ -94,7 +94,7 @@ _MAY_RETRY = either(_may_give_up, rows(*LARGE, "empty-disk"))
 _OWN_KEYS = ("once", "crowd-resends", "subscribers", "leases", "census")
 _LOST_LOG = rows(
     *["full-disk", "remove-shard", "empty-disk", "damaged-disk", "repair", "death", "remove", "replace", "salvage"],
-    *["unattended-death", "move-replica", "readmit"],
+    *["unattended-death", "move-replica", "readmit", "blackout"],
 )
 REFUSALS: dict[str, Cause] = {
     "CLUSTERDOWN": _GIVEN_UP,
