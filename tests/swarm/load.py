@@ -53,6 +53,7 @@ class Load:
             return sum(now() - since < STUCK_SECONDS for since in busy_since.values())
 
         def work(number, act):
+            act = act or new_client()
             while free_count() <= size and self.pause(rng, batches):
                 self.driver.sleep(rng.uniform(0, 0.002))
                 busy_since[number] = now()
@@ -64,7 +65,8 @@ class Load:
         def add():
             for _ in range(min(size - free_count(), 3 * size - len(busy_since))):
                 busy_since[number := next(numbers)] = inf  # another burst may begin while this client connects
-                tasks.append(self.driver.spawn(work, number, new_client()))
+                # A TLS handshake waits for its node, which the task that begins this burst may have paused.
+                tasks.append(self.driver.spawn(work, number, None if "tls" in self.driver.plan else new_client()))
 
         add()
         self.on_burst.append(add)
