@@ -321,9 +321,16 @@ def migrate(run, rng):
     return bool(names)
 
 
+def _disturb(site, rng, **conditions):
+    """Starts some faults. Behind them, a node that could not start on its full disk is started again."""
+    site.disturb(rng, **conditions)
+    if "full-disk" in site.plan:
+        site.driver.spawn(site.await_calm)
+
+
 @COPIES.row(0.8)
 def standby_faults(run, rng):
-    return run.standby is not None and run.standby.disturb(rng)
+    return run.standby is not None and _disturb(run.standby, rng)
 
 
 @COPIES.row(0.15, When.THROUGHOUT)
@@ -334,7 +341,7 @@ def standby(run, rng):
     words = other.address()
     service = _Service(run, rng, "makoredis", lambda node: ["follow", f"127.0.0.1:{node.port}", *words])
     if "standby-faults" in run.plan:
-        site.disturb(rng, has_begun=lambda: service.tool)
+        _disturb(site, rng, has_begun=lambda: service.tool)
     while True:
         _catch_up(run, rng, service, other, "a standby catches up", service.has_lost_log)
         if service.has_lost_log():
@@ -357,7 +364,7 @@ def standby(run, rng):
         steps = [(to, ["switchover", "--from", f"127.0.0.1:{of.port}"]) for to, of in ((other, node), (node, other))]
     for at, words in steps:
         if "standby-faults" in run.plan and len(steps) > 1:
-            rng.choice((run, site)).disturb(rng)
+            _disturb(rng.choice((run, site)), rng)
         run.insist(lambda at=at, words=words: run.ctl(rng, *words, node=at, seconds=30).status == 0, words[0])
         for each in (site, run):
             each.await_calm()
