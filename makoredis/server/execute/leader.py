@@ -467,8 +467,8 @@ class Leader:
         if len(requests) == 1 and requests[0].mode == SIGNED and requests[0].count and execution.is_write:
             one = requests[0]
             return in_place.commit(names, RequestRecord(batch.incarnation, one.id, one.sequence, 0, one.logged()))
-        # On a standalone node a transaction that depends on no other shard is committed or not, and never retried.
-        may_retry = execution.is_write and (self.node.is_replicated or has_bound)
+        # Only a standalone node's single shard never retries a write. One of several may end its epoch (`in_doubt`).
+        may_retry = execution.is_write and (self.node.is_replicated or has_bound or len(self.shards.replicas) > 1)
         return in_place.commit(names, None, _logged(batch) if may_retry else None, len(requests))
 
     def turn_away(self, gates: list[Gate]) -> None:

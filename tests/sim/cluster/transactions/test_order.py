@@ -271,6 +271,21 @@ def test_a_part_that_cannot_run_voids_the_others(world, monkeypatch):
     assert replies(client)[-1] == [1, 1] and world.ask(2, "MGET a c") == ["1", "1"]
 
 
+def test_a_standalone_node_runs_a_write_once_although_its_shard_ends_the_epoch():
+    world = World(1, size=1, shards=2)
+    process = world.node(1)
+    assert world.ask(1, "MSET a 0 b 0") == "OK"
+    world.run(1000)
+    process.disk_us = (500 * MS, 500 * MS)
+    clients = [world.send(1, f"INCR {key}") for key in "ab"]
+    world.run(5)
+    for number in (1, 2):
+        process.group(number).participant.two_phase.is_in_doubt = lambda: True
+    world.until(lambda: all(map(replies, clients)))
+    assert [process.group(number).elections_won for number in (1, 2)] == [2, 2]
+    assert [replies(each) for each in clients] == [[1], [1]] and world.ask(1, "MGET a b") == ["1", "1"]
+
+
 @reaches("order: another participant reports a decision to run")
 def test_a_shard_that_misses_the_decision_learns_it_from_another(world):
     lost = lose(world.participant(3), Commit, 1)
