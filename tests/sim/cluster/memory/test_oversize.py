@@ -104,3 +104,16 @@ def test_a_key_that_is_too_large_stays_when_its_slot_moves(monkeypatch: pytest.M
     client.say([b"DEL", b"{a}large"])
     world.run(15_000)
     assert slots.shard_of(b"{a}large") == target
+
+
+def test_a_write_that_waits_for_a_standalone_nodes_disk_runs_once() -> None:
+    world = limited(World(size=1))
+    process = world.leader()
+    process.disk_us = (50_000, 50_000)
+    for _ in range(30):
+        world.ask(1, "SET slow 1")
+    good = Client(process, [[b"INCR", b"count"]])
+    world.run(5)
+    bad = Client(process, transaction(12))
+    world.run(2000)
+    assert bad.replies.endswith(b"\r\n" + TOLD) and good.replies == b":1\r\n"
