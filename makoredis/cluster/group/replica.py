@@ -441,11 +441,11 @@ class ShardReplica(LogOwner):
         return True
 
     def _awaits_answers(self, participant: Participant) -> bool:
-        """Returns whether a standalone leader stays for now, although its log has refused an entry.
+        """Returns whether a group's only voter stays its leader for now, although its log has refused an entry.
 
-        It logs no replies, so a retry would repeat a write. Earlier writes are answered in the turn that commits them.
+        It may have logged no replies, so a retry would repeat a write. Writes are answered in the turn of their commit.
         """
-        if not (self.gathering.keeps_clients and self.core.state.is_only_voter):
+        if not self.core.state.is_only_voter:
             return False
         now_us = self.roster.time_us
         self._refused_us = 0 if participant.proposals.has_entries() else self._refused_us or now_us

@@ -117,3 +117,20 @@ def test_a_write_that_waits_for_a_standalone_nodes_disk_runs_once() -> None:
     bad = Client(process, transaction(12))
     world.run(2000)
     assert bad.replies.endswith(b"\r\n" + TOLD) and good.replies == b":1\r\n"
+
+
+def test_a_write_runs_once_while_a_standalone_node_gets_its_second_shard() -> None:
+    world = limited(World(size=1))
+    process = world.leader()
+    process.disk_us = (50_000, 50_000)
+    for _ in range(12):
+        world.ask(1, "SET slow 1")
+    world.run(200)
+    Client(process, [[b"MAKO", b"ADDSHARD", b"2"]])
+    world.run(5)
+    good = Client(process, [[b"INCR", b"{b}count"]])
+    world.run(25)
+    writes = ([b"SET", b"{b}%d" % number, bytes(1000)] for number in range(12))
+    bad = Client(process, [[b"MULTI"], *writes, [b"EXEC"]])
+    world.run(3000)
+    assert bad.replies.endswith(b"\r\n" + TOLD) and good.replies == b":1\r\n"
