@@ -41,7 +41,7 @@ def test_a_follower_of_the_log_begins_after_the_clock_was_set_back(follower):
             next(follower(run, run.rng))
         assert [service.tool.status for service in run.services] == [None, None]
 
-    tell("lists", story)
+    tell("lists,clock-step", story)
 
 
 @pytest.mark.parametrize("offset_ms", [-3000, 3000])
