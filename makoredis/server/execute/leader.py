@@ -467,9 +467,7 @@ class Leader:
         if len(requests) == 1 and requests[0].mode == SIGNED and requests[0].count and execution.is_write:
             one = requests[0]
             return in_place.commit(names, RequestRecord(batch.incarnation, one.id, one.sequence, 0, one.logged()))
-        # Only a standalone node's single shard never retries a write. One of several may end its epoch (`in_doubt`).
-        may_retry = execution.is_write and (self.node.is_replicated or has_bound or len(self.shards.replicas) > 1)
-        return in_place.commit(names, None, _logged(batch) if may_retry else None, len(requests))
+        return in_place.commit(names, None, _logged(batch) if execution.is_write else None, len(requests))
 
     def turn_away(self, gates: list[Gate]) -> None:
         """These gates never open."""

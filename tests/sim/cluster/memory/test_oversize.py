@@ -5,7 +5,7 @@ import pytest
 from makoredis.cluster.directory import slot_migration as moving
 from makoredis.consensus.core import Limits
 from makoredis.data.slots import slot_of
-from tests.sim.cluster.world import Client, ShardsWorld, World
+from tests.sim.cluster.world import Client, ShardsWorld, World, requests
 
 LIMIT = 10_000
 TOLD = b"-ERR this transaction is too large for one log entry; nothing was written. Split it up\r\n"
@@ -134,3 +134,22 @@ def test_a_write_runs_once_while_a_standalone_node_gets_its_second_shard() -> No
     bad = Client(process, [[b"MULTI"], *writes, [b"EXEC"]])
     world.run(3000)
     assert bad.replies.endswith(b"\r\n" + TOLD) and good.replies == b":1\r\n"
+
+
+def test_a_push_that_waits_for_a_woken_client_runs_once() -> None:
+    """A client with tracking is not served by the push. The push's reply waits for that client's next try."""
+    world = limited(World(size=1))
+    process = world.leader()
+    process.disk_us = (50_000, 50_000)
+    for _ in range(12):
+        world.ask(1, "SET slow 1")
+    popper = Client(process, requests("HELLO 3 / CLIENT TRACKING ON"))
+    world.run(200)
+    popper.say([b"BLPOP", b"list", b"0"])
+    world.run(200)
+    good = Client(process, requests("RPUSH list a"))
+    world.run(5)
+    bad = Client(process, transaction(12))
+    world.run(3000)
+    assert bad.replies.endswith(b"\r\n" + TOLD) and popper.replies.count(b"$1\r\na\r\n") == 1
+    assert (good.replies, world.ask(1, "LRANGE list 0 -1")) == (b":1\r\n", [])
