@@ -23,7 +23,7 @@ from makoredis.server.crossshard.loan import Loan
 from makoredis.server.crossshard.member import Group, Member
 from makoredis.server.crossshard.scheduler import Scheduler
 from makoredis.server.execute.leader import Batch, Leader
-from makoredis.server.execute.limits import COMMANDS_MAX
+from makoredis.server.execute.limits import COMMANDS_MAX, KEPT_REPLY_BYTES_MAX
 from makoredis.server.execute.operations import AWAIT_TRIES
 from makoredis.server.execute.snapshot_reads import SnapshotReads
 from makoredis.server.lookup.keys import names_of
@@ -269,6 +269,9 @@ class Router:
             self._start_again(session)
             return
         session.since = 0.0
+        if len(session.replies) > KEPT_REPLY_BYTES_MAX and session.is_write and session.blocked_on is None:
+            for local in self.shards.snapshot.local.values():  # this request is never sent again
+                local.requests.drop_reply(self.shards.incarnation, session.id, session.sequence)
         self.note_ts(session, ts)
         if session.observe is not None:
             session.observe(self.node.now() - session.waits_since)

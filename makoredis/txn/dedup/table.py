@@ -93,6 +93,11 @@ class RequestTable:
         if len(self.sessions) > SESSIONS_MAX:
             self.close(*next(iter(self.sessions)))
 
+    def drop_reply(self, incarnation: int, session: int, sequence: int) -> None:
+        """Frees a reply that its client's node has. The request stays known, so a late copy of it does not run."""
+        if self.find(incarnation, session, sequence):
+            self.latest[incarnation][session] = (sequence, b"")
+
     def close(self, incarnation: int, session: int) -> None:
         """Forgets a session that is gone."""
         latest = self.latest[incarnation]
