@@ -13,7 +13,7 @@ LOGGED_BYTES_MAX: Final = 64 * 1024
 REPLY_BYTES_MAX: Final = 1024 * 1024
 """The same for a request that reads, and for all replies of one transaction: longer messages hold up heartbeats."""
 KEPT_REPLY_BYTES_MAX: Final = 1024
-"""A node frees a longer reply in its own deduplication tables when the request ends, since its client may stay idle."""
+"""A leader frees a longer reply in its deduplication table once its own client has it, since that may stay idle."""
 SECONDS_MAX: Final = 0.05
 """When a batch has run this long, its requests stop after their present step."""
 PIPELINE_SECONDS_MAX: Final = 0.02

@@ -112,6 +112,7 @@ class Router:
     def start(self, session: Session) -> None:
         """Starts the request that a session has been given. Its reply follows when it is final."""
         self.requests.begin(session)
+        session.result_ts = 0
         is_rare = session.is_special or session.is_cluster_client or self._redirects_all or session.is_interleaved
         kinds = session.kinds
         if (kinds & SCRIPT or len(session.watches) > 0) and not session.mode and not self.slots.table.sole_shard:
@@ -273,20 +274,23 @@ class Router:
             for local in self.shards.snapshot.local.values():  # this request is never sent again
                 local.requests.drop_reply(self.shards.incarnation, session.id, session.sequence)
         self.note_ts(session, ts)
+        if ts:  # a request that ends again, behind a follow-up, has none
+            # A result that the deduplication table has kept comes with a later timestamp than its own.
+            session.result_ts = 0 if session.attempt > 1 and session.is_write else ts
         if session.observe is not None:
             session.observe(self.node.now() - session.waits_since)
         if session.notes is not None and (self.metadata.follows_up(session) or self._awaits_tries(session)):
             return
         then = session.then
         if then is not None:
-            session.then, session.result_ts = None, ts
+            session.then = None
             then()
             return
         replies, count = session.replies, session.count
         if not session.is_refused:
             self.accounts.count_request(session, 0, count)
         if session.kinds & (_ON_CONNECTION | EXEC | SCRIPT) or len(self.conditions.monitors.sessions) > 0:
-            self._follow(session, ts)
+            self._follow(session)
         if count < len(session.commands):
             session.hand_back(count)
         elif count >= session.cut_max:
@@ -344,7 +348,7 @@ class Router:
                 self.tracking.tell(session, session.tracking.reading)
             self.tracking.answered(session, ts)
 
-    def _follow(self, session: Session, ts: int) -> None:
+    def _follow(self, session: Session) -> None:
         """Does on the connection what the answered commands say, and shows them to MONITOR."""
         monitors, notes = self.conditions.monitors, session.notes
         is_shown = not monitors.sessions or session.is_shown
@@ -360,9 +364,8 @@ class Router:
                 session.watch_marks.clear()
             elif route.kind == WATCH and session.stop != Stop.FAILED:
                 for name in [(session.database, key) for key in argv[1:]]:
-                    # A result that the deduplication table has kept comes with a later timestamp than its own.
-                    is_dirty = (notes is not None and name in notes.dirty) or (session.attempt > 1 and session.is_write)
-                    session.watch_marks.setdefault(name, 0 if is_dirty else ts)
+                    is_dirty = notes is not None and name in notes.dirty
+                    session.watch_marks.setdefault(name, 0 if is_dirty else session.result_ts)
             if not is_shown:
                 monitors.feed(session, route.row, argv)
         if session.tracking is not None and session.is_noted and len(session.routes) == 1 and session.kinds & SCRIPT:

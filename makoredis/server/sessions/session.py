@@ -163,7 +163,7 @@ class Session(Request):
         self.then: Callable[[], None] | None = None
         """Takes the result in place of the client: that of a blocking command, or of the EXEC of a queued block."""
         self.result_ts = 0
-        """For `then`: the timestamp of the result."""
+        """The request's WATCH commands ran at this timestamp. It is 0 if that is not known, and then EXEC fails."""
         self.errand: Errand | None = None
         self.tally: Tally[tuple[Result, int]] | None = None
         """On the fast path: the votes for its first attempt."""

@@ -161,3 +161,23 @@ def test_another_watch_of_an_expired_key_does_not_hide_its_flush():
     client.say(*GUARDED)
     world.run(100)
     assert replies(client)[-1] is None
+
+
+@pytest.mark.parametrize("size", [1, 3])
+@pytest.mark.parametrize("is_changed", [False, True])
+def test_a_watch_keeps_its_timestamp_when_its_request_wakes_a_client(is_changed, size) -> None:
+    """With notifications of misses, the request runs outside a batch, and ends again behind the woken client's try."""
+    world = World(size=size)
+    process = world.leader()
+    world.ask(process.id, "CONFIG SET notify-keyspace-events Km")
+    world.ask(process.id, "SET key 1")
+    Client(process, requests("PSUBSCRIBE *"))
+    Client(process, requests("BLPOP queue 0"))
+    world.run(1000)
+    watcher = Client(process, requests("WATCH key / RPUSH queue a"))
+    world.run(200)
+    if is_changed:
+        world.ask(process.id, "SET key 5")
+    watcher.say(*requests("MULTI / INCR key / EXEC"))
+    world.run(200)
+    assert watcher.replies.endswith(b"*-1\r\n" if is_changed else b"*1\r\n:2\r\n")
