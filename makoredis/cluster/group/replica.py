@@ -149,6 +149,8 @@ class ShardReplica(LogOwner):
         self.pages = pages
         self._held_since_us = 0
         """When the next entry began to wait for places that are not fixed; 0: it does not."""
+        self._refused_us = 0
+        """It is the turn in which the log refused the next entry, when all earlier ones were committed."""
         self._rounds: dict[int, tuple[Participant, int]] = {}
         """By number, whose rounds a quorum was asked for (`makoredis.txn.shard.held`)."""
         self._round_count = 0
@@ -425,6 +427,8 @@ class ShardReplica(LogOwner):
         except Retryable:
             return False  # again in the next turn, unless the leadership is lost until then
         except ClientError:
+            if self._awaits_answers(participant):
+                return False
             # Other shards may depend on what was executed. It is void when the leadership is over, and only then.
             self.is_overfull = True
             self.core.give_up()
@@ -435,6 +439,17 @@ class ShardReplica(LogOwner):
         if self.fast is not None and self.fast.executed:
             self.fast.proposed()
         return True
+
+    def _awaits_answers(self, participant: Participant) -> bool:
+        """Returns whether a group's only voter stays its leader for now, although its log has refused an entry.
+
+        A retry would repeat a write whose reply is not logged. Such writes are answered in the turn of their commit.
+        """
+        if not self.core.state.is_only_voter:
+            return False
+        now_us = self.roster.time_us
+        self._refused_us = 0 if participant.proposals.has_entries() else self._refused_us or now_us
+        return self._refused_us in (0, now_us)
 
     def _is_window_full(self, participant: Participant) -> bool:
         """Returns whether the next entry waits, and so grows, until this disk or a majority has an earlier one."""
@@ -535,7 +550,7 @@ class ShardReplica(LogOwner):
             left.replies += [Turned(ticket) for ticket in tickets]
             self.left = left
         self.participant = None
-        self._payload, self._held_since_us = None, 0
+        self._payload, self._held_since_us, self._refused_us = None, 0, 0
 
     def _first_ts(self) -> int:
         """For a new leader's clock: at least what its predecessors have promised."""

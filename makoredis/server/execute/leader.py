@@ -435,7 +435,7 @@ class Leader:
         is_logged = len(access.effects) > 0 or len(access.notices) > 0 or batch.now_ms != 0
         if is_logged or (pending.has_bound and _must_log(execution, batch)):
             participant.clock.observe(batch.ts)
-            gate, ts = self._log(execution, batch), participant.executed_ts
+            gate, ts = self._log(execution, batch, is_held=tries is not None), participant.executed_ts
         elif pending.is_settled() and len(participant.order.places) == 0:
             ts = participant.settled_ts()
         else:
@@ -459,7 +459,7 @@ class Leader:
                 in_place.add_answer(RequestRecord(*waiter.origin, waiter.sequence, waiter.sequence - 1, served.replies))
             Batch(self, waiter.node, waiter.origin[0], batch.shard, [served]).wait_at(gate, ts)
 
-    def _log(self, execution: Execution, batch: Batch) -> Gate:
+    def _log(self, execution: Execution, batch: Batch, *, is_held: bool) -> Gate:
         participant, requests = execution.leader(), batch.requests
         in_place, has_bound = participant.in_place, participant.pending.has_bound
         needs_names = has_bound or participant.is_synchronous or len(participant.order.places) > 0
@@ -467,7 +467,11 @@ class Leader:
         if len(requests) == 1 and requests[0].mode == SIGNED and requests[0].count and execution.is_write:
             one = requests[0]
             return in_place.commit(names, RequestRecord(batch.incarnation, one.id, one.sequence, 0, one.logged()))
-        return in_place.commit(names, None, _logged(batch) if execution.is_write else None, len(requests))
+        # A standalone node's single shard never retries a write whose reply waits only for its own entry. One of
+        # several may end its epoch (`in_doubt`), and so may one whose reply is held for a woken client's try.
+        is_alone = not self.node.is_replicated and len(self.shards.replicas) == 1
+        may_retry = execution.is_write and (is_held or has_bound or not is_alone)
+        return in_place.commit(names, None, _logged(batch) if may_retry else None, len(requests))
 
     def turn_away(self, gates: list[Gate]) -> None:
         """These gates never open."""
