@@ -104,6 +104,7 @@ REFUSALS: dict[str, Cause] = {
     "needs feature level": rows("old-release"),
     "OOM": rows("maxmemory"),
     "MISCONF": during("full-disk"),
+    "closed, because the disk is full;": during("full-disk"),  # a cold value cannot be read
     "NOREPLICAS": rows("min-replicas-to-write"),
     "BUSY": during("pause", "pause-in-turn", "starve", "slow-disk", "hung-disk"),
 }
