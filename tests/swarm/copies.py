@@ -365,11 +365,25 @@ def standby(run, rng):
     for at, words in steps:
         if "standby-faults" in run.plan and len(steps) > 1:
             _disturb(rng.choice((run, site)), rng)
-        run.insist(lambda at=at, words=words: run.ctl(rng, *words, node=at, seconds=30).status == 0, words[0])
+        if is_refused := _change_role(run, rng, at, words).status:
+            _change_role(run, rng, at, ["promote-standby"])
         for each in (site, run):
             each.await_calm()
             contents = each.insist(lambda each=each: read_all(each.any_node(rng), run.model.start_ms), "it is read")
             run.check_present(f"a cluster after {words[0]}", contents)
+        if is_refused:
+            break
     for each in site.nodes():
         each.retire()
     run.await_health()
+
+
+def _change_role(run, rng, node, words):
+    """Repeats a command until it succeeds, or is refused for good because the source has given up its log."""
+
+    def attempt():
+        tool = run.ctl(rng, *words, node=node, seconds=30)
+        is_lost = words[0] == "switchover" and "the position is too old" in tool.errors()
+        return (tool.status == 0 or (is_lost and run.excuses.grant("consumer without its log"))) and tool
+
+    return run.insist(attempt, words[0])

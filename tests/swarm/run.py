@@ -291,8 +291,8 @@ class Run:
     def _may_be_unhealthy(self, reasons):
         if all(b"memory" in each for each in reasons):
             return self.excuses.grant("unhealthy for memory")
-        # A lone survivor without its file has the default factor, and rightly asks for more nodes.
-        is_lone = len(reasons) == 2 and b"the cluster has 1" in reasons[-1]
+        # A lone survivor without its file has the default factor, and rightly asks for nodes until it has three.
+        is_lone = len(reasons) == 2 and reasons[-1].endswith((b"the cluster has 1", b"the cluster has 2"))
         return is_lone and self.excuses.grant("unhealthy lone survivor")
 
     def await_late_writes(self):
