@@ -55,6 +55,14 @@ class Fatal(Exception):
     """The node must stop. The message names the place and what to do."""
 
 
+class Diverged(Fatal):
+    """A replica has committed an entry that its leader does not have, so a majority has lost that entry."""
+
+    def __init__(self, what: str) -> None:
+        super().__init__(f"{what}; to give up this node's data for that of the others, start it with --repair")
+        self.what = what
+
+
 class StorageError(Fatal):
     """The log or the state on disk cannot be read or written."""
 

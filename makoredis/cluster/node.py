@@ -134,6 +134,7 @@ class Node(Host):
         self._look_due = 0.0
         self._measured = (self.now(), time.process_time())
         self._write_count = 0
+        self._unwritten_terms = 0
         self.disk: DiskThread[Written] = _new_disk(store, durability)
         self.disk_fd: int = self.disk.wakeup_fd
         self.outbox = Outbox(settings, self.now, self.disk, {})
@@ -421,6 +422,15 @@ class Node(Host):
         if not any(each.is_leader and each.shard != shard for each in self.shards.replicas.values()):
             self.outbox.flush()
 
+    def before_term(self) -> None:
+        """Syncs all writes until a tick finds the term written. A majority that forgot a term would use it again."""
+        self._unwritten_terms += 1
+        if self.durability is Durability.INTERVAL:
+            self.disk.set_durability(Durability.SYNC)
+
+    def after_term(self) -> None:
+        self._unwritten_terms -= 1
+
     def transfer_snapshots(self, shard: ShardId, ready: Ready) -> None:
         self.keepers.of[shard].perform(ready)
         self.keepers.wake()
@@ -478,7 +488,8 @@ class Node(Host):
             # Other nodes build on what a group commits. No majority could return it to a group's only voter.
             is_sole = any(core.state.is_only_voter for core in self.cores().values())
             has_peers = len(self.metadata.core.state.configuration.members()) > 1
-            self.disk.set_durability(Durability.SYNC if is_sole and has_peers else Durability.INTERVAL)
+            must_sync = (is_sole and has_peers) or self._unwritten_terms > 0
+            self.disk.set_durability(Durability.SYNC if must_sync else Durability.INTERVAL)
             for group in self.shards.groups.values():
                 group.note_synced(self.store.last_number, self.store.synced_number)
         if self.identity.is_busy() or self.now() >= self._look_due:

@@ -37,11 +37,14 @@ def on_append(state: RaftState, sender: NodeId, message: AppendRequest) -> None:
         return
     log = state.log
     if message.previous_index < log.commit_index:
-        state.acknowledge(log.commit_index)
-        previous = message.previous_index + len(message.entries)
-        if previous <= log.commit_index:
+        count = min(len(message.entries), log.commit_index - message.previous_index)
+        shared = Index(message.previous_index + count)
+        log.check_committed(shared, message.entries[count - 1].term if count else message.previous_term)
+        state.acknowledge(shared)
+        if count == len(message.entries):
             return
     elif not log.matches(message.previous_index, message.previous_term):
+        log.check_committed(message.previous_index, message.previous_term)
         hint_index, hint_term = log.last_index_not_above(message.previous_index, message.previous_term)
         state.send(sender, AppendResponse(state.term, False, message.previous_index, hint_index, hint_term))
         return

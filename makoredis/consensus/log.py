@@ -20,7 +20,7 @@ from bisect import bisect_right
 from collections.abc import Sequence
 from operator import attrgetter
 
-from makoredis.base.errors import Fatal
+from makoredis.base.errors import Diverged, Fatal
 from makoredis.base.ids import Index, Term
 from makoredis.consensus.types import ENTRY_OVERHEAD_BYTES, Entry, SnapshotMetadata
 
@@ -80,6 +80,17 @@ class Log:
     def matches(self, index: Index, term: Term) -> bool:
         """Whether the entry at `index` has this term: then the logs agree up to there (§5.3, log matching)."""
         return self.term_at(index) == term
+
+    def check_committed(self, index: Index, term: Term) -> None:
+        """Compares the term of a leader's entry with this log, if the index is committed here.
+
+        Raises: Diverged if they differ. Before the base, only a term above the base's shows that.
+        """
+        if index > self.commit_index:
+            return
+        own = self.term_at(index)
+        if term > self.base_term if own is None else term != own:
+            raise Diverged(f"entry {index} is committed on this node, but the leader has overwritten it")
 
     def is_up_to_date(self, last_index: Index, last_term: Term) -> bool:
         """Whether a candidate's log is at least as complete as this one (§5.4.1)."""

@@ -226,6 +226,7 @@ def _has_already(state: RaftState, metadata: SnapshotMetadata) -> bool:
     Entries may have arrived while the snapshot did; they were acknowledged, so an older snapshot must not replace them.
     """
     log = state.log
+    log.check_committed(metadata.index, metadata.term)
     if metadata.index > log.commit_index and not log.matches(metadata.index, metadata.term):
         return False
     log.commit_to(metadata.index)

@@ -420,10 +420,11 @@ class DiskThread(Generic[T]):
         number = max(submission.number for submission in group)
         if number == 0:
             return
+        is_synced = self._is_synced  # the loop may change it during the write
         if len(group) == 1 and group[0].batch is None:
             started = _seconds()
-            self._store.write_numbered(group[0].ops, number, sync=self._is_synced)
-            self._after_write(started)
+            self._store.write_numbered(group[0].ops, number, sync=is_synced)
+            self._after_write(started, is_synced)
             return
         batches = []
         ops: Ops = []
@@ -434,12 +435,12 @@ class DiskThread(Generic[T]):
                 batches.append(submission.batch)
                 ops += submission.ops
         started = _seconds()
-        self._store.write(batches, ops, number, sync=self._is_synced)
-        self._after_write(started)
+        self._store.write(batches, ops, number, sync=is_synced)
+        self._after_write(started, is_synced)
 
-    def _after_write(self, started: float) -> None:
+    def _after_write(self, started: float, is_synced: bool) -> None:
         self._note_write(started)
-        if not self._is_synced and self._unsynced_since is None:
+        if not is_synced and self._unsynced_since is None:
             self._unsynced_since = time.monotonic()
 
     def _note_write(self, started: float) -> None:

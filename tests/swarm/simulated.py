@@ -24,6 +24,7 @@ from makoredis.admin.ctl import makoctl, options
 from makoredis.admin.from_redis import follow, rdb_tool
 from makoredis.admin.start.stopping import Stopping
 from makoredis.admin.web.recorder import Recorder
+from makoredis.base.errors import Diverged
 from makoredis.base.levels import LEVEL_MAX
 from makoredis.base.record import wire_encode
 from makoredis.cluster.directory.slot_migration import Mover
@@ -155,12 +156,21 @@ class Network(world.Network):
         self.driver, plan = driver, driver.plan
         super().__init__(f"swarm {plan.seed}", len(settings.roles(plan)), **node_settings(plan))
         self.distance_us = 1000 * (plan["peer_delay_ms"] or 0)
+        self.without_power = set()
+        """The nodes that have lost power at some time."""
 
     def delay_us(self, sender, to):
         return self.rng.randint(50, 1500) + self.distance_us + self.slow.get((sender, to), 0)
 
     def turned(self, process):
         process.owner.look()
+
+    def damaged(self, process, error):
+        """Restarts a node for its repair, if it has kept entries that a majority has lost in a power cut."""
+        if not (isinstance(error.__cause__, Diverged) and len(self.without_power) > 1):
+            raise error
+        process.owner.kill()
+        self.driver.spawn(partial(process.owner.start, damage=f"{error.place}: {error.what}"))
 
     def run_until(self, time_us):
         """Runs the world within a paused turn. Another pause that begins meanwhile may end later."""
@@ -382,6 +392,7 @@ class Node:
     def cut_power(self, rng):
         self.kill()
         self.process.rows.lose_unsynced(rng)
+        self.driver.network.without_power.add(self.id)
         (self.process.folder / "synced").unlink(missing_ok=True)  # it is never synced
 
     def stop(self):

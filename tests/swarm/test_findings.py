@@ -184,6 +184,65 @@ def test_with_interval_a_leader_returns_whose_followers_have_lost_what_they_coul
     tell("lists,nodes=3,durability=interval,prefer_spread_leaders=False", story)
 
 
+def _lead_all(run, node):
+    run.insist(lambda: run.ctl(run.rng, "transfer", node.id, "--shard", "all").status == 0, "one node leads")
+
+
+def _stop_periodic_syncs(run, nodes):
+    run.driver.sleep(0.3)
+    for node in nodes:
+        node.process.node.store.engine.sync()
+        node.process.node.disk._sync_if_due = lambda now: None
+
+
+@pytest.mark.parametrize("rows", ["nodes=3", "nodes=3,shards=3", "nodes=3,consensus=paxos"])
+@pytest.mark.parametrize("sync_ms", [0, 120])
+def test_with_interval_a_power_cut_keeps_terms_and_votes(rows, sync_ms):
+    """A majority that forgot an election would use its term again, and different logs would then look alike."""
+
+    def votes(node):
+        return {shard: (core.state.term, core.state.vote) for shard, core in node.process.node.cores().items()}
+
+    def story(run, first, *others):
+        _lead_all(run, others[0])
+        _stop_periodic_syncs(run, (first, *others))
+        for node in (first, *others):
+            node.delay_syncs(sync_ms)
+        _lead_all(run, first)
+        run.driver.sleep(1)
+        for node in (first, *others):
+            before = votes(node)
+            node.cut_power(SimpleNamespace(choice=max, randint=max))
+            node.start()
+            assert votes(node) == before
+
+    tell(f"lists,{rows},durability=interval,prefer_spread_leaders=False", story)
+
+
+@pytest.mark.parametrize("rows", ["nodes=3", "nodes=3,shards=3", "nodes=3,consensus=paxos"])
+@pytest.mark.parametrize("later_writes", [0, 40])
+def test_with_interval_a_node_is_repaired_whose_checkpoint_has_what_a_majority_has_lost(rows, later_writes):
+    def story(run, ahead, *others):
+        _lead_all(run, ahead)
+        _stop_periodic_syncs(run, others)
+        for number in range(20):
+            ask(ahead, f"SET {number} lost")
+        ask(ahead, "SAVE")
+        for node in (ahead, *others):
+            node.kill()
+        for node in others:
+            node.cut_power(SimpleNamespace(choice=max, randint=max))
+            node.start()
+        for number in range(1 + later_writes):
+            run.insist(lambda number=number: ask(others[0], f"SET later{number} 1"), "a write works")
+        ahead.start()
+        assert run.wait(lambda: any(ahead.process.folder.glob("damaged-*")), 60)
+        run.await_health()
+        run.insist(lambda: ask(ahead, "READONLY", "DBSIZE") == 1 + later_writes, "the node has the others' data")
+
+    tell(f"lists,{rows},durability=interval,prefer_spread_leaders=False", story)
+
+
 @pytest.mark.parametrize("rows", ["lists,nodes=3", "lists,nodes=3,shards=3"])
 @pytest.mark.parametrize("line", ["has admitted", "shard 0: installed", "shard 1: installed", "now a voter"])
 def test_a_node_that_is_being_refilled_continues_alone_only_with_all_shards(rows, line):

@@ -65,6 +65,12 @@ class Host:
     def before_sync(self, shard: ShardId) -> None:
         """A leader is about to write to its log."""
 
+    def before_term(self) -> None:
+        """A replica is about to write a term or a vote, which has to be synced with every durability."""
+
+    def after_term(self) -> None:
+        """That write is on the disk."""
+
     def transfer_snapshots(self, shard: ShardId, ready: Ready) -> None:
         """A core wants a snapshot sent, written or installed."""
         raise TypeError("only a node transfers snapshots")
@@ -178,4 +184,12 @@ class LogOwner:
                 self.log_size.count(entry)
             last = ready.entries[-1]
             self.unwritten += 1
-        self.disk.write(ops, Written(partial(self._written, last, messages), bool(messages), True))
+        then: Callable[[], None] = partial(self._written, last, messages)
+        if ready.hard_state is not None:
+            self.host.before_term()
+            then = partial(self._term_written, then)
+        self.disk.write(ops, Written(then, bool(messages), True))
+
+    def _term_written(self, then: Callable[[], None]) -> None:
+        self.host.after_term()
+        then()

@@ -4,6 +4,7 @@ from collections.abc import Callable, Hashable, Sequence
 from typing import TYPE_CHECKING, Any, Final, get_args
 
 from makoredis.base import console
+from makoredis.base.errors import Diverged
 from makoredis.base.ids import NodeId, ShardId
 from makoredis.cluster.directory.shard_set import METADATA
 from makoredis.cluster.net.batch_messages import BatchMessage
@@ -27,6 +28,8 @@ from makoredis.cluster.net.messages import (
 )
 from makoredis.cluster.watermark.recency import Recency
 from makoredis.consensus.messages import Heartbeat, Message, Quiesce, TimeoutNow, decode_message
+from makoredis.storage.disk import Durability
+from makoredis.storage.errors import Damaged
 
 if TYPE_CHECKING:
     from makoredis.cluster.node import Node
@@ -98,7 +101,12 @@ class Inbox:
         if shard == METADATA and sender == node.metadata.leader:
             self._hear_leader(message)
         if shard in node.shards.groups:
-            node.shards.groups[shard].step(sender, message)
+            try:
+                node.shards.groups[shard].step(sender, message)
+            except Diverged as error:
+                if node.durability is Durability.INTERVAL:  # it allows that loss, so no operator has to decide
+                    raise Damaged(f"shard {shard}", error.what) from error
+                raise
 
     def note_working(self, peer: NodeId, work: Hashable, ticks: int) -> None:
         """Notes that a peer is busy with long work, and has announced this many ticks of silence."""

@@ -20,6 +20,7 @@ from makoredis.cluster.state.log_retention import Hold
 from makoredis.server.config.config import Config
 from makoredis.server.config.parameters import Hooks
 from makoredis.server.server import Server
+from makoredis.storage.errors import Damaged
 from tests.recount import check_counts
 from tests.sim.cluster.disk import SimulatedDisk
 from tests.sim.cluster.sockets import READABLE, Idle, PeerSocket
@@ -273,6 +274,9 @@ class Process:
         except Idle as idle:
             seconds = idle.seconds
         except Killed:
+            return
+        except Damaged as error:
+            self.world.damaged(self, error)
             return
         has_ticked = timer.run_if_due()
         self._is_woken = False

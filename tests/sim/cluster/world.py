@@ -96,6 +96,10 @@ class Network:
     def crashed(self, process: Process) -> None:
         """For worlds whose clients connect again."""
 
+    def damaged(self, process: Process, error: Exception) -> None:
+        """Damage has ended a process. That is a failure, unless a world expects it."""
+        raise error
+
     def turned(self, process: Process) -> None:
         """For worlds that check something after every turn."""
 
