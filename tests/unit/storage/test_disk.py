@@ -428,3 +428,17 @@ def test_a_flushed_buffer_is_an_unmerged_table(bench):
         bench.store.write_ops(put(0), sync=False)
         bench.store.engine.flush()
     assert bench.store.engine.unmerged_tables() == 2
+
+
+def test_a_write_is_synced_if_the_durability_rises_during_it(bench: Bench) -> None:
+    disk, engine = bench.thread(Durability.INTERVAL), bench.engines[0]
+    write = engine.write
+
+    def write_and_switch(batches, *, sync):
+        write(batches, sync=sync)
+        disk.set_durability(Durability.SYNC)
+
+    engine.write = write_and_switch
+    disk.submit(put(1), 1)
+    assert completed(disk, 1) == [1]
+    wait_for(disk, lambda: bench.store.synced_number == bench.store.last_number)
