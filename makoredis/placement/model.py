@@ -65,10 +65,16 @@ class Placement(Wire):
         )
 
     def replacing(self, old: Sequence[int], new: Sequence[int]) -> "Placement":
-        """With each new node in the place of an old one, in turn."""
+        """With each new node in the place of an old one, in turn. Other nodes fill up a group that would shrink."""
         heirs = {node: new[number % len(new)] for number, node in enumerate(old)}
+        gone = {*old, *self.leaving}
+        staying = [node for node, each in self.labels.items() if not (each.is_observer or node in gone)]
+
+        def inherited(listed: list[int]) -> list[int]:
+            return sorted([*dict.fromkeys([*(heirs.get(n, n) for n in listed), *new, *staying])][: len(listed)])
+
         return changed(
             self,
-            replicas={shard: sorted({heirs.get(n, n) for n in listed}) for shard, listed in self.replicas.items()},
+            replicas={shard: inherited(listed) for shard, listed in self.replicas.items()},
             leaders={shard: heirs.get(node, node) for shard, node in self.leaders.items()},
         )

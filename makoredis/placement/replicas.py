@@ -74,10 +74,11 @@ class Round:
                 continue
             if not group.voters.issubset(self._loads):  # the report names a former member
                 continue
-            targets = {*nodes} - group.voters
-            if targets & unable or not self._has_quorum(shard, nodes):
+            targets, sources = {*nodes} - group.voters, group.voters - {*nodes}
+            if (sources & self.cluster.outgoing) - self.cluster.dead:  # a rollback would drop these voters
+                self._redirect(shard, targets & unable)
+            elif targets & unable or not self._has_quorum(shard, nodes):
                 self._incoming.subtract(targets - self.cluster.down)
-                sources = group.voters - {*nodes}
                 self._order(Move(shard, tuple(sorted(sources)), tuple(sorted(targets)), "move cancelled"))
 
     def repair(self) -> None:
@@ -140,6 +141,22 @@ class Round:
                 del held[source]
 
     # -- choices
+
+    def _redirect(self, shard: int, unable: Collection[int]) -> None:
+        """Gives a move other targets. Without one it waits, unless an operator removes the target."""
+        voters, nodes = self.cluster.groups[shard].voters, self._wanted[shard]
+        for old in sorted(unable):
+            nodes = [node for node in nodes if node != old]
+            additions = self.domains.additions(nodes, [node for node in self._targets() if node not in nodes])
+            ranked = sorted((node not in voters, cost, self._loads[node], node) for cost, node in additions)
+            added = tuple(node for *_, node in ranked[:1])
+            if added or old in self._leaving:
+                self._incoming.subtract({old} - self.cluster.down)
+                self._incoming.update({*added} - voters)
+                self._order(Move(shard, added, (old,), f"node {old} cannot take the replica"))
+                nodes += added
+            else:
+                nodes.append(old)
 
     def _replacement(self, shard: int, good: list[int], bad: list[int]) -> Move | None:
         has_dead = not self.cluster.dead.isdisjoint(bad)

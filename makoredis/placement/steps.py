@@ -47,6 +47,8 @@ class Cluster:
     """New members that have yet to report. They get no replica, but each counts as a machine that stays."""
     damaged: frozenset[int] = frozenset()
     """Nodes that report damage. They are among the `full` ones too."""
+    outgoing: frozenset[int] = frozenset()
+    """Nodes that the cluster's goal leaves out, as in a replacement. A group drops them even if they are listed."""
 
     def wanted(self, shard: int) -> list[int]:
         """The nodes that are to be a group's voters."""

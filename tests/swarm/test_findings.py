@@ -184,6 +184,79 @@ def test_with_interval_a_leader_returns_whose_followers_have_lost_what_they_coul
     tell("lists,nodes=3,durability=interval,prefer_spread_leaders=False", story)
 
 
+def _replace_by_absent_nodes(run, first, old):
+    new = [run.driver.add_node() for _ in old]
+    for node in new:
+        node.kill()
+    words = [*(node.id for node in old), *(f"{node.id}={node.peer_address}" for node in new)]
+    assert run.ctl(run.rng, "replace", "--no-wait", *words, node=first).status == 0
+    return new
+
+
+def _await_voters(run, first, nodes):
+    def is_done():
+        configurations = [core.state.configuration for core in first.process.node.cores().values()]
+        return all({*each.voters} == each.members() == {node.id for node in nodes} for each in configurations)
+
+    assert run.wait(is_done, 60), [core.state.configuration for core in first.process.node.cores().values()]
+
+
+def test_a_shard_that_is_added_during_a_replacement_begins_with_all_its_voters():
+    def story(run, first, second, old):
+        (new,) = _replace_by_absent_nodes(run, first, [old])
+        run.insist(lambda: run.ctl(run.rng, "add-shard", node=first).status == 0, "the shard is added")
+        assert first.process.group(2).core.state.configuration.voters == (first.id, second.id, new.id)
+
+    tell("lists,nodes=3,replication_factor=3", story)
+
+
+@pytest.mark.parametrize("count", [1, 2])
+@pytest.mark.parametrize("end", ["start", "cancel", "remove"])
+def test_a_replacement_keeps_the_old_voters_while_the_new_nodes_are_down(count, end):
+    def story(run, first, *others):
+        assert run.ctl(run.rng, "set", "dead_after_ms", 6000).status == 0
+        old, staying = others[:count], [first, *others[count:]]
+        new = _replace_by_absent_nodes(run, first, old)
+        old[0].kill()
+        run.driver.sleep(2.5)
+        old[0].start()
+        run.driver.sleep(6)
+        assert all(len(core.state.configuration.voters) == 3 for core in first.process.node.cores().values())
+        for node in old if end == "cancel" else ():
+            assert run.ctl(run.rng, "add", "--no-wait", node.id, node.peer_address, node=first).status == 0
+        absent = {"start": [], "cancel": new, "remove": new[:1]}[end]
+        run.driver.leaving.update(node.id for node in old if end == "remove")
+        for node in absent:
+            run.insist(lambda node=node: not run.ctl(run.rng, "remove", "--no-wait", node.id).status, "it is removed")
+        for node in new[len(absent) :]:
+            node.start()
+        _await_voters(run, first, [*staying, *(old if end == "cancel" else new[len(absent) :])])
+
+    tell("lists,nodes=3,replication_factor=3" + ",kill" * (end == "remove"), story)
+
+
+@pytest.mark.parametrize("count", [1, 2])
+def test_other_nodes_take_the_replicas_of_a_replacement_that_stays_down(count):
+    def story(run, *nodes):
+        assert run.ctl(run.rng, "set", "dead_after_ms", 2000).status == 0
+        old = [node for node in nodes[1:] if node.process.has_group(1)][:count]
+        _replace_by_absent_nodes(run, nodes[0], old)
+        members = nodes[0].process.group(0).core.state
+        assert run.wait(lambda: members.configuration.members().isdisjoint(node.id for node in old), 60)
+
+    tell("lists,nodes=5,replication_factor=3", story)
+
+
+def test_two_nodes_are_replaced_by_one_and_no_group_shrinks():
+    def story(run, *nodes):
+        old, new = [node for node in nodes[1:] if node.process.has_group(1)][:2], run.driver.add_node()
+        words = [*(node.id for node in old), f"{new.id}={new.peer_address}"]
+        assert run.ctl(run.rng, "replace", *words, node=nodes[0], seconds=30).status == 0
+        assert len(new.process.group(1).core.state.configuration.voters) == 3
+
+    tell("lists,nodes=5,replication_factor=3", story)
+
+
 def _lead_all(run, node):
     run.insist(lambda: run.ctl(run.rng, "transfer", node.id, "--shard", "all").status == 0, "one node leads")
 

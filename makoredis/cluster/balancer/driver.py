@@ -156,6 +156,7 @@ class Balancer:
             preference=self.preference(placement),
             unlabelled=frozenset(configuration.members().difference(configuration.witnesses, placement.labels)),
             damaged=frozenset(self._damaged_nodes()),
+            outgoing=frozenset(configuration.members() - wanted_members(configuration)),
         )
 
 

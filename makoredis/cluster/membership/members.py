@@ -249,6 +249,7 @@ def completed(
     Args:
         labels: for members whose labels are not recorded, as far as they are known.
         down: nodes that should not found a shard.
+    Raises: ClientError if a new shard would lack a voter, because it needs a node that is being replaced.
     """
     notes = notes_of(target)
     placement, known = placement_of(target), notes.shard_set
@@ -257,7 +258,10 @@ def completed(
     storing = {int(node): each for node, each in labels.items() if node not in target.witnesses}
     placement = changed(placement, labels={**storing, **placement.labels}).among(target.members())
     if known.founding and placement.replicas and known.version > set_version_of(current):  # founders never change
-        placement = with_new_shards(placement, known.founding, {*down, *(target.members() - wanted_members(target))})
+        outgoing = target.members() - wanted_members(target)
+        placement = with_new_shards(placement, known.founding, {*down, *outgoing})
+        if any(outgoing.intersection(placement.replicas[shard]) for shard in known.founding):
+            raise ClientError("TRYAGAIN a node is being replaced, and the others are too few for a new shard")
         placed = with_placement(target, placement)
         known = changed(known, placed={shard: [*wanted_group(placed, shard).voters] for shard in known.founding})
     if (placement, known) == (notes.placement, notes.shard_set):
