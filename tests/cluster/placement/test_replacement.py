@@ -10,6 +10,7 @@ import pytest
 from makoredis.admin.ctl.makoctl import main
 from tests.cluster.load import Load
 from tests.cluster.placement.test_membership import address, wait_for_load
+from tests.cluster.placement.test_shard_members import wait_for_voters
 from tests.cluster.processes import Cluster, wait_for
 
 OLD, NEW = (1, 2, 3), (4, 5, 6)
@@ -73,3 +74,17 @@ def test_all_are_replaced_at_once_whoever_is_killed(tmp_path: Path, shards: int,
         assert not lost, f"{len(lost)} of {load.count} writes are lost"
         assert load.errors == []
         print(f"killed {killer.killed}; {load.count} writes")
+
+
+def test_the_old_nodes_keep_their_votes_until_the_new_ones_are_started(tmp_path: Path) -> None:
+    settings = {"replication_factor": 3, "dead_after_ms": 3000, "disk_ballast_bytes": 0}
+    with Cluster(tmp_path, joining=2, **settings).start() as cluster:
+        cluster[1].client().set("key", 1)
+        ctl = ["--port", str(cluster[1].port)]
+        replace = ["replace", "2", "3", *(f"{id}={address(cluster[id])}" for id in (4, 5))]
+        assert main([*ctl, "--timeout", "6", *replace]) == 3
+        wait_for_voters(cluster[1], 1, 2, 3)
+        cluster.start(cluster[4], cluster[5])
+        wait_for(lambda: main([*ctl, *replace]) == 0, "the change ends")
+        wait_for_voters(cluster[1], 1, 4, 5)
+        assert cluster.wait_equal(cluster[1], cluster[4], cluster[5]) == {b"key": b"1"}
