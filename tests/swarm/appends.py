@@ -127,6 +127,14 @@ class Appends:
             if any(key in keys for key, _ in each.of_kind("append"))
         )
 
+    def has_lost_rival(self, watcher: Request, keys: list[str]) -> bool:
+        """Returns whether a write to one of some keys was sent during a watch or just before, and never answered."""
+        return any(
+            watcher.invoked_us - 1_000_000 <= each.invoked_us <= watcher.completed_us and not each.completed_us
+            for each in self.requests
+            if any(key in keys for key, _ in each.of_kind("append"))
+        )
+
     def judge_copy(self, found: dict, final: dict, since: float, until: float) -> str:
         """Returns what is wrong with the entries of a copy, as `History.Version.judge` does."""
         for name, (kind, _, deadline) in found.items():

@@ -83,6 +83,8 @@ class Crowd:
         appends.check(self.now_us(), run.skew_seconds, is_patient=is_patient)
         for request, keys, excuse in self.failed_watches:
             is_right = self.loss or appends.has_rival(request, keys) or (excuse and run.excuses.grant(excuse))
+            if not is_right and appends.has_lost_rival(request, keys):
+                is_right = run.excuses.grant("WATCH beside a write that a crash undid", request.invoked_us / 1e6)
             assert is_right, f"WATCH has failed without a cause: {request}"
         for each in self.caches:
             run.insist(lambda each=each: each.is_current(final), "a cache is invalidated")
