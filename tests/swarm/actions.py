@@ -1,6 +1,7 @@
 """The table of an operator's actions, other than `copies`. Among faults, any of them may be refused."""
 
 from contextlib import suppress
+from functools import partial
 
 from makoredis.base.levels import LEVEL_MAX
 from makoredis.data.slots import slot_of
@@ -8,7 +9,7 @@ from tests.swarm.clients import Client
 from tests.swarm.connection import Unavailable, ask, try_to_ask
 from tests.swarm.crowd import disaster
 from tests.swarm.events import Events, When
-from tests.swarm.settings import EDITABLE, MUTABLE, SETTINGS
+from tests.swarm.settings import EDITABLE, MUTABLE, SETTINGS, roles
 
 ACTIONS = Events()
 NODES_MAX, SHARDS_MAX = 6, 5
@@ -168,7 +169,11 @@ def readmit(run, rng):
         return False
     run.change_members(rng, ["remove", node.id], gone=node, stays_up=True)
     run.endure(rng)
-    run.change_members(rng, ["add", node.id, node.peer_address], new=node)
+    words = ["add", node.id, node.peer_address]
+    if roles(run.plan)[node.id - 1 : node.id] == ["observer"]:  # its promotion has ended with its membership
+        run.insist(partial(_ok, run, rng, *words), "an observer is added")
+        words = ["promote", node.id]
+    run.change_members(rng, words, new=node)
     run.driver.leaving.remove(node.id)
     return True
 

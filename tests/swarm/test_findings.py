@@ -10,7 +10,7 @@ from makoredis.base.errors import Fatal
 from makoredis.cluster.state.capture import Capture
 from makoredis.placement.model import Labels
 from tests.sim.cluster.recovering import continue_alone
-from tests.swarm import copies, simulated
+from tests.swarm import actions, copies, simulated
 from tests.swarm.connection import ask, try_to_ask
 from tests.swarm.faults import HOUR_MS
 from tests.swarm.plan import draw
@@ -255,6 +255,16 @@ def test_two_nodes_are_replaced_by_one_and_no_group_shrinks():
         assert len(new.process.group(1).core.state.configuration.voters) == 3
 
     tell("lists,nodes=5,replication_factor=3", story)
+
+
+@pytest.mark.parametrize("rows", ["", ",replication_factor=3"])
+def test_a_promoted_observer_that_is_removed_and_added_needs_another_promotion(rows):
+    def story(run, *nodes):
+        assert actions.promote(run, run.rng)
+        with patch.object(run, "voters", return_value=[nodes[-1]] * 4):
+            assert actions.readmit(run, run.rng)
+
+    tell(f"lists,nodes=3,observer{rows}", story)
 
 
 def _lead_all(run, node):
