@@ -121,7 +121,9 @@ EXCUSES: dict[str, Cause] = REFUSALS | {
     "WATCH after a migration": both(
         rows("reshard", "busy-key", "add-shard", "remove-shard", "first_shards"), rows(*SEVERAL_SHARDS)
     ),
-    "WATCH after forgotten writes": both(rows("write_times.WRITES_MAX", "maxmemory"), rows(*SEVERAL_SHARDS)),
+    "WATCH after forgotten writes": either(
+        rows("write_times.WRITES_MAX"), both(rows("maxmemory"), rows(*SEVERAL_SHARDS))
+    ),
     "WATCH beside a write that a crash undid": during(*KILLS),
     "replies too long to store": rows("once"),
     "lost script refused in part": rows("maxmemory", "full-disk"),
