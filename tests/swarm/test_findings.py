@@ -9,6 +9,7 @@ from makoredis.admin.common.wire import Wire
 from makoredis.base.errors import Fatal
 from makoredis.cluster.state.capture import Capture
 from makoredis.placement.model import Labels
+from makoredis.server.execute.snapshot_reads import SnapshotReads
 from tests.sim.cluster.recovering import continue_alone
 from tests.swarm import actions, copies, simulated
 from tests.swarm.connection import ask, try_to_ask
@@ -265,6 +266,20 @@ def test_a_promoted_observer_that_is_removed_and_added_needs_another_promotion(r
             assert actions.readmit(run, run.rng)
 
     tell(f"lists,nodes=3,observer{rows}", story)
+
+
+def test_a_snapshot_read_is_answered_if_the_snapshot_becomes_too_old_after_its_path_was_chosen():
+    def story(run, node, *others):
+        ask(node, "SET key value")
+        snapshot = node.process.node.shards.snapshot
+        assert run.wait(lambda: any(each.space.by_id[0].stored(b"key") for each in snapshot.local.values()), 5)
+        run.driver.sleep(2)
+        answers = iter([True])
+        with patch.object(SnapshotReads, "may_read", lambda self, session: next(answers, False)):
+            assert ask(node, "READONLY", "GET key") == b"value"
+        assert next(answers, None) is None
+
+    tell("lists,nodes=3,shards=3", story)
 
 
 def _lead_all(run, node):

@@ -67,7 +67,7 @@ class Paths:
             return Path.REFUSAL
         if self.is_redirected_pipeline(session):
             return Path.FIRST_SHARD
-        if self.snapshot_prefix(session)[1]:
+        if self.snapshot_prefix(session)[1] and self._snapshot.may_read(session):
             return Path.SNAPSHOT
         if self._begins_with_snapshot_read(session) and _is_pipeline(session):
             return Path.FIRST_STEP
@@ -100,14 +100,17 @@ class Paths:
         return moved(self._node, session, slot_of(keys[0]))
 
     def snapshot_prefix(self, session: Session) -> tuple[int, int]:
-        """For a READONLY session: a shard, and how many first commands are plain reads that its snapshot answers."""
+        """For a READONLY session: a shard, and how many first commands are plain reads that its snapshot has.
+
+        The snapshot's age is left to `choose`, so that a second call in the same turn gives the same result.
+        """
         snapshot, shard, count = self._snapshot, 0, 0
         if not _may_use_snapshot(session):
             return 0, 0
         for route, argv in zip(session.routes, session.commands):
             keys = route.keys(argv)
             own = 0 if route.kind or route.may_change else self._slots.table.shard_of_all(keys)
-            if not own or (own != shard if shard else not snapshot.may_read(session)):
+            if not own or (shard and own != shard):
                 break
             if not snapshot.has([(session.database, key) for key in keys]):
                 break
