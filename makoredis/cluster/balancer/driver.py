@@ -166,11 +166,17 @@ def _group(leader: int, report: GroupReport) -> Group:
 
 
 def _updated(configuration: Configuration, reports: dict[NodeId, NodeReport]) -> Placement:
-    """The recorded placement, with the labels that nodes report, and the factor that was set or that all report."""
+    """The recorded placement, with the labels that nodes report, and the factor that was set or that all report.
+
+    A cluster gets no first factor while nodes are outgoing: its groups would be listed on them, and so lose voters.
+    """
     placement, members = placement_of(configuration), configuration.members()
+    outgoing = members - wanted_members(configuration)
     factors = {reports[node].replication_factor if node in reports else -1 for node in members}
     factor = min(factors) if len(factors) == 1 and -1 not in factors else placement.replication_factor
     factor = int(placement.overrides.get("replication_factor", factor))
+    if outgoing and not placement.replication_factor:
+        factor = 0
     labels: dict[int, Labels] = {}
     listed = {node for nodes in placement.replicas.values() for node in nodes}
     for node in sorted(members.difference(configuration.witnesses)):
@@ -179,7 +185,7 @@ def _updated(configuration: Configuration, reports: dict[NodeId, NodeReport]) ->
             labels[node] = changed(report.labels, is_observer=(recorded or report.labels).is_observer)
         elif recorded is not None or node in configuration.voters or node in listed:  # another may be an observer
             labels[node] = recorded or Labels()
-    gone = members - wanted_members(configuration) if factor else set()
+    gone = outgoing if factor else set()
     return changed(placement, replication_factor=factor, labels=labels, leaving=sorted({*gone, *placement.leaving}))
 
 

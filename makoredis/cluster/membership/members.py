@@ -249,7 +249,7 @@ def completed(
     Args:
         labels: for members whose labels are not recorded, as far as they are known.
         down: nodes that should not found a shard.
-    Raises: ClientError if a new shard would lack a voter, because it needs a node that is being replaced.
+    Raises: ClientError if a new shard needs a node that is being replaced, or could not elect its first leader.
     """
     notes = notes_of(target)
     placement, known = placement_of(target), notes.shard_set
@@ -264,6 +264,8 @@ def completed(
             raise ClientError("TRYAGAIN a node is being replaced, and the others are too few for a new shard")
         placed = with_placement(target, placement)
         known = changed(known, placed={shard: [*wanted_group(placed, shard).voters] for shard in known.founding})
+        if any(2 * len({*voters} - {*down}) <= len(voters) for voters in known.placed.values()):
+            raise ClientError("TRYAGAIN too many nodes are down for a new shard to have a majority")
     if (placement, known) == (notes.placement, notes.shard_set):
         return target
     return with_notes(target, changed(notes, placement=placement, shard_set=known))

@@ -454,7 +454,10 @@ def _overridden(server: "Server", current: Configuration, overrides: dict[str, i
     if overrides == placement.overrides:
         return current
     target = with_placement(current, changed(placement, overrides=dict(sorted(overrides.items()))))
-    return balancer.ordering(target, balancer.cluster(target), [])
+    cluster = balancer.cluster(target)
+    if overrides.get("replication_factor") and not cluster.placement.replication_factor:
+        raise ClientError("TRYAGAIN another membership change is in progress")
+    return balancer.ordering(target, cluster, [])
 
 
 @session_command("MAKO|PROMOTE", "Makes an observer a voter.")
