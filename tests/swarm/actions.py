@@ -180,8 +180,16 @@ def readmit(run, rng):
 
 @ACTIONS.row(0.08, When.MEMBERS)
 def replace(run, rng):
+    """A node is replaced. Often the new one is down at first, so the change has to wait."""
     old, new = rng.choice(run.voters()), run.driver.add_node()
-    return run.change_members(rng, ["replace", old.id, f"{new.id}={new.peer_address}"], new=new, gone=old)
+    words = ["replace", old.id, f"{new.id}={new.peer_address}"]
+    if rng.random() < 0.5 and not any(node.is_old for node in run.nodes()):
+        new.kill()
+        run.driver.leaving.add(old.id)
+        run.ctl(rng, *words, "--no-wait")
+        run.driver.sleep(rng.uniform(1, 5))
+        new.start()
+    return run.change_members(rng, words, new=new, gone=old)
 
 
 @ACTIONS.row(0.5, When.MEMBERS)
