@@ -209,6 +209,15 @@ def test_a_snapshot_read_is_answered_if_the_snapshot_becomes_too_old_after_its_p
     tell("lists,nodes=3,shards=3", story)
 
 
+def test_spread_ends_if_every_voter_is_drained():
+    def story(run, first, second):
+        assert run.ctl(run.rng, "drain", first.id).status == 0
+        run.change_members(run.rng, ["remove", second.id], gone=second)
+        assert run.ctl(run.rng, "spread", node=first).status == 0
+
+    tell("lists,nodes=2", story)
+
+
 def _lead_all(run, node):
     run.insist(lambda: run.ctl(run.rng, "transfer", node.id, "--shard", "all").status == 0, "one node leads")
 

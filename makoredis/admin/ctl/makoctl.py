@@ -306,7 +306,7 @@ def is_spread(status: Status) -> bool:
     able = [node["id"] for node in status["nodes"] if node["role"] in ("leader", "voter") and not node["drained"]]
     leaders = [shard["leader"] for shard in status["shards"]]
     counts = [leaders.count(node) for node in able]
-    return None not in leaders and max(counts) - min(counts) <= 1
+    return None not in leaders and max(counts, default=0) - min(counts, default=0) <= 1
 
 
 def members(status: Status) -> set[int]:
