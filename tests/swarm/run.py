@@ -289,11 +289,12 @@ class Run:
         self.insist(is_healthy, "health returns")
 
     def _may_be_unhealthy(self, reasons):
-        if all(b"memory" in each for each in reasons):
-            return self.excuses.grant("unhealthy for memory")
+        others = [each for each in reasons if b"memory" not in each]
+        if others != reasons and not self.excuses.grant("unhealthy for memory"):
+            return False
         # A lone survivor without its file has the default factor, and rightly asks for nodes until it has three.
-        is_lone = len(reasons) == 2 and reasons[-1].endswith((b"the cluster has 1", b"the cluster has 2"))
-        return is_lone and self.excuses.grant("unhealthy lone survivor")
+        is_lone = len(others) == 2 and others[-1].endswith((b"the cluster has 1", b"the cluster has 2"))
+        return self.excuses.grant("unhealthy lone survivor") if is_lone else bool(reasons) and not others
 
     def await_late_writes(self):
         self.await_health()
