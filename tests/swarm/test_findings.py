@@ -218,6 +218,30 @@ def test_spread_ends_if_every_voter_is_drained():
     tell("lists,nodes=2", story)
 
 
+@pytest.mark.parametrize("restarts", [False, True])
+def test_a_database_whose_keys_were_deleted_one_by_one_keeps_no_block_of_them(restarts):
+    def story(run, node):
+        def save():
+            ask(node, "BGREWRITEAOF")
+            run.driver.sleep(1)
+
+        small, large = [f"small{at}" for at in range(20)], [f"large{at}" for at in range(30)]
+        ask(node, *(f"SET {key} value" for key in small), *(f"SETRANGE {key} 100000 x" for key in large))
+        save()
+        with patch("makoredis.cluster.state.checkpointer.WORN_SHARE", 0):  # the counts never call the run worn
+            for keys in (small, large):
+                assert node.leftovers()
+                ask(node, " ".join(["DEL", *keys]))
+                save()
+                if restarts:
+                    node.kill()
+                    node.start()
+                    run.await_health()
+            assert not node.leftovers() and ask(node, "DBSIZE") == 0
+
+    tell("lists", story)
+
+
 def _lead_all(run, node):
     run.insist(lambda: run.ctl(run.rng, "transfer", node.id, "--shard", "all").status == 0, "one node leads")
 

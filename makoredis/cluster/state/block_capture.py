@@ -102,6 +102,11 @@ class BlockCapture:
         self._own: dict[int, _OwnRows] = {}
         self._grouped_count = 0
 
+    def may_have_keys(self, stored: int) -> bool:
+        """Returns whether a database's blocks may keep keys. Otherwise those with keys are rewritten, worn or not."""
+        space = self._space
+        return self.holds_values and space.by_id[space.stored_ids.holder(stored)].size > 0
+
     def steps(self, databases: set[int], changed: dict[int, Keys], emptied: set[int], share: int) -> Iterator[None]:
         """Writes what has changed in some databases, and all keys of those that were emptied or have no blocks.
 
@@ -112,7 +117,7 @@ class BlockCapture:
             keys, runs = changed.get(stored, {}), self._writer.runs.get(stored) or Runs()
             ranges = [(0, POSITION_MAX)]
             if stored not in emptied:
-                ranges, singles = yield from self._plan(runs, keys, share)
+                ranges, singles = yield from self._plan(stored, runs, keys, share)
                 yield from self._rows.write((stored, key) for key in singles)
             own = self._own.setdefault(stored, _OwnRows())
             for first, last in ranges:
@@ -123,7 +128,9 @@ class BlockCapture:
                     yield
             del self._own[stored]
 
-    def _plan(self, runs: Runs, changed: Keys, share: int) -> Generator[None, None, tuple[Ranges, list[bytes]]]:
+    def _plan(
+        self, stored: int, runs: Runs, changed: Keys, share: int
+    ) -> Generator[None, None, tuple[Ranges, list[bytes]]]:
         """Returns the ranges of positions that get new blocks, and the changed keys outside them."""
         by_run: dict[int, list[bytes]] = {}
         remaining = iter(changed)
@@ -133,9 +140,10 @@ class BlockCapture:
             yield
         ranges: Ranges = []
         singles: list[bytes] = []
+        may_have_keys = self.may_have_keys(stored)
         for number, (first, last, run) in enumerate(runs.spans()):
             keys = by_run.pop(number, [])
-            if run is None or run.is_worn(len(keys), share) or (run.key_count and not self.holds_values):
+            if run is None or run.is_worn(len(keys), share) or (run.key_count and not may_have_keys):
                 is_next = bool(ranges) and ranges[-1][1] + 1 == first
                 ranges.append((ranges.pop()[0] if is_next else first, last))
             else:

@@ -136,10 +136,10 @@ class Capture:
         steps = chain(purge, self.rows.steps(chain(list(space.moves.partners), names)))
         if self.blocks is None:
             return steps
-        runs, holds_values = self.writer.runs, self.blocks.holds_values
+        runs, may_keep = self.writer.runs, self.blocks.may_have_keys
         stored = {*keys, *increment.emptied}
         stored |= {space.stored_ids.of(database.id) for database in space.used()} - runs.keys()
-        stored |= {db for db, each in runs.items() if not each.is_complete() or (each.key_count and not holds_values)}
+        stored |= {db for db, each in runs.items() if not each.is_complete() or (each.key_count and not may_keep(db))}
         return chain(steps, self.blocks.steps(stored, keys, increment.emptied, increment.worn_share))
 
     def is_void(self, local: object) -> bool:

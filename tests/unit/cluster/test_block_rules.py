@@ -101,6 +101,7 @@ def renames():
 def flushes():
     during(lists(), "FLUSHDB", "RPUSH key1 a")
     settled(lists(), "FLUSHDB").twin()
+    settled(lists(), "FLUSHDB", "RPUSH other a").twin()  # the blocks of an empty database are rewritten anyway
 
 
 def refill(*requests, between=(), is_final=True):
