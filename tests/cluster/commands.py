@@ -1,7 +1,6 @@
 """Real makoredis processes that are started by their command lines alone, without a configuration file."""
 
 import json
-import socket
 from pathlib import Path
 from typing import Any
 
@@ -9,25 +8,7 @@ import redis
 
 from tests.cluster.processes import WAIT_SECONDS, wait_for
 from tests.forked_process import ForkedProcess, start_forked
-from tools.ports import free_ports
-
-
-def free_series(count: int = 5) -> int:
-    """A port such that those which a node and its workers derive from it are free too."""
-    while True:
-        (port,) = free_ports(1)
-        derived = [base + 100 * at for base in (port + 100, port + 10_000) for at in range(count)]
-        if max(derived) < 32_768 and all(map(_is_free, derived)):
-            return port
-
-
-def _is_free(port: int) -> bool:
-    with socket.socket() as probe:
-        try:
-            probe.bind(("127.0.0.1", port))
-        except OSError:
-            return False
-    return True
+from tools.ports import free_series
 
 
 class Command:

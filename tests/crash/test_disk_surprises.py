@@ -1,7 +1,6 @@
 """A checkpoint is far larger than its log, or an operator frees a full disk by deleting files of the store."""
 
 import shutil
-import socket
 import time
 from pathlib import Path
 
@@ -14,6 +13,7 @@ from makoredis.storage.disk import DiskState, DiskThread, Durability
 from makoredis.storage.errors import DiskFull, FilesDeleted
 from makoredis.storage.store import open_store
 from tests.crash.test_full_disk import FREE_BYTES_MIN, MIB, accepts, server_on, small_disk, wait_for  # noqa: F401
+from tools.ports import free_series
 
 
 @pytest.mark.parametrize("pattern", ["*.log", "*.ldb", "MANIFEST*", "CURRENT"])
@@ -55,8 +55,7 @@ def test_a_checkpoint_of_bitmaps_does_not_fill_the_disk(small_disk, new_server, 
 @pytest.mark.long
 @pytest.mark.parametrize("pattern", ["**/db", "db", "worker-2/db"])
 def test_the_keys_of_workers_can_be_exported_after_files_are_deleted(new_server, tmp_path, pattern):
-    with socket.create_server(("127.0.0.1", 0)) as probe:
-        port = probe.getsockname()[1]
+    port = free_series()
     server = new_server(port=port, arguments=["--workers", "2"]).start()
     client = server.client(socket_timeout=30)
     client.mset(dict.fromkeys(range(20), "old"))

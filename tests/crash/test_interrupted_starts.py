@@ -27,7 +27,6 @@ from tests.cluster.commands import Commands
 from tests.cluster.processes import ROOT, Cluster, wait_for
 from tests.crash.power import Recorder, write_tree
 from tests.crash.starting import VALUE, Loaded, start
-from tools.ports import reserve
 
 
 class Case(NamedTuple):
@@ -79,7 +78,6 @@ def stopped(tmp_path_factory):
     folder = tmp_path_factory.mktemp("cluster")
     with Cluster(folder, 2, disk_ballast_bytes=0).start() as cluster, Commands(folder) as commands:
         joined = commands.new()
-        reserve(joined.port + 10_000)  # the tests need its peer port long after it has stopped
         joined.start("--join", f"{cluster[1].host}:{cluster[1].port}").ready()
         wait_for(lambda: joined.voters() == [1, 2, 3], "three voters")
         cluster[1].kill()  # so the others have the write

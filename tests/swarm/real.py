@@ -22,7 +22,6 @@ import yaml
 
 from makoredis.storage.directory import intent_files
 from tests.certificates import Authority
-from tests.cluster.commands import free_series
 from tests.cluster.proxy import Proxy
 from tests.cluster.release import LAST_RELEASE, extract_release
 from tests.damage import WAYS
@@ -32,7 +31,7 @@ from tests.swarm.connection import Connection, try_to_ask
 from tests.swarm.driver import SECOND_SITE_ID, Driver, Tool
 from tests.swarm.machine import Machine, preload
 from tests.swarm.referee import Referee
-from tools.ports import free_ports, reserve
+from tools.ports import free_ports, free_series
 
 HOST = "127.0.0.1"
 STOP_SECONDS = 120
@@ -93,7 +92,6 @@ class Node(Server):
         super().__init__(driver, number)
         self.role, self.is_old, self.process, self.own_words = role, not driver.may_be_finalized, None, None
         self.peer_port = self.port + 10_000
-        reserve(self.peer_port)  # or a later choice could take it before the node listens there
         self.tls_port = free_series() if "tls" in driver.plan else 0
         self.peer_address, self.redirects = f"{HOST}:{self.peer_port}", "redirect" in driver.plan
         self.home, self.log_path = driver.folder / f"n{number}", driver.folder / f"n{number}.log"

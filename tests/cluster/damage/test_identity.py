@@ -10,10 +10,10 @@ import pytest
 import redis
 
 from tests.certificates import Authority
-from tests.cluster.commands import Command, Commands, free_series
+from tests.cluster.commands import Command, Commands
 from tests.cluster.processes import Cluster, Node, wait_for
 from tests.cluster.release import SECOND_RELEASE, UpgradableCluster, extract_release
-from tools.ports import free_ports
+from tools.ports import free_ports, free_series
 
 KEYS = {b"key%d" % number: b"value" for number in range(100)}
 

@@ -14,10 +14,10 @@ import pytest
 import redis
 
 from makoredis.admin.ctl import makoctl
-from tests.cluster.commands import Command, Commands, free_series
+from tests.cluster.commands import Command, Commands
 from tests.cluster.processes import ROOT, WAIT_SECONDS, Cluster, wait_for
 from tests.cluster.release import extract_release
-from tools.ports import free_ports
+from tools.ports import free_ports, free_series
 from tools.server_command import server_command
 
 KEYS = {f"key:{number}": f"{number}" for number in range(200)}
@@ -201,6 +201,7 @@ def test_the_demo_prints_what_to_try_and_cleans_up(tmp_path: Path, monkeypatch: 
     monkeypatch.setenv("TMPDIR", str(tmp_path))
     with Commands(tmp_path) as commands:
         demo = commands.new()
+        demo.port = free_series(step=1)
         demo.run("demo", "--nodes", "2", "--shards", "2", "--port", str(demo.port))
         wait_for(lambda: f"redis-cli -p {demo.port} MSET" in demo.output(), "the hints")
         assert demo.client().mset(KEYS)
