@@ -11,7 +11,9 @@ import os
 import signal
 import subprocess
 import sys
+import time
 from collections.abc import Sequence
+from contextlib import suppress
 from functools import cache
 from multiprocessing import forkserver
 from multiprocessing.context import ForkServerContext
@@ -61,6 +63,17 @@ class ForkedProcess:
 
     def kill(self) -> None:
         self.send_signal(signal.SIGKILL)
+
+
+def pause(pid: int) -> None:
+    """Sends SIGSTOP, and returns when every thread has stopped or ended. Until then the process goes on working."""
+    os.kill(pid, signal.SIGSTOP)
+    deadline = time.monotonic() + RUN_SECONDS
+    for stat in list(Path(f"/proc/{pid}/task").glob("*/stat")):
+        with suppress(FileNotFoundError, ProcessLookupError):
+            while stat.read_text().rpartition(") ")[2][0] not in "TZX":
+                assert time.monotonic() < deadline, f"process {pid} does not stop"
+                time.sleep(0.002)
 
 
 def start_forked(

@@ -18,7 +18,7 @@ import yaml
 
 from makoredis.base.levels import VERIFY
 from tests.cluster.proxy import Proxy
-from tests.forked_process import ForkedProcess, start_forked
+from tests.forked_process import ForkedProcess, pause, start_forked
 from tools.ports import free_ports
 
 ROOT = Path(__file__).parents[2]
@@ -94,15 +94,8 @@ class Node:
     def pause(self) -> None:
         """Returns when every thread has stopped: until the signal is delivered, the node goes on answering."""
         assert self.process is not None
-        self.process.send_signal(signal.SIGSTOP)
-        wait_for(self._is_stopped, f"{self.name} stops")
-
-    def _is_stopped(self) -> bool:
-        assert self.process is not None
-        if self.process.poll() is not None:
-            return True
-        threads = Path(f"/proc/{self.process.pid}/task").iterdir()
-        return all((thread / "stat").read_text().rpartition(") ")[2][0] in "TZX" for thread in threads)
+        if self.process.poll() is None:
+            pause(self.process.pid)
 
     def resume(self) -> None:
         assert self.process is not None

@@ -14,7 +14,7 @@ from makoredis.admin.from_redis.replay import Replay
 from tests.cluster.processes import wait_for
 from tests.compat.test_follow import following, told
 from tests.compat.test_rdb_tool import LIBRARY, client, real_server
-from tests.forked_process import ForkedProcess
+from tests.forked_process import ForkedProcess, pause
 from tests.server_process import ServerProcess
 
 __all__ = ["client"]
@@ -50,7 +50,7 @@ def test_renewed_deadlines_lose_nothing(makoredis_server: ServerProcess, client:
                     pipe.hset(key, field, 1).pexpire(key, milliseconds)
                 pipe.execute()
 
-        process.send_signal(signal.SIGSTOP)
+        pause(process.pid)
         renew("first", 2000)
         first_deadline = real.pexpiretime(keys[-1])
         renew("second", 600_000)
@@ -153,7 +153,7 @@ def test_a_source_with_another_history(makoredis_server: ServerProcess, client: 
     """As after a restart: its offset is lower than what was applied, and says nothing."""
     log = tmp_path / "log"
     with real_server(tmp_path, enable_debug_command="yes") as real, following(real, makoredis_server, log) as process:
-        process.send_signal(signal.SIGSTOP)
+        pause(process.pid)
         real.execute_command("DEBUG", "CHANGE-REPL-ID")
         real.client_kill_filter(_type="replica")
         process.send_signal(signal.SIGINT)

@@ -29,7 +29,7 @@ from tests.compat.takeovers import real_cluster, reasons
 from tests.compat.test_follow import following, told
 from tests.compat.test_follow_completeness import LATE, VALKEY, port_of, stop
 from tests.compat.test_rdb_tool import LIBRARY, real_server
-from tests.forked_process import MAKOREDIS, run_forked, start_forked
+from tests.forked_process import MAKOREDIS, pause, run_forked, start_forked
 from tools.ports import free_ports
 
 
@@ -300,7 +300,7 @@ def test_a_target_that_restarts_in_a_lull(real, new_server, log, durability):
             assert not idle.recv(1)
         real.incr("count")
         wait_for(lambda: real.info()["slave0"]["offset"] == real.info()["master_repl_offset"], "the write is applied")
-        process.send_signal(signal.SIGSTOP)
+        pause(process.pid)
         target.kill()
         target.start()
         process.send_signal(signal.SIGCONT)

@@ -13,6 +13,7 @@ import redis
 from resp.encode import encode_command
 from tests.busy_script import busy_loop
 from tests.conftest import ServerFactory
+from tests.forked_process import pause
 from tests.server_process import ServerProcess
 
 MIB = 1 << 20
@@ -158,7 +159,7 @@ def test_a_deadline_counts_from_when_it_is_set(new_server: ServerFactory) -> Non
     client = server.client()
     loop = busy_loop(client, 1.0)
     with server.connect() as slow, server.connect() as other:
-        os.kill(server.pid, signal.SIGSTOP)
+        pause(server.pid)
         slow.sendall(encode_command([b"EVAL", loop.encode(), b"0"]))
         other.sendall(b"SET lock x PX 60000\r\nPEXPIRETIME lock\r\nTIME\r\n")
         time.sleep(0.1)

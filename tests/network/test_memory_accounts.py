@@ -1,8 +1,10 @@
 """Only data causes eviction or OOM. Everything else has an account and a limit of its own."""
 
+import fcntl
 import os
 import signal
 import socket
+import termios
 from contextlib import ExitStack, suppress
 from pathlib import Path
 
@@ -14,6 +16,7 @@ from resp.encode import encode_command
 from tests.cluster.memory.test_cold_values import anonymous_bytes
 from tests.cluster.processes import wait_for
 from tests.compat.conftest import redis_server as redis_server
+from tests.forked_process import pause
 from tests.network.test_eviction import counted
 
 MB = 1 << 20
@@ -216,9 +219,10 @@ def test_replies_of_one_turn_stay_near_maxmemory_clients(new_server):
     with ExitStack() as stack:
         sockets, before = [stack.enter_context(server.connect()) for _ in range(40)], peak_bytes()
         wait_for(lambda: client.info("clients")["connected_clients"] == 41, "all are connected")
-        os.kill(server.pid, signal.SIGSTOP)
+        pause(server.pid)
         for sock in sockets:
             send(sock, "GET", "large")
+        wait_for(lambda: not any(any(fcntl.ioctl(sock, termios.TIOCOUTQ, bytes(4))) for sock in sockets), "all arrive")
         os.kill(server.pid, signal.SIGCONT)
         wait_for(lambda: client.info("stats")["evicted_clients"] == 39, "all but one are closed")
         assert sorted(sock.recv(1) for sock in sockets) == [b""] * 39 + [b"$"]

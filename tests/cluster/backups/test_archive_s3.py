@@ -20,6 +20,7 @@ from botocore.exceptions import BotoCoreError, ClientError
 from tests.cluster.archiving import Archiver, ctl, now_ts
 from tests.cluster.backups.test_backup import contents, fill
 from tests.cluster.processes import WAIT_SECONDS, Cluster, Node, wait_for
+from tests.forked_process import pause
 from tests.seaweed import environment, seaweed
 from tools.ports import free_ports
 
@@ -124,7 +125,7 @@ def test_an_archive_in_a_bucket(tmp_path: Path, way: Way, monkeypatch: pytest.Mo
 
         # An archiver that was paused beyond its lease finds that another one has gone on.
         assert first.process is not None
-        first.process.send_signal(signal.SIGSTOP)
+        pause(first.process.pid)
         client.set("for the second", 1)
         second.start(node, "--keep", "1s", "--full-every", "1h").wait()
         assert first.stop(signal.SIGCONT) == 1

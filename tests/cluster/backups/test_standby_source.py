@@ -7,6 +7,7 @@ import pytest
 from tests.cluster.archiving import ctl
 from tests.cluster.backups.test_standby import catch_up, following, stop
 from tests.cluster.processes import WAIT_SECONDS, Cluster, wait_for
+from tests.forked_process import pause
 from tools.ports import free_ports
 
 
@@ -23,7 +24,7 @@ def test_an_empty_server_at_the_source_address_deletes_no_user(tmp_path, cluster
     assert seed.client().acl_setuser("app")
     with following(tmp_path, seed, standby, "--users") as follow:
         catch_up(seed, standby)
-        follow.send_signal(signal.SIGSTOP)
+        pause(follow.pid)
         seed.kill()
         new_server(port=seed.port).start()
         follow.send_signal(signal.SIGCONT)

@@ -13,6 +13,7 @@ from tests.certificates import Authority
 from tests.cluster.commands import Command, Commands
 from tests.cluster.processes import Cluster, Node, wait_for
 from tests.cluster.release import SECOND_RELEASE, UpgradableCluster, extract_release
+from tests.forked_process import pause
 from tools.ports import free_ports, free_series
 
 KEYS = {b"key%d" % number: b"value" for number in range(100)}
@@ -102,7 +103,7 @@ def test_a_copy_without_a_file_is_refused_and_cuts_no_link(tmp_path: Path) -> No
     with Commands(tmp_path) as commands:
         first, second, third = grow(commands)
         copy = commands.new()
-        second.process.send_signal(signal.SIGSTOP)
+        pause(second.process.pid)
         shutil.copytree(second.data, copy.data)
         second.process.send_signal(signal.SIGCONT)
         copy.start("--peer-port", str(copy.port + 10_000)).ready()

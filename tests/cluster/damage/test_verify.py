@@ -9,6 +9,7 @@ import pytest
 from makoredis.admin.ctl.makoctl import main
 from tests.cluster.every_type import write_round
 from tests.cluster.processes import Cluster, wait_for
+from tests.forked_process import pause
 
 
 def verify(node, capsys, *words, status=0):
@@ -62,7 +63,7 @@ def test_a_replica_that_has_lost_a_key_is_named_and_repaired(tmp_path, capsys):
         leader = cluster.leader()
         assert "51 keys are equal on nodes 1, 2, 3" in verify(leader, capsys)
         hung = cluster.followers()[0]
-        hung.process.send_signal(signal.SIGSTOP)
+        pause(hung.process.pid)
         try:
             verify(leader, capsys, "--timeout", "1", status=3)
         finally:

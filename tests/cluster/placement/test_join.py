@@ -19,6 +19,7 @@ from tests.cluster.archiving import ctl
 from tests.cluster.commands import Command, Commands
 from tests.cluster.namespaces import Network, Unavailable
 from tests.cluster.processes import Cluster, wait_for
+from tests.forked_process import pause
 
 
 def _count(node: Command, is_done: Event) -> int:
@@ -160,7 +161,7 @@ def test_a_joined_node_is_repaired_and_a_removed_one_returns_as_a_new_node(tmp_p
         assert first.client().set("k", "v")
         second.kill()
         shutil.rmtree(second.data / "db")
-        first.process.send_signal(signal.SIGSTOP)
+        pause(first.process.pid)
         second.start()
         wait_for(lambda: "until the cluster has repaired it" in second.output(), "it waits for the others")
         second.kill()
