@@ -73,7 +73,7 @@ else
 	$(RUN) -m pytest -n 2 --dist loadfile $(ARGS)
 endif
 
-test-all: setup ## Runs all but the soak tests, in about 40 minutes (AFTER_TEST=1 leaves out those of `make test`)
+test-all: setup ## Runs the default tests, in about half an hour (AFTER_TEST=1 leaves out those of `make test`)
 ifeq ($(ARGS),)
 	+@$(LANES) lane-clusters lane-servers lane-simulations
 else

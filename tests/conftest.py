@@ -13,6 +13,7 @@ from unittest.mock import patch
 import pytest
 from hypothesis import settings
 
+from tests import sampling
 from tests.certificates import Authority
 from tests.differential_cluster import NODES, SHARDS, follower_port
 from tests.server_process import ServerProcess
@@ -27,6 +28,16 @@ settings.load_profile("makoredis")
 gc.set_threshold(700, 10, 100)
 
 ServerFactory = Callable[..., ServerProcess]
+
+
+def pytest_configure(config: pytest.Config) -> None:
+    config.addinivalue_line("markers", sampling.MARKER)
+
+
+@pytest.hookimpl(tryfirst=True)
+def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
+    """The marks have to be there before `-m` selects by them."""
+    sampling.mark_the_rest(items)
 
 
 @pytest.hookimpl(wrapper=True)

@@ -228,6 +228,7 @@ def test_the_suite_goes_on_after_a_failure(tmp_path):
     assert failures[0].startswith("memory: ") and failures[-1].startswith("geo, ")
 
 
+@pytest.mark.sample(1)
 @needs_redis
 @pytest.mark.redis
 @pytest.mark.parametrize(

@@ -20,6 +20,7 @@ def test_nothing_is_wrong(seed):
     chaos("--seed", 6 + seed)
 
 
+@pytest.mark.release
 def test_transactions_over_shards_survive_faults():
     chaos("--seed", 1, "--only", "lists,multi,races,nodes=3,shards=3,crowd,listeners,kill,power-cut,pause,partition")
 

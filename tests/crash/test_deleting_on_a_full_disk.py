@@ -20,6 +20,7 @@ def load(client) -> None:
         client.set(key, os.urandom(100_000))
 
 
+@pytest.mark.sample(1)
 @pytest.mark.parametrize(("shards", "how"), [(1, "DEL"), (1, "FLUSHALL"), (3, "UNLINK")])
 def test_deleting_is_the_way_out(small_disk, new_server, shards, how) -> None:  # noqa: F811
     """Less is free than the compaction may need, so it takes the ballast."""
@@ -73,6 +74,7 @@ def cache(disk, new_server, policy, **settings):
     return new_server(data=disk / "data", durability="interval", parameters=parameters, settings=settings).start()
 
 
+@pytest.mark.release
 def test_a_cache_evicts_when_its_disk_fills(small_disk, new_server) -> None:  # noqa: F811
     client = cache(small_disk, new_server, "allkeys-lru", disk_ballast_bytes=0, disk_free_bytes_min=32 * MIB).client()
     value = os.urandom(100_000)

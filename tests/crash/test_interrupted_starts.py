@@ -149,6 +149,7 @@ def test_every_outcome_has_a_case():
     assert {case.outcome for case in CASES.values()} == {*Outcome}
 
 
+@pytest.mark.release
 @pytest.mark.parametrize("name", cases("found", "replace and join"))
 def test_a_power_cut(name, stopped, tmp_path):
     run, tried = Start(name, stopped, tmp_path), []

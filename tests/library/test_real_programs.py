@@ -19,6 +19,7 @@ processes = multiprocessing.get_context("fork")
 """
 
 
+@pytest.mark.release
 def test_descendants_fill_write_buffers_after_their_ancestors_have_compacted(tmp_path):
     source = """
 def fill(generation):

@@ -98,6 +98,7 @@ def peak_bytes(pid):
     return 1024 * int(re.search(r"VmHWM:\s*(\d+)", Path(f"/proc/{pid}/status").read_text())[1])
 
 
+@pytest.mark.release
 def test_pages_of_large_values_end_at_the_limit(tmp_path):
     with ApiServer(tmp_path, "--durability", "memory") as server:
         client, expected = server.client(), {f"k{number:02}": 10_000_000 for number in range(30)}

@@ -93,6 +93,7 @@ def test_cli_stat_and_latency(filled: ServerProcess) -> None:
         assert b"rror" not in output
 
 
+@pytest.mark.sample(2)
 @pytest.mark.parametrize("options", [["-P", "1"], ["-P", "16"], ["--threads", "2", "-r", "1000"]], ids="-".join)
 def test_benchmark(makoredis_server: ServerProcess, options: list[str]) -> None:
     """Every default test, without a warning or an error."""

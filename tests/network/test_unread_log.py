@@ -15,6 +15,7 @@ from tools.server_command import server_command
 STREAMS = {"pipe": os.pipe, "socket": lambda: [each.detach() for each in socket.socketpair()], "terminal": os.openpty}
 
 
+@pytest.mark.sample(1)
 @pytest.mark.parametrize("kind", STREAMS)
 def test_a_full_standard_output_loses_lines(kind: str, tmp_path: Path) -> None:
     reader, writer = STREAMS[kind]()

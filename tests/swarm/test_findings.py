@@ -253,6 +253,7 @@ def _stop_periodic_syncs(run, nodes):
         node.process.node.disk._sync_if_due = lambda now: None
 
 
+@pytest.mark.sample(3)
 @pytest.mark.parametrize("rows", ["nodes=3", "nodes=3,shards=3", "nodes=3,consensus=paxos"])
 @pytest.mark.parametrize("sync_ms", [0, 120])
 def test_with_interval_a_power_cut_keeps_terms_and_votes(rows, sync_ms):
@@ -277,6 +278,7 @@ def test_with_interval_a_power_cut_keeps_terms_and_votes(rows, sync_ms):
     tell(f"lists,{rows},durability=interval,prefer_spread_leaders=False", story)
 
 
+@pytest.mark.sample(3)
 @pytest.mark.parametrize("rows", ["nodes=3", "nodes=3,shards=3", "nodes=3,consensus=paxos"])
 @pytest.mark.parametrize("later_writes", [0, 40])
 def test_with_interval_a_node_is_repaired_whose_checkpoint_has_what_a_majority_has_lost(rows, later_writes):
@@ -301,6 +303,7 @@ def test_with_interval_a_node_is_repaired_whose_checkpoint_has_what_a_majority_h
     tell(f"lists,{rows},durability=interval,prefer_spread_leaders=False", story)
 
 
+@pytest.mark.sample(4)
 @pytest.mark.parametrize("rows", ["lists,nodes=3", "lists,nodes=3,shards=3"])
 @pytest.mark.parametrize("line", ["has admitted", "shard 0: installed", "shard 1: installed", "now a voter"])
 def test_a_node_that_is_being_refilled_continues_alone_only_with_all_shards(rows, line):
@@ -359,6 +362,7 @@ def catch_up(run, standby):
 FLUSHES = [["FLUSHALL"], ["FLUSHDB"], ["MULTI", "FLUSHDB", "EXEC"], ["EVAL return(redis.call('FLUSHALL')) 0"]]
 
 
+@pytest.mark.sample(4)
 @pytest.mark.parametrize("rows", ["lists", "lists,nodes=3,shards=2"])
 @pytest.mark.parametrize("flush", FLUSHES, ids=" ".join)
 def test_a_standby_keeps_the_indexes_that_an_interrupted_flush_has_left(rows, flush):
@@ -382,6 +386,7 @@ def test_a_standby_keeps_the_indexes_that_an_interrupted_flush_has_left(rows, fl
     tell(rows, story)
 
 
+@pytest.mark.sample(2)
 @pytest.mark.parametrize("fault", ["pause", "partition"])
 @pytest.mark.parametrize("shards", [1, 2])
 def test_a_hung_node_of_a_standby_does_not_bring_an_old_definition_back(monkeypatch, fault, shards):

@@ -40,6 +40,7 @@ SLOW_MUTATIONS = {
 }
 
 
+@pytest.mark.sample(1)
 @pytest.mark.parametrize("name", [*MUTATIONS, *(pytest.param(each, marks=pytest.mark.long) for each in SLOW_MUTATIONS)])
 def test_a_mutation_is_noticed(name, monkeypatch):
     *mutation, rows, problem = (MUTATIONS | SLOW_MUTATIONS)[name]

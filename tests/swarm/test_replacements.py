@@ -39,6 +39,7 @@ def test_a_shard_that_is_added_during_a_replacement_begins_with_all_its_voters()
     tell("lists,nodes=3,replication_factor=3", story)
 
 
+@pytest.mark.sample(3)
 @pytest.mark.parametrize("count", [1, 2])
 @pytest.mark.parametrize("end", ["start", "cancel", "remove"])
 def test_a_replacement_keeps_the_old_voters_while_the_new_nodes_are_down(count, end):
@@ -101,6 +102,7 @@ RARELY = [
 MEANWHILE = ["set replication_factor 3", "add-shard", *(pytest.param(x, marks=pytest.mark.release) for x in RARELY)]
 
 
+@pytest.mark.sample(2)
 @pytest.mark.parametrize("end", [pytest.param("start", marks=pytest.mark.release), "cancel"])
 @pytest.mark.parametrize("factor", [0, 3])
 @pytest.mark.parametrize("commands", MEANWHILE)

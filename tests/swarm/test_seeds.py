@@ -17,11 +17,13 @@ def check(plan):
     return result
 
 
+@pytest.mark.sample(1)
 @pytest.mark.parametrize("seed", few_of(150, 3))
 def test_nothing_is_wrong(seed):
     check(draw(2 + seed, "sim", unwanted="chase"))
 
 
+@pytest.mark.sample(1)
 @pytest.mark.parametrize("seed", few_of(150, 3))
 def test_nothing_is_wrong_in_a_chase(seed):
     check(draw(seed, "sim", "chase"))
@@ -37,6 +39,7 @@ def test_a_seed_beyond_its_budget_only_finishes_its_checks(monkeypatch):
     assert story.count("isolate of") < 10 and "all nodes restart" in story
 
 
+@pytest.mark.sample(1)
 @pytest.mark.parametrize(
     "rows", [*map(PRESETS.get, ("placed-listening", "mixed", "cold-foretold")), "nodes=3,wrong-value,kill"]
 )
@@ -54,6 +57,7 @@ def first_failure(rows):
     return next(each for each in results if each.problem)
 
 
+@pytest.mark.release
 def test_a_forgotten_sync_is_found_and_shrunk(monkeypatch):
     monkeypatch.setattr(Store, "write_numbered", lambda store, ops, _, sync: store.engine.write_ops(ops, sync=False))
     monkeypatch.setattr(Store, "write", lambda store, batches, *_, sync: store.engine.write(batches, sync=False))

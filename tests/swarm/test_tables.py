@@ -74,6 +74,7 @@ def test_every_plan_has_the_rows_that_were_asked_for_and_no_excluded_ones(driver
         assert {name: plan[name] for name in asked_for(seed, rows)} == asked_for(seed, rows)
 
 
+@pytest.mark.sample(1)
 @pytest.mark.parametrize("words", ["--with workers", "--with consensus --without nodes", "--only lists,partition"])
 def test_impossible_rows_are_refused_with_the_reason(words, capsys):
     with pytest.raises(SystemExit):
@@ -98,6 +99,7 @@ def test_a_plan_can_be_given_back_as_text():
         assert draw(seed, "sim", str(plan), is_exact=True).rows == plan.rows
 
 
+@pytest.mark.sample(8)
 @pytest.mark.parametrize("section", commands.SECTIONS)
 def test_every_command_of_the_grammar_can_succeed(section):
     lines = [line.removeprefix("+ ") for line in commands.SECTIONS[section]]

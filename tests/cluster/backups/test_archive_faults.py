@@ -96,6 +96,7 @@ def restore_random_moments(tmp_path: Path, archiver: Archiver, bank: Bank, first
             bank.check(target[1], ts)
 
 
+@pytest.mark.release
 @pytest.mark.parametrize("seed", [1, *(pytest.param(seed, marks=pytest.mark.long) for seed in range(2, 6))])
 def test_random_moments_under_kills_and_resharding(tmp_path: Path, seed: int) -> None:
     rng, options = Random(seed), ("--full-every", "4s")
@@ -122,6 +123,7 @@ def test_random_moments_under_kills_and_resharding(tmp_path: Path, seed: int) ->
         restore_random_moments(tmp_path, archiver, bank, first_ts, rng)
 
 
+@pytest.mark.release
 def test_replicas_move_to_a_new_node_while_the_archiver_is_down(tmp_path: Path) -> None:
     """Each shard has one replica, and the new node is gone again before its log is fetched."""
     cluster = Cluster(tmp_path, replication_factor=1, **SETTINGS)

@@ -141,6 +141,7 @@ def test_values_in_pieces_equal_the_originals(node, file, monkeypatch):
     assert not every_type.differences(expected, every_type.read_all(node))
 
 
+@pytest.mark.sample(6)
 @pytest.mark.parametrize("is_cache", [False, True])
 @pytest.mark.parametrize("write", ["SADD k", "ZADD k 1", "HSET k {0}", "RPUSH k", "XADD k * f", "APPEND k"])
 def test_a_key_that_vanishes_between_its_pieces_is_not_taken_for_restored(node, file, monkeypatch, write, is_cache):
@@ -238,6 +239,7 @@ def test_every_missing_right_is_found_first(node, file):
     assert strings(client) == KEYS
 
 
+@pytest.mark.sample(2)
 @pytest.mark.parametrize(
     ("configuration", "error"),
     [

@@ -172,6 +172,7 @@ def interrupted(owner, name, calls):
         yield
 
 
+@pytest.mark.sample(3)
 @pytest.mark.parametrize(
     ("point", "writable"),
     [
@@ -197,6 +198,7 @@ def test_a_repeat_finishes_an_interrupted_switch(tmp_path, pair, point, writable
     assert a.client().lrange("list", 0, -1) == [b"before", b"after"]
 
 
+@pytest.mark.sample(3)
 @pytest.mark.parametrize("calls", [1, 2, 3], ids=["taken over", "fenced", "two standbys"])
 @pytest.mark.parametrize("is_finished", [False, True], ids=["under way", "finished"])
 def test_a_switch_yields_to_one_that_takes_over(tmp_path, pair, calls, is_finished):

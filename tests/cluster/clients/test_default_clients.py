@@ -31,6 +31,7 @@ def start(folder: Path, shards: int) -> Cluster:
     return cluster.start().wait_spread()
 
 
+@pytest.mark.sample(2)
 @pytest.mark.parametrize("fault", ["kill", "pause"])
 @pytest.mark.parametrize("shards", [1, 3])
 def test_a_client_of_another_node_sees_no_error_and_each_write_once(tmp_path: Path, shards: int, fault: str) -> None:

@@ -33,6 +33,7 @@ def read_in_pieces(client: Any) -> None:
     run(client, "FT.DROPINDEX another")
 
 
+@pytest.mark.sample(1)
 @pytest.mark.parametrize("shards", [1, 3])
 def test_the_sum_of_all_accounts(tmp_path: Path, shards: int) -> None:
     with Cluster(tmp_path, shards=shards).start() as cluster:

@@ -39,6 +39,7 @@ def read_after_pause(cluster: Cluster, stopped: Node, written: bytes, filling: i
     return answers
 
 
+@pytest.mark.sample(1)
 @pytest.mark.parametrize("shards", [1, 3])
 def test_a_follower_that_was_stopped_answers_nothing_too_old(tmp_path: Path, shards: int) -> None:
     """What waits unread when it goes on tells of its leaders' past: heartbeats, watermarks, statements of silence."""

@@ -7,6 +7,7 @@ import pytest
 from tests.bench.conftest import PROGRAM, makobench
 
 
+@pytest.mark.sample(1)
 @pytest.mark.parametrize(
     "words",
     [

@@ -217,6 +217,7 @@ def test_followers_snapshots_shards_and_backups(tmp_path, new_server):
     peak.check()
 
 
+@pytest.mark.release
 def test_the_differential_tests_pass_with_pages_of_a_few_elements():
     tests = ["tests/compat/test_lists.py", "tests/compat/test_streams.py::test_random_changes"]
     words, environment = [sys.executable, "-m", "pytest", *tests], os.environ | {"DIFFERENTIAL_COLD_VALUES": "1"}
@@ -235,6 +236,7 @@ def other_shard(key):
     return 2 if slot_of(key) < 8192 else 1
 
 
+@pytest.mark.release
 def test_they_are_copied_and_change_their_shard_within_the_limit(tmp_path, capsys):
     with Cluster(tmp_path, 1, shards=2, durability="interval", parameters=BOUNDED).start() as cluster:
         node = cluster[1]

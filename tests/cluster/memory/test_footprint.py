@@ -61,6 +61,7 @@ def deployed(folder: Path, kind: str, **parameters: str) -> Iterator[Deployment]
             yield Deployment(client, [server.pid], [server.data])
 
 
+@pytest.mark.sample(1)
 @pytest.mark.parametrize(
     ("kind", "count", "name_bytes"),
     [
@@ -83,6 +84,7 @@ def test_keys_that_come_and_go_never_fill_the_memory(tmp_path: Path, kind: str, 
         assert nodes.client.dbsize() == 0
 
 
+@pytest.mark.release
 @pytest.mark.parametrize(
     ("kind", "limit", "count"),
     [
@@ -106,6 +108,7 @@ def test_a_cache_is_steady_and_takes_at_most_three_times_its_limit(
         assert 0.75 * limit < max(sizes) * len(VALUE) < 1.25 * limit
 
 
+@pytest.mark.sample(1)
 @pytest.mark.parametrize(
     ("kind", "count"),
     [

@@ -154,6 +154,7 @@ if os.environ.get("MEMORY_PAIRS") == "all":
     CASES = [(list(POLICIES)[at % 8], at % 3 > 0, pair) for at, pair in enumerate(combinations(FEATURES, 2))]
 
 
+@pytest.mark.sample(1)
 @pytest.mark.parametrize(("policy", "is_cold", "features"), CASES, ids=str)
 def test_a_pair_of_features(tmp_path: Path, policy: str, is_cold: bool, features: tuple[str, str]) -> None:
     with ExitStack() as stack:

@@ -2,6 +2,8 @@
 
 from itertools import count
 
+import pytest
+
 from tests.cluster.archiving import Archiver, ctl
 from tests.cluster.backups.test_standby import check_equal, following
 from tests.cluster.following import everything
@@ -21,6 +23,7 @@ def add(client, numbers):
     pipeline.execute()
 
 
+@pytest.mark.release
 def test_every_kind_of_collection_moves_while_it_changes(tmp_path, new_server):
     with (
         Cluster(tmp_path / "source", shards=2, durability="interval").start() as cluster,

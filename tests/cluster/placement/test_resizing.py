@@ -152,6 +152,7 @@ def test_a_node_that_was_down_and_one_that_joins_learn_the_shards(tmp_path: Path
         assert restored[1].contents(is_replica=False) == expected
 
 
+@pytest.mark.sample(1)
 @pytest.mark.parametrize("nodes", [1, 3], ids=["standalone", "replicated"])
 def test_one_shard_becomes_two_and_one_again(tmp_path: Path, nodes: int, capsys: pytest.CaptureFixture[str]) -> None:
     with Cluster(tmp_path, nodes, **SMALL).start() as cluster:

@@ -41,6 +41,7 @@ def last_indexes(node: Node) -> list[int]:
     return [int(node.info("raft")["raft_last_index"]), *shards]
 
 
+@pytest.mark.sample(1)
 @pytest.mark.parametrize("shards", [1, 3])
 def test_a_witness_keeps_the_cluster_going_and_catches_up_without_data(tmp_path: Path, shards: int) -> None:
     with WithWitness(tmp_path, **SMALL_LOG, shards=shards).start() as cluster:

@@ -3,6 +3,8 @@
 import json
 from pathlib import Path
 
+import pytest
+
 from tests.cluster.commands import Commands
 from tests.cluster.load import Load
 from tests.cluster.operations.test_health import _get
@@ -11,6 +13,7 @@ from tests.cluster.placement.test_membership import check, wait_for_load
 from tests.cluster.processes import Cluster, wait_for
 
 
+@pytest.mark.release
 def test_a_cluster_changes_its_rule_under_load_and_survives_a_crash_halfway(tmp_path: Path) -> None:
     with with_http(Cluster(tmp_path, shards=2, consensus="paxos", disk_ballast_bytes=0)).start() as cluster:
 

@@ -133,6 +133,7 @@ def test_a_way_that_only_two_nodes_have_lost(cluster: NetworkedCluster, network:
     counters.check(cluster)
 
 
+@pytest.mark.sample(1)
 @pytest.mark.parametrize("percent", [3, 10])
 def test_packets_that_are_lost_at_random(cluster: NetworkedCluster, network: Network, percent: int) -> None:
     """TCP sends them again, after 0.2 s and more: everything is slower, nothing stops, is lost or done twice."""

@@ -4,6 +4,8 @@ import time
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
+import pytest
+
 from tests.cluster.processes import Cluster, Node, wait_for
 
 SMALL_LOG = {"checkpoint_log_bytes": 20_000, "log_keep_bytes": 20_000}
@@ -163,6 +165,7 @@ def test_a_sender_killed_in_the_middle_is_replaced(tmp_path: Path) -> None:
         assert len(cluster.wait_equal()) == 1100
 
 
+@pytest.mark.release
 def test_a_follower_far_behind_and_its_leader_go_on_when_the_third_dies(tmp_path: Path) -> None:
     """A checkpoint that is being written waits for a majority, so it must not be what the follower waits for."""
     with Cluster(tmp_path, log_keep_bytes=20_000).start() as cluster:

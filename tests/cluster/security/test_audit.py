@@ -12,6 +12,7 @@ from tests.http_client import Http, basic
 LIBRARY = "#!lua name=lib\nredis.register_function('wipe', function() return redis.call('FLUSHDB') end)"
 
 
+@pytest.mark.sample(1)
 @pytest.mark.parametrize("shards", [1, 3])
 def test_events_are_logged_where_the_client_is(tmp_path, shards):
     with with_http(Cluster(tmp_path, shards=shards, http_api=True, disk_ballast_bytes=0)) as cluster:

@@ -149,6 +149,7 @@ def disturb(cluster: Cluster, is_over: threading.Event, has_shards: bool) -> Non
                 continue  # it leads already, or others are on their way
 
 
+@pytest.mark.sample(1)
 @pytest.mark.parametrize("kind", KINDS)
 def test_every_reply_is_the_one_to_its_request(tmp_path: Path, kind: str, seconds: float = 4.0) -> None:
     settings = KINDS[kind]

@@ -37,6 +37,7 @@ def multi(client: Any, *commands: tuple[object, ...]) -> list[Any]:
     return pipeline.execute()
 
 
+@pytest.mark.sample(2)
 @pytest.mark.parametrize("keys", [KEYS[1:2], KEYS], ids=["one key", "three keys"])
 def test_multi_with_keys_loads_a_function_and_creates_an_index(clients: list[Any], keys: tuple[str, ...]) -> None:
     for client in clients:

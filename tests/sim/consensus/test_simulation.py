@@ -11,6 +11,7 @@ from tests.sim.consensus.chaos import Chaos
 MILLISECONDS = 2_000
 
 
+@pytest.mark.sample(15)
 @pytest.mark.parametrize("seed", range(24))
 def test_random_faults(seed: int) -> None:
     Chaos(seed).run(MILLISECONDS)

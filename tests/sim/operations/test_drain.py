@@ -57,6 +57,7 @@ def lost_jobs(size, shards, stopped, seed=1):
     return int(world.ask(1, "GET {a}count")) - len({*taken, *world.ask(1, "LRANGE a 0 -1")})
 
 
+@pytest.mark.sample(4)
 @pytest.mark.parametrize("shards", [1, 3])
 @pytest.mark.parametrize(("size", "stopped"), [(1, [0]), (3, [0]), (3, [1]), (3, [1, 2, 0])])
 def test_a_clean_stop_loses_no_job(size, shards, stopped):

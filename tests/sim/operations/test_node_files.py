@@ -147,6 +147,7 @@ def restart_with(world, **parameters):
     world.run(3000)
 
 
+@pytest.mark.sample(3)
 @pytest.mark.parametrize("starts_before", [0, 1, 2])
 @pytest.mark.parametrize("name", ["maxmemory", "requirepass", "hash-max-listpack-entries"])
 def test_a_parameter_that_returns_unchanged_is_no_edit(files, name, starts_before):

@@ -54,6 +54,7 @@ def test_nowait_returns_while_the_node_is_a_member():
     world.wait(lambda: 4 not in world.configuration().members())
 
 
+@pytest.mark.sample(1)
 @pytest.mark.parametrize("first", [0, 3])
 def test_the_factor_changes_in_a_running_cluster_and_survives_restarts(first):
     world = Placed(4, 2, first)

@@ -38,6 +38,7 @@ def stop(world, *processes):
     return (world.clock.now - began) // MS
 
 
+@pytest.mark.sample(2)
 @pytest.mark.parametrize("factor", [0, 3])
 @pytest.mark.parametrize("stopped", [1, 2])
 def test_the_other_nodes_clients_do_not_wait(factor, stopped):

@@ -44,6 +44,7 @@ def leader_and_other(world: ClusterWorld, shard: int) -> tuple[Process, Process]
     return leader, next(node for node in world.nodes if node is not leader)
 
 
+@pytest.mark.sample(2)
 @pytest.mark.parametrize("by_us", [-MINUTES_US, MINUTES_US])
 @pytest.mark.parametrize("what", ["questions", "answers"])
 def test_what_is_lost_on_the_network_is_sent_again(world: ClusterWorld, by_us: int, what: str) -> None:

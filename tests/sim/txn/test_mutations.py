@@ -89,6 +89,7 @@ def test_a_broken_rule_is_noticed_on_real_cores(name: str) -> None:
     search(name, is_cluster=True)
 
 
+@pytest.mark.sample(6)
 @pytest.mark.parametrize("name", AT_ONCE)
 def test_a_broken_rule_is_noticed_at_once(name: str) -> None:
     search(name)

@@ -44,6 +44,7 @@ def run(seed: int, kind: str = "model", focus: Mapping[str, Any] | None = None) 
     assert not problems, repeat + "\n".join(problems[:3])
 
 
+@pytest.mark.sample(4)
 @pytest.mark.parametrize("seed", range(6))
 def test_faults(seed: int) -> None:
     run(seed)
@@ -54,11 +55,13 @@ def test_what_was_found(seed: int) -> None:
     run(seed, focus={"hang_up": 0.0, "others": 0})
 
 
+@pytest.mark.sample(1)
 @pytest.mark.parametrize("seed", FOUND_ON_REAL_CORES)
 def test_what_was_found_on_real_cores(seed: int) -> None:
     run(seed, "cluster", {"hang_up": 0.0, "checkpoints": 0.0, "others": 0, **RAFT})
 
 
+@pytest.mark.sample(1)
 @pytest.mark.parametrize("seed", FOUND_WITH_CHECKPOINTS)
 def test_what_was_found_with_checkpoints(seed: int) -> None:
     run(seed, "cluster", {"others": 0, **RAFT})
@@ -69,11 +72,13 @@ def test_what_was_found_with_others(seed: int) -> None:
     run(seed, "cluster", RAFT)
 
 
+@pytest.mark.sample(1)
 @pytest.mark.parametrize("seed", range(2))
 def test_faults_of_real_cores_and_disks(seed: int) -> None:
     run(seed, "cluster")
 
 
+@pytest.mark.sample(1)
 @pytest.mark.parametrize("kind", ["model", "cluster"])
 @pytest.mark.parametrize("seed", few_of(3, 1))
 def test_six_shards(seed: int, kind: str) -> None:

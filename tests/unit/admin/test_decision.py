@@ -150,6 +150,7 @@ def test_the_library_opens_the_directory_of_a_sole_member(data):
         assert db.get(b"key") == b"value"
 
 
+@pytest.mark.sample(2)
 @pytest.mark.parametrize("is_resumed", [False, True])
 @pytest.mark.parametrize("has_options", [False, True])
 def test_a_replaced_directory_passes_on_what_the_options_leave_open(data, monkeypatch, is_resumed, has_options):

@@ -94,6 +94,7 @@ def change(world, rng):
         world.run(f"DEL {key}", create)
 
 
+@pytest.mark.sample(40)
 @pytest.mark.parametrize("seed", range(40))
 @pytest.mark.usefixtures("both_formats")
 def test_checkpoints_that_are_given_up_anywhere(seed):

@@ -74,6 +74,7 @@ def test_what_is_not_on_the_disk_is_gone_as_a_whole() -> None:
     assert world.space.databases[0].get(b"new") is None
 
 
+@pytest.mark.sample(12)
 @pytest.mark.parametrize("steps", range(12))
 @pytest.mark.parametrize("is_full", [False, True])
 @pytest.mark.usefixtures("both_formats")

@@ -63,6 +63,7 @@ def change(world, changes, rng):
     assert not any(isinstance(reply, Exception) for reply in replies)
 
 
+@pytest.mark.sample(15)
 @pytest.mark.parametrize("kind", [*BUFFERS, *COLLECTIONS])
 @pytest.mark.parametrize("is_replayed", [False, True])
 def test_pieces_show_one_moment(kind, is_replayed):

@@ -101,6 +101,7 @@ def stream_request(rng, now):
     ])  # fmt: skip
 
 
+@pytest.mark.sample(6)
 @pytest.mark.parametrize("seed", range(6))
 @pytest.mark.parametrize("kind", ["list", "stream"])
 def test_replies_undos_and_restarts(kind, seed):

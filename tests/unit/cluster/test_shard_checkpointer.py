@@ -264,6 +264,7 @@ def test_an_incremental_checkpoint_writes_only_what_changed() -> None:
     world.twin()
 
 
+@pytest.mark.sample(10)
 @pytest.mark.parametrize("steps", range(10))
 @pytest.mark.usefixtures("both_formats")
 def test_a_crash_anywhere_while_keys_change_under_a_checkpoint(steps: int) -> None:

@@ -72,6 +72,7 @@ def test_nothing_that_stays_is_missed(kind: str, changes: list[tuple[str, list[i
     assert {b"m%d" % name for name in range(200)} <= seen
 
 
+@pytest.mark.sample(1)
 @pytest.mark.parametrize("kind", ["SSCAN", "HSCAN"])
 @settings(max_examples=60, deadline=None)
 @given(changes=changes, early=changes, count=st.integers(1, 40))

@@ -321,6 +321,7 @@ def test_an_empty_stream_stays(space: Keyspace) -> None:
     assert space.databases[0].size == 1
 
 
+@pytest.mark.sample(3)
 @pytest.mark.parametrize("seed", range(20))
 def test_every_step_can_be_undone(seed: int) -> None:
     """Each request's inverses restore the very bytes of the stream before it; each state survives its encoding."""

@@ -193,6 +193,7 @@ def play(space, history, rng, elements, keys, grown, kept):
             run(space, name, *([key if word is None else word for word in words] if None in words else [key, *words]))
 
 
+@pytest.mark.sample(6)
 @pytest.mark.parametrize(
     ("kind", "size", "elements"),
     [
@@ -206,6 +207,7 @@ def test_the_count_is_within_a_quarter_after_growing_and_shrinking(kind, size, e
     check_history((COLLECTIONS | OTHERS)[kind], f"{kind} {size} {elements}", elements, SIZES[size])
 
 
+@pytest.mark.sample(7)
 @pytest.mark.parametrize(
     ("names", "sizes"),
     [

@@ -112,6 +112,7 @@ def fill(space, shape, count):
             run(space, *words)
 
 
+@pytest.mark.sample(11)
 @pytest.mark.parametrize("shape", SHAPES)
 def test_the_count_is_within_a_fifth_of_real_memory(shape):
     fill(Keyspace(1), shape, 1 if SHAPES[shape][0] > 1 else 0)  # loads code and fills caches

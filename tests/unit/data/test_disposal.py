@@ -42,6 +42,7 @@ def steps(space):
         freed.append(before - sys.getallocatedblocks())
 
 
+@pytest.mark.sample(4)
 @pytest.mark.parametrize("kind", MAKERS)
 @pytest.mark.parametrize("effect", REMOVALS, ids=lambda effect: type(effect).__name__)
 def test_a_value_is_freed_in_steps(kind, effect):

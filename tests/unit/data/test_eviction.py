@@ -179,6 +179,7 @@ def test_hot_keys_outlast_a_scan_of_any_length() -> None:
     assert min(database.use_count(b"key:%d" % number, 2) for number in range(100)) > database.use_count(b"scan:0", 2)
 
 
+@pytest.mark.sample(3)
 @pytest.mark.parametrize("policy", ["allkeys-lru", "allkeys-lfu", "allkeys-random"])
 @pytest.mark.parametrize("hot_database", [0, 1])
 def test_keys_without_a_tag_are_no_likelier_to_go(policy: str, hot_database: int) -> None:

@@ -51,6 +51,7 @@ def change_sorted_set(access, rng, model, names, is_growing):
     return dict(sorted(model.items(), key=lambda pair: (packed.score_at(pair[1], 0), pair[0])))
 
 
+@pytest.mark.sample(3)
 @pytest.mark.parametrize("size", [INDEXED_FROM, PAIRS_INDEXED_FROM, 250])
 @pytest.mark.parametrize("change", [change_set, change_hash, change_sorted_set])
 def test_changes_and_undos_give_the_bytes_of_a_model(change, size):

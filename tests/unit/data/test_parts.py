@@ -68,6 +68,7 @@ def filled(kind):
     return access
 
 
+@pytest.mark.sample(5)
 @pytest.mark.parametrize("kind", FILL)
 @pytest.mark.parametrize("order", [(0, 1, 2), (1, 2, 0), (2, 0, 1)])
 def test_views_of_several_moments_do_not_disturb_each_other(kind, order):

@@ -86,6 +86,7 @@ HISTORIES = {
 }
 
 
+@pytest.mark.sample(2)
 @pytest.mark.parametrize("history", HISTORIES)
 def test_the_count_is_within_a_quarter_of_the_allocator(history):
     tracemalloc.start()

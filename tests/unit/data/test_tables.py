@@ -16,6 +16,7 @@ NAMES = [b"%d" % number for number in range(20_000)]
 KEPT = NAMES[::1000]
 
 
+@pytest.mark.sample(1)
 @pytest.mark.parametrize(
     ("make", "remove"),
     [

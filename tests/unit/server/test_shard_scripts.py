@@ -55,6 +55,7 @@ def test_who_leads_next_need_not_know_the_script(server_with_shards: Server, cli
     assert message_of(scripting, [request]).scripts == {sha: b"return 5"}
 
 
+@pytest.mark.sample(4)
 @pytest.mark.parametrize(
     ("script", "reply"),
     [

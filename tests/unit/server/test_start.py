@@ -64,6 +64,7 @@ def test_a_long_replay_says_how_far_it_is(tmp_path: Path, monkeypatch: pytest.Mo
     assert any(match is not None and 0 < int(match[1]) < int(match[2]) for match in found), said
 
 
+@pytest.mark.sample(2)
 @pytest.mark.parametrize(("shards", "name"), [(1, b"key%d"), (3, b"key%d"), (3, b"{one}%d")])
 def test_a_replay_holds_a_window_of_the_log(tmp_path: Path, shards: int, name: bytes) -> None:
     server = start(tmp_path / "data", [], shards=shards)

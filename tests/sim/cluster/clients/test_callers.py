@@ -123,6 +123,7 @@ def monitor(case):
     assert watcher.replies.count(b'lua] "STRLEN"') == 1
 
 
+@pytest.mark.sample(6)
 @pytest.mark.parametrize("way", ["local", "forwarded", "resent"])
 @pytest.mark.parametrize("mode", MODES)
 def test_a_request_carries_its_caller(mode, way, monkeypatch):

@@ -33,6 +33,7 @@ def push_behind_a_hang(command, hung_ms):
     return world.ask(leader, look) == expected, pusher.waited_ms()
 
 
+@pytest.mark.sample(4)
 @pytest.mark.parametrize("command", QUEUES)
 @pytest.mark.parametrize(("hung_ms", "push_ms_max"), [(300, 400), (4000, 20)])
 def test_the_clients_of_a_hung_node_get_no_jobs(command, hung_ms, push_ms_max):

@@ -34,6 +34,7 @@ def keys_set(client: Client) -> list[bytes]:
     return re.findall(rb"message\r\n\$\d+\r\n__keyevent@0__:set\r\n\$\d+\r\n(\w+)", client.replies)
 
 
+@pytest.mark.sample(3)
 @pytest.mark.parametrize("text", ["SUBSCRIBE {}", "SUBSCRIBE x / SUBSCRIBE {}", "MULTI / SUBSCRIBE {} / EXEC"])
 def test_a_node_that_lags_delivers_nothing_from_before(world: ShardsWorld, text: str) -> None:
     notify_everywhere(world)
@@ -133,6 +134,7 @@ def test_notifications_keep_the_order_of_a_clients_writes(world: ShardsWorld) ->
     assert [b"".join(keys_set(client)) for client in listeners] == [b"abcabcbaca"] * 3
 
 
+@pytest.mark.sample(1)
 def test_reading_a_key_again_does_not_hide_its_change(world: ShardsWorld) -> None:
     """The client still holds what the first read gave."""
     world.message_us = 2000

@@ -12,6 +12,7 @@ def sessions() -> int:
     return sum(type(each) is Session for each in gc.get_objects())
 
 
+@pytest.mark.sample(2)
 @pytest.mark.parametrize("world_class", [World, ShardsWorld])
 @pytest.mark.parametrize("request_", [b"BLPOP k 0", b"WAIT 9 0"])
 def test_nothing_holds_on_to_them(world_class: type[World], request_: bytes) -> None:

@@ -93,6 +93,7 @@ class Queues:
                 assert not any(left[key.decode()] for _, key in waiter.names()), "a consumer waits beside an element"
 
 
+@pytest.mark.sample(1)
 @pytest.mark.parametrize("seed", few_of(300, 3))
 def test_each_element_is_popped_once(seed):
     Queues(seed).run()

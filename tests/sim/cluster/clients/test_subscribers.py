@@ -35,6 +35,7 @@ def test_a_node_that_redirects_speaks_for_itself() -> None:
     assert ask(world, two, "PUBSUB NUMSUB a") == b"*2\r\n$1\r\na\r\n:1\r\n"
 
 
+@pytest.mark.sample(3)
 @pytest.mark.parametrize("text", ["PUBLISH a x", "MULTI / GET k / PUBLISH a x / EXEC", PUBLISH_IN_SCRIPT])
 @pytest.mark.parametrize("is_local", [True, False])
 def test_a_message_is_heard_once_though_its_leader_is_lost(text: str, *, is_local: bool) -> None:

@@ -99,6 +99,7 @@ def entries(world):
     return sum(world.node(shard).node.shards.replicas[shard].core.status().last_index for shard in (1, 2, 3))
 
 
+@pytest.mark.sample(3)
 @HERE_AND_ELSEWHERE
 @pytest.mark.parametrize("keys", ["a", "c a"])
 @pytest.mark.parametrize("between", [[], ["SET c2 1"], ["PING"]])
@@ -129,6 +130,7 @@ def test_a_move_has_happened_when_its_push_is_acknowledged(world, node, target):
     assert world.ask(2, f"LRANGE {target} 0 -1") == ["job"]
 
 
+@pytest.mark.sample(3)
 @HERE_AND_ELSEWHERE
 @pytest.mark.parametrize("keys", ["a", "c a"])
 @pytest.mark.parametrize("after_ms", [0, 1, 50])
@@ -206,6 +208,7 @@ def test_the_waiters_of_a_lost_node_get_nothing(world):
     assert world.ask(2, "RPUSH a x", "LLEN a") == 1
 
 
+@pytest.mark.sample(4)
 @HERE_AND_ELSEWHERE
 @pytest.mark.parametrize("idle", ["BLPOP {a}idle 0", "WATCH {a}idle", "CLIENT TRACKING ON", "PSUBSCRIBE __key*"])
 def test_idle_clients_do_not_turn_batching_off(world, node, idle):

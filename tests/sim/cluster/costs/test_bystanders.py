@@ -10,6 +10,7 @@ from tests.sim.cluster.world import MS, replies
 from tests.sim.seeds import few_of
 
 
+@pytest.mark.sample(3)
 @pytest.mark.parametrize(("keys", "users"), [(1, 0), (100, 4)])
 @pytest.mark.parametrize(("factor", "fault"), [(1, "hang"), (3, "hang"), (3, "slow")])
 def test_transfers_do_not_notice_a_shard_that_they_do_not_use(factor, fault, keys, users):
@@ -24,6 +25,7 @@ def beside_a_neighbour(seed):
     bystanders.World(seed, has_neighbour=True, users=0, fault="hang").run()
 
 
+@pytest.mark.sample(1)
 @pytest.mark.parametrize("seed", [10, 14])
 def test_they_share_no_group_with_a_request_that_sees_its_pending_work(seed):
     beside_a_neighbour(seed)
@@ -37,6 +39,7 @@ def test_a_transaction_whose_proposal_was_withheld_does_not_wait_at_its_place():
     bystanders.World(7724331).run()
 
 
+@pytest.mark.sample(1)
 @pytest.mark.parametrize(("seed", "focus"), [(1169, {"fault": "hang"}), (21, {"kinds": ["script"]})])
 def test_a_wait_that_is_shared_with_a_neighbour_is_bounded(seed, focus):
     bystanders.AnySeed(seed, has_neighbour=True, users=0, **focus).run()
@@ -107,6 +110,7 @@ def test_a_shared_exposed_key_is_noticed(monkeypatch):
             beside_a_neighbour(seed)
 
 
+@pytest.mark.sample(1)
 @pytest.mark.parametrize("seed", few_of(4, 2))
 def test_bystanders_with_any_requests(seed):
     bystanders.World(seed).run()

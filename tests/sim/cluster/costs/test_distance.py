@@ -47,6 +47,7 @@ def test_so_does_the_first_one_after_a_change_of_leaders() -> None:
     assert waiter.replies == b":41\r\n" and waiter.waited_ms() < 2 * WAY_MS + WRITTEN_MS
 
 
+@pytest.mark.release
 def test_as_does_one_to_any_shard() -> None:
     """And one to several shards two: one to ask their leaders, one until it is final."""
     world = ShardsWorld()

@@ -26,6 +26,7 @@ def messages_per_set(world: World, node: int) -> float:
     return len(taken) / SETS
 
 
+@pytest.mark.sample(2)
 @pytest.mark.parametrize("which", [0, 1])
 @pytest.mark.parametrize(("kind", "shard"), [(World, 1), (SpreadWorld, 3)])
 def test_the_node_that_forwards_is_the_one_that_acknowledges(kind: type[World], shard: int, which: int) -> None:

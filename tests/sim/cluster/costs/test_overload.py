@@ -122,6 +122,7 @@ def world() -> SpreadWorld:
     return world
 
 
+@pytest.mark.sample(1)
 @pytest.mark.parametrize("fault", [kill_a_leader, pause_a_leader, move_a_leader, hold_a_lock])
 def test_the_rate_on_hot_keys_returns(world: SpreadWorld, fault: Callable[[SpreadWorld, Crowd], None]) -> None:
     crowd = Crowd(world)

@@ -41,6 +41,7 @@ def entries_for(world: World, client: Client, lines: list) -> int:
     return max(group.status().last_index - index for group, index in zip(groups, before))
 
 
+@pytest.mark.sample(14)
 @pytest.mark.parametrize("mode", MODES)
 @pytest.mark.parametrize(
     ("shards", "is_leader"), [pytest.param(1, True, marks=pytest.mark.long), (1, False), (3, True)]

@@ -40,6 +40,7 @@ def start_both(world):
     return [world.node(number).node.identity.standing for number in (2, 3)]
 
 
+@pytest.mark.sample(3)
 @pytest.mark.parametrize("cut", [[], [(1, 2), (1, 3)], [(2, 1), (3, 1)]], ids=["both", "answers", "calls"])
 @pytest.mark.parametrize("change", [ahead, other_secret, other_name])
 def test_they_wait_for_a_survivor_that_hangs_up_on_them(change, cut):

@@ -44,6 +44,7 @@ def is_whole(world: World) -> bool:
     return all(each.voters == world.members and not each.is_joint and not each.learners for each in groups)
 
 
+@pytest.mark.sample(2)
 @pytest.mark.parametrize("rule", ElectionRule)
 @pytest.mark.parametrize("loses_metadata", [False, True])
 def test_five_nodes_continue_without_two(rule: ElectionRule, loses_metadata: bool) -> None:

@@ -63,6 +63,7 @@ def finish(world):
     assert world.ask(1, ["MGET", *KEYS]) == KEYS
 
 
+@pytest.mark.sample(2)
 @pytest.mark.parametrize("name", DEPLOYMENTS)
 def test_two_damaged_nodes_are_repaired_one_after_the_other(name):
     world = World(**DEPLOYMENTS[name])
@@ -152,6 +153,7 @@ def test_a_node_that_has_lost_its_disk_is_missed_too():
     finish(world)
 
 
+@pytest.mark.sample(4)
 @pytest.mark.parametrize("name", DEPLOYMENTS)
 @pytest.mark.parametrize("fault", [empty, report])
 def test_a_removed_node_returns_although_its_file_does_not_name_the_metadata_leader(name, fault):

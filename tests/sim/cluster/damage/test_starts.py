@@ -29,6 +29,7 @@ def test_a_node_joins():
     assert start.outcome is Outcome.JOIN and start.process.settings.has_joined
 
 
+@pytest.mark.sample(2)
 @pytest.mark.parametrize("is_interrupted", [False, True])
 @pytest.mark.parametrize(("level", "outcome"), [(REPAIR, Outcome.REPAIR), (REPAIR - 1, Outcome.REPLACE)])
 def test_a_node_is_started_for_a_repair(level, outcome, is_interrupted):

@@ -40,6 +40,7 @@ DAMAGE = {
 }
 
 
+@pytest.mark.sample(4)
 @pytest.mark.parametrize("settings", [{}, BY_NAME], ids=["by runs", "by name"])
 @pytest.mark.parametrize("leads", [False, True])
 @pytest.mark.parametrize("damage", DAMAGE)
@@ -248,6 +249,7 @@ def test_only_large_values_and_streams_of_equal_replicas_are_compared_by_name(si
     assert names == {b"large", b"stream"} and comparison.key_count == 307 and not comparison.differences
 
 
+@pytest.mark.sample(5)
 @pytest.mark.parametrize("tag", ["", "{tag}"])
 @pytest.mark.parametrize("place", ["memory", "disk"])
 @pytest.mark.parametrize("damage", ["value", "missing", "extra", "renamed", "type"])

@@ -135,6 +135,7 @@ def test_a_wrong_value_that_a_transaction_borrows_ends_no_node(wrong):
 # -- values that cannot be decoded
 
 
+@pytest.mark.sample(2)
 @pytest.mark.parametrize("size", [1, 3])
 @pytest.mark.parametrize("cure", ["DEL bad", "SET bad good"])
 def test_a_value_that_no_replica_can_decode_costs_its_key(size, cure):
@@ -243,6 +244,7 @@ def spoil(process, numbers):
         database(process).put(b"key:%d" % number, b"wrong")
 
 
+@pytest.mark.sample(1)
 @pytest.mark.parametrize("what", ["many keys", "a large value", "an older level"])
 def test_the_replica_is_replaced_for(what, monkeypatch):
     monkeypatch.setattr(repair, "BYTES_MAX", 10 if what == "a large value" else repair.BYTES_MAX)
@@ -307,6 +309,7 @@ def test_an_outvoted_node_serves_no_read_and_no_backup_from_its_copy(monkeypatch
     assert "outvoted" in planting.readiness(victim) and not planting.readiness(world.leader())
 
 
+@pytest.mark.sample(1)
 @pytest.mark.parametrize("mutation", ["", "it sends snapshots", "it forgets at a restart"])
 def test_an_outvoted_node_sends_no_snapshot(mutation, monkeypatch):
     if mutation == "it sends snapshots":

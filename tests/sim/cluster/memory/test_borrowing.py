@@ -34,6 +34,7 @@ def stored(world: SpreadWorld) -> set[bytes]:
     return {encode_value(space.databases[0].get(b"a")) for space in spaces}
 
 
+@pytest.mark.sample(7)
 @pytest.mark.parametrize("node", [1, 3], ids=["follower", "leader"])
 @pytest.mark.parametrize(
     ("fill", "change", "look", "seen"),
@@ -66,6 +67,7 @@ def test_a_value_that_was_just_replaced_is_sent(world: SpreadWorld) -> None:
     assert world.info(1, "large_values_copied") == 1
 
 
+@pytest.mark.sample(2)
 @pytest.mark.parametrize("db", [0, 1])
 @pytest.mark.parametrize(("add", "count"), [("RPUSH", "LLEN"), ("SADD", "SCARD")])
 def test_a_value_that_its_replica_does_not_have_yet_is_seen(world: SpreadWorld, db: int, add: str, count: str) -> None:
@@ -82,6 +84,7 @@ def test_a_deadline_is_among_the_changes(world: SpreadWorld) -> None:
     assert world.info(1, "large_values_borrowed") == 1
 
 
+@pytest.mark.sample(3)
 @pytest.mark.parametrize("keys", [["a", "c"], ["b", "c"], []], ids=["borrowed", "guessed", "guessed alone"])
 @pytest.mark.parametrize("more", ["'GET', 'unnamed'", "'DBSIZE'"])
 def test_a_void_run_leaves_no_trace(world: SpreadWorld, keys: list[str], more: str) -> None:

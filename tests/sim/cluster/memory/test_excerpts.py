@@ -58,6 +58,7 @@ def test_queue_commands_answer_as_on_whole_values_and_others_change_nothing(smal
 POP = "local got = redis.call('LPOP', KEYS[1], 50) redis.call('INCR', KEYS[2]) return got"
 
 
+@pytest.mark.sample(3)
 @pytest.mark.parametrize("is_stranger", [True, False])
 @pytest.mark.parametrize(("clients", "pipeline"), [(16, 1), (1, 16), (4, 4)])
 def test_sharing_an_excerpt_changes_no_reply(monkeypatch, clients, pipeline, is_stranger):

@@ -14,6 +14,7 @@ def kept_bytes(process) -> int:
     return sum(len(reply) for table in tables for _, _, replies in table for reply in replies.values())
 
 
+@pytest.mark.sample(3)
 @pytest.mark.parametrize("size", [1, 3])
 @pytest.mark.parametrize("is_early", [False, True])
 @pytest.mark.parametrize("pop", POPS, ids=["blocking", "script", "plain"])

@@ -40,6 +40,7 @@ def holders(server):
     return found
 
 
+@pytest.mark.sample(6)
 @pytest.mark.parametrize("is_contended", [False, True], ids=["tried", "ordered"])
 @pytest.mark.parametrize("name", REQUESTS)
 @pytest.mark.parametrize("factor", [1, 3])

@@ -16,6 +16,7 @@ ROWS = "strings,lists,hashes,sets,sorted-sets,streams,json,renames,deadlines,lon
 ROWS += f",nodes=3,shards=3,kill,transfer,maxmemory={STARTUP_BYTES + ROOM}"
 
 
+@pytest.mark.sample(1)
 @pytest.mark.parametrize(("seed", "policy"), list(enumerate(POLICIES)))
 def test_replicas_end_just_within_the_limit(seed, policy):
     """A storm of the random test gives the nodes a history, and then they are filled twice over."""

@@ -14,6 +14,7 @@ FORMS = {
 }
 
 
+@pytest.mark.sample(3)
 @pytest.mark.parametrize("shards", [1, 2])
 @pytest.mark.parametrize("form", FORMS)
 def test_commands_that_wait_in_front_of_long_values_run_first(form, shards):

@@ -77,6 +77,7 @@ def test_a_shard_of_small_keys_gives_up_no_larger_part_than_the_others() -> None
     assert 38 <= world.ask(1, "DBSIZE") - left <= 40 and 8 <= left < 35, "the other shard has turned over once"
 
 
+@pytest.mark.sample(3)
 @pytest.mark.parametrize("policy", ["allkeys-lru", "allkeys-lfu", "volatile-ttl"])
 @pytest.mark.parametrize("spread", [True, False], ids=["three leaders", "one node"])
 def test_hot_keys_stay_while_another_shard_has_idle_ones(policy: str, spread: bool) -> None:

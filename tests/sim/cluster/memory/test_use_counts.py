@@ -37,6 +37,7 @@ def with_payload(length=1, **settings):
     return world, world.ask(1, "RPUSH b" + " x" * length, "DUMP b")
 
 
+@pytest.mark.sample(3)
 @pytest.mark.parametrize("length", [1, 2000])
 @pytest.mark.parametrize("node", [1, 2, 3])
 def test_a_counter_moves_with_its_value(node, length):

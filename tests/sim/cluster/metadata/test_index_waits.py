@@ -40,6 +40,7 @@ def writes(first=0, count=COUNT):
     return [f"HSET doc:{number} n 1" for number in range(first, first + count)]
 
 
+@pytest.mark.sample(2)
 @pytest.mark.parametrize("shards", [1, 3])
 @pytest.mark.parametrize("is_new", [False, True])
 @pytest.mark.parametrize("mode", ["READWRITE", "READONLY"])

@@ -28,6 +28,7 @@ def read_log(process, shard):
     return [payload for _, payload in entries.payloads]
 
 
+@pytest.mark.sample(7)
 @pytest.mark.parametrize("shards", [1, 3])
 @pytest.mark.parametrize("name", INPUTS)
 def test_no_entry_has_a_password(name, shards):

@@ -33,6 +33,7 @@ def test_a_script_obeys_min_replicas_to_write(world):
     assert ask(world, "CONFIG SET min-replicas-to-write 2", ["EVAL", WRITE, "1", "k"]) == "OK"
 
 
+@pytest.mark.sample(11)
 @pytest.mark.parametrize(
     ("requests", "code", "failed"),
     [
@@ -94,6 +95,7 @@ def test_a_client_is_served_behind_the_whole_block_that_pushes(world):
     assert ask(world, "SLOWLOG GET")[0][3] == ["BLPOP", "k", "0"]
 
 
+@pytest.mark.sample(2)
 @pytest.mark.parametrize("count", [3, 200])
 def test_every_node_counts_expiring_hashes_and_expired_fields(world, count):
     def counts():
@@ -113,6 +115,7 @@ def test_every_node_counts_expiring_hashes_and_expired_fields(world, count):
     assert info(world, "stats")["expired_subkeys"] == "0"
 
 
+@pytest.mark.sample(1)
 def test_expired_keys_are_counted(world):
     def expire(count):
         ask(world, *[f"SET {{k}}{number} v PX 20" for number in range(count)], "SET a v PX 20", "SET b v PX 20")

@@ -114,6 +114,7 @@ def test_a_collection_that_is_replaced_all_the_time_still_moves():
         finish(world, "SMEMBERS b")
 
 
+@pytest.mark.sample(6)
 @pytest.mark.parametrize("request_", ["DEL b", "SET b small", "RENAME b c", "MOVE b 2", "FLUSHDB", "SWAPDB 1 2"])
 @pytest.mark.parametrize("is_cold", [False, True])
 def test_one_of_two_values_with_the_same_name_goes_away_while_they_move(request_, is_cold):
@@ -189,6 +190,7 @@ def test_a_restarted_target_has_the_copy_in_its_checkpoint(world, monkeypatch):
     finish(world)
 
 
+@pytest.mark.sample(2)
 @pytest.mark.parametrize("request_", ["MAKO MOVE STOP", "DEL b", "FLUSHALL"])
 def test_an_abandoned_copy_is_invisible_and_deleted(world, request_):
     world.ask(1, request_)

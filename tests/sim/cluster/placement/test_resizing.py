@@ -27,6 +27,7 @@ DEPLOYMENTS = pytest.mark.parametrize(
 )
 
 
+@pytest.mark.sample(1)
 @DEPLOYMENTS
 def test_without_faults_no_client_gets_an_error(settings: dict[str, int]) -> None:
     """Both begin with one shard."""
@@ -172,6 +173,7 @@ MUTATIONS: dict[str, tuple[Scenario, type, str, object]] = {
 }
 
 
+@pytest.mark.sample(1)
 @pytest.mark.parametrize("name", MUTATIONS)
 def test_a_rule_holds_and_shows_when_it_is_broken(name: str, monkeypatch: pytest.MonkeyPatch) -> None:
     scenario, owner, attribute, broken = MUTATIONS[name]

@@ -47,6 +47,7 @@ CUTS = [(*nodes, "one way") for nodes in permutations(NODES)]
 CUTS += [(*nodes, kind) for nodes in permutations(NODES) if nodes[0] < nodes[1] for kind in ("silent", "noticed")]
 
 
+@pytest.mark.sample(4)
 @pytest.mark.parametrize(("one", "other", "third", "kind"), CUTS)
 def test_every_node_serves_every_key(world: CutWorld, one: int, other: int, third: int, kind: str) -> None:
     world.cut((one, other), *([] if kind == "one way" else [(other, one)]), is_noticed=kind == "noticed")
@@ -55,6 +56,7 @@ def test_every_node_serves_every_key(world: CutWorld, one: int, other: int, thir
     assert [world.ask(node, "MGET a b c") for node in NODES] == [["3"] * 3] * 3, "each write took effect once"
 
 
+@pytest.mark.sample(1)
 @pytest.mark.parametrize("quiesce_seconds", [0, 1])
 def test_leaders_rest_while_the_link_is_cut_and_return_afterwards(quiesce_seconds: int) -> None:
     world = CutWorld(quiesce_seconds=quiesce_seconds)

@@ -199,12 +199,14 @@ def _tell(story: Callable[[Story], None], seeds: range = range(1, 6)) -> None:
         System.shut_down()
 
 
+@pytest.mark.sample(1)
 @pytest.mark.parametrize("story", dict.fromkeys(story for story, _ in CAUGHT_BY.values()))
 @pytest.mark.parametrize("seeds", [range(1, 3), pytest.param(range(3, 6), marks=pytest.mark.long)], ids=str)
 def test_the_checker_accepts(story: Callable[[Story], None], seeds: range) -> None:
     _tell(story, seeds)
 
 
+@pytest.mark.sample(2)
 @pytest.mark.parametrize("mutate", CAUGHT_BY)
 def test_the_checker_catches(mutate: Callable[[pytest.MonkeyPatch], None], monkeypatch: pytest.MonkeyPatch) -> None:
     story, complaint = CAUGHT_BY[mutate]

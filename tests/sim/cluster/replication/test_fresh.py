@@ -54,12 +54,14 @@ def longest_delay_of_reads(world, gap_ms):
     return max(delays)
 
 
+@pytest.mark.sample(2)
 @pytest.mark.parametrize("gap_ms", [20, 3000])
 @pytest.mark.parametrize("deployment", DEPLOYMENTS)
 def test_a_reader_sees_a_write_at_once(deployment, gap_ms):
     assert longest_delay_of_reads(quick(DEPLOYMENTS[deployment]()), gap_ms) < DELAY_US_MAX
 
 
+@pytest.mark.sample(3)
 @pytest.mark.parametrize("gap_ms", [1, 3000])
 @pytest.mark.parametrize("deployment", DEPLOYMENTS)
 def test_a_subscriber_gets_a_message_at_once(deployment, gap_ms):

@@ -46,6 +46,7 @@ def test_a_write_that_may_have_happened_gets_a_prefix_that_clients_do_not_retry(
     assert replies(client)[1] in ("1", None)
 
 
+@pytest.mark.sample(4)
 @pytest.mark.parametrize("command", ["INCR k", "GET k", "MSET a 1 b 2 c 3", "XREAD STREAMS k 0"])
 def test_what_no_leader_has_seen_gets_clusterdown(world, command):
     process = follower_of(world, b"k")
@@ -60,6 +61,7 @@ def test_what_no_leader_has_seen_gets_clusterdown(world, command):
     assert prefixes(client) == ["OK", "CLUSTERDOWN"]
 
 
+@pytest.mark.sample(1)
 def test_a_pipeline_waits_once(world):
     process = follower_of(world, b"k")
     client = Client(process)
@@ -80,6 +82,7 @@ def test_a_pipeline_waits_once(world):
     assert replies(client)[-1] == 1
 
 
+@pytest.mark.sample(4)
 @pytest.mark.parametrize("command", ["BLPOP k 1", "BLMPOP 1 1 k LEFT", "XREAD BLOCK 1000 STREAMS k $", "BLPOP a b 1"])
 def test_a_blocking_command_waits_and_is_then_closed(world, command):
     process = follower_of(world, b"k")
@@ -117,6 +120,7 @@ def test_a_failover_is_no_error_for_a_blocking_command(world):
     assert replies(client) == [None]
 
 
+@pytest.mark.sample(2)
 @pytest.mark.parametrize("how", ["SCRIPT LOAD", "EVAL"])
 @pytest.mark.parametrize("node", [0, 1])
 def test_a_loaded_script_outlives_the_leader(world, how, node):

@@ -27,6 +27,7 @@ def requests(here, lost):
     }
 
 
+@pytest.mark.sample(2)
 @pytest.mark.parametrize("delay_ms", [0, 1500], ids=["at once", "once it is known"])
 @pytest.mark.parametrize("fault", ["crash", "pause"])
 def test_every_request_ends_in_time(fault, delay_ms):

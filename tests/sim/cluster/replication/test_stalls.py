@@ -53,6 +53,7 @@ def run_scripts(world, busy, milliseconds, count, monkeypatch):
         world.run(rng.choice((1, 1, 1, 250)))
 
 
+@pytest.mark.sample(1)
 @pytest.mark.parametrize(("shards", "milliseconds"), [(1, 2000), (3, 2000), (3, 1600), (3, 3000)])
 def test_consecutive_scripts_move_no_leader(shards, milliseconds, monkeypatch):
     world = World(shards=shards, spreads_leaders=True)

@@ -21,6 +21,7 @@ def stale_reads(world, writer, count):
     return stale
 
 
+@pytest.mark.sample(3)
 @pytest.mark.parametrize("writer", [1, 2])
 @pytest.mark.parametrize(("size", "shards"), [(3, 1), (3, 3), (2, 2)])
 def test_readers_see_the_write(size, shards, writer):

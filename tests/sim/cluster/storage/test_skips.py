@@ -160,6 +160,7 @@ MUTATIONS = {
 }
 
 
+@pytest.mark.sample(6)
 @pytest.mark.parametrize("story", dict.fromkeys(MUTATIONS.values()))
 @pytest.mark.parametrize("level", [BLOCKS - 1, BLOCKS])
 def test_a_restart_loads_what_memory_has(monkeypatch, story, level):

@@ -133,6 +133,7 @@ def test_keys_are_still_watched_when_a_transaction_has_to_go_alone(world: Spread
     assert replies(client) == ["OK", "OK", "QUEUED", None]
 
 
+@pytest.mark.sample(2)
 @HERE_AND_ELSEWHERE
 @pytest.mark.parametrize("is_in_the_log", [False, True])
 def test_when_the_leader_is_lost_each_is_executed_once(world: SpreadWorld, node: int, is_in_the_log: bool) -> None:

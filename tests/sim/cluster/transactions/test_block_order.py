@@ -113,6 +113,7 @@ def test_own_commands_do_not_run_when_a_watched_key_has_changed(anywhere) -> Non
     assert replies(client)[-2:] == [None, None]
 
 
+@pytest.mark.sample(4)
 @pytest.mark.parametrize("length", [1, 513, 100_000])
 def test_a_watch_of_any_key_outlasts_the_flush_of_another_database(anywhere, length: int) -> None:
     world, node = anywhere
@@ -125,6 +126,7 @@ def test_a_watch_of_any_key_outlasts_the_flush_of_another_database(anywhere, len
     assert replies(client)[-1] == ["OK"]
 
 
+@pytest.mark.sample(5)
 @pytest.mark.parametrize(
     ("lines", "reply"),
     [
@@ -147,6 +149,7 @@ def test_a_watch_has_its_place_in_a_pipeline(anywhere, lines, reply, is_one_pipe
     assert replies(client)[-1] == reply
 
 
+@pytest.mark.sample(6)
 @pytest.mark.parametrize("between", ["SELECT 1", "DBSIZE", "TIME", "SCAN 0", "WATCH k", "SCRIPT LOAD return(1)"])
 @pytest.mark.parametrize("where", ["alone", "leader", "follower"])
 def test_a_pipeline_waits_for_the_disk_once(where: str, between: str) -> None:
@@ -203,6 +206,7 @@ def test_a_request_that_queues_for_locks_does_not_break_its_batch() -> None:
     assert [replies(each) for each in clients] == [["PONG", "OK"]] * 3
 
 
+@pytest.mark.sample(2)
 @pytest.mark.parametrize("is_script_first", [False, True])
 @pytest.mark.parametrize("key", ["{a}y", "b"])
 @pytest.mark.parametrize("lacking", ["memory", "replicas"])

@@ -5,6 +5,7 @@ import pytest
 from tests.sim.cluster.world import World, replies
 
 
+@pytest.mark.sample(3)
 @pytest.mark.parametrize("has_left", [True, False])
 @pytest.mark.parametrize("shards", [1, 3])
 @pytest.mark.parametrize("seed", range(3))

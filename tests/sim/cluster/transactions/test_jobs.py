@@ -13,6 +13,7 @@ def world(request: pytest.FixtureRequest) -> World:
     return World() if request.param == "one shard" else SpreadWorld()
 
 
+@pytest.mark.sample(3)
 @pytest.mark.parametrize("last", ["OBJECT ENCODING a", "COPY a {a}2", "MSET b 1 c 1"])
 def test_a_blocked_client_is_served_between_two_steps(world: World, last: str) -> None:
     waiting = world.send(2, "BLPOP a 0")

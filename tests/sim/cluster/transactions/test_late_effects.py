@@ -71,6 +71,7 @@ FLUSHES = ["FLUSHALL", "MULTI / FLUSHALL / EXEC", "EVAL return(redis.call('FLUSH
 CREATE = "FT.CREATE i SCHEMA t TEXT"
 
 
+@pytest.mark.sample(4)
 @pytest.mark.parametrize("shards", [1, 3])
 @pytest.mark.parametrize("first", [*FLUSHES, "FT.DROPINDEX i DD"])
 def test_a_second_commit_leaves_a_newer_index(first, shards, monkeypatch):

@@ -57,6 +57,7 @@ def test_monitor_shows_the_commands_of_a_script_on_another_leaders_key(world):
     assert [line.split("] ")[1] for line in replies(monitor) if " lua]" in line] == ['"INCR" "a"']
 
 
+@pytest.mark.sample(3)
 @pytest.mark.parametrize("node", [1, 2, 3])
 @pytest.mark.parametrize("listens", ["PSUBSCRIBE __keyspace*", "CLIENT TRACKING ON BCAST", "CLIENT TRACKING ON"])
 def test_changes_are_announced_in_order_and_soon(world, node, listens):

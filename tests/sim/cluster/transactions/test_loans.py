@@ -61,6 +61,7 @@ class HotWorld(SpreadWorld):
         return not any(status[name] for status in statuses for name in ("prepared", "locks", "waiting"))
 
 
+@pytest.mark.sample(3)
 @pytest.mark.parametrize("node", [HOME, LENDER, THIRD])
 @pytest.mark.parametrize("keys", [("b", "c"), ("c", "b"), ("a", "c", "b")])
 def test_the_hot_key_is_never_locked(node, keys):
@@ -201,6 +202,7 @@ FAULTS = {
 }
 
 
+@pytest.mark.sample(4)
 @pytest.mark.parametrize("fault", FAULTS)
 @pytest.mark.parametrize("window", ["before the run", "at the run", "after the run"])
 @pytest.mark.parametrize("victim", [HOME, LENDER], ids=["home", "lender"])
@@ -256,6 +258,7 @@ def move(world, key, shard):
     return world.send(THIRD, f"MAKO MOVE SLOTS {slot} {slot} TO {shard}")
 
 
+@pytest.mark.sample(2)
 @pytest.mark.parametrize("key", ["b", "c"])
 @pytest.mark.parametrize("window", ["before the run", "after the run"])
 def test_a_retry_that_meets_a_moved_slot_runs_once(window, key):
@@ -350,6 +353,7 @@ def share_a_loan(exposure, is_neighbour_first):
     assert world.answer(neighbour) in (1, 2) and world.ask(HOME, "GET {b}hot") == "1"
 
 
+@pytest.mark.sample(3)
 @pytest.mark.parametrize("is_neighbour_first", [False, True])
 @pytest.mark.parametrize("exposure", EXPOSURES)
 def test_a_guest_does_not_wait_for_a_shard_that_only_another_has_seen(exposure, is_neighbour_first):
@@ -445,6 +449,7 @@ MUTATIONS = {
 """Each mutation has an attribute and its substitute, a story, and the problem that the story reports."""
 
 
+@pytest.mark.sample(4)
 @pytest.mark.parametrize("name", MUTATIONS)
 def test_a_broken_rule_is_noticed(name, monkeypatch):
     *mutation, story, problem = MUTATIONS[name]

@@ -90,6 +90,7 @@ def test_scripts_are_covered(place) -> None:
     assert "not allowed from script" in place.ask(["EVAL", "return redis.call('MAKO', 'ATOMIC')", "0"])
 
 
+@pytest.mark.sample(5)
 @pytest.mark.parametrize("events", ["", "KEA"])
 def test_a_failed_atomic_block_leaves_nothing(place, events) -> None:
     world = place.world

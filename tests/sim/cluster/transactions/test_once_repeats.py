@@ -72,6 +72,7 @@ def test_a_transient_failure_is_not_recorded(place) -> None:
         assert place.block(*block, before=login) == [1, -30 * count, 30 * count]
 
 
+@pytest.mark.sample(5)
 @pytest.mark.parametrize(("setting", "error"), [("maxmemory 1", "OOM"), ("min-replicas-to-write 5", "NOREPLICAS")])
 def test_a_server_that_refuses_writes_answers_a_repeat(place, setting, error) -> None:
     assert place.block(*TRANSFER) == [1, "OK", -30, 30]

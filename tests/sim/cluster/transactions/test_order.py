@@ -60,6 +60,7 @@ def test_notifications_keep_their_order_without_a_fetch(world, node, monkeypatch
     ]
 
 
+@pytest.mark.sample(6)
 @pytest.mark.parametrize("worker_node", [1, 2])
 @pytest.mark.parametrize(
     "pipeline",
@@ -112,6 +113,7 @@ def caching_client(world, node, mode=""):
     return client
 
 
+@pytest.mark.sample(5)
 @pytest.mark.parametrize("node", [1, 3])
 @pytest.mark.parametrize("mode", ["", "BCAST PREFIX a"])
 @pytest.mark.parametrize("write", WRITES)
@@ -224,6 +226,7 @@ def cut_off_with_long_results(world, monkeypatch, size=LONG):
     return client
 
 
+@pytest.mark.sample(6)
 @pytest.mark.parametrize("logged_ms", [None, 0, 2, 5, 20, 6000])
 @pytest.mark.parametrize("fault", ["none", "crash", "transfer"])
 @pytest.mark.parametrize("size", [20_000, LONG])
@@ -296,6 +299,7 @@ def test_a_shard_that_misses_the_decision_learns_it_from_another(world):
     assert world.ask(2, "MGET a c") == ["1", "1"]
 
 
+@pytest.mark.sample(1)
 @pytest.mark.parametrize(
     ("sent", "other"),
     [

@@ -31,6 +31,7 @@ def delayed(world, milliseconds):
     world.slow.update({(one, other): milliseconds * MS for one in world.members for other in world.members})
 
 
+@pytest.mark.sample(4)
 @pytest.mark.parametrize("skew_ms", [pytest.param(0, marks=pytest.mark.release), -60, 60])
 @pytest.mark.parametrize("reads", [["GET a"], ["MGET a c"], ["READONLY", "GET a"]], ids=lambda each: each[0])
 @pytest.mark.parametrize("renewal", RENEWALS)
@@ -54,6 +55,7 @@ def test_an_expired_key_does_not_come_back(renewal, reads, skew_ms):
         assert not (has_expired and world.ask(3, "GET a")), f"renewed {early_ms} ms before its deadline"
 
 
+@pytest.mark.sample(1)
 @pytest.mark.parametrize("read", [[b"EXISTS", b"a"], EXISTS_SCRIPT], ids=["command", "script"])
 def test_a_replica_whose_clock_is_behind_shows_no_key_that_its_session_has_seen_expire(read):
     world = SpreadWorld()

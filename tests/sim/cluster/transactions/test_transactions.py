@@ -106,6 +106,7 @@ def test_an_answer_in_the_log_is_all_of_it() -> None:
     check_repeated(client.replies)
 
 
+@pytest.mark.sample(3)
 @pytest.mark.parametrize("world_class", [World, ShardsWorld])
 @pytest.mark.parametrize(
     ("before", "queued", "is_told"),
@@ -127,6 +128,7 @@ def test_what_is_read_before_it_is_tracked_is_not_kept(
     assert answer.count(b"invalidate") == is_told
 
 
+@pytest.mark.sample(2)
 @pytest.mark.parametrize("world_class", [World, ShardsWorld])
 @pytest.mark.parametrize("login", ["AUTH guest p", "HELLO 3 AUTH guest p SETNAME me"])
 def test_who_logs_in_may_do_no_more_than_that_user(world_class: type[World], login: str) -> None:

@@ -37,6 +37,7 @@ def test_a_key_past_its_deadline_is_none_in_an_exchange_of_databases(stale: list
     assert client.replies.endswith(b"+QUEUED\r\n*1\r\n+PONG\r\n")
 
 
+@pytest.mark.sample(3)
 @pytest.mark.parametrize("is_leader", [True, False])
 @pytest.mark.parametrize("is_deleted", [True, False], ids=["deleted", "not deleted yet"])
 @pytest.mark.parametrize(("lifetime_ms", "holds"), [(b"1", True), (b"150", False), (b"9000", True)])
@@ -91,6 +92,7 @@ OTHER_FLUSH = [[b"SELECT", b"1"], [b"SET", b"k", b"other"], [b"FLUSHDB"]]
 TWO_SWAPS = [[b"SWAPDB", b"1", b"2"], [b"SWAPDB", b"2", b"3"]]
 
 
+@pytest.mark.sample(8)
 @pytest.mark.parametrize("is_leader", [True, False])
 @pytest.mark.parametrize(
     ("setup", "meanwhile", "holds"),

@@ -26,6 +26,7 @@ def run(interpreter: Interpreter, source: str, host: RecordingHost) -> Reply:
         assert time.process_time() - start < SECONDS_MAX
 
 
+@pytest.mark.sample(5)
 @pytest.mark.parametrize(
     "source, reply",
     [

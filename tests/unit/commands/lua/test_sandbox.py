@@ -221,6 +221,7 @@ def test_every_function_of_c_in_reach_is_known_to_be_safe(interpreter: Interpret
     assert sorted(run(interpreter, source)) == sorted(expected.encode().split())
 
 
+@pytest.mark.sample(13)
 @pytest.mark.parametrize(
     "source",
     [
