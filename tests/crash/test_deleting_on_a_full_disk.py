@@ -20,7 +20,6 @@ def load(client) -> None:
         client.set(key, os.urandom(100_000))
 
 
-@pytest.mark.sample(1)
 @pytest.mark.parametrize(("shards", "how"), [(1, "DEL"), (1, "FLUSHALL"), (3, "UNLINK")])
 def test_deleting_is_the_way_out(small_disk, new_server, shards, how) -> None:  # noqa: F811
     """Less is free than the compaction may need, so it takes the ballast."""

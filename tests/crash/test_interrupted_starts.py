@@ -67,8 +67,8 @@ CASES = {
 }
 
 
-def cases(default, release):
-    marks = {default: [], release: [pytest.mark.release]}
+def cases(*release, default=""):
+    marks = {default: []} | dict.fromkeys(release, pytest.mark.release)
     return [pytest.param(name, marks=marks.get(name, [pytest.mark.long])) for name in CASES]
 
 
@@ -149,7 +149,6 @@ def test_every_outcome_has_a_case():
     assert {case.outcome for case in CASES.values()} == {*Outcome}
 
 
-@pytest.mark.release
 @pytest.mark.parametrize("name", cases("found", "replace and join"))
 def test_a_power_cut(name, stopped, tmp_path):
     run, tried = Start(name, stopped, tmp_path), []
@@ -182,7 +181,7 @@ def full_from(number, syncs):
     return patch.multiple(os, fsync=sync, fdatasync=sync)
 
 
-@pytest.mark.parametrize("name", cases("alone", "repair and rejoin"))
+@pytest.mark.parametrize("name", cases("repair and rejoin", default="alone"))
 def test_a_full_disk(name, stopped, tmp_path):
     run = Start(name, stopped, tmp_path)
     for number in count():

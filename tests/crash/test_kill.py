@@ -99,7 +99,6 @@ def _joined(workloads: list[Workload]) -> list[dict[bytes, object]]:
     return state
 
 
-@pytest.mark.sample(1)
 @pytest.mark.parametrize("durability", ["sync", "interval"])
 def test_nothing_acknowledged_is_lost(new_server: ServerFactory, durability: str) -> None:
     server = new_server(durability=durability, settings={"checkpoint_log_bytes": 30_000})

@@ -51,7 +51,6 @@ def test_the_report_of_an_older_glibc_gives_the_same_figure() -> None:
     assert meter._old_glibc_bytes() > sum(map(len, blocks))
 
 
-@pytest.mark.sample(1)
 @pytest.mark.parametrize("cold", ["yes", "no"])
 def test_an_allocator_without_counters_costs_no_more_keys(tmp_path, cold) -> None:
     """Neither the tables that reads map count, nor the memory of evicted keys that the allocator keeps."""

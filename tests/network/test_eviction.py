@@ -74,7 +74,6 @@ def fill(client: Client, count: int, prefix: str = "key", **options: object) -> 
     return refused
 
 
-@pytest.mark.sample(1)
 @pytest.mark.parametrize("policy", ["allkeys-lru", "allkeys-lfu", "allkeys-random"])
 def test_any_key_goes(client: Client, policy: str) -> None:
     bytes_max = limit(client, policy)
@@ -84,7 +83,6 @@ def test_any_key_goes(client: Client, policy: str) -> None:
     assert evicted_keys(client) == KEYS - client.dbsize() and ROOM / 700 < client.dbsize() < ROOM / 500
 
 
-@pytest.mark.sample(2)
 @pytest.mark.parametrize("policy", ["volatile-lru", "volatile-lfu", "volatile-random", "volatile-ttl"])
 def test_only_keys_with_a_deadline_go(client: Client, policy: str) -> None:
     fill(client, 500, "stays")
@@ -223,7 +221,6 @@ def survivors(client: Client, policy: str) -> tuple[float, float]:
     return left / len(hot), others / (keys - len(hot))
 
 
-@pytest.mark.sample(1)
 @pytest.mark.redis
 @pytest.mark.parametrize("policy", ["allkeys-lru", "allkeys-lfu"])
 def test_what_is_used_stays_as_well_as_in_redis(client: Client, redis_server: Path, policy: str) -> None:

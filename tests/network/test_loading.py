@@ -180,7 +180,6 @@ def test_makoctl_waits_for_a_node_that_loads(node: HeldNode, monkeypatch: pytest
     assert reasons[0] == "the node is loading its data"
 
 
-@pytest.mark.sample(1)
 @pytest.mark.parametrize("action", ["backup", "export"])
 def test_a_backup_waits_for_a_node_that_restarts(
     node: HeldNode, monkeypatch: pytest.MonkeyPatch, tmp_path: Path, action: str

@@ -86,7 +86,6 @@ def _reply_of_a_write(connect):
     send(connect(), "EVAL", "redis.call('SET', '0', 'x') return string.rep('x', 20000000)", 0)
 
 
-@pytest.mark.sample(3)
 @pytest.mark.parametrize(
     "hold",
     [_unread_reply, _unfinished_request, _open_transaction, _commands_behind_a_blocked_one, _slow_subscribers,

@@ -48,7 +48,6 @@ def written(tmp_path_factory):
         yield node, Path(archiver.place[0])
 
 
-@pytest.mark.sample(1)
 @pytest.mark.parametrize("damage", DAMAGES)
 def test_one_damaged_object_costs_only_what_depends_on_it_alone(tmp_path, written, target, damage):
     original, archiver = written[1], Archiver(tmp_path)

@@ -239,7 +239,6 @@ def test_every_missing_right_is_found_first(node, file):
     assert strings(client) == KEYS
 
 
-@pytest.mark.sample(2)
 @pytest.mark.parametrize(
     ("configuration", "error"),
     [

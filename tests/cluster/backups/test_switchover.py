@@ -172,7 +172,6 @@ def interrupted(owner, name, calls):
         yield
 
 
-@pytest.mark.sample(3)
 @pytest.mark.parametrize(
     ("point", "writable"),
     [

@@ -18,7 +18,6 @@ def link(data):
     data.symlink_to(data.rename(data.with_name("disk")))
 
 
-@pytest.mark.sample(1)
 @pytest.mark.parametrize("is_renamed", [True, False])
 def test_an_emptied_directory_does_not_become_a_new_server(tmp_path, is_renamed):
     with Commands(tmp_path) as commands:

@@ -215,7 +215,6 @@ def test_a_node_of_the_last_release_repairs_itself_until_the_upgrade_is_finalize
             upgraded[0].client(**login).execute_command("MAKO", "STATUS")
 
 
-@pytest.mark.sample(1)
 @pytest.mark.parametrize("end", ["kill", "stop"])
 def test_an_interrupted_request_for_a_repair_is_resumed(tmp_path, end):
     """The older copy of a directory would otherwise vote, and undo a write that only it and one other node had."""

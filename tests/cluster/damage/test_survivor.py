@@ -32,7 +32,6 @@ def refusal(config: Path, node: str) -> str:
     return done.stderr
 
 
-@pytest.mark.sample(1)
 @pytest.mark.parametrize("shards", [1, 3])
 def test_a_survivor_goes_on(tmp_path: Path, shards: int) -> None:
     small = {"checkpoint_log_bytes": 8192, "log_keep_bytes": 8192}

@@ -17,7 +17,6 @@ def verify(node, capsys, *words, status=0):
     return capsys.readouterr().out
 
 
-@pytest.mark.sample(1)
 @pytest.mark.parametrize("cold", ["no", "always"])
 def test_every_type_is_equal_after_replicas_have_restarted_at_different_moments(cold, tmp_path, capsys):
     with Cluster(tmp_path, shards=2, parameters={"cold-values": cold}).start() as cluster:

@@ -108,7 +108,6 @@ def test_a_cache_is_steady_and_takes_at_most_three_times_its_limit(
         assert 0.75 * limit < max(sizes) * len(VALUE) < 1.25 * limit
 
 
-@pytest.mark.sample(1)
 @pytest.mark.parametrize(
     ("kind", "count"),
     [

@@ -21,7 +21,6 @@ def cluster(tmp_path: Path, request: pytest.FixtureRequest) -> Iterator[Cluster]
         yield running
 
 
-@pytest.mark.sample(1)
 def test_leaders_come_and_go_and_nothing_is_lost_repeated_or_old(cluster: Cluster) -> None:
     counters = [Counter(node) for node in cluster.nodes]
     for counter in counters:

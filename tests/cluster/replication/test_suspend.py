@@ -46,7 +46,6 @@ def leads_the_keys(node: Node, shards: int) -> bool:
     return node.info("replication")["role"] == "master"
 
 
-@pytest.mark.sample(1)
 @pytest.mark.parametrize("shards", [1, 3])
 def test_a_resumed_leader_answers_no_stale_read(tmp_path: Path, shards: int) -> None:
     settings = {"shards": shards, "prefer_spread_leaders": False}

@@ -184,7 +184,6 @@ def test_requests_for_all_shards_at_once(cluster: Cluster) -> None:
             each.close()
 
 
-@pytest.mark.sample(1)
 @pytest.mark.parametrize("name", [b"EVAL", b"EVAL_RO"])
 def test_a_script_is_killed_once_and_those_beside_it_take_place_once(cluster: Cluster, name: bytes) -> None:
     """Its transaction has taken too long for the other shards by then, and is repeated."""

@@ -202,7 +202,7 @@ def check(steps, *, is_sharded=False):
             assert copy.contents() == source.contents(), done
 
 
-@pytest.mark.sample(8)
+@pytest.mark.sample(15)
 @pytest.mark.parametrize("is_sharded", [False, True])
 @pytest.mark.parametrize("family", FAMILIES)
 def test_a_replay_ends_equal(family, is_sharded):

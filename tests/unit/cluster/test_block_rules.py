@@ -213,7 +213,6 @@ MUTATIONS = {
 OTHER_STORIES = [grows_large, pending_after_flush, deleted_after_flush, swapped_after_flush]
 
 
-@pytest.mark.sample(8)
 @pytest.mark.parametrize("story", dict.fromkeys([*MUTATIONS.values(), *OTHER_STORIES]))
 def test_a_restart_loads_what_the_log_leads_to(story):
     story()

@@ -179,7 +179,6 @@ def test_a_preferred_node_that_cannot_learn_lets_another_one_lead(seed: int) -> 
     assert bench[3].status().commit_index > 6
 
 
-@pytest.mark.sample(6)
 @pytest.mark.parametrize("failed_terms", [0, 5])
 @pytest.mark.parametrize("is_reluctant", [False, True])
 @pytest.mark.parametrize(

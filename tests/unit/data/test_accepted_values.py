@@ -116,7 +116,6 @@ def test_every_write_command_has_a_template():
     assert {name for name, row in TABLE.items() if row.is_write} - extremes.command_names() == NOT_OF_CLIENTS
 
 
-@pytest.mark.sample(6)
 @pytest.mark.parametrize("family", extremes.FAMILIES)
 def test_what_is_accepted_survives(family):
     for seed in SEEDS:

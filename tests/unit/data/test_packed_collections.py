@@ -157,7 +157,6 @@ def check_against(value, model, probe):
     assert value.packed == decode_value(encode_value(value)).packed
 
 
-@pytest.mark.sample(6)
 @pytest.mark.parametrize("seed", range(2))
 @pytest.mark.parametrize(
     ("step", "size"),

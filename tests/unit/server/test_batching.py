@@ -276,7 +276,6 @@ def of_client(number: int, requests: Sequence[Request]) -> list[Request]:
     ]
 
 
-@pytest.mark.sample(1)
 @pytest.mark.usefixtures("one_moment")
 @pytest.mark.parametrize("durability", ["memory", "interval", "replicated"])
 def test_pipelines_side_by_side_as_one_by_one(make_server: MakeServer, durability: str) -> None:

@@ -78,7 +78,6 @@ MOVE = "BLMOVE source k LEFT LEFT 0"
 RULE = "TS.CREATE source / TS.CREATE k / TS.CREATERULE source k AGGREGATION sum 10 / TS.ADD source 1 1"
 
 
-@pytest.mark.sample(5)
 @pytest.mark.parametrize("is_leader", [True, False])
 @pytest.mark.parametrize(
     ("mode", "other", "texts"),

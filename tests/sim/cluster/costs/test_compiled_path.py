@@ -98,7 +98,6 @@ def test_every_core_command_is_tried() -> None:
     assert names - {"|".join(step.split()[:count]) for step in STEPS for count in (1, 2)} == UNTRIED
 
 
-@pytest.mark.sample(1)
 @pytest.mark.parametrize(("deployment", "protocol"), [("follower", 2), ("shards", 3)])
 def test_nothing_is_interpreted(deployment, protocol) -> None:
     """Periodic messages fall into some of the turns, so a call counts only if it happens in every round."""

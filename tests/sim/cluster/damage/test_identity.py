@@ -57,7 +57,6 @@ def lose_two(world: World) -> Any:
     return reader
 
 
-@pytest.mark.sample(1)
 @pytest.mark.parametrize("name", DEPLOYMENTS)
 def test_an_emptied_node_does_not_vote_and_rejoins_by_itself(name: str) -> None:
     world = World(**DEPLOYMENTS[name])

@@ -108,7 +108,6 @@ def test_they_go_around_a_transaction_that_needs_the_lost_shard(world):
     assert [stored(each, kept) for each in world.holders(KEPT) if not each.group(KEPT).is_leader] == ["old"] * 2
 
 
-@pytest.mark.sample(1)
 @pytest.mark.parametrize("survives", [True, False], ids=["committed", "void"])
 def test_checkpoints_leave_that_transaction_open(world, survives):
     """Every node starts again from a checkpoint that was written meanwhile. A large list is stored in parts."""

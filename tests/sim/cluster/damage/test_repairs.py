@@ -63,7 +63,6 @@ def finish(world):
     assert world.ask(1, ["MGET", *KEYS]) == KEYS
 
 
-@pytest.mark.sample(2)
 @pytest.mark.parametrize("name", DEPLOYMENTS)
 def test_two_damaged_nodes_are_repaired_one_after_the_other(name):
     world = World(**DEPLOYMENTS[name])

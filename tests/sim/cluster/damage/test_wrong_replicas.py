@@ -244,7 +244,6 @@ def spoil(process, numbers):
         database(process).put(b"key:%d" % number, b"wrong")
 
 
-@pytest.mark.sample(1)
 @pytest.mark.parametrize("what", ["many keys", "a large value", "an older level"])
 def test_the_replica_is_replaced_for(what, monkeypatch):
     monkeypatch.setattr(repair, "BYTES_MAX", 10 if what == "a large value" else repair.BYTES_MAX)
@@ -309,7 +308,6 @@ def test_an_outvoted_node_serves_no_read_and_no_backup_from_its_copy(monkeypatch
     assert "outvoted" in planting.readiness(victim) and not planting.readiness(world.leader())
 
 
-@pytest.mark.sample(1)
 @pytest.mark.parametrize("mutation", ["", "it sends snapshots", "it forgets at a restart"])
 def test_an_outvoted_node_sends_no_snapshot(mutation, monkeypatch):
     if mutation == "it sends snapshots":

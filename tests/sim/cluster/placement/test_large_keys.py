@@ -190,7 +190,6 @@ def test_a_restarted_target_has_the_copy_in_its_checkpoint(world, monkeypatch):
     finish(world)
 
 
-@pytest.mark.sample(2)
 @pytest.mark.parametrize("request_", ["MAKO MOVE STOP", "DEL b", "FLUSHALL"])
 def test_an_abandoned_copy_is_invisible_and_deleted(world, request_):
     world.ask(1, request_)

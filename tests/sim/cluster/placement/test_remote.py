@@ -110,7 +110,6 @@ def standalone_story() -> list[Any]:
     return ["OK" if request in ("READONLY", "READWRITE") else reply for request, reply in zip(STORY, found)]
 
 
-@pytest.mark.sample(2)
 @pytest.mark.parametrize("name", DEPLOYMENTS)
 def test_commands_are_answered_as_by_a_standalone_node(name: str) -> None:
     expected = standalone_story()

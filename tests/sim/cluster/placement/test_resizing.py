@@ -173,7 +173,6 @@ MUTATIONS: dict[str, tuple[Scenario, type, str, object]] = {
 }
 
 
-@pytest.mark.sample(1)
 @pytest.mark.parametrize("name", MUTATIONS)
 def test_a_rule_holds_and_shows_when_it_is_broken(name: str, monkeypatch: pytest.MonkeyPatch) -> None:
     scenario, owner, attribute, broken = MUTATIONS[name]

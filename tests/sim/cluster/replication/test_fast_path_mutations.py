@@ -199,7 +199,6 @@ def _tell(story: Callable[[Story], None], seeds: range = range(1, 6)) -> None:
         System.shut_down()
 
 
-@pytest.mark.sample(1)
 @pytest.mark.parametrize("story", dict.fromkeys(story for story, _ in CAUGHT_BY.values()))
 @pytest.mark.parametrize("seeds", [range(1, 3), pytest.param(range(3, 6), marks=pytest.mark.long)], ids=str)
 def test_the_checker_accepts(story: Callable[[Story], None], seeds: range) -> None:

@@ -54,7 +54,7 @@ def longest_delay_of_reads(world, gap_ms):
     return max(delays)
 
 
-@pytest.mark.sample(2)
+@pytest.mark.sample(3)
 @pytest.mark.parametrize("gap_ms", [20, 3000])
 @pytest.mark.parametrize("deployment", DEPLOYMENTS)
 def test_a_reader_sees_a_write_at_once(deployment, gap_ms):

@@ -33,7 +33,6 @@ def read_at_the_old_leader(shards, read):
     return str(replies(reader)[-1])
 
 
-@pytest.mark.sample(3)
 @pytest.mark.parametrize("shards, read", READS)
 def test_a_read_shows_what_the_successor_has_acknowledged(shards, read):
     assert "new" in read_at_the_old_leader(shards, read)

@@ -449,7 +449,6 @@ MUTATIONS = {
 """Each mutation has an attribute and its substitute, a story, and the problem that the story reports."""
 
 
-@pytest.mark.sample(4)
 @pytest.mark.parametrize("name", MUTATIONS)
 def test_a_broken_rule_is_noticed(name, monkeypatch):
     *mutation, story, problem = MUTATIONS[name]

@@ -31,7 +31,7 @@ def delayed(world, milliseconds):
     world.slow.update({(one, other): milliseconds * MS for one in world.members for other in world.members})
 
 
-@pytest.mark.sample(4)
+@pytest.mark.sample(5)
 @pytest.mark.parametrize("skew_ms", [pytest.param(0, marks=pytest.mark.release), -60, 60])
 @pytest.mark.parametrize("reads", [["GET a"], ["MGET a c"], ["READONLY", "GET a"]], ids=lambda each: each[0])
 @pytest.mark.parametrize("renewal", RENEWALS)

@@ -92,7 +92,6 @@ OTHER_FLUSH = [[b"SELECT", b"1"], [b"SET", b"k", b"other"], [b"FLUSHDB"]]
 TWO_SWAPS = [[b"SWAPDB", b"1", b"2"], [b"SWAPDB", b"2", b"3"]]
 
 
-@pytest.mark.sample(8)
 @pytest.mark.parametrize("is_leader", [True, False])
 @pytest.mark.parametrize(
     ("setup", "meanwhile", "holds"),
