@@ -117,6 +117,11 @@ def seal(key: bytes, body: bytes) -> bytes:
     return checksum.to_bytes(4, "big") + body
 
 
+def is_sealed(key: bytes, value: bytes) -> bool:
+    """Returns whether a row's checksum is that of its key and body."""
+    return value[: _CRC.size] == _CRC.pack(crc32(value[_CRC.size :], crc32(key)))
+
+
 def unseal(key: bytes, value: bytes, place: str) -> bytes:
     """The body of a row's value.
 

@@ -10,7 +10,6 @@ from collections.abc import Iterable, Iterator
 from contextlib import closing
 from functools import cached_property
 from pathlib import Path
-from zlib import crc32
 
 from makoredis.base.ids import SLOT_COUNT, Index, ShardId
 from makoredis.base.record import changed
@@ -22,6 +21,7 @@ from makoredis.storage.layout import (
     BATCH_NUMBER_KEY,
     DECIDED_KEY,
     checkpoint_key,
+    is_sealed,
     log_key,
     log_key_index,
     prefix_end,
@@ -50,7 +50,7 @@ Place = tuple[int, int]
 
 
 def _is_sealed(key: bytes, value: bytes) -> bool:
-    return value[:4] == crc32(value[4:], crc32(key)).to_bytes(4, "big") or (key[:1] == b"g" and not value)
+    return is_sealed(key, value) or (key[:1] == b"g" and not value)
 
 
 def _is_record(key: bytes) -> bool:

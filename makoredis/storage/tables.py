@@ -17,6 +17,7 @@ from makoredis.base.record import record
 from makoredis.storage.bad_sectors import read_with_zeros
 from makoredis.storage.engine import Op, Ops
 from makoredis.storage.errors import Damaged
+from makoredis.storage.layout import is_sealed
 from makoredis.storage.torn import LogFile, masked_crc, misses_first_log
 
 _TRAILER_BYTES = 5
@@ -54,11 +55,14 @@ class Gap:
     """What could be parsed without the checksum. Any of it may be wrong."""
     is_listed: bool = False
     """Whether `remains` has all its keys: they fill the blocks exactly, and the filters confirm each."""
+    neighbours: list[tuple[bytes, bytes]] = field(default_factory=list)
+    """The keys of adjacent rows whose own checksums hold. No key lies between them, whatever a filter says."""
 
     def may_hide(self, key: bytes) -> bool:
         if not self.first <= key <= self.last:
             return False
-        return self.filters is None or any(_may_contain(each, key) for each in self.filters)
+        is_possible = self.filters is None or any(_may_contain(each, key) for each in self.filters)
+        return is_possible and not any(before < key < after for before, after in self.neighbours)
 
 
 def read_manifest(directory: Path) -> tuple[list[Table], int]:
@@ -190,6 +194,8 @@ class TableReader:
         contents = [self._content[offset : offset + size] for offset, size in blocks]
         gap = Gap(first, last, filters, [], bool(filters) and all(map(_has_sound_keys, contents, filters or ())))
         for block, (_, size) in zip(contents, blocks):
+            if gap.is_listed:
+                gap.neighbours.extend(_sound_neighbours(block))
             for start, stop in pairwise([*_restarts(block), size]):
                 with suppress(ValueError, IndexError):
                     gap.remains.extend(_op(key, value) for key, value, _ in _entries(block[:stop], start))
@@ -233,6 +239,13 @@ def _has_sound_keys(block: bytes, bloom: bytes) -> bool:
         size = entries[-1][2] + _WORD.size * (1 + -(-len(entries) // _RESTART_INTERVAL))
         return size == len(block) and all(_may_contain(bloom, key[:-_SUFFIX_BYTES]) for key, _, _ in entries)
     return False
+
+
+def _sound_neighbours(block: bytes) -> list[tuple[bytes, bytes]]:
+    """Returns each pair of adjacent keys of a damaged block that their rows' checksums confirm."""
+    rows = ((key[:-_SUFFIX_BYTES], value) for key, value, _ in _entries(block))
+    keys = (key if is_sealed(key, value) else b"" for key, value in rows)
+    return [(before, after) for before, after in pairwise(keys) if before and after]
 
 
 def _restarts(block: bytes) -> list[int]:

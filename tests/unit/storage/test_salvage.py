@@ -13,6 +13,7 @@ from makoredis.storage.layout import log_key, seal
 from makoredis.storage.log import ShardLog, hard_state_op, load_hard_states, load_log
 from makoredis.storage.salvage import SoundCopy
 from makoredis.storage.state import StateTable
+from makoredis.storage.tables import TableReader, read_manifest
 from tests.damage import WAYS
 from tests.unit.storage.conftest import open_test_store
 
@@ -66,6 +67,34 @@ def test_every_row_is_right_or_in_doubt(layered, tmp_path, way):
             WAYS[way](table, rng)
         counts.append(len(copied(damaged, tmp_path, rows)))
     assert max(counts) and (way != "bit" or max(counts) < len(rows) / 5)
+
+
+@pytest.fixture
+def one_block(tmp_path):
+    """A table whose only block has the logs of two groups, and its keys."""
+    keys = [log_key(index // 4, index) for index in range(1, 8)]
+    with closing(LevelDbEngine(tmp_path / "db", create=True)) as engine:
+        engine.write_ops([(key, seal(key, b"<%d>" % key[-1])) for key in keys], sync=False)
+        engine.compact()
+    return read_manifest(tmp_path / "db")[0][0], keys
+
+
+def test_a_filters_false_positive_is_no_doubt_between_two_sound_rows(one_block):
+    table, _ = one_block
+    table.path.write_bytes(table.path.read_bytes().replace(b"<6>", b"=6>"))
+    (gap,) = TableReader(table).read()
+    assert not [index for index in range(4, 5000) if gap.may_hide(log_key(0, index))]
+
+
+def test_every_row_of_a_block_is_in_doubt_whichever_bit_is_flipped(one_block):
+    table, keys = one_block
+    sound = table.path.read_bytes()
+    for bit in range(8 * (sound.index(b"<7>") + 3)):
+        content = bytearray(sound)
+        content[bit // 8] ^= 1 << bit % 8
+        table.path.write_bytes(content)
+        (gap,) = TableReader(table).read()
+        assert all(map(gap.may_hide, keys))
 
 
 @pytest.mark.parametrize("from_end", [1, 45, 60, 100])
