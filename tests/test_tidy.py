@@ -201,6 +201,13 @@ def test_pure_packages_know_no_clock_disk_network_or_chance(package: str) -> Non
     assert not wrong, "\n".join(wrong)
 
 
+def test_deadlines_use_clocks_that_a_program_cannot_freeze() -> None:
+    """They come from `base/uptime.py`."""
+    clock = re.compile(r"\btime\.(monotonic|perf_counter)|^from time import .*(monotonic|perf_counter)", re.MULTILINE)
+    users = {_name(path) for path in _files("makoredis") if clock.search(path.read_text(encoding="utf-8"))}
+    assert users == {"makoredis/base/uptime.py"}
+
+
 def test_only_the_engine_knows_leveldb() -> None:
     users = {_name(path) for path in _files("makoredis") for _, module, _ in _imports(path) if module == "plyvel"}
     assert users == {"makoredis/storage/engine.py"}

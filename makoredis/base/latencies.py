@@ -11,7 +11,6 @@ _UNIT_BITS: Final = 10
 _UNIT_MICROSECONDS: Final = 1.024
 _BUCKET_COUNT: Final = 48
 """The last one begins at four years."""
-_SECONDS_MAX: Final = 86400.0
 
 Latencies = list[int]
 """By the number of bits of a time in units, how many took so long."""
@@ -65,9 +64,7 @@ class Histogram:
         self._longest = 0.0
 
     def add(self, seconds: float) -> None:
-        """Counts one duration, unless the clock has jumped, as it does when an application's test freezes it."""
-        if not 0 <= seconds < _SECONDS_MAX:
-            return
+        """Counts one duration."""
         record_latency(self.counts, int(seconds * 1e9))
         self.seconds += seconds
         if seconds > self._longest:

@@ -12,12 +12,13 @@ of small steps, and the reactor runs jobs between its turns in *slices* of half 
 A slice is part of a turn of its own: the turn's clock is set, and what a step proposes or sends leaves at its end.
 """
 
-import time
 from collections import deque
 from collections.abc import Callable, Iterator
 from enum import Enum
 from math import inf
 from typing import Final
+
+from makoredis.base.uptime import monotonic
 
 SLICE_SECONDS = 0.0005
 QUIET_SLICES = 8
@@ -29,8 +30,6 @@ RATIO_MIN = 0.25
 """Jobs without debt get this much time for each second that is left to clients."""
 DEBT_MAX = 5.0
 """At this debt jobs take nine tenths of the time, and clients always keep the rest."""
-PAUSE_SECONDS_MAX = 5.0
-"""A longer pause means that the clock has jumped, as it does when an application's test unfreezes it."""
 
 
 class Wait(Enum):
@@ -60,7 +59,7 @@ class Slice:
 
     def is_over(self) -> bool:
         """Returns whether the job has to yield. It is asked after each piece of work, so one is always done."""
-        return time.monotonic() > self.until
+        return monotonic() > self.until
 
 
 class Job:
@@ -114,8 +113,7 @@ class Jobs:
 
     def pause_seconds(self) -> float:
         """Returns how much longer clients have the node to themselves, if they have sent anything."""
-        seconds = self._paused_until - time.monotonic()
-        return seconds if 0 < seconds < PAUSE_SECONDS_MAX else 0.0
+        return max(0.0, self._paused_until - monotonic())
 
     def run_slice(self, *, has_input: bool = False, turn_seconds: float = 0.0) -> None:
         """Runs ready jobs until the slice is over or all of them wait.
@@ -127,14 +125,14 @@ class Jobs:
         weight = (1 + min(DEBT_MAX, max([0.0, *(job.debt() for job in self.ready)]))) ** 2
         ratio = self._ratio = RATIO_MIN * weight
         self._quiet_slices = 0 if has_input else self._quiet_slices + 1
-        began = now = time.monotonic()
+        began = now = monotonic()
         seconds = SLICE_SECONDS * min(QUIET_FACTOR_MAX, 1 + self._quiet_slices // QUIET_SLICES)
         self.slice.until = began + min(SLICE_SECONDS_MAX, max(seconds, ratio * turn_seconds))
         self.slice.writes_max = weight * weight + self._quiet_slices
         while self.ready:
             job = self.ready.popleft()
             is_over = self._run(job)
-            before, now = now, time.monotonic()
+            before, now = now, monotonic()
             self.seconds[job.name] += now - before
             self._longest[job.name] = max(now - before, self._longest.get(job.name, 0.0))
             if is_over:

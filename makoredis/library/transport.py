@@ -14,6 +14,7 @@ from typing import Any, Final
 import redis
 from redis import exceptions
 
+from makoredis.base.uptime import monotonic
 from makoredis.library.errors import DatabaseError, Unavailable, UnknownOutcome
 from makoredis.library.once import OnceWrite, Refused, Word
 from makoredis.library.views import Other, Row, Span, Stored
@@ -89,24 +90,24 @@ class CommandTransport:
 
     def call(self, *words: Word, is_write: bool) -> Any:
         """A command's reply. Raises: DatabaseError, Unavailable, UnknownOutcome."""
-        if not is_write or not self._retry_seconds or time.monotonic() < self._plain_until:
+        if not is_write or not self._retry_seconds or monotonic() < self._plain_until:
             return self._call_any(partial(_ask, words), is_write=is_write)
         try:
             return self._write_once(words)
         except Refused:
             self._takes_once = False
         reply = self._call_any(partial(_ask, words), is_write=True)
-        self._plain_until = time.monotonic() + PLAIN_SECONDS
+        self._plain_until = monotonic() + PLAIN_SECONDS
         return reply
 
     def _write_once(self, words: Sequence[Word]) -> Any:
         """Raises: Refused if nothing has run, and what `call` raises."""
         write = OnceWrite(words, max(RECORD_SECONDS_MIN, int(20 * self._retry_seconds)))
-        last_retry_at = time.monotonic() + write.seconds / 2
+        last_retry_at = monotonic() + write.seconds / 2
         try:
             reply = self._call_any(partial(write.ask, is_pipelined=self._takes_once), is_write=True)
         except UnknownOutcome as lost:
-            reply = self._repeat(write, lost, min(time.monotonic() + self._retry_seconds, last_retry_at))
+            reply = self._repeat(write, lost, min(monotonic() + self._retry_seconds, last_retry_at))
         else:  # no other copy can arrive, so the record has no use
             self._takes_once = True
             with suppress(DatabaseError):
@@ -117,7 +118,7 @@ class CommandTransport:
 
     def _repeat(self, write: OnceWrite, lost: UnknownOutcome, deadline: float) -> Any:
         """Raises: `lost`. No error of a later attempt says what became of the first."""
-        while time.monotonic() < deadline:
+        while monotonic() < deadline:
             try:
                 return self._call_any(partial(write.ask, is_pipelined=False), is_write=True)
             except (Unavailable, UnknownOutcome):

@@ -33,6 +33,7 @@ from mypy_extensions import mypyc_attr
 
 from makoredis.base.errors import StorageError
 from makoredis.base.latencies import Histogram
+from makoredis.base.uptime import monotonic
 from makoredis.storage.engine import Batch, Ops, ops_size
 from makoredis.storage.errors import DiskFull, FilesDeleted
 from makoredis.storage.store import Store
@@ -68,7 +69,6 @@ _MISSING_WORDS = (" missing", "No such file", "non-existent")
 """LevelDB and the store have no other way to report a deleted file."""
 
 T = TypeVar("T")
-_seconds: Final = time.perf_counter
 
 
 class Durability(Enum):
@@ -149,7 +149,7 @@ class DiskThread(Generic[T]):
         """Whether the loop waits in `write`. A completion is then reported to `_signals`, not to `wakeup_fd`."""
         self._signals: SimpleQueue[None] = SimpleQueue()
         self._direct_bytes = self._unpaced_bytes = 0
-        self._halvings, self._halvings_at = -1.0, time.monotonic()
+        self._halvings, self._halvings_at = -1.0, monotonic()
         """How often the paced rate was halved at that time. Below 0, writes are not paced."""
         self.write_count = 0
         self.syncs = Histogram()
@@ -159,7 +159,7 @@ class DiskThread(Generic[T]):
         self.delay_seconds = 0.0
         """How long the last write took, beyond what its size and the pace explain."""
         self._waits_since = self._excused_until = 0.0
-        self._check_at = time.monotonic() + CHECK_SECONDS
+        self._check_at = monotonic() + CHECK_SECONDS
         self._worker = threading.Thread(target=self._run, name="disk", daemon=True)
         self._worker.start()
 
@@ -187,7 +187,7 @@ class DiskThread(Generic[T]):
         """Returns the delay of the unfinished write so far; 0 without one."""
         if self.is_idle or self.state is not DiskState.RUNNING:
             return 0.0
-        return max(0.0, _seconds() - max(self._waits_since, self._excused_until))
+        return max(0.0, monotonic() - max(self._waits_since, self._excused_until))
 
     def submit(self, ops: Ops, token: T) -> None:
         """Queues operations to be written as one; `token` will be among the completed.
@@ -201,7 +201,7 @@ class DiskThread(Generic[T]):
         if self.state is DiskState.FAILED or self.state is DiskState.CLOSED:
             raise self.failure or StorageError("the disk thread is closed")
         if self.is_idle:
-            self._waits_since = _seconds()
+            self._waits_since = monotonic()
         self._submitted_count += 1
         if not ops:
             self._queue.put(_Submission(0, ops, None, 0, token))
@@ -228,7 +228,7 @@ class DiskThread(Generic[T]):
             or not self.is_fast
             or self.state is not DiskState.RUNNING
             or size > DIRECT_BYTES_MAX
-            or _seconds() > self._sync_overdue_at
+            or monotonic() > self._sync_overdue_at
             or (len(self._store.compactions) > 0 and not self._is_synced)
         ):
             self.submit(ops, token)
@@ -243,7 +243,7 @@ class DiskThread(Generic[T]):
             # The thread waits for its next order, so the store is this one's.
             number, ops = self._store.numbered(ops)
             try:
-                started = _seconds()
+                started = monotonic()
                 self._store.write_numbered(ops, number, sync=False)
                 self._note_write(started)
             except StorageError as error:
@@ -256,7 +256,7 @@ class DiskThread(Generic[T]):
             self._direct_bytes += size
             self.delay_seconds = self.last_write_seconds
             if self._unsynced_since is None:
-                self._unsynced_since = time.monotonic()
+                self._unsynced_since = monotonic()
                 self._queue.put(_Command.SYNC)
         return True
 
@@ -318,7 +318,7 @@ class DiskThread(Generic[T]):
         try:
             while self.state is not DiskState.CLOSED:
                 self._turn(self._next())
-                if time.monotonic() >= self._check_at:
+                if monotonic() >= self._check_at:
                     self._check_files()
         except StorageError as error:
             self._fail(error)
@@ -333,7 +333,7 @@ class DiskThread(Generic[T]):
                 self._store.restore_identity()
         except DiskFull as error:
             self._stop_writing(error)
-        self._check_at = time.monotonic() + max(CHECK_SECONDS, CHECK_SHARE * (time.thread_time() - started))
+        self._check_at = monotonic() + max(CHECK_SECONDS, CHECK_SHARE * (time.thread_time() - started))
 
     def _next(self) -> _Submission[T] | _Command | None:
         """What comes next from the queue; None when it is time for a sync or a check."""
@@ -341,7 +341,7 @@ class DiskThread(Generic[T]):
         if since is not None and self.state is not DiskState.FULL:
             due = min(due, since + self._sync_interval_seconds)
         try:
-            return self._queue.get(timeout=max(0.0, due - time.monotonic()))
+            return self._queue.get(timeout=max(0.0, due - monotonic()))
         except Empty:
             return None
 
@@ -387,7 +387,7 @@ class DiskThread(Generic[T]):
             self._write_group(group)
             if size:
                 self.delay_seconds = self.wait_seconds()
-            self._waits_since = _seconds()
+            self._waits_since = monotonic()
             for submission in group:
                 unwritten.popleft()
                 submission.ops, submission.batch = [], None  # freed while `queued_bytes` still explains them
@@ -404,7 +404,7 @@ class DiskThread(Generic[T]):
         self._unpaced_bytes += size
         if self._unpaced_bytes >= PACED_BYTES_MIN:
             size, self._unpaced_bytes = min(self._unpaced_bytes, WRITE_BYTES_MAX), 0
-            now, excess = time.monotonic(), self._store.engine.unmerged_tables() - PACED_TABLES
+            now, excess = monotonic(), self._store.engine.unmerged_tables() - PACED_TABLES
             remaining = self._halvings - abs(now - self._halvings_at) / PACE_DOUBLING_SECONDS
             self._halvings, self._halvings_at = max(float(min(excess, 4)), remaining), now
             if self._halvings >= 0:
@@ -413,7 +413,7 @@ class DiskThread(Generic[T]):
                 time.sleep(seconds)
 
     def _excuse(self, seconds: float) -> None:
-        self._excused_until = max(self._excused_until, _seconds() + seconds)
+        self._excused_until = max(self._excused_until, monotonic() + seconds)
 
     def _write_group(self, group: list[_Submission[T]]) -> None:
         """One write for all that have operations."""
@@ -422,7 +422,7 @@ class DiskThread(Generic[T]):
             return
         is_synced = self._is_synced  # the loop may change it during the write
         if len(group) == 1 and group[0].batch is None:
-            started = _seconds()
+            started = monotonic()
             self._store.write_numbered(group[0].ops, number, sync=is_synced)
             self._after_write(started, is_synced)
             return
@@ -434,17 +434,17 @@ class DiskThread(Generic[T]):
             if submission.batch is not None:
                 batches.append(submission.batch)
                 ops += submission.ops
-        started = _seconds()
+        started = monotonic()
         self._store.write(batches, ops, number, sync=is_synced)
         self._after_write(started, is_synced)
 
     def _after_write(self, started: float, is_synced: bool) -> None:
         self._note_write(started)
         if not is_synced and self._unsynced_since is None:
-            self._unsynced_since = time.monotonic()
+            self._unsynced_since = monotonic()
 
     def _note_write(self, started: float) -> None:
-        seconds = _seconds() - started
+        seconds = monotonic() - started
         self.last_write_seconds = seconds
         self.average_write_seconds += (min(seconds, COUNTED_SECONDS_MAX) - self.average_write_seconds) / AVERAGED_WRITES
         self.write_count += 1
@@ -456,13 +456,13 @@ class DiskThread(Generic[T]):
         since = self._unsynced_since
         if since is None:
             return
-        if now or time.monotonic() >= since + self._sync_interval_seconds:
+        if now or monotonic() >= since + self._sync_interval_seconds:
             self._unsynced_since = None  # before: what the loop writes during the sync is not part of it
-            started = _seconds()
+            started = monotonic()
             self._sync_overdue_at = started + self._sync_interval_seconds
             self._store.sync()
             self._sync_overdue_at = inf
-            self.syncs.add(_seconds() - started)
+            self.syncs.add(monotonic() - started)
 
     def _recover(self) -> None:
         """Opens the store anew with the ballast's space; stays FULL if that is not enough."""

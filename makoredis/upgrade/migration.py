@@ -14,11 +14,11 @@ Each batch is atomic and leaves a state from which the next start continues. Row
 number afterwards. Left out: answers to requests and messages for subscribers, since no client outlives the upgrade.
 """
 
-import time
 from collections.abc import Callable, Iterable, Iterator
 
 from makoredis.base.ids import Index, ShardId, Term
 from makoredis.base.record import Wire, changed, wire_decoder, wire_encode
+from makoredis.base.uptime import monotonic
 from makoredis.consensus.types import Configuration, Entry, EntryKind, decode_configuration, encode_configuration
 from makoredis.data.config import DataConfig
 from makoredis.data.effects import Effect, ExchangeDatabases, FlushDatabase, SwapDatabases
@@ -99,7 +99,7 @@ class _Writer:
 
     def write(self, step: str, batches: Iterable[Ops]) -> None:
         """A step that reads for long yields empty batches meanwhile."""
-        written_bytes, report_at = 0, time.monotonic() + PROGRESS_SECONDS
+        written_bytes, report_at = 0, monotonic() + PROGRESS_SECONDS
         for ops in batches:
             if ops:
                 self._store.write_ops(ops, sync=False)
@@ -109,8 +109,8 @@ class _Writer:
             if self._uncompacted_bytes > COMPACT_AFTER_BYTES:
                 self._store.engine.compact()
                 self._uncompacted_bytes = 0
-            if time.monotonic() >= report_at:
-                report_at = time.monotonic() + PROGRESS_SECONDS
+            if monotonic() >= report_at:
+                report_at = monotonic() + PROGRESS_SECONDS
                 self._progress(f"upgrading: {step}, {written_bytes >> 20:,} MiB written")
 
 

@@ -111,6 +111,39 @@ with makoredis.connect({embedded.url!r}) as db:
     assert not list(tmp_path.iterdir())
 
 
+def test_a_cluster_closes_after_the_clock_was_unfrozen_during_a_turn(tmp_path):
+    """The library is imported under the frozen clock too, so compiled modules see freezegun's functions."""
+    source = """
+import contextlib, pathlib, threading, freezegun
+from makoredis.pytest_plugin import _open_nodes
+
+freezegun.api.call_stack_inspection_limit = 0  # else it depends on the depth of a call whether it gets the real time
+frozen, thawed = freezegun.freeze_time("2020-01-01"), threading.Event()
+frozen.start()
+with contextlib.ExitStack() as stack:
+    one, two, three = _open_nodes(stack, pathlib.Path.cwd(), 3)
+
+    def thaw():
+        freezegun.api.call_stack_inspection_limit = 5
+        frozen.stop()
+        thawed.set()
+
+    engine = three._transport
+    engine._token.result().run_sync_soon(engine._server.clients.defer, thaw)
+    while not thawed.is_set():
+        three.put(b"k", b"v")
+
+    def keep_busy():
+        with contextlib.suppress(makoredis.DatabaseError):
+            while True:
+                three.count()
+
+    threading.Thread(target=keep_busy, daemon=True).start()
+    faulthandler.dump_traceback_later(60, exit=True)
+"""
+    python(tmp_path, PROLOGUE + source)
+
+
 def test_the_fixtures_work_under_freezegun(tmp_path):
     (tmp_path / "test_app.py").write_text("""
 import freezegun, pytest
@@ -138,7 +171,7 @@ def test_keys_expire_by_the_frozen_clock(frozen, makoredis_db):
     frozen.tick(3601)
     assert makoredis_db.get(b"k") is None and makoredis_db.redis().get("k") is None
 """)
-    options = ["-q", "-p", "makoredis.pytest_plugin", "-p", "no:cacheprovider", "--basetemp", "temp"]
+    options = ["-qs", "-p", "makoredis.pytest_plugin", "-p", "no:cacheprovider", "--basetemp", "temp"]
     run = f"import pytest; os.environ['PYTEST_DISABLE_PLUGIN_AUTOLOAD'] = '1'; sys.exit(pytest.main({options}))"
     assert "3 passed" in python(tmp_path, PROLOGUE + run)
 

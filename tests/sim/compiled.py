@@ -8,7 +8,7 @@ from typing import Any
 
 from tools.server_command import ROOT
 
-NAMES = ("monotonic", "perf_counter", "perf_counter_ns", "thread_time", "process_time", "time", "time_ns", "sleep")
+NAMES = ("thread_time", "process_time", "time", "time_ns", "sleep")
 clocks: dict[str, Callable[..., Any]] = {name: getattr(time, name) for name in NAMES}
 """What each function of `time` calls after `use_compiled_build`."""
 
@@ -18,7 +18,7 @@ def use_sources() -> None:
 
 
 def use_compiled_build() -> None:
-    """A compiled `_now: Final = time.monotonic` keeps the function out of reach, so each clock gets an indirection."""
+    """A compiled `_now: Final = time.time` keeps the function out of reach, so each clock gets an indirection."""
     sys.path.sort(key=lambda entry: Path(entry).resolve() == ROOT)  # the installed package comes first
     for name in NAMES:
         setattr(time, name, lambda *arguments, name=name: clocks[name](*arguments))

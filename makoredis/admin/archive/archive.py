@@ -2,7 +2,6 @@
 
 import secrets
 import sys
-import time
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator
 from concurrent.futures import Future, ThreadPoolExecutor
@@ -26,6 +25,7 @@ from makoredis.admin.archive.stores import (
 from makoredis.admin.common.wire import Failed
 from makoredis.base import console
 from makoredis.base.record import changed, wire_encode
+from makoredis.base.uptime import monotonic
 
 RETRY_SECONDS_MIN = 0.1
 RETRY_SECONDS_MAX = 3.0
@@ -80,12 +80,12 @@ class Archive:
     def retried(self, operation: Callable[[], T], seconds_max: float = inf) -> T:
         """The result of an operation on the store, with exponential back-off."""
         patience_seconds = min(self.patience_seconds, seconds_max)
-        began, pause, reported_at = time.monotonic(), RETRY_SECONDS_MIN, -inf
+        began, pause, reported_at = monotonic(), RETRY_SECONDS_MIN, -inf
         while True:
             try:
                 result = operation()
             except Unavailable as error:
-                now, is_lasting = time.monotonic(), isinstance(error, Misconfigured) and patience_seconds < inf
+                now, is_lasting = monotonic(), isinstance(error, Misconfigured) and patience_seconds < inf
                 if is_lasting or now - began >= patience_seconds:
                     if reported_at > -inf:
                         self._failed_since = self._failed_since or began
@@ -99,7 +99,7 @@ class Archive:
             else:
                 since, self._failed_since = self._failed_since, None
                 if reported_at > -inf or since is not None:
-                    report("info", f"{self.location} works again after {time.monotonic() - (since or began):.0f} s")
+                    report("info", f"{self.location} works again after {monotonic() - (since or began):.0f} s")
                 return result
 
     # -- the manifest

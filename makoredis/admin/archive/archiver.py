@@ -8,7 +8,6 @@ has seen it unchanged for `LEASE_SECONDS`. The former owner's next conditional w
 """
 
 import secrets
-import time
 from collections.abc import Callable
 from concurrent.futures import Future, wait
 from contextlib import suppress
@@ -38,7 +37,7 @@ from makoredis.admin.archive.stores import Conflict, Full
 from makoredis.admin.common.cluster import DENIALS, REFUSALS, first_of, retried
 from makoredis.admin.common.wire import Address, Failed, Refused
 from makoredis.base.record import changed, record, wire_encode
-from makoredis.base.uptime import uptime_seconds
+from makoredis.base.uptime import monotonic, uptime_seconds
 from makoredis.cluster.directory.shard_set import METADATA
 from makoredis.cluster.state.log_retention import Hold
 from makoredis.server.transfer.archives import OTHER_HISTORY, HoldRequest
@@ -79,7 +78,7 @@ class Archiver:
         self._backup_due = 0.0
         self._backup_wanted_ts = 0
         self._reading: Reading | None = None
-        self._advanced = (0, time.monotonic())
+        self._advanced = (0, monotonic())
         """The newest restorable moment, and when it was last advanced or reported as stalled."""
         self.manifest: Manifest
 
@@ -91,7 +90,7 @@ class Archiver:
             archive.patience_seconds = inf
             report("info", f"archiving {self.manifest.history} to {archive.location}")
             while not archive.stop.is_set():
-                began = time.monotonic()
+                began = monotonic()
                 try:
                     has_more = self._round()
                 except Full as full:
@@ -142,7 +141,7 @@ class Archiver:
 
     def _make_room(self, full: Full) -> None:
         """Prunes before the commit, for which there is no room. Until then, the manifest names deleted objects."""
-        if time.monotonic() < self._sweep_due:
+        if monotonic() < self._sweep_due:
             return
         report("warning", f"{full}; deleting what --keep allows. If this repeats, free some space or shorten --keep")
         while self._job is not None and not wait([self._job], ROUND_SECONDS).done:
@@ -150,7 +149,7 @@ class Archiver:
                 raise Stopped
         self.manifest = pruned(self._with_finished_job(self.manifest), self._policy.keep_us)
         sweep(self._archive, self.manifest)
-        self._sweep_due = time.monotonic() + REPORT_SECONDS
+        self._sweep_due = monotonic() + REPORT_SECONDS
 
     def _history(self, expected: str) -> str:
         """Waits for the node on the command line, and returns its cluster's."""
@@ -188,9 +187,9 @@ class Archiver:
                 raise Failed(f"{archive.location} has {name} but no {MANIFEST}; use an empty place")
 
     def _await_lease(self, seen: Manifest) -> None:
-        archive, deadline = self._archive, time.monotonic() + LEASE_SECONDS
+        archive, deadline = self._archive, monotonic() + LEASE_SECONDS
         report("info", f"waiting {LEASE_SECONDS:.0f} s to see whether the last archiver is still running")
-        while time.monotonic() < deadline:
+        while monotonic() < deadline:
             if archive.stop.wait(ROUND_SECONDS / 2):
                 raise Stopped
             if archive.find_manifest() != seen:
@@ -201,9 +200,9 @@ class Archiver:
     def _pause(self, until: float) -> None:
         stop, newest_ts = self._archive.stop, self.manifest.restorable_ts()
         is_wrong = self.manifest.has_open_lead() or any(newest_ts < ts + AFTER_JUMP_US for _, ts in self.manifest.jumps)
-        while is_wrong and time.monotonic() < until and not stop.wait(READING_SECONDS):
+        while is_wrong and monotonic() < until and not stop.wait(READING_SECONDS):
             self._place_holds(closes_logs=self.manifest.has_open_lead())  # that moves all shards' clocks up
-        stop.wait(until - time.monotonic())
+        stop.wait(until - monotonic())
 
     def _place_holds(self, *, closes_logs: bool = True) -> Answers:
         """Also reads the leaders' clocks. A node of 0.6.0 or earlier does not send its wall clock."""
@@ -281,7 +280,7 @@ class Archiver:
         )
 
     def _report_stall(self) -> None:
-        restorable_ts, now = moment_of(self.manifest, self.manifest.restorable_ts()), time.monotonic()
+        restorable_ts, now = moment_of(self.manifest, self.manifest.restorable_ts()), monotonic()
         if restorable_ts != self._advanced[0]:
             self._advanced = (restorable_ts, now)
         elif restorable_ts and now - self._advanced[1] >= STALLED_SECONDS:
@@ -305,7 +304,7 @@ class Archiver:
 
     def _is_backup_due(self) -> bool:
         manifest = self.manifest
-        if manifest.cursor is None or time.monotonic() < self._backup_due:
+        if manifest.cursor is None or monotonic() < self._backup_due:
             return False
         chain = manifest.chains[-1]
         if not manifest.backups or manifest.backups[-1].chain != chain.number:
@@ -328,7 +327,7 @@ class Archiver:
                 if str(error).startswith(DENIALS) and not manifest.backups:
                     raise self._denied(str(error)) from None
                 report("warning", f"a full backup has failed: {error}; retrying")
-                self._backup_due = time.monotonic() + min(BACKUP_RETRY_SECONDS_MAX, 2 ** min(self._failures, 10) / 2)
+                self._backup_due = monotonic() + min(BACKUP_RETRY_SECONDS_MAX, 2 ** min(self._failures, 10) / 2)
                 self._failures, self._has_garbage = self._failures + 1, True
                 return manifest
             if backup is not None and backup.chain == manifest.chains[-1].number and manifest.cursor is not None:

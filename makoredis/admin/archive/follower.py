@@ -5,7 +5,6 @@ As on a node, it stands still while a newer shard set is known to exist. Only co
 matter which replica has them, or whether that one still leads.
 """
 
-import time
 from collections import deque
 from collections.abc import Callable
 from functools import partial
@@ -14,6 +13,7 @@ from makoredis.admin.archive.format import Cursor, Flush, Position, Segment
 from makoredis.admin.archive.nodes import Answers, Link, is_complete, newest_set
 from makoredis.admin.common.wire import Refused
 from makoredis.base.record import record
+from makoredis.base.uptime import monotonic
 from makoredis.cluster.directory.shard_set import METADATA, ShardSet
 from makoredis.cluster.state.log_retention import Hold
 from makoredis.data.effects import FlushDatabase
@@ -115,7 +115,7 @@ class Follower:
         return Fetched(Segment(end_ts, round_.entries, round_.facts), cursor, round_.flushes, bool(queue))
 
     def _check_gaps(self, positions: dict[int, Position], known: ShardSet, answers: Answers) -> None:
-        now = time.monotonic()
+        now = monotonic()
         missing = [shard for shard, at in positions.items() if _is_missing(shard, at.index, known, answers)]
         self._missing_since = {shard: self._missing_since.get(shard, now) for shard in missing}
         for shard, since in self._missing_since.items():
@@ -165,7 +165,7 @@ class _Round:
 def _sources(shard: int, index: int, answers: Answers) -> list[Link]:
     """The nodes whose log goes on from an index: the longest first, and among those followers before the leader."""
     logs = {link: each.logs[shard] for link, each in answers.items() if shard in each.logs}
-    able = [link for link, log in logs.items() if log.base_index <= index and link.paused_until <= time.monotonic()]
+    able = [link for link, log in logs.items() if log.base_index <= index and link.paused_until <= monotonic()]
     return sorted(able, key=lambda link: (-logs[link].last_index, shard in answers[link].led))
 
 

@@ -11,6 +11,7 @@ from makoredis.admin.archive.nodes import describe
 from makoredis.admin.common.wire import Address, Failed, Refused, Wire
 from makoredis.admin.ctl.backup_tool import begin_backup
 from makoredis.admin.loader.backup_file import FRAME_BYTES_MAX, NotABackup, decoded_head
+from makoredis.base.uptime import monotonic
 from makoredis.cluster.directory.shard_set import METADATA
 from makoredis.cluster.state.backup import MAGIC, BackupHead
 from makoredis.cluster.state.frames import read_frames
@@ -55,12 +56,12 @@ def begin_behind(wire: Wire, history: str, metadata_index: int, seconds: float =
 
     Raises: Refused.
     """
-    deadline = time.monotonic() + CATCH_UP_SECONDS
+    deadline = monotonic() + CATCH_UP_SECONDS
     while (log := describe(wire, history).logs.get(METADATA)) is None or log.last_index < metadata_index:
-        if time.monotonic() >= deadline:
+        if monotonic() >= deadline:
             raise Refused("its metadata replica is behind")
         time.sleep(0.05)
-    begin_backup(wire, time.monotonic() + seconds)
+    begin_backup(wire, monotonic() + seconds)
     wire.set_timeout(READ_SECONDS)
 
 

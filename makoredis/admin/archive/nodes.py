@@ -1,6 +1,5 @@
 """The connections of an archiver or a consumer to the members of a cluster (`server.transfer.archives`)."""
 
-import time
 from collections.abc import Callable
 from concurrent.futures import FIRST_COMPLETED, Future, ThreadPoolExecutor, wait
 from contextlib import suppress
@@ -12,6 +11,7 @@ from makoredis.admin.common.cluster import ClusterClient, member_addresses
 from makoredis.admin.common.wire import Address, Refused, Wire
 from makoredis.base.levels import LEVEL_MAX
 from makoredis.base.record import changed, wire_decoder, wire_encode
+from makoredis.base.uptime import monotonic
 from makoredis.cluster.directory.shard_set import METADATA, ShardSet
 from makoredis.server.transfer.archives import Description, Entries, HoldRequest, ReadRequest
 
@@ -76,10 +76,10 @@ class Link:
         try:
             entries = _decode_entries(self._ask(b"READ", wire_encode(request), seconds))
         except Refused as error:
-            if self.paused_until > time.monotonic():
+            if self.paused_until > monotonic():
                 self._slow_group_seconds[request.shard] = min(4 * seconds, READ_SECONDS_MAX)
-            if time.monotonic() >= self._report_due and not str(error).startswith("TRYAGAIN"):
-                self._report_due = time.monotonic() + REPORT_SECONDS
+            if monotonic() >= self._report_due and not str(error).startswith("TRYAGAIN"):
+                self._report_due = monotonic() + REPORT_SECONDS
                 text = f"the log of group {request.shard} cannot be read: {error}"
                 self._report("warning", f"{self.address.place}: {text}")
             raise
@@ -87,15 +87,15 @@ class Link:
         return entries
 
     def _ask(self, action: bytes, argument: bytes, seconds: float) -> bytes:
-        began = time.monotonic()
+        began = monotonic()
         try:
             wire = self._client.wire()
             wire.set_timeout(seconds)
             return _request(wire, action, argument)
         except Refused:
             self.close()
-            if time.monotonic() - began >= REPLY_SECONDS:
-                self.paused_until = time.monotonic() + PAUSE_SECONDS
+            if monotonic() - began >= REPLY_SECONDS:
+                self.paused_until = monotonic() + PAUSE_SECONDS
             raise
 
     def close(self) -> None:
@@ -126,13 +126,13 @@ class Nodes:
         """Sends a request to all nodes at once. Returns the descriptions of those that have taken it."""
         late = wait(self._requests.values(), None if is_patient else 0).not_done
         self._requests = {link: each for link, each in self._requests.items() if each in late}
-        links = [link for link in self.links.values() if link.paused_until <= time.monotonic()]
+        links = [link for link in self.links.values() if link.paused_until <= monotonic()]
         links = [link for link in links if link not in self._requests]
         if len(links) > 1:
             answers = self._hold_all(request, links, is_patient=is_patient)
         else:
             answers = {link: reply for link in links if (reply := link.try_hold(request)) is not None}
-        age = time.monotonic() - self._members_at
+        age = monotonic() - self._members_at
         if answers and age >= (MEMBERS_SECONDS if is_complete(answers) else MEMBERS_SECONDS_MIN):
             self._find_members(answers)
         return answers
@@ -150,7 +150,7 @@ class Nodes:
 
     def _find_members(self, answers: Answers) -> None:
         """The seed's node is not reached twice: the address that it announces may be one that only peers can use."""
-        self._members_at = time.monotonic()
+        self._members_at = monotonic()
         asked, seed = max(answers, key=lambda link: 0 in answers[link].led), answers.get(self.seed)
         with suppress(Refused):
             addresses = [self.seed.address, *member_addresses(asked.address, None if seed is None else seed.node)]

@@ -1,7 +1,6 @@
 """What a cluster knows of its archives: their lines in `makoctl status`, and `makoctl full-backup`."""
 
 import sys
-import time
 from contextlib import closing
 from typing import Any, cast
 
@@ -9,6 +8,7 @@ from makoredis.admin.archive.moments import moment_text
 from makoredis.admin.common.cluster import attempts
 from makoredis.admin.common.wire import Address, Failed, Outcome, Wire, plain
 from makoredis.base import console
+from makoredis.base.uptime import monotonic
 
 STALLED_MS = 30_000
 
@@ -35,7 +35,7 @@ def full_backup(address: Address, name: str, seconds: float, *, waits: bool) -> 
         name: an archive's id or place; empty for all archives.
     Raises: Failed, Refused.
     """
-    deadline = time.monotonic() + seconds
+    deadline = monotonic() + seconds
     with closing(Wire(address)) as wire:
         wire.ask(b"HELLO", b"3")
         wanted_ts, *ids = cast(list[Any], plain(wire.ask(b"MAKO", b"ARCHIVE", b"BACKUP", name.encode())))
@@ -43,7 +43,7 @@ def full_backup(address: Address, name: str, seconds: float, *, waits: bool) -> 
             return {"archives": ids, "text": "a full backup was requested"}
         waiting = "a full backup was requested; waiting until it is restorable"
         print(console.line("info", waiting), file=sys.stderr, flush=True)
-        for _ in attempts(deadline - time.monotonic()):
+        for _ in attempts(deadline - monotonic()):
             archives = plain(wire.ask(b"MAKO", b"STATUS", b"LOCAL"))["archives"]
             meant = [each for each in archives if each["id"] in ids]
             if retired := sorted({*ids} - {each["id"] for each in meant}):

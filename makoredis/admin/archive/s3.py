@@ -30,6 +30,7 @@ from botocore.exceptions import ConnectionError as BotoConnectionError
 
 from makoredis.admin.archive.stores import Conflict, Full, Misconfigured, Unavailable
 from makoredis.admin.common.wire import Failed
+from makoredis.base.uptime import monotonic
 
 CONNECT_SECONDS = 5
 READ_SECONDS = 10
@@ -106,8 +107,8 @@ class S3Store:
         """Sends a request that changes objects, and once more if the server has a rule that was not known yet."""
         due = max((self._written_at.get(name, 0.0) for name in names), default=0.0) + KEY_WRITE_SECONDS
         if self._is_paced:
-            time.sleep(max(0.0, due - time.monotonic()))
-        began = time.monotonic()
+            time.sleep(max(0.0, due - monotonic()))
+        began = monotonic()
         try:
             return send()
         except ClientError as error:
@@ -123,7 +124,7 @@ class S3Store:
                 self._sends_md5 = _status(second) in (400, 501)  # then the 501 was about something else
                 raise (error if self._sends_md5 else second) from None
         finally:
-            now = time.monotonic()
+            now = monotonic()
             recent = {name: at for name, at in self._written_at.copy().items() if at > now - KEY_WRITE_SECONDS}
             self._written_at = recent | dict.fromkeys(names, now)
 

@@ -12,6 +12,7 @@ from typing import Any
 
 from makoredis.admin.common.cluster import RETRY_SECONDS, TRANSIENT, ClusterClient, retried
 from makoredis.admin.common.wire import Address, NoReply, Refused, Wire, error_text, plain
+from makoredis.base.uptime import monotonic
 from resp.decode import ReplyError
 from resp.replies import Error
 
@@ -44,7 +45,7 @@ class Client:
     def __init__(self, address: Address, seconds: float, program: str = "makoctl") -> None:
         self.address = address
         self._program = program
-        self.began = time.monotonic()
+        self.began = monotonic()
         self.deadline = self.began + seconds
         self._told: set[str] = set()
         self._node = ClusterClient(_anonymous(address), greet=self._hello)
@@ -62,7 +63,7 @@ class Client:
 
         self._unanswered = 0
         try:
-            return retried(lambda: self._ask(words), self.deadline - time.monotonic(), may_resend, self._tell)
+            return retried(lambda: self._ask(words), self.deadline - monotonic(), may_resend, self._tell)
         except Refused as error:
             if not may_resend(error):
                 raise Failure(f"{self.address.place}: {error}; the command may have been executed") from None
@@ -73,14 +74,14 @@ class Client:
 
     def log_in(self) -> None:
         """Connects now if that is possible within seconds. Otherwise the next `call` tries again, and reports it."""
-        deadline, self.deadline = self.deadline, min(self.deadline, time.monotonic() + LOGIN_SECONDS)
+        deadline, self.deadline = self.deadline, min(self.deadline, monotonic() + LOGIN_SECONDS)
         with suppress(Refused, Failure):
             self._connect()
         self.deadline = deadline
 
     def _tell(self, reason: str) -> None:
         """Says on stderr what is waited for, if it takes long; each reason once."""
-        now = time.monotonic()
+        now = monotonic()
         if reason not in self._told and now - self.began >= NOTICE_SECONDS:
             self._told.add(reason)
             limit = f"waiting for up to {max(0.0, self.deadline - now):.0f} s (--timeout)"
@@ -109,7 +110,7 @@ class Client:
             if condition(status):
                 return status
             text = what if isinstance(what, str) else what(status)
-            if time.monotonic() > self.deadline:
+            if monotonic() > self.deadline:
                 raise NotYet(f"the change was accepted and is still in progress: {text}; check with `makoctl status`")
             self._tell(text)
             time.sleep(min(pause(status), seconds_left(self.deadline)))
@@ -169,7 +170,7 @@ def _anonymous(address: Address) -> Address:
 
 def seconds_left(deadline: float) -> float:
     """Returns the timeout for a reply, which gets a chance even after the deadline."""
-    return max(0.1, deadline - time.monotonic())
+    return max(0.1, deadline - monotonic())
 
 
 @contextmanager

@@ -11,6 +11,7 @@ from contextlib import closing, suppress
 from typing import TypeVar
 
 from makoredis.admin.common.wire import TIMEOUT_SECONDS, Address, Refused, Wire, plain
+from makoredis.base.uptime import monotonic
 
 RETRY_SECONDS = 0.2
 LIST_SECONDS = 2.0
@@ -140,9 +141,9 @@ def first_of(kinds: tuple[str, ...], failures: Iterable[str]) -> str:
 
 def attempts(seconds: float) -> Iterator[None]:
     """Yields at once, and again after each pause until the time is over."""
-    deadline = time.monotonic() + seconds
+    deadline = monotonic() + seconds
     yield
-    while time.monotonic() < deadline:
+    while monotonic() < deadline:
         time.sleep(RETRY_SECONDS)
         yield
 
@@ -154,12 +155,12 @@ def retried(
     on_retry: Callable[[str], object] = lambda reason: None,
 ) -> T:
     """Repeats an attempt while it raises a transient Refused. When the time is over, the last one is raised."""
-    deadline = time.monotonic() + seconds
+    deadline = monotonic() + seconds
     while True:
         try:
             return attempt()
         except Refused as error:
-            if not is_transient(error) or time.monotonic() >= deadline:
+            if not is_transient(error) or monotonic() >= deadline:
                 raise
             on_retry(str(error))
         time.sleep(RETRY_SECONDS)

@@ -1,8 +1,9 @@
 """A progress bar on a terminal; nothing where the output goes elsewhere."""
 
 import os
-import time
 from typing import TextIO
+
+from makoredis.base.uptime import monotonic
 
 WIDTH = 30
 REDRAW_SECONDS = 0.1
@@ -20,7 +21,7 @@ class Progress:
 
     def show(self, done: int, text: str) -> None:
         """Draws it, at most ten times a second."""
-        now = time.monotonic()
+        now = monotonic()
         if self._is_shown and now >= self._next_at:
             self._next_at = now + REDRAW_SECONDS
             write_quietly(self._stream, f"\r{self._bar(done)}{text}\x1b[K")

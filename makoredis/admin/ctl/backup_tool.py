@@ -23,6 +23,7 @@ from makoredis.admin.loader.load import ending_with
 from makoredis.admin.loader.restore import NOTHING_RESTORED, Restore, Wanted, outcome_text
 from makoredis.admin.loader.target import Request
 from makoredis.base.files import open_large
+from makoredis.base.uptime import monotonic
 from makoredis.cluster.full_disk import FILES_DELETED_TEXT
 from makoredis.cluster.state.backup import BackupHead
 
@@ -43,12 +44,12 @@ def save(address: Address, path: Path, seconds: float, *, awaits_node: bool = Fa
         awaits_node: whether the node may be down, or restart, until the backup has begun.
     Raises: Failed, Refused, OSError.
     """
-    deadline = time.monotonic() + seconds
+    deadline = monotonic() + seconds
     client = ClusterClient(address)
 
     def begin() -> Wire:
         if awaits_node:
-            await_node(address, deadline - time.monotonic())
+            await_node(address, deadline - monotonic())
         client.reply_seconds = seconds_left(deadline)
         client.once(lambda wire: begin_backup(wire, deadline))
         return client.wire()
@@ -111,7 +112,7 @@ def _prepare(wire: Wire, deadline: float) -> None:
 def _ask_patiently(wire: Wire, words: Words, deadline: float, reason: str) -> Any:
     """Retries while the cluster cannot take a request. If that takes long, the last reason is printed."""
     reasons = deque([reason], maxlen=1)
-    halfway = (time.monotonic() + deadline) / 2  # a backup can do without the checkpoint, by a longer log
+    halfway = (monotonic() + deadline) / 2  # a backup can do without the checkpoint, by a longer log
 
     def tell() -> None:
         limit = f"waiting for up to {seconds_left(deadline):.0f} s (--timeout)"
@@ -119,12 +120,12 @@ def _ask_patiently(wire: Wire, words: Words, deadline: float, reason: str) -> An
 
     def ask() -> Any:
         wire.set_timeout(seconds_left(deadline))
-        if (reply := wire.ask(*words)) == 0 and (words, reason) == (_PREPARE, _WRITING) and time.monotonic() < halfway:
+        if (reply := wire.ask(*words)) == 0 and (words, reason) == (_PREPARE, _WRITING) and monotonic() < halfway:
             raise Refused(f"TRYAGAIN {_WRITING}")
         return plain(reply)
 
     with notice(tell):
-        seconds = deadline - time.monotonic()
+        seconds = deadline - monotonic()
         return retried(ask, seconds, lambda error: str(error).startswith(TRANSIENT), reasons.append)
 
 

@@ -26,6 +26,7 @@ from makoredis.admin.common.connection_options import address_of
 from makoredis.admin.common.wire import Address, Failed, Refused
 from makoredis.admin.ctl import balancing, resharding, verifying
 from makoredis.admin.ctl.options import parse
+from makoredis.base.uptime import monotonic
 
 LEADER_SECONDS = 3.0
 """For the leader of a shard to say how its shard is, and for a node to hear of the cluster's leader."""
@@ -124,19 +125,19 @@ def _is_planned(status: Status) -> bool:
 
 def _request_change(client: Client, words: list[str]) -> Any:
     """Send a MAKO command. A node that has just started or joined gets a moment to catch up before it must lead."""
-    patience = min(client.deadline, time.monotonic() + LEADER_SECONDS)
+    patience = min(client.deadline, monotonic() + LEADER_SECONDS)
     while True:
         try:
             return client.call("MAKO", *words)
         except Failure as failure:
-            if not str(failure).endswith(_LAGGING) or time.monotonic() >= patience:
+            if not str(failure).endswith(_LAGGING) or monotonic() >= patience:
                 raise
         time.sleep(RETRY_SECONDS)
 
 
 def _status(client: Client) -> Status:
     """A node that was just started hears of the leader in a moment; until then it knows next to nothing."""
-    for _ in attempts(min(client.deadline - time.monotonic(), LEADER_SECONDS)):
+    for _ in attempts(min(client.deadline - monotonic(), LEADER_SECONDS)):
         status: Status = client.call("MAKO", "STATUS")
         if status["leader"] is not None:
             break
@@ -203,7 +204,7 @@ def _each(client: Client, options: argparse.Namespace) -> Any:
         others[name] = Client(client.address.at(address), options.timeout)
         others[name].log_in()  # the command may change the password on all nodes at once
     for name, other in others.items():
-        other.deadline = time.monotonic() + options.timeout
+        other.deadline = monotonic() + options.timeout
         try:
             other.call("HELLO")  # this replaces a connection that has ended while other nodes were waited for
             answers[name] = other.call(*options.words, is_repeatable=False)

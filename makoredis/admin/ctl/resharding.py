@@ -6,7 +6,6 @@ leaves nothing half done: the move goes on, and the same command given again sho
 
 import argparse
 import sys
-import time
 from collections.abc import Callable, Iterable, Sequence
 from typing import Any, Protocol
 
@@ -15,6 +14,7 @@ from makoredis.admin.common.progress import Progress
 from makoredis.admin.common.wire import Refused
 from makoredis.base.ids import SLOT_COUNT
 from makoredis.base.record import record
+from makoredis.base.uptime import monotonic
 
 COMMANDS = ("slots", "reshard", "rebalance", "add-shard", "remove-shard")
 BAR_WIDTH = 40
@@ -159,10 +159,10 @@ def _slots_moving(facts: Facts) -> int | None:
 
 def _wait(client: Sender, total: int, slots_left: Callable[[Facts], int | None], *, is_shown: bool) -> Facts:
     """Waits until `slots_left` returns None. Only a terminal gets the bar before it is full."""
-    progress, began = Progress(sys.stderr, 0), time.monotonic()
+    progress, began = Progress(sys.stderr, 0), monotonic()
 
     def pause(facts: Facts) -> float:
-        return poll_seconds(time.monotonic() - began, slots_left(facts) or 0, total)
+        return poll_seconds(monotonic() - began, slots_left(facts) or 0, total)
 
     def is_done(facts: Facts) -> bool:
         left = slots_left(facts)

@@ -9,6 +9,7 @@ from typing import Any, Protocol
 
 from makoredis.admin.common.progress import Progress
 from makoredis.base.levels import MARKS
+from makoredis.base.uptime import monotonic
 
 POLL_SECONDS = 0.1
 
@@ -61,12 +62,12 @@ def _compare(client: Sender, shard: str, name: str, options: argparse.Namespace)
         while True:
             report: Facts = client.call("MAKO", "VERIFY", shard, name, *words)
             if report["is_done"]:
-                client.deadline = time.monotonic() + options.timeout
+                client.deadline = monotonic() + options.timeout
                 return report
             if report["keys"] > key_count:
-                key_count, client.deadline = report["keys"], time.monotonic() + options.timeout
+                key_count, client.deadline = report["keys"], monotonic() + options.timeout
                 progress.show(0, f"shard {shard}: {key_count:,} keys compared")
-            elif time.monotonic() + 2 * POLL_SECONDS > client.deadline:
+            elif monotonic() + 2 * POLL_SECONDS > client.deadline:
                 raise TimeoutError(f"the comparison of shard {shard} makes no progress; check with `makoctl health`")
             time.sleep(POLL_SECONDS)
     finally:

@@ -44,6 +44,7 @@ from makoredis.admin.loader import bulk
 from makoredis.admin.loader.backup_file import NotABackup
 from makoredis.base.levels import CHANGE_FEED
 from makoredis.base.record import changed, record
+from makoredis.base.uptime import monotonic
 from makoredis.cluster.directory.shard_set import METADATA
 from makoredis.commands.glob import matcher
 from makoredis.data.effects import Effect
@@ -181,7 +182,7 @@ class Feed:
         self._history = "" if logs is None else logs.history
         self.check_cluster()
         self._read_ts = time.time_ns() // 1000
-        began = time.monotonic()
+        began = monotonic()
         cursor = self._hold_ends() if logs is None else logs.cursor
         ts = self._present(began) if logs is None else ts
         self._timeline = Timeline(ts, cursor, has_messages=self._subscription.has_messages)
@@ -190,14 +191,14 @@ class Feed:
         self._read_ts, self._trail = ts, deque([(0.0, cursor)])
         self._move_to(ts, cursor)
         self._round()
-        began = time.monotonic()
+        began = monotonic()
         while after is None and min(each.closed_ts for each in self._timeline.fetched.positions.values()) < ts:
-            if time.monotonic() > began + self.patience_seconds:
+            if monotonic() > began + self.patience_seconds:
                 raise Unreachable("the feed cannot start while a shard has no leader; see `makoctl status`")
             self._close_due = 0.0
             self._round()
         self._move_to(ts, cursor)
-        self._progress_due = time.monotonic() + PROGRESS_SECONDS
+        self._progress_due = monotonic() + PROGRESS_SECONDS
 
     def poll(self, read_ts: int | None = None, *, until_ts: float = inf) -> list[Change]:
         """The changes of one round, which may be none.
@@ -224,10 +225,10 @@ class Feed:
                 changes.append(Change(position_text(ts, logs), ts, commands))
         ts = int(min(self._timeline.ts, until_ts))
         self._move_to(ts, self._cursor if self._ready else self._timeline.resume_point())
-        if not changes and time.monotonic() >= self._progress_due:
+        if not changes and monotonic() >= self._progress_due:
             changes.append(Change(self.position, self.ts, []))
         if changes:
-            self._progress_due = time.monotonic() + PROGRESS_SECONDS
+            self._progress_due = monotonic() + PROGRESS_SECONDS
         return changes
 
     def _track_takeovers(self, of_metadata: Iterable[Effect]) -> bool:
@@ -250,7 +251,7 @@ class Feed:
         """Keeps the hold alive while the consumer is busy."""
         if self.stop.is_set():
             raise Stopped
-        if time.monotonic() - self._renewed_at >= PROGRESS_SECONDS:
+        if monotonic() - self._renewed_at >= PROGRESS_SECONDS:
             self._hold(closes_logs=False)
 
     def close(self) -> None:
@@ -300,7 +301,7 @@ class Feed:
 
         It needs no `start`.
         """
-        return self._present(time.monotonic())
+        return self._present(monotonic())
 
     def _present(self, began: float) -> int:
         """Has the leaders log their clocks until one round's are committed (docs/adr/0225).
@@ -310,7 +311,7 @@ class Feed:
         ts, bound_ts = 0, inf
         while True:
             answers = self._ask(HoldRequest(self._history, "", None, closes_logs=True))
-            ts, waited = max(ts, committed_ts(answers)), time.monotonic() - began
+            ts, waited = max(ts, committed_ts(answers)), monotonic() - began
             if has_all_leaders(answers) and (is_complete(answers) or waited >= MEMBERS_SECONDS):
                 bound_ts = min(bound_ts, max(each.clock_ts for each in answers.values() if each.led))
             if ts >= bound_ts:
@@ -321,9 +322,9 @@ class Feed:
 
     def _hold_ends(self) -> Cursor:
         """Has the nodes keep their logs, and returns where those end."""
-        began = time.monotonic()
+        began = monotonic()
         while True:
-            answers, waited = self._hold(closes_logs=False), time.monotonic() - began
+            answers, waited = self._hold(closes_logs=False), monotonic() - began
             if answers and (is_complete(answers) or waited >= MEMBERS_SECONDS) and (cursor := first_cursor(answers)):
                 return cursor
             if waited >= max(self.patience_seconds, MEMBERS_SECONDS):
@@ -333,8 +334,8 @@ class Feed:
     # -- a round
 
     def _round(self) -> None:
-        self._pause(self._round_due - time.monotonic())
-        timeline, began = self._timeline, time.monotonic()
+        self._pause(self._round_due - monotonic())
+        timeline, began = self._timeline, monotonic()
         closes_logs = timeline.waiting_bytes > 0 or began >= self._close_due
         if closes_logs:
             self._close_due = began + PROGRESS_SECONDS / 2
@@ -369,8 +370,8 @@ class Feed:
     def _move_to(self, ts: int, cursor: Cursor) -> None:
         self.ts, self._cursor = ts, cursor
         self.position = position_text(ts, self._logs_text(cursor))
-        if time.monotonic() >= self._trail_due:
-            self._trail_due = time.monotonic() + PROGRESS_SECONDS
+        if monotonic() >= self._trail_due:
+            self._trail_due = monotonic() + PROGRESS_SECONDS
             self._unread.append((ts, cursor))
 
     def _logs_text(self, cursor: Cursor) -> str:
@@ -382,14 +383,14 @@ class Feed:
         """The hold moves only when the consumer does, so it keeps what a stalled one has taken in last."""
         if ts <= self._read_ts:
             return
-        self._read_ts, now, trail = ts, time.monotonic(), self._trail
+        self._read_ts, now, trail = ts, monotonic(), self._trail
         while self._unread and self._unread[0][0] < ts:
             trail.append((now, self._unread.popleft()[1]))
         while len(trail) > 1 and trail[1][0] <= now - HOLD_BEHIND_SECONDS:
             trail.popleft()
 
     def _hold(self, *, closes_logs: bool) -> Answers:
-        subscription, self._renewed_at = self._subscription, time.monotonic()
+        subscription, self._renewed_at = self._subscription, monotonic()
         hold = hold_at(self._trail[0][1] if self._trail else None, subscription.log_bytes, self._read_ts)
         lifetime_us = 0 if subscription.consumer else TEMPORARY_US
         hold = changed(hold, is_consumer=True, lifetime_us=lifetime_us, has_pattern=self._wanted is not None)
@@ -407,8 +408,8 @@ class Feed:
             raise _other_cluster(failures[0])
         if refusal := first_of(REFUSALS, failures):
             raise Refused(refusal)
-        self._failing_since = min(self._failing_since, time.monotonic())
-        if time.monotonic() - self._failing_since >= self.patience_seconds:
+        self._failing_since = min(self._failing_since, monotonic())
+        if monotonic() - self._failing_since >= self.patience_seconds:
             self._failing_since = inf
             raise Unreachable(failures[0])
         return answers
@@ -445,7 +446,7 @@ class Feed:
 
     def _download(self, replay: Replay) -> None:
         """A backup that is not older than the feed's start. After a failure, another node is asked."""
-        deadline, attempt = time.monotonic() + self.patience_seconds, 0
+        deadline, attempt = monotonic() + self.patience_seconds, 0
         while True:
             able = [link for link, each in self._hold(closes_logs=True).items() if METADATA in each.logs]
             is_brief = len(able) > max(1, attempt)
@@ -458,7 +459,7 @@ class Feed:
                 if replay.head.ts >= self.ts:
                     return
             except (Refused, NotABackup) as error:
-                is_late = time.monotonic() > deadline and not is_brief
+                is_late = monotonic() > deadline and not is_brief
                 if str(error).startswith(("NOPERM", "NOAUTH", "WRONGPASS")) or is_late:
                     raise Refused(f"the snapshot has failed: {error}") from None
             attempt += 1

@@ -19,6 +19,7 @@ from makoredis.admin.feed.replica_forms import RECEIPT_CHANNEL, Receipt
 from makoredis.admin.from_redis.replica_feed import info_of
 from makoredis.admin.loader.target import Target
 from makoredis.admin.standby.catching_up import check_no_takeover
+from makoredis.base.uptime import monotonic
 from resp.replies import Error
 
 POLL_SECONDS = 0.1
@@ -27,7 +28,7 @@ NOT_CHECKED = "its values were not compared, and users and parameters are not co
 
 def wait_for_replica(cluster: Address, replica: Address, patience_seconds: float) -> Outcome:
     """Raises: Failed if the copy may differ, Refused."""
-    deadline = time.monotonic() + patience_seconds
+    deadline = monotonic() + patience_seconds
     if info_of(replica).get("role") != "slave":
         raise Failed(f"{replica.place} is not a replica; send it REPLICAOF with the address of `serve-replicas`")
     with closing(Feed(cluster, Subscription(), patience_seconds, report)) as feed:
@@ -44,9 +45,9 @@ def wait_for_replica(cluster: Address, replica: Address, patience_seconds: float
 def _receipt(cluster: Address, replica: Address, ts: int, deadline: float) -> Receipt:
     """The message is repeated: one may precede a full copy, or have a timestamp below that of another shard's write."""
     message = secrets.token_hex(16).encode()
-    with closing(Target(cluster, deadline - time.monotonic(), loads=False)) as target, closing(Wire(replica)) as wire:
+    with closing(Target(cluster, deadline - monotonic(), loads=False)) as target, closing(Wire(replica)) as wire:
         wire.ask(b"SUBSCRIBE", RECEIPT_CHANNEL)
-        while time.monotonic() < deadline:
+        while monotonic() < deadline:
             target.ask(b"PUBLISH", RECEIPT_CHANNEL, message)
             time.sleep(POLL_SECONDS)
             for reply in _received(wire):

@@ -6,7 +6,6 @@ A user who may not take a backup reads key by key instead. Each key is then whol
 
 import os
 import sys
-import time
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager, nullcontext
 from pathlib import Path
@@ -34,6 +33,7 @@ from makoredis.admin.loader.backup_file import BackupFile, NotABackup
 from makoredis.admin.loader.target import as_dict
 from makoredis.admin.loader.to_rdb import begin_file, convert
 from makoredis.base.files import open_large
+from makoredis.base.uptime import monotonic
 from makoredis.data.keyspace import Keyspace
 from makoredis.data.rdb.file import FileWriter
 from makoredis.data.rdb.payload import restore
@@ -105,7 +105,7 @@ def _from_backup(wire: Wire, file: IO[bytes], folder: Path, seconds: float) -> s
 
     with TemporaryFile(dir=folder) as stored:
         try:
-            compresses = begin_backup(wire, time.monotonic() + seconds).get("rdbcompression") != 0
+            compresses = begin_backup(wire, monotonic() + seconds).get("rdbcompression") != 0
             wire.set_timeout(max(seconds, PIECE_SECONDS_MIN))
             download(wire, stored)
         except Refused as error:
@@ -171,7 +171,7 @@ def _writes_held(address: Address, reply_seconds: float = BACKUP_SECONDS) -> Ite
 
 def _hold(wire: Wire) -> float:
     """Begins the pause, or begins it anew. Returns from when on it counts, at least."""
-    asked_at = time.monotonic()
+    asked_at = monotonic()
     wire.ask(b"CLIENT", b"PAUSE", b"%d" % (1000 * PAUSE_SECONDS), b"WRITE")
     return asked_at
 
@@ -184,7 +184,7 @@ def _renew(wire: Wire, held_at: float, is_over: Event, has_lapsed: Event) -> Non
         except Refused:
             has_lapsed.set()
             return
-        if time.monotonic() > held_at + PAUSE_SECONDS:
+        if monotonic() > held_at + PAUSE_SECONDS:
             has_lapsed.set()
         held_at = renewed_at
 

@@ -16,6 +16,7 @@ from typing import TypeVar
 
 from makoredis.admin.common.progress import Progress, write_quietly
 from makoredis.admin.common.wire import READ_BYTES, TIMEOUT_SECONDS, Address, Failed, Refused, Wire
+from makoredis.base.uptime import monotonic
 from resp.encode import encode_command
 
 POLL_SECONDS = 0.1
@@ -206,18 +207,18 @@ class ReplicaFeed:
 
     def _receive_writes(self) -> str:
         """Returns why writes cannot be kept. Raises: OSError, Failed when the connection is lost."""
-        said, next_at, heard_at = -1, 0.0, time.monotonic()
+        said, next_at, heard_at = -1, 0.0, monotonic()
         while True:
-            if self.applied != said or time.monotonic() >= next_at:
-                said, next_at = self.applied, time.monotonic() + ACKNOWLEDGE_SECONDS
+            if self.applied != said or monotonic() >= next_at:
+                said, next_at = self.applied, monotonic() + ACKNOWLEDGE_SECONDS
                 self._link.acknowledge(said)
             try:
                 data = self._link.receive(READ_BYTES, POLL_SECONDS)
             except TimeoutError:
-                if time.monotonic() > heard_at + SILENCE_SECONDS:
+                if monotonic() > heard_at + SILENCE_SECONDS:
                     raise
                 continue
-            heard_at = time.monotonic()
+            heard_at = monotonic()
             try:
                 self._keep(data)
             except OSError as error:
@@ -234,12 +235,12 @@ class ReplicaFeed:
 
     def _resume(self) -> str:
         """Has the writes go on where they were; otherwise says why they do not."""
-        deadline = time.monotonic() + RESUME_SECONDS
-        while time.monotonic() < deadline:
+        deadline = monotonic() + RESUME_SECONDS
+        while monotonic() < deadline:
             try:
                 answer = self._link.psync(self.history, self.received + 1)
             except _NotYet:
-                deadline = time.monotonic() + RESUME_SECONDS
+                deadline = monotonic() + RESUME_SECONDS
             except (OSError, Failed, Refused):
                 pass
             else:

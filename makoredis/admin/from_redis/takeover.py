@@ -23,6 +23,7 @@ from makoredis.admin.from_redis.source_keys import SourceKeys
 from makoredis.admin.loader.takeover_records import CHECK_SECONDS, Records
 from makoredis.admin.loader.target import Target, as_dict
 from makoredis.base.record import changed
+from makoredis.base.uptime import monotonic
 from makoredis.data.rdb.file import Entry
 from makoredis.server.state.takeovers import Takeover
 from resp.parser import Request
@@ -193,7 +194,7 @@ class Claim:
 
     def check(self, *, at_once: bool = False) -> None:
         """Checks, if that is due, that the target still has this takeover and all of its keys."""
-        now = time.monotonic()
+        now = monotonic()
         if at_once or now >= self._check_due or self._connections != self._target.retries:
             self.check_record()
             self._evictions.check(everywhere=False)

@@ -1,6 +1,5 @@
 """What `follow` and a switchover both do with the source's feed: resume it, and apply it up to a timestamp."""
 
-import time
 from collections.abc import Iterator
 from contextlib import closing, suppress
 
@@ -10,6 +9,7 @@ from makoredis.admin.common.wire import Address, Failed, Refused, Wire, plain
 from makoredis.admin.feed.core_types import Command
 from makoredis.admin.feed.feed import SET_TAKEOVERS, Change, Feed, Lost, Subscription, Unreachable
 from makoredis.admin.standby.writer import Writer
+from makoredis.base.uptime import monotonic
 from makoredis.server.transfer.standby_position import POSITION_KEY
 
 
@@ -48,13 +48,13 @@ def resume(feed: Feed, source: Address, writer: Writer) -> None:
 
 def changes_up_to(feed: Feed, ts: int) -> Iterator[list[Change]]:
     """Polls until the feed has passed a timestamp. Raises: Unreachable if it stands still for its patience."""
-    deadline = time.monotonic() + feed.patience_seconds
+    deadline = monotonic() + feed.patience_seconds
     while feed.ts < ts:
         before = feed.ts
         yield feed.poll(until_ts=ts)
         if feed.ts > before:
-            deadline = time.monotonic() + feed.patience_seconds
-        elif time.monotonic() > deadline:
+            deadline = monotonic() + feed.patience_seconds
+        elif monotonic() > deadline:
             raise Unreachable("some shard has no majority")
 
 

@@ -34,6 +34,7 @@ from makoredis.admin.standby.overview import user_lines
 from makoredis.admin.standby.promotion import promote
 from makoredis.admin.standby.users import Users
 from makoredis.admin.standby.writer import Writer
+from makoredis.base.uptime import monotonic
 from makoredis.server.transfer.standby import Mark, Role, consumer_of
 from resp.replies import Error
 
@@ -256,8 +257,8 @@ class Following:
     def _follow(self, writer: Writer) -> None:
         members_due = 0.0
         while self._is_following:
-            if time.monotonic() >= members_due:
-                members_due = time.monotonic() + MEMBERS_SECONDS
+            if monotonic() >= members_due:
+                members_due = monotonic() + MEMBERS_SECONDS
                 self._standby.cluster.find_members()
                 writer.places = places_of(self._feed)
             writer.apply(self._feed.poll())

@@ -37,6 +37,7 @@ from makoredis.admin.standby.users import Users
 from makoredis.admin.standby.writer import Writer
 from makoredis.base.levels import SWITCHOVER
 from makoredis.base.record import changed, record
+from makoredis.base.uptime import monotonic
 from makoredis.server.transfer.standby import Mark, consumer_of
 
 CLOSE_SECONDS = 1.0
@@ -79,7 +80,7 @@ class Switchover:
         self._has_promoted = False
 
     def run(self) -> Outcome:
-        deadline = time.monotonic() + self._options.patience_seconds
+        deadline = monotonic() + self._options.patience_seconds
         try:
             while True:
                 try:
@@ -90,10 +91,10 @@ class Switchover:
                     self._old.refresh()
                     self._new.refresh()
                     self._yield_to_rival()
-                    if time.monotonic() > deadline:
+                    if monotonic() > deadline:
                         raise
                 except (Failed, Refused):  # another run may have caused it, by fencing the source
-                    if time.monotonic() < deadline:
+                    if monotonic() < deadline:
                         self._new.refresh()
                         if self._new.role.mark is None:
                             self._old.refresh()
@@ -151,14 +152,14 @@ class Switchover:
             users.update()
             self._come_close(feed, writer)
 
-            began = time.monotonic()
+            began = monotonic()
             self._fence(history)
             self._hand_over(feed, writer, back)
             self._state = f"{self._source} refuses writes; run the same command again to finish"
             old.set_mark(changed(old.mark, is_switching=False))
             users.copy()
             consumer, ts = new.mark.consumer, promotion.promote(new)
-            seconds, self._has_promoted = time.monotonic() - began, True
+            seconds, self._has_promoted = monotonic() - began, True
             self._clean_up(feed, consumer)
         text = f"{self._target} takes writes, after a pause of {seconds:.1f} s; it has all of {self._source}'s"
         return self._outcome(text, moment_text(ts), users.differences)
@@ -218,9 +219,9 @@ class Switchover:
 
     def _come_close(self, feed: Feed, writer: Writer) -> None:
         for _ in range(ROUNDS_MAX):
-            ts, began = feed.present_ts(), time.monotonic()
+            ts, began = feed.present_ts(), monotonic()
             apply_up_to(feed, writer, ts)
-            if time.monotonic() - began < CLOSE_SECONDS:
+            if monotonic() - began < CLOSE_SECONDS:
                 return
 
     def _fence(self, history: str) -> None:

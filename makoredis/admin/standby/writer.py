@@ -9,7 +9,6 @@ A list or stream that is larger than memory can be renamed or copied only by a t
 is a batch of its own. If the standby refuses it, it is told to migrate that batch's slots into one shard.
 """
 
-import time
 from collections.abc import Callable, Sequence
 from itertools import count
 from typing import cast
@@ -20,6 +19,7 @@ from makoredis.admin.common.wire import Failed, Refused, Wire, Words, error_text
 from makoredis.admin.feed.core_types import Command, databases_needed
 from makoredis.admin.feed.feed import SET_TAKEOVERS, Change
 from makoredis.admin.standby.connection import REPLY_SECONDS, Fenced, Standby
+from makoredis.base.uptime import monotonic
 from makoredis.data.excerpts import COPY_REFUSAL
 from makoredis.data.slots import slot_of
 from makoredis.server.transfer.standby_position import POSITION_KEY
@@ -148,19 +148,19 @@ class Writer:
             raise Refused(f"{self._standby.seed.place}: {error}") from None
 
     def _on_one_node(self, attempt: Callable[[], bool]) -> None:
-        client, began = self._client, time.monotonic()
+        client, began = self._client, monotonic()
         try:
             while not client.once(lambda wire: attempt()):
-                began = time.monotonic()
+                began = monotonic()
         except Refused:
             self._standby.cluster.next_node()
-            if time.monotonic() - began >= client.reply_seconds:
+            if monotonic() - began >= client.reply_seconds:
                 client.reply_seconds = min(2 * client.reply_seconds, TIMEOUT_SECONDS_MAX)
             raise
 
     def _report(self, reason: str) -> None:
-        if time.monotonic() >= self._report_due:
-            self._report_due = time.monotonic() + REPORT_SECONDS
+        if monotonic() >= self._report_due:
+            self._report_due = monotonic() + REPORT_SECONDS
             report("warning", f"the standby takes no writes: {reason}; retrying")
 
     # -- one attempt

@@ -46,6 +46,7 @@ from makoredis.base.addresses import Address, address_text, is_loopback, locate_
 from makoredis.base.config import PEER_PORT_OFFSET, ConfigError, FileConfig, NodeConfig
 from makoredis.base.errors import Fatal, StorageError
 from makoredis.base.levels import LEVEL_MAX
+from makoredis.base.uptime import monotonic
 from makoredis.cluster.membership.joining import Offer, Request, Roster, proof
 from makoredis.cluster.net.messages import PROTOCOL_VERSION
 from makoredis.cluster.net.names import wait_for_own_name
@@ -158,7 +159,7 @@ class Joiner:
         return False
 
     def _join_any(self) -> Member:
-        started, logged = time.monotonic(), ""
+        started, logged = monotonic(), ""
         while True:
             tokens, reasons = [], []
             for seed in self._seeds:
@@ -173,8 +174,8 @@ class Joiner:
                 return self._found()
             reason = reasons[0] if reasons else "no address is that of a member"
             if len(self._seeds) == 1:
-                self._check_patience(reason, tokens, time.monotonic() - started)
-            if reason != logged and (len(self._seeds) > 1 or time.monotonic() - started > NOTICE_SECONDS):
+                self._check_patience(reason, tokens, monotonic() - started)
+            if reason != logged and (len(self._seeds) > 1 or monotonic() - started > NOTICE_SECONDS):
                 console.log("info", f"waiting to join: {reason}")
                 logged = reason
             time.sleep(RETRY_SECONDS)

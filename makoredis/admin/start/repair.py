@@ -24,6 +24,7 @@ from makoredis.base.addresses import address_text
 from makoredis.base.config import ConfigError, FileConfig, NodeConfig
 from makoredis.base.errors import Fatal
 from makoredis.base.ids import NodeId
+from makoredis.base.uptime import monotonic
 from makoredis.cluster.balancer.damage import repair_bytes
 from makoredis.placement.copies import why_needed
 from makoredis.placement.steps import Group
@@ -68,7 +69,7 @@ class Repair:
 
     def is_member(self) -> bool:
         """Waits until the others can replace this node, and returns whether it is still a member. Raises: Fatal."""
-        deadline = time.monotonic() + WAIT_SECONDS
+        deadline = monotonic() + WAIT_SECONDS
         while True:
             status = self._status(deadline)
             member = self._member(status)
@@ -95,11 +96,11 @@ class Repair:
         """Puts the directory aside, and leaves one that can only rejoin. Raises: Fatal, OSError."""
         self.check(path)
         is_member = self.is_member()
-        give_up(path, [self.node.id], lambda: self._status(time.monotonic() + WAIT_SECONDS))
+        give_up(path, [self.node.id], lambda: self._status(monotonic() + WAIT_SECONDS))
         with closing(DataDirectory(path)) as new:
             if not is_member:
                 address = address_text(*self.node.peer_address).encode()
-                self._ask((b"MAKO", b"ADD", b"%d" % self.node.id, address), time.monotonic() + WAIT_SECONDS)
+                self._ask((b"MAKO", b"ADD", b"%d" % self.node.id, address), monotonic() + WAIT_SECONDS)
             new.begin_replacing(self.cluster, NodeId(self.node.id))
 
     # -- asking the others
@@ -144,7 +145,7 @@ class Repair:
 
 
 def _pause(deadline: float, why: str) -> None:
-    if time.monotonic() > deadline:
+    if monotonic() > deadline:
         raise Fatal(f"--repair: {why}; nothing was changed here")
     time.sleep(RETRY_SECONDS)
 
@@ -183,7 +184,7 @@ def give_up(path: Path, nodes: Collection[int], status: Callable[[], Facts]) -> 
         nodes: the members whose data it may hold, apart from its further workers.
         status: returns `MAKO STATUS` of another node.
     """
-    given_up, deadline, logged = {*nodes}, time.monotonic() + WAIT_SECONDS, set()
+    given_up, deadline, logged = {*nodes}, monotonic() + WAIT_SECONDS, set()
     for each in worker_directories(path).values():
         with suppress(Damaged):  # such a worker counts as down
             given_up.update(member.node for member in [read_member(each)] if member)

@@ -6,7 +6,6 @@ import re
 import resource
 import signal
 import socket
-import time
 from collections.abc import AsyncIterator, Callable, Iterator
 from contextlib import ExitStack, contextmanager, suppress
 from copy import copy
@@ -30,6 +29,7 @@ from makoredis.base.config import SECRET_PARAMETERS, ConfigError
 from makoredis.base.errors import Fatal
 from makoredis.base.ids import DATABASES_MAX
 from makoredis.base.record import record
+from makoredis.base.uptime import monotonic
 from makoredis.cluster.net.names import wait_for_own_name
 from makoredis.cluster.node import Clients, Node, open_node
 from makoredis.cluster.settings import NodeSettings
@@ -221,7 +221,7 @@ def serve(
         before_clients: called when the data directory is there and the ports are taken.
         stops_with_stdin: the end of standard input is an order to stop.
     """
-    started = time.monotonic()
+    started = monotonic()
     has_supervisor = stops_with_stdin or "NOTIFY_SOCKET" in os.environ
     is_ready = go_on_alone() if config.table["daemonize"] == "yes" and not has_supervisor else lambda: None
     begin_log(config)
@@ -232,7 +232,7 @@ def serve(
         config.places = replace(config.places, workers=supervision.workers)
     server, recorder, web = _start(config, settings, before_clients)
     addresses = ", ".join(_addresses(config, server))
-    recovered = _recovered(server.node, time.monotonic() - started)
+    recovered = _recovered(server.node, monotonic() - started)
     banner = (
         f"makoredis {VERSION}: ready on {addresses}; data in {config.directory}; durability {config.durability}; "
         f"{recovered}"

@@ -17,7 +17,6 @@ import select
 import signal
 import socket
 import sys
-import time
 import traceback
 from collections.abc import Callable
 from contextlib import suppress
@@ -52,6 +51,7 @@ from makoredis.base.config import ConfigError, FileConfig, NodeConfig
 from makoredis.base.console import Console
 from makoredis.base.errors import Fatal
 from makoredis.base.ids import NodeId
+from makoredis.base.uptime import monotonic
 from makoredis.cluster.membership.joining import DEFAULT_REPLICATION_FACTOR
 from makoredis.cluster.node import Node
 from makoredis.cluster.settings import NodeSettings
@@ -364,7 +364,7 @@ class Workers:
                 wire = self._wire()
                 if wire is None or self._restart_at or not all(each.is_ready for each in self._processes.values()):
                     continue
-                if announce_at is not None and time.monotonic() > announce_at:
+                if announce_at is not None and monotonic() > announce_at:
                     self._announce(detach)
                     announce_at = None
                 waiting = setup.step(wire)
@@ -377,7 +377,7 @@ class Workers:
             if waiting != logged and self._status is None:
                 console.log("info", logged := waiting)
             if announce_at == math.inf and setup.has_all_workers:
-                announce_at = time.monotonic() + DIVIDE_SECONDS
+                announce_at = monotonic() + DIVIDE_SECONDS
         if announce_at is not None and self._status is None:
             self._announce(detach)
 
@@ -432,7 +432,7 @@ class Workers:
             if pid:
                 _close(self._processes.pop(number))
                 self._ended(number, os.waitstatus_to_exitcode(status), was_ready=process.is_ready)
-        now = time.monotonic()
+        now = monotonic()
         if self._status is not None and now > self._kill_at:
             self._signal(signal.SIGKILL)
         for number in [number for number, at in self._restart_at.items() if at <= now and self._status is None]:
@@ -450,10 +450,10 @@ class Workers:
             self._stop_all(0)
         elif is_damaged:
             self._damaged.add(number)
-            self._restart_at[number] = time.monotonic()
+            self._restart_at[number] = monotonic()
         elif was_ready:
             console.log("warning", f"worker {number} {how}; starting it again")
-            self._restart_at[number] = time.monotonic() + RESTART_SECONDS
+            self._restart_at[number] = monotonic() + RESTART_SECONDS
         else:
             console.log("error", f"worker {number} {how} before it was ready: stopping")
             self._stop_all(1)
@@ -468,7 +468,7 @@ class Workers:
 
     def _stop_all(self, status: int) -> None:
         if self._status is None:
-            self._status, self._kill_at = status, time.monotonic() + STOP_SECONDS_MAX
+            self._status, self._kill_at = status, monotonic() + STOP_SECONDS_MAX
             tell_systemd("STOPPING=1")
             self._signal(signal.SIGTERM)
             self._close_listeners()

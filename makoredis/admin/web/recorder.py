@@ -22,6 +22,7 @@ from makoredis.base import console
 from makoredis.base.ids import NodeId
 from makoredis.base.latencies import percentile
 from makoredis.base.record import wire_encode
+from makoredis.base.uptime import monotonic
 from makoredis.cluster.net.messages import ReportRequest, ReportResponse
 from makoredis.server.memory.meter import resident_bytes
 from makoredis.server.server import Server
@@ -38,10 +39,10 @@ class Recorder:
         """By kind."""
         self._observer = Observer(server.node.settings.id)
         self._totals = probe.totals(server)
-        self._totals_at = time.monotonic()
+        self._totals_at = monotonic()
         self._lag_us = 0
         """The highest since the last sample."""
-        self._final_at = time.monotonic()
+        self._final_at = monotonic()
         """When everything was last seen to be final."""
         self._memory_bytes = 0
         self._sync_p99_us: int | None = None
@@ -117,16 +118,16 @@ class Recorder:
 
     def _watermark_lag_us(self) -> int:
         """An idle shard's watermark stands still. The next write must not show that whole pause as lag."""
-        lag_us, now = probe.watermark_lag_us(self._server), time.monotonic()
+        lag_us, now = probe.watermark_lag_us(self._server), monotonic()
         if not lag_us:
             self._final_at = now
         return min(lag_us, int((now - self._final_at) * 1e6))
 
     def _sample(self, at: int) -> Sample:
         before, now = self._totals, probe.totals(self._server)
-        seconds = max(1.0, time.monotonic() - self._totals_at)
+        seconds = max(1.0, monotonic() - self._totals_at)
         lag_us, self._lag_us = self._lag_us, 0
-        self._totals, self._totals_at = now, time.monotonic()
+        self._totals, self._totals_at = now, monotonic()
         syncs = list(map(growth, before.syncs, now.syncs))
         self._sync_p99_us = int(percentile(syncs, 99)) if any(syncs) else None
         self._errors_per_second = growth(before.errors, now.errors) / seconds

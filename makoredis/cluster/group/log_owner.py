@@ -4,13 +4,13 @@ This is the only place where a `Ready` meets the disk. Order, as the type of `Re
 that may leave at once, then the write, and what depends on the write when the disk thread reports it.
 """
 
-import time
 from collections.abc import Callable
 from functools import partial
 from typing import Final, Protocol
 
 from makoredis.base.ids import Index, NodeId, ShardId, Term
 from makoredis.base.record import changed
+from makoredis.base.uptime import monotonic
 from makoredis.cluster.group.commit_delay import Gathering
 from makoredis.cluster.group.distance import Distance
 from makoredis.cluster.group.log_size import LogSize
@@ -94,7 +94,7 @@ class LogOwner:
         self.disk = disk
         self.send = send
         self.host = host
-        self.now: Callable[[], float] = time.monotonic
+        self.now: Callable[[], float] = monotonic
         self.term = Term(0)
         self.leader: NodeId | None = None
         self.is_leader = False

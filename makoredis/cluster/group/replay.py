@@ -4,10 +4,10 @@ The first pass verifies a log, and keeps its end for the consensus core. The sec
 committed, a portion at a time, from the shard that is furthest behind.
 """
 
-import time
 from collections import Counter, deque
 
 from makoredis.base.ids import Index
+from makoredis.base.uptime import monotonic
 from makoredis.cluster.group.log_size import LogSize
 from makoredis.cluster.group.replica import ShardReplica
 from makoredis.cluster.state.budget import budget_for
@@ -46,7 +46,7 @@ class LogTail:
 def replay(checkpointers: list[ShardCheckpointer], progress: Progress) -> None:
     """Applies the committed entries of some shards. Raises: Damaged."""
     groups, left = [each.replica for each in checkpointers], Counter[int]()
-    report_due = time.monotonic() + PROGRESS_SECONDS
+    report_due = monotonic() + PROGRESS_SECONDS
     while behind := [each for each in checkpointers if _is_behind(each.replica)]:
         checkpointer = min(behind, key=lambda each: each.state().closed_ts)
         group, state = checkpointer.replica, checkpointer.state()
@@ -61,8 +61,8 @@ def replay(checkpointers: list[ShardCheckpointer], progress: Progress) -> None:
         data_bytes = sum(sum(each.state().space.counts()) for each in checkpointers)
         spare_bytes, has_cold = checkpointer.store.space.spare_share(), state.space.config.cold_values
         checkpointer.set_budget(budget_for(0, data_bytes, 1, spare_bytes, has_cold=has_cold))  # for the changed keys
-        if time.monotonic() > report_due:
-            report_due = time.monotonic() + PROGRESS_SECONDS
+        if monotonic() > report_due:
+            report_due = monotonic() + PROGRESS_SECONDS
             applied, last = sum(each.applied_index for each in groups), sum(each.log.last_index for each in groups)
             progress(f"replaying the log: entry {applied:,} of {last:,}")
 

@@ -10,6 +10,7 @@ from threading import Thread
 
 from makoredis.base.addresses import family_of, locate
 from makoredis.base.errors import Fatal
+from makoredis.base.uptime import monotonic
 
 OWN_NAME_SECONDS = 120.0
 """How long a start waits for its own name. Cluster DNS caches a negative or outdated answer for 30 s by default."""
@@ -48,9 +49,9 @@ def wait_for_own_name(host: str, report: Callable[[str], None]) -> None:
     """
     if _is_address(host) or ":" in host or host.startswith(("*", "-")):
         return
-    deadline = time.monotonic() + OWN_NAME_SECONDS
+    deadline = monotonic() + OWN_NAME_SECONDS
     reported = ""
-    while (problem := _why_not_own(host)) and time.monotonic() < deadline:
+    while (problem := _why_not_own(host)) and monotonic() < deadline:
         if problem != reported:
             report(f"waiting up to {OWN_NAME_SECONDS:.0f} s for this node's name '{host}': {problem}")
             reported = problem

@@ -28,6 +28,7 @@ from makoredis.base.errors import Retryable, StorageError
 from makoredis.base.ids import Index
 from makoredis.base.levels import BLOCKS
 from makoredis.base.record import wire_encode
+from makoredis.base.uptime import monotonic
 from makoredis.cluster.directory.shard_set import METADATA
 from makoredis.cluster.group.log_owner import Written, nothing
 from makoredis.cluster.group.replica import ShardReplica
@@ -340,7 +341,7 @@ class ShardCheckpointer:
             return
         had_blocks = self.has_values_in_blocks()
         self.is_requested, self.is_running = False, True
-        self._started, self._versions = time.monotonic(), (self._versions[0], local.version)
+        self._started, self._versions = monotonic(), (self._versions[0], local.version)
         # The core may not know the entry any more. Then it gives later members, who are chosen as well.
         term = replica.log.terms.term_at(index)
         metadata = SnapshotMetadata(Index(index), term, replica.core.configuration_at(Index(index)))
@@ -486,7 +487,7 @@ class ShardCheckpointer:
         self.is_running, self.saved_index = False, index
         self._end_saving()
         self.count += 1
-        self.last_success_at, self.last_duration_seconds = time.time(), time.monotonic() - self._started
+        self.last_success_at, self.last_duration_seconds = time.time(), monotonic() - self._started
         self._versions = (self._versions[1], self._versions[1])
         log_bytes = self.replica.log_size.bytes
         self.replica.log_size.cut(index)

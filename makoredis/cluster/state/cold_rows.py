@@ -8,10 +8,10 @@ from collections import deque
 from collections.abc import Iterator
 from math import inf
 from resource import RUSAGE_THREAD, getrusage
-from time import perf_counter
 
 from makoredis.base.errors import StorageError, Unreadable
 from makoredis.base.ids import ShardId, Slot
+from makoredis.base.uptime import monotonic
 from makoredis.data import parts
 from makoredis.data.cold import restore_form
 from makoredis.data.config import DataConfig
@@ -78,8 +78,8 @@ class LoopReader:
     def get(self, key: bytes) -> bytes | None:
         store, reads = self._store, self._reads
         if not store.is_open:
-            until = time.monotonic() + REOPEN_SECONDS
-            while not store.is_open and time.monotonic() < until and reads.given_up_on is not store.engine:
+            until = monotonic() + REOPEN_SECONDS
+            while not store.is_open and monotonic() < until and reads.given_up_on is not store.engine:
                 time.sleep(0.01)
             if not store.is_open:
                 reads.given_up_on = store.engine
@@ -117,9 +117,9 @@ class ColdRows:
 
     def load(self, key: bytes, marker: Cold) -> Value | Marked:
         """For the loop. Raises: Unreadable."""
-        started = perf_counter()
+        started = monotonic()
         value = self.read(key, marker)
-        seconds = perf_counter() - started
+        seconds = monotonic() - started
         if seconds > SLOW_SECONDS and marker.size <= SHORT_BYTES_MAX and self._reads.has_used_disk():
             self._reads.slow_seconds += seconds
         if not isinstance(value, Marked):
@@ -128,10 +128,10 @@ class ColdRows:
 
     def scan(self, key: bytes, marker: Cold) -> Value | Marked:
         """For the loop. Raises: Unreadable."""
-        started = perf_counter()
+        started = monotonic()
         value = self.read(key, marker)
         self._reads.count += 1
-        self._reads.seconds += perf_counter() - started
+        self._reads.seconds += monotonic() - started
         return value
 
     def note_loaded(self, key: bytes, value: Value, seconds: float) -> None:

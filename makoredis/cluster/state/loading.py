@@ -1,10 +1,10 @@
 """From rows and record of a shard's checkpoint to a replica (`txn.state.replica`)."""
 
-import time
 from collections.abc import Callable, Iterator
 from typing import Final, cast
 
 from makoredis.base.errors import Fatal
+from makoredis.base.uptime import monotonic
 from makoredis.cluster.state.page_store import PageStore
 from makoredis.data import blocks, parts, sizes
 from makoredis.data.cold import marker_for, marker_of_row, marker_of_summary
@@ -184,13 +184,13 @@ def load_replica(
     """
     checkpoint = table.checkpoint
     loader = ShardLoader(table.shard, space, checkpoint.blob, checkpoint.index)
-    put, next_report = loader.put, time.monotonic() + PROGRESS_SECONDS
+    put, next_report = loader.put, monotonic() + PROGRESS_SECONDS
     loader.pages = pages
     rows = cast(Iterator[Row], table.streamed_rows(reader, is_joined=True, is_cold=pages is not None))
     for count, row in enumerate(rows):
         put(row)
-        if (count % KEYS_BETWEEN_LOOKS == 0 or row[5] == BLOCK) and time.monotonic() > next_report:
-            next_report = time.monotonic() + PROGRESS_SECONDS
+        if (count % KEYS_BETWEEN_LOOKS == 0 or row[5] == BLOCK) and monotonic() > next_report:
+            next_report = monotonic() + PROGRESS_SECONDS
             progress(f"loading the checkpoint: {space.key_count():,} keys")
     return loader.replica(knowledge)
 

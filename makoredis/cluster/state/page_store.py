@@ -9,13 +9,13 @@ from collections import OrderedDict
 from collections.abc import Iterable, Iterator
 from functools import partial
 from itertools import chain
-from time import perf_counter
 from typing import Any
 from weakref import WeakValueDictionary
 
 from makoredis.base.errors import StorageError, Unreadable
 from makoredis.base.ids import ShardId
 from makoredis.base.levels import COLD_PARTS
+from makoredis.base.uptime import monotonic
 from makoredis.cluster.group.log_owner import Disk, Written, nothing
 from makoredis.cluster.state.cold_rows import ColdReads, LoopReader, unreadable
 from makoredis.data import paging, parts
@@ -203,13 +203,13 @@ class PageStore:
             return content.unwritten
         if self._is_closed:
             raise Unreadable(f"this node has deleted its replica of shard {self.shard} while a value of it was read")
-        started = perf_counter()
+        started = monotonic()
         try:
             part = pages.read_page(self.reader, self.shard, content.number)
         except StorageError as error:
             raise unreadable(error) from error
         self.reads.count += 1
-        self.reads.seconds += perf_counter() - started
+        self.reads.seconds += monotonic() - started
         return part
 
     def cached(self, content: _Content) -> list[Any]:

@@ -9,12 +9,12 @@ Invariants:
 """
 
 import traceback
-from time import perf_counter
 from typing import Any, Final
 
 from makoredis.base import console
 from makoredis.base.errors import ClientError, Fatal, NotInExcerpt, Unreadable
 from makoredis.base.levels import HOME_LAST, LOOKUP_COUNTS
+from makoredis.base.uptime import monotonic
 from makoredis.cluster.full_disk import refusal_for
 from makoredis.cluster.net.batch_messages import Blocked, Stop
 from makoredis.commands.guards import GUARDS, ONCE, Guards
@@ -60,15 +60,14 @@ from resp.replies import NULL_ARRAY, OK, QUEUED, Error
 
 _OK: Final = OK.encoded
 _QUEUED: Final = QUEUED.encoded
-_seconds: Final = perf_counter
 _NOBODY: Final = AwaitedKeys()
 _NEEDS_MORE: Final = SCRIPT | SELECT | BETWEEN | WATCH | UNWATCH | GUARD | OPEN | OTHER
 """The kinds for which it is not enough to call the handler on the keyspace."""
 
 
 def _nanoseconds() -> int:
-    """Compiled, this costs half of `perf_counter_ns`, which allocates a long integer."""
-    return int(_seconds() * 1e9)
+    """Returns the monotonic time. Compiled, this allocates no long integer."""
+    return int(monotonic() * 1e9)
 
 
 class Undeclared(Exception):

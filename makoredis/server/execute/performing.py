@@ -6,13 +6,13 @@ Either sees the keyspace of its shard alone, so its sender has made sure that it
 import traceback
 from collections.abc import Callable
 from functools import partial
-from time import perf_counter
 from typing import Any, Final
 
 from makoredis.base import console
 from makoredis.base.errors import ClientError, Fatal, Unreadable
 from makoredis.base.levels import AWAITED_INDEXES, COLD_VALUES, SCRIPT_TIME, USE_COUNTS
 from makoredis.base.record import changed, to_wire_text, wire_encode
+from makoredis.base.uptime import monotonic
 from makoredis.cluster.net.batch_messages import Result, Stop
 from makoredis.cluster.node import Node
 from makoredis.commands.search.questions import QUESTIONS
@@ -303,7 +303,7 @@ def look(handlers: Handlers, access: Access, operation: Look) -> Looked:
     """Runs DBSIZE, KEYS, RANDOMKEY, SCAN, a selection of time series or a question to an index on one shard."""
     access.is_replica = access.may_await_index = True
     access.select(operation.database)
-    started = perf_counter()
+    started = monotonic()
     try:
         looked = _look(handlers, access, operation)
     except ClientError as error:
@@ -316,7 +316,7 @@ def look(handlers: Handlers, access: Access, operation: Look) -> Looked:
     except Exception:  # noqa: BLE001 - a read has changed nothing, so its failure must not end the node
         console.log("error", f"a command failed:\n{traceback.format_exc()}")
         looked = Looked([], 0, INTERNAL_ERROR.text.decode())
-    return changed(looked, micros=int((perf_counter() - started) * 1e6))
+    return changed(looked, micros=int((monotonic() - started) * 1e6))
 
 
 def _look(handlers: Handlers, access: Access, operation: Look) -> Looked:

@@ -14,10 +14,10 @@ from collections.abc import Iterator
 from itertools import groupby
 from math import inf
 from operator import itemgetter
-from time import perf_counter
 
 from makoredis.base.errors import ClientError
 from makoredis.base.ids import SLOT_COUNT
+from makoredis.base.uptime import monotonic
 from makoredis.cluster.directory.shard_set import METADATA
 from makoredis.cluster.node import Node
 from makoredis.cluster.state.checkpointer import ShardCheckpointer
@@ -181,11 +181,11 @@ class ColdValues:
                 self._probation_bytes -= self._probation.popleft()[1]
 
     def _drop_read_once(self, wanted_bytes: int, kept_bytes: int) -> int:
-        freed, until = 0, perf_counter() + 10 * SWEEP_SECONDS
+        freed, until = 0, monotonic() + 10 * SWEEP_SECONDS
         if self._probation_bytes <= kept_bytes:
             return 0
         places = {id(d.cold): (each, d) for each in self._checkpointers() for d in each.state().space.used()}
-        while freed < wanted_bytes and self._probation_bytes > kept_bytes and perf_counter() < until:
+        while freed < wanted_bytes and self._probation_bytes > kept_bytes and monotonic() < until:
             loaded_ms, loaded_bytes, loaded = self._probation.popleft()
             self._probation_bytes -= loaded_bytes
             for rows, entries in groupby(loaded, itemgetter(0)):
@@ -200,8 +200,8 @@ class ColdValues:
 
     def _drop(self, wanted_bytes: float, seconds: float, little_bytes: float) -> int:
         """Goes on with the sweep, and begins another if that may find something."""
-        keepers, until, freed = self._node.keepers, perf_counter() + seconds, 0
-        while freed < wanted_bytes and perf_counter() < until:
+        keepers, until, freed = self._node.keepers, monotonic() + seconds, 0
+        while freed < wanted_bytes and monotonic() < until:
             if self._sweep is None:
                 events = (keepers.count(), keepers.cold_reads.count, len(self._spared))
                 if events == self._swept:

@@ -10,11 +10,11 @@ same share may be asked for in every turn, and by every replica, and is freed on
 A turn evicts for a time that grows with its writes, as in Redis. A job does the rest, such as after a lowered limit.
 """
 
-import time
 from math import inf
 
 from makoredis.base.ids import NodeId, ShardId
 from makoredis.base.levels import CLIENT_MEMORY, EVICTION_RANKS, PACKED_PUTS
+from makoredis.base.uptime import monotonic
 from makoredis.cluster.jobs import SLICE_SECONDS, repeat
 from makoredis.cluster.net.messages import EvictRequest
 from makoredis.cluster.node import Node
@@ -161,7 +161,7 @@ class Eviction:
 
     def exceeding_seconds(self) -> float:
         """How long memory has been above the limit by now; 0 if it is not."""
-        return time.monotonic() - self.exceeded_since if self.exceeded_since else 0.0
+        return monotonic() - self.exceeded_since if self.exceeded_since else 0.0
 
     def version(self) -> int:
         """How many requests have changed the data here."""
@@ -198,7 +198,7 @@ class Eviction:
 
     def run(self, *, is_job: bool = False) -> bool:
         """Drops and evicts what has to go, while there is a limit. Returns whether a key was evicted."""
-        node, cold, now = self.node, self.cold, time.perf_counter()
+        node, cold, now = self.node, self.cold, monotonic()
         moved_bytes = node.disk.submitted_bytes + node.keepers.cold_reads.loaded_bytes
         if now < self._skips_until and moved_bytes < self._skips_below_bytes and node.full_disk.refusal is None:
             return False
@@ -227,7 +227,7 @@ class Eviction:
             least = added if decision.evict_bytes * BEHIND_SHARE > self.limit else 0
             self._divide(evictable, decision.evict_bytes, seconds, is_for_disk=False, least=least)
             self._keys_run = self.data_bytes()[0]
-            self.latency.note("eviction-cycle", int(1000 * (time.perf_counter() - now)))
+            self.latency.note("eviction-cycle", int(1000 * (monotonic() - now)))
         elif decision.evict_disk_bytes:
             self._divide(evictable, decision.evict_disk_bytes, max(seconds, SLICE_SECONDS), is_for_disk=True)
         self._note_excess(self._keys_run > self.limit)
@@ -250,7 +250,7 @@ class Eviction:
     def _note_excess(self, is_exceeded: bool) -> None:
         if not is_exceeded:
             self.exceeded_seconds += self.exceeding_seconds()
-        self.exceeded_since = (self.exceeded_since or time.monotonic()) if is_exceeded else 0.0
+        self.exceeded_since = (self.exceeded_since or monotonic()) if is_exceeded else 0.0
 
     def _evictable(self) -> dict[ShardId, int]:
         """How many keys the policy lets go in each shard that has any, whoever leads it."""
@@ -327,7 +327,7 @@ class Eviction:
     def _evict(self, victims: Victims, request: EvictRequest, size: int, seconds: float) -> int:
         """Returns how many keys have gone."""
         assert self._policy is not None
-        now_ms, until = self.clock.now_ms, time.perf_counter() + seconds
+        now_ms, until = self.clock.now_ms, monotonic() + seconds
         count = victims.evict(
             self._policy, self._samples, now_ms, size, request.rank_max, until, is_for_disk=request.is_for_disk
         )

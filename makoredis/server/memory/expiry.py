@@ -1,8 +1,8 @@
 """Active expiry: keys and fields past their deadline are deleted though nobody asks for them."""
 
-from time import perf_counter
 
 from makoredis.base.record import wire_encode
+from makoredis.base.uptime import monotonic
 from makoredis.cluster.jobs import repeat
 from makoredis.cluster.node import Node
 from makoredis.data.keyspace import Database
@@ -57,12 +57,12 @@ class ActiveExpiry:
         fewest, self._fewest_deadlines = self._fewest_deadlines, None
         if not self.is_on or not self.conditions.may_evict():
             return False
-        started = perf_counter()
+        started = monotonic()
         has_more = self._expire_keys()
         if has_more:
             count = self._deadline_count()
             self._fewest_deadlines = count if fewest is None else min(fewest, count)
-        self.stats.expiry_seconds += perf_counter() - started
+        self.stats.expiry_seconds += monotonic() - started
         return has_more
 
     def _expire_keys(self) -> bool:

@@ -12,11 +12,11 @@ import ctypes
 import re
 import resource
 import sys
-import time
 from collections.abc import Callable
 from pathlib import Path
 
 from makoredis.base import console
+from makoredis.base.uptime import monotonic
 from makoredis.server.memory.policy import STARTUP_BYTES as STARTUP_BYTES
 
 PAGE_BYTES = resource.getpagesize()
@@ -160,7 +160,7 @@ class TimeShare:
         self._saved_seconds, self._last_seconds = SAVED_SECONDS_MAX, 0.0
 
     def is_due(self) -> bool:
-        now = time.perf_counter()
+        now = monotonic()
         earned, self._looked_at = (now - self._looked_at) / self._share, now
         self._saved_seconds = min(self._saved_seconds + earned, max(SAVED_SECONDS_MAX, self._last_seconds))
         return self._saved_seconds >= self._last_seconds

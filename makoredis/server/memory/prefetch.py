@@ -19,9 +19,9 @@ from functools import partial
 from operator import attrgetter
 from queue import SimpleQueue
 from threading import Thread
-from time import perf_counter
 
 from makoredis.base.ids import ShardId
+from makoredis.base.uptime import monotonic
 from makoredis.cluster.node import Node
 from makoredis.cluster.state.cold_rows import SHORT_BYTES_MAX, ColdRows
 from makoredis.commands.table import COMPARISONS
@@ -266,12 +266,12 @@ class Prefetch:
 
     def _read(self, database: Database, rows: ColdRows, key: bytes, marker: Cold) -> Callable[[], None]:
         """In a thread. If it fails, the command reads the row itself and reports that."""
-        started = perf_counter()
+        started = monotonic()
         value: Value | None = None
         with suppress(Exception):
             found = rows.read(key, marker, is_in_thread=True)
             value = None if isinstance(found, Marked) else found
-        return partial(self._take, database, rows, key, value, perf_counter() - started)
+        return partial(self._take, database, rows, key, value, monotonic() - started)
 
     def _take(self, database: Database, rows: ColdRows, key: bytes, value: Value | None, seconds: float) -> None:
         del rows.reading[key]

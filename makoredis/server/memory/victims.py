@@ -3,8 +3,8 @@
 from bisect import bisect_right
 from collections import deque
 from operator import itemgetter
-from time import perf_counter
 
+from makoredis.base.uptime import monotonic
 from makoredis.data import events, paging
 from makoredis.data.effects import Delete
 from makoredis.data.eviction import Chooser, Policy, rank_of
@@ -44,7 +44,7 @@ class Victims:
 
         Args:
             rank_max: a key of a higher rank ends the eviction; 0: none does.
-            until: the time by `perf_counter` after which no more go.
+            until: the time by `monotonic` after which no more go.
         """
         in_place = self.participant.in_place
         access = in_place.access
@@ -67,7 +67,7 @@ class Victims:
             freed += pinned - left[0] if space.config.drops_values else size
             stored += size + (value.size if isinstance(value, Cold) else 0)
             stored += paging.stored_bytes(value) if isinstance(value, (List, Stream)) and value.is_paged else 0
-            if perf_counter() > until:
+            if monotonic() > until:
                 break
         if names:
             in_place.commit(names)

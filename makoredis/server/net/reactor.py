@@ -10,7 +10,6 @@ import errno
 import math
 import select
 import socket
-import time
 import traceback
 from collections.abc import Callable
 from functools import partial
@@ -22,6 +21,7 @@ from makoredis.base import console
 from makoredis.base.errors import Fatal
 from makoredis.base.latencies import Histogram
 from makoredis.base.sockets import receive
+from makoredis.base.uptime import monotonic
 from makoredis.cluster.net.chunked_stream import AHEAD_BYTES
 from makoredis.cluster.net.messages import LONG_BYTES
 from makoredis.cluster.net.outbox import SLOW_SECONDS
@@ -75,7 +75,6 @@ _PIPELINE_TOO_LONG: Final = Error(
 )
 _WRITABLE: Final[int] = select.EPOLLOUT
 _HALF_CLOSED: Final[int] = select.EPOLLRDHUP
-_monotonic: Final = time.monotonic
 
 
 def _output_bytes_max(session: Session) -> int:
@@ -178,11 +177,11 @@ class Reactor:
             if self.node.is_congested():
                 # Requests are left in the sockets, which stay readable: this must not become a busy loop.
                 await trio.sleep(CONGESTION_SLEEP_SECONDS)
-            until = _monotonic() + self.visit_seconds
+            until = monotonic() + self.visit_seconds
             is_active = self.turn()
             timer = self.timer
             due = due_at = 0.0
-            while is_active and (now := _monotonic()) < until and not self.node.is_congested():
+            while is_active and (now := monotonic()) < until and not self.node.is_congested():
                 if due != timer.due:  # to ask trio's clock in each turn would be slow
                     due, due_at = timer.due, now + timer.seconds_left()
                 seconds_left = max(0.0, due_at - now)
@@ -215,9 +214,9 @@ class Reactor:
         if len(self._ready_jobs) > 0 and not self._pause_seconds():
             self.stages.begin_turn()
             self.run_slice()
-            ended: float = _monotonic()
+            ended: float = monotonic()
             self._end_turn()
-            self._jobs.charge(_monotonic() - ended)
+            self._jobs.charge(monotonic() - ended)
         return True
 
     def _pause_seconds(self) -> float:
@@ -231,7 +230,7 @@ class Reactor:
     def _turn(self, events: list[tuple[int, int]]) -> None:
         """Reads and runs what is there, proposes and sends what comes of it."""
         sessions, clients = self.sessions, self.clients
-        began: float = _monotonic()
+        began: float = monotonic()
         self._turn_number += 1
         self.stages.begin_turn()
         is_congested = self.node.is_congested()
@@ -253,7 +252,7 @@ class Reactor:
             for go_on in deferred:
                 go_on()
         self._end_turn()
-        self._turn_seconds = _monotonic() - began
+        self._turn_seconds = monotonic() - began
         self.turns.add(self._turn_seconds)
 
     def _end_turn(self) -> None:

@@ -4,10 +4,10 @@
 """
 
 from functools import partial
-from time import perf_counter_ns
 
 from makoredis.base import console
 from makoredis.base.errors import ClientError
+from makoredis.base.uptime import monotonic
 from makoredis.cluster.node import Node
 from makoredis.commands.guards import NO_ROOM
 from makoredis.server.acl.control import AccessControl
@@ -256,9 +256,9 @@ class Dispatcher:
             self.node.shards.stir()
         if self.conditions.monitors.sessions and route.row.group == "scripting":
             self.conditions.monitors.feed(session, route.row, argv)
-        started = perf_counter_ns()
+        started = monotonic()
         reply = self.handlers.call_here(session, route, argv)
-        elapsed = perf_counter_ns() - started
+        elapsed = int((monotonic() - started) * 1e9)
         is_shown = reply is NO_REPLY and route.name == "EXEC"  # with its block
         if self.conditions.monitors.sessions and route.row.group != "scripting" and not is_shown:
             self.conditions.monitors.feed(session, route.row, argv)

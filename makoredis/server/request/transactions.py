@@ -12,11 +12,11 @@ that only its record can answer it.
 
 from collections.abc import Callable
 from functools import partial
-from time import perf_counter_ns
 from typing import Final
 
 from makoredis.base.errors import ClientError
 from makoredis.base.levels import RETRIES
+from makoredis.base.uptime import monotonic
 from makoredis.cluster.net.batch_messages import Stop
 from makoredis.commands.guards import NO_ROOM, aborted, level_of, not_allowed, once_key
 from makoredis.server.acl.control import AccessControl
@@ -295,10 +295,10 @@ class _Block:
         for at in range(self._done, end):
             route, argv = self.queued[at]
             if at in self._own:
-                started, refusal = perf_counter_ns(), self._own[at]
+                started, refusal = monotonic(), self._own[at]
                 reply = owner.handlers.call_own(session, route, argv) if refusal is None else refusal
                 self._replies[at] = b"" if reply is NO_REPLY else encode(reply, session.protocol)
-                owner.router.accounts.count(session, route, argv, perf_counter_ns() - started)
+                owner.router.accounts.count(session, route, argv, int((monotonic() - started) * 1e9))
             self._caching.follow(route, argv)
         self._done, session.in_exec = max(self._done, end), 0
 

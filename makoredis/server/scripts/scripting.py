@@ -5,7 +5,6 @@ within the interpreter's hook, but only to tell them that it is busy, and to tak
 SHUTDOWN.
 """
 
-import time
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from functools import partial
@@ -16,6 +15,7 @@ import trio
 from makoredis.base import console
 from makoredis.base.clock import HybridClock
 from makoredis.base.errors import ClientError
+from makoredis.base.uptime import monotonic
 from makoredis.cluster.node import Node
 from makoredis.commands.counters import Counters
 from makoredis.commands.lua.engine import ScriptEngine
@@ -57,7 +57,6 @@ _UNKILLABLE: Final = ClientError(
     "UNKILLABLE Sorry the script already executed write commands against the dataset. You can either wait the script "
     "termination or kill the server in a hard way using the SHUTDOWN NOSAVE command."
 )
-_monotonic: Final = time.monotonic
 _LOG_LEVELS: Final = ("debug", "verbose", "notice", "warning")
 _READ_MODES: Final = ("READONLY", "READWRITE")
 """In a script, these commands leave the caller's connection as it is."""
@@ -211,7 +210,7 @@ class Scripting(Surroundings):
     def begin(self, kind: RunKind, name: bytes, run: ScriptRun) -> None:
         """Takes the time."""
         self.kind, self.name, self.run_of_now = kind, name, run
-        self._started = _monotonic()
+        self._started = monotonic()
         self._lacking = self._time_us = 0
 
     def end(self) -> None:
@@ -224,7 +223,7 @@ class Scripting(Surroundings):
 
     def running_seconds(self) -> float:
         """How long the present run takes."""
-        return _monotonic() - self._started
+        return monotonic() - self._started
 
     def interrupt(self) -> None:
         """Raises: RunEnded when the run took too long or is to be killed."""

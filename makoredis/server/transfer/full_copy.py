@@ -23,6 +23,7 @@ from tempfile import TemporaryFile
 from typing import IO, Any, cast
 
 from makoredis.base import console
+from makoredis.base.uptime import monotonic
 from makoredis.data.config import DataConfig
 from makoredis.data.rdb.file import FileWriter
 from makoredis.server.sessions.session import Session
@@ -108,9 +109,9 @@ class FullCopy(ClientThread):
         return facts
 
     def _ask_patiently(self, here: Connection, words: Words) -> Reply:
-        until = time.monotonic() + LOCAL_SECONDS
+        until = monotonic() + LOCAL_SECONDS
         while isinstance(reply := here.ask([words])[0], Error):
-            if not reply.text.startswith(b"TRYAGAIN") or time.monotonic() > until:
+            if not reply.text.startswith(b"TRYAGAIN") or monotonic() > until:
                 raise Ends(reply)
             self._check_client()
             time.sleep(_LOOK_SECONDS)

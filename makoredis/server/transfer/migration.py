@@ -26,6 +26,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass, field
 
 from makoredis.base.record import record
+from makoredis.base.uptime import monotonic
 from makoredis.server.net.reactor import Reactor
 from makoredis.server.sessions.session import Session, Wait
 from makoredis.server.transfer.client_thread import ClientThread, Connection, Ends, Words, checked
@@ -89,7 +90,7 @@ class Migration(ClientThread):
     def work(self, here: Connection) -> Reply:
         while self._earlier:
             self._earlier.pop()._thread.join()
-        read_at, found = time.monotonic(), self._read(here, self.order.keys)
+        read_at, found = monotonic(), self._read(here, self.order.keys)
         if not found:
             return NO_KEY
         there = _connect(self.order)
@@ -100,8 +101,8 @@ class Migration(ClientThread):
                     return self._refusal or OK
                 time.sleep(ROUND_PAUSE_SECONDS)
                 sent, sent_at = found, read_at
-                read_at, found = time.monotonic(), self._read(here, moved)
-                gone, passed_ms = [key for key in moved if key not in found], 1000 * (time.monotonic() - sent_at)
+                read_at, found = monotonic(), self._read(here, moved)
+                gone, passed_ms = [key for key in moved if key not in found], 1000 * (monotonic() - sent_at)
                 if not self.has_peers:
                     self._take_back(there, gone)
                 elif not all(0 < sent[key][1] <= passed_ms + 1 for key in gone):  # those expire at the target too

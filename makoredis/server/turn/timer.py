@@ -1,12 +1,12 @@
 """What happens though no client has sent anything: deadlines, and the tick."""
 
 import math
-import time
 from collections.abc import Callable
 from typing import Protocol
 
 import trio
 
+from makoredis.base.uptime import monotonic
 from makoredis.cluster.node import Node
 from makoredis.server.turn.clock import TurnClock
 
@@ -44,7 +44,7 @@ class Timer:
         self.due = 0.0
         """Its deadline; 0: something is being done, or not begun. The reactor looks several times a turn; to ask the
         scope and trio would be slow."""
-        self._now: Callable[[], float] = time.monotonic
+        self._now: Callable[[], float] = monotonic
         """Trio's clock, as soon as that runs."""
         self._next_tick = 0.0
         self.is_idle = False

@@ -12,7 +12,7 @@ from tests.cluster.processes import ROOT, Cluster, Node, wait_for
 SUSPENDABLE = """
 import os, signal, sys, time
 
-real, lost = time.monotonic, 0.0
+real, read, lost = time.monotonic, time.clock_gettime, 0.0
 
 def suspend(number, frame):
     global lost
@@ -21,6 +21,7 @@ def suspend(number, frame):
     lost += real() - before
 
 time.monotonic = time.perf_counter = lambda: real() - lost
+time.clock_gettime = lambda clock: read(clock) - lost * (clock == time.CLOCK_MONOTONIC)
 signal.signal(signal.SIGUSR2, suspend)
 
 from makoredis import command_line

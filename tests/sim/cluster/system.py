@@ -25,7 +25,7 @@ from typing import Any, ClassVar
 import trio
 
 from makoredis.base import console
-from makoredis.base.uptime import uptime_seconds
+from makoredis.base.uptime import monotonic, uptime_seconds
 from makoredis.cluster.jobs import Slice
 from makoredis.server.memory.meter import MemoryMeter, mapped_bytes, resident_bytes
 from makoredis.storage.disk import DiskThread
@@ -96,10 +96,6 @@ def _seconds() -> float:
     return System.current.uptime_us() / 1e6
 
 
-def _nanoseconds() -> int:
-    return System.current.uptime_us() * 1000
-
-
 def _wall_seconds() -> float:
     return System.current.wall_us() / 1e6
 
@@ -122,9 +118,6 @@ class _Slice(Slice):
 
 
 _TIME = {
-    "monotonic": _seconds,
-    "perf_counter": _seconds,
-    "perf_counter_ns": _nanoseconds,
     "thread_time": _seconds,
     "process_time": lambda: System.current.stalled_us / 1e6,
     "time": _wall_seconds,
@@ -200,6 +193,7 @@ _SUBSTITUTES = [
     (time, _Module(time, **_TIME)),
     *((getattr(time, name), substitute) for name, substitute in _TIME.items()),
     (uptime_seconds, lambda: System.current.uptime_us() / 1e6),
+    (monotonic, lambda: System.current.uptime_us() / 1e6),
     (Slice, _Slice),
     (trio, _TRIO),
     (random.SystemRandom, lambda: random.Random(System.current.rng.random())),

@@ -177,7 +177,8 @@ def test_a_closed_store_is_waited_for_once(monkeypatch):
     world, naps = World(), []
     world.do("SET k v")
     world.save_and_drop()
-    monkeypatch.setattr(cold_rows, "time", SimpleNamespace(sleep=naps.append, monotonic=lambda: sum(naps)))
+    monkeypatch.setattr(cold_rows, "time", SimpleNamespace(sleep=naps.append))
+    monkeypatch.setattr(cold_rows, "monotonic", lambda: sum(naps))
     monkeypatch.setattr(world.local.space.by_id[0].cold._store, "is_open", False)
     for _ in range(2):
         with pytest.raises(Unreadable, match="free some space"):

@@ -13,7 +13,7 @@ STEP_SECONDS = 0.00005
 @pytest.fixture
 def clock(monkeypatch):
     clock = SimpleNamespace(now=100.0)
-    monkeypatch.setattr(module, "time", SimpleNamespace(monotonic=lambda: clock.now))
+    monkeypatch.setattr(module, "monotonic", lambda: clock.now)
     return clock
 
 

@@ -15,7 +15,7 @@ LIMIT = 12 << 20
 
 def test_sweeps_that_find_nothing_do_not_prolong_the_wait(monkeypatch):
     """A follower has applied a change after its checkpoint of the same entry, so the next one writes nothing."""
-    monkeypatch.setattr(cold_values, "perf_counter", (0.006 * number for number in range(10_000)).__next__)
+    monkeypatch.setattr(cold_values, "monotonic", (0.006 * number for number in range(10_000)).__next__)
     node, conditions, checkpointer = MagicMock(), MagicMock(), MagicMock(has_more=False, is_running=False)
     node.now.return_value, node.full_disk.refusal = 0.0, None
     node.keepers.cold_reads, node.keepers.checkpointers.return_value = ColdReads(), [checkpointer]

@@ -92,7 +92,7 @@ class Bench:
 
 @pytest.fixture
 def bench(data_path: Path, monkeypatch) -> Iterator[Bench]:
-    monkeypatch.setattr("makoredis.storage.disk._seconds", float)  # one slow sync would end the direct writes
+    monkeypatch.setattr("makoredis.storage.disk.COUNTED_SECONDS_MAX", 0.0)  # one slow sync would end the direct writes
     monkeypatch.setattr("makoredis.storage.disk.DIRECT_SECONDS_MAX", 0.9 * DEADLINE_SECONDS)
     opened = Bench(data_path)
     yield opened
@@ -329,7 +329,6 @@ def test_a_direct_write_does_not_overtake_what_is_queued_or_not_taken(bench: Ben
 @pytest.mark.parametrize("durability", [Durability.SYNC, Durability.INTERVAL])
 def test_a_quick_disk_that_hangs_does_not_hold_the_loop(bench: Bench, monkeypatch, durability: Durability) -> None:
     monkeypatch.setattr("makoredis.storage.disk.DIRECT_SECONDS_MAX", 0.005)
-    monkeypatch.setattr("makoredis.storage.disk._seconds", time.perf_counter)
     disk, numbers = bench.thread(durability), count()
     bench.gate.clear()
 
@@ -417,7 +416,7 @@ def test_writes_speed_up_gradually_when_the_tables_are_merged(bench, monkeypatch
     monkeypatch.setattr(time, "sleep", slept.append)
     for number, (tables, now) in enumerate([(PACED_TABLES + 2, start), (0, start + 4 * tables_later - 0.001)]):
         monkeypatch.setattr(FaultyEngine, "unmerged_tables", lambda engine, tables=tables: tables)
-        monkeypatch.setattr(time, "monotonic", lambda now=now: now)
+        monkeypatch.setattr("makoredis.storage.disk.monotonic", lambda now=now: now)
         disk.submit(put(number, 1 << 20), number)
         assert completed(disk, 1) == [number]
     assert slept == pytest.approx([1 / 8, *seconds], rel=0.01)
