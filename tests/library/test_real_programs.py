@@ -111,35 +111,27 @@ with makoredis.connect({embedded.url!r}) as db:
     assert not list(tmp_path.iterdir())
 
 
-def test_a_cluster_closes_after_the_clock_was_unfrozen_during_a_turn(tmp_path):
-    """The library is imported under the frozen clock too, so compiled modules see freezegun's functions."""
+def test_a_busy_node_closes_after_the_clock_was_unfrozen_during_a_turn(tmp_path):
     source = """
-import contextlib, pathlib, threading, freezegun
-from makoredis.pytest_plugin import _open_nodes
+import threading, freezegun
 
-freezegun.api.call_stack_inspection_limit = 0  # else it depends on the depth of a call whether it gets the real time
-frozen, thawed = freezegun.freeze_time("2020-01-01"), threading.Event()
-frozen.start()
-with contextlib.ExitStack() as stack:
-    one, two, three = _open_nodes(stack, pathlib.Path.cwd(), 3)
+with makoredis.open("data") as db:
+    frozen, thawed = freezegun.freeze_time("2020-01-01"), threading.Event()
+    defer = db._transport._server.clients.defer
+
+    def stay_busy():
+        defer(stay_busy)
 
     def thaw():
-        freezegun.api.call_stack_inspection_limit = 5
         frozen.stop()
         thawed.set()
+        stay_busy()
 
-    engine = three._transport
-    engine._token.result().run_sync_soon(engine._server.clients.defer, thaw)
-    while not thawed.is_set():
-        three.put(b"k", b"v")
-
-    def keep_busy():
-        with contextlib.suppress(makoredis.DatabaseError):
-            while True:
-                three.count()
-
-    threading.Thread(target=keep_busy, daemon=True).start()
-    faulthandler.dump_traceback_later(60, exit=True)
+    frozen.start()
+    db.put(b"k", b"v")
+    db._transport._token.result().run_sync_soon(defer, thaw)
+    thawed.wait()
+    faulthandler.dump_traceback_later(30, exit=True)
 """
     python(tmp_path, PROLOGUE + source)
 
