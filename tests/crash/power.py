@@ -18,6 +18,8 @@ from random import Random
 
 import pytest
 
+from tests.forked_process import pause
+
 PAGE = 4096
 _LIBRARY = r"""
 #define _GNU_SOURCE
@@ -150,7 +152,7 @@ class Recorder:
     def _serve(self) -> None:
         while message := self._own.recv(16):
             process, inode = memoryview(message).cast("l")
-            os.kill(process, signal.SIGSTOP)
+            pause(process)
             try:
                 self._note()
                 if inode in self._present:

@@ -2,6 +2,7 @@
 
 import os
 import shutil
+import signal
 import subprocess
 import sys
 
@@ -12,6 +13,7 @@ from makoredis.admin.from_redis import rdb_tool
 from makoredis.storage.space import DiskSpace
 from tests.cluster.processes import Cluster
 from tests.crash.test_full_disk import MIB, accepts, fill, small_disk, wait_for  # noqa: F401 - a fixture
+from tests.forked_process import pause
 
 COMPACTING = """
 import resource, sys, threading, time
@@ -46,10 +48,15 @@ def test_reads_go_on_when_a_flush_fails_during_a_compaction(tmp_path):
 
 
 def delete(server, pattern):
-    paths = list(server.data.rglob(pattern))
-    assert paths
-    for path in paths:
-        shutil.rmtree(path) if path.is_dir() else path.unlink()
+    """The node is paused meanwhile, or it could create a file in a folder that is being deleted."""
+    pause(server.pid)
+    try:
+        paths = list(server.data.rglob(pattern))
+        assert paths
+        for path in paths:
+            shutil.rmtree(path) if path.is_dir() else path.unlink()
+    finally:
+        os.kill(server.pid, signal.SIGCONT)
 
 
 @pytest.mark.parametrize(("durability", "then"), [("sync", "write"), ("interval", "idle"), ("sync", "stop")])

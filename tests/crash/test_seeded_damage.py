@@ -51,9 +51,11 @@ def write(client, step):
     with client.pipeline(transaction=False) as pipeline:
         for number in range(0, HASHES, (1, 7, 2)[step]):
             pipeline.hset(f"hash{number}", f"field{step}", f"<{number}>" * 15)
+        deleted = range(step, 300, 11)  # a key changes once in a step, so a cut log leaves no third state of it
         for number in range(0, 300, step + 1):
-            pipeline.set(f"string{number}", f"{step} " * 50)
-        pipeline.delete(*(f"string{number}" for number in range(step, 300, 11)))
+            if number not in deleted:
+                pipeline.set(f"string{number}", f"{step} " * 50)
+        pipeline.delete(*(f"string{number}" for number in deleted))
         pipeline.rpush("list", *(f"{step}-{number:040}" for number in range(1500)))
         for number in range(0, 60, step + 1):
             pipeline.append(f"apart{number}", f"{step}" * 2000)

@@ -85,7 +85,8 @@ def test_a_new_cluster_with_a_dead_members_address_is_left_alone(tmp_path: Path)
 
 
 def test_a_copy_with_its_own_file_is_a_cluster_at_new_addresses(tmp_path: Path) -> None:
-    with Cluster(tmp_path / "original").start() as original, Cluster(tmp_path / "copy") as copy:
+    original, copy = (Cluster(tmp_path / name, disk_ballast_bytes=0) for name in ("original", "copy"))
+    with original.start(), copy:
         assert original[1].client().mset(KEYS)
         for node, other in zip(original.nodes, copy.nodes):
             node.kill()

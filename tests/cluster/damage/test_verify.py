@@ -71,7 +71,7 @@ def test_a_replica_that_has_lost_a_key_is_named_and_repaired(tmp_path, capsys):
 
 
 def test_the_operator_chooses_a_node_when_only_the_leader_has_a_list(tmp_path, capsys):
-    with Cluster(tmp_path).start() as cluster:
+    with Cluster(tmp_path, election_ms=2000).start() as cluster:  # the leader must outlast a busy machine's stalls
         leader = cluster.leader()
         elements = [b"%d" % number * 3000 for number in range(3)]
         leader.client().rpush("list", *elements)
