@@ -54,7 +54,7 @@ class Gap:
     remains: Ops = field(default_factory=list)
     """What could be parsed without the checksum. Any of it may be wrong."""
     is_listed: bool = False
-    """Whether `remains` has all its keys: they fill the blocks exactly, and the filters confirm each."""
+    """Whether `remains` has all its keys: they fill the blocks exactly and in order, and the filters confirm each."""
     neighbours: list[tuple[bytes, bytes]] = field(default_factory=list)
     """The keys of adjacent rows whose own checksums hold. No key lies between them, whatever a filter says."""
 
@@ -237,7 +237,9 @@ def _has_sound_keys(block: bytes, bloom: bytes) -> bool:
     with suppress(ValueError, IndexError):
         entries = list(_entries(block))
         size = entries[-1][2] + _WORD.size * (1 + -(-len(entries) // _RESTART_INTERVAL))
-        return size == len(block) and all(_may_contain(bloom, key[:-_SUFFIX_BYTES]) for key, _, _ in entries)
+        order = [(key[:-_SUFFIX_BYTES], -int.from_bytes(key[-_SUFFIX_BYTES:], "little")) for key, _, _ in entries]
+        is_sorted = all(before < after for before, after in pairwise(order))
+        return size == len(block) and is_sorted and all(_may_contain(bloom, key) for key, _ in order)
     return False
 
 

@@ -86,6 +86,15 @@ def test_a_filters_false_positive_is_no_doubt_between_two_sound_rows(one_block):
     assert not [index for index in range(4, 5000) if gap.may_hide(log_key(0, index))]
 
 
+def test_rows_that_a_misdirected_write_has_replaced_by_later_ones_are_in_doubt(one_block):
+    table, keys = one_block
+    sound = table.path.read_bytes()
+    fourth, fifth, sixth = (sound.index(b"<%d>" % number) + 3 for number in (4, 5, 6))
+    table.path.write_bytes(sound[:fourth] + sound[fifth:sixth] + sound[fifth:])
+    (gap,) = TableReader(table).read()
+    assert all(map(gap.may_hide, keys))
+
+
 def test_every_row_of_a_block_is_in_doubt_whichever_bit_is_flipped(one_block):
     table, keys = one_block
     sound = table.path.read_bytes()
