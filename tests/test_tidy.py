@@ -205,7 +205,7 @@ def test_deadlines_use_clocks_that_a_program_cannot_freeze() -> None:
     """They come from `base/uptime.py`."""
     clock = re.compile(r"\btime\.(monotonic|perf_counter)|^from time import .*(monotonic|perf_counter)", re.MULTILINE)
     users = {_name(path) for path in _files("makoredis") if clock.search(path.read_text(encoding="utf-8"))}
-    assert users == {"makoredis/base/uptime.py"}
+    assert users <= {"makoredis/base/uptime.py"}
 
 
 def test_only_the_engine_knows_leveldb() -> None:

@@ -39,7 +39,7 @@ from makoredis.base.config import ConfigError, FileConfig, NodeConfig, load_conf
 from makoredis.base.console import Console
 from makoredis.base.errors import Fatal
 from makoredis.base.ids import ShardId
-from makoredis.base.uptime import uptime_seconds
+from makoredis.base.loop_clock import UptimeClock
 from makoredis.cluster.settings import NodeSettings
 from makoredis.data.access import Access
 from makoredis.library.errors import DatabaseError
@@ -152,19 +152,6 @@ class _LockWhileAwake(trio.abc.Instrument):
 
     def after_io_wait(self, timeout: float) -> None:
         self._lock.acquire()
-
-
-class _UptimeClock(trio.abc.Clock):
-    """The clock of the node's leases, for its timers too. freezegun would stop trio's own, and with it elections."""
-
-    def start_clock(self) -> None:
-        """It runs already."""
-
-    def current_time(self) -> float:
-        return uptime_seconds()
-
-    def deadline_to_sleep_time(self, deadline: float) -> float:
-        return deadline - uptime_seconds()
 
 
 class Engine(CommandTransport):
@@ -301,7 +288,7 @@ class Engine(CommandTransport):
             repair.watch(None, server)
             instruments = [_LockWhileAwake(self._awake)]
             try:
-                trio.run(self._serve, server, recorder, clock=_UptimeClock(), instruments=instruments)
+                trio.run(self._serve, server, recorder, clock=UptimeClock(), instruments=instruments)
             except BaseException:
                 server.saves_at_stop = False
                 raise

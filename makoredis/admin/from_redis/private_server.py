@@ -15,6 +15,7 @@ import trio
 
 from makoredis.admin.common.wire import Address
 from makoredis.admin.from_redis.replay import UNLIMITED
+from makoredis.base.loop_clock import UptimeClock
 from makoredis.cluster.settings import NodeSettings
 from makoredis.data.values.cuckoo_filter import SUB_FILTERS_MAX
 from makoredis.server.config.config import Config
@@ -87,7 +88,7 @@ def _run(start: Start, config: Config, running: Future[Running]) -> None:
     server = start(config, NodeSettings())[0]
     server.saves_at_stop = False
     try:
-        trio.run(_serve, server, running)
+        trio.run(_serve, server, running, clock=UptimeClock())
     except BaseExceptionGroup as group:
         server.saves_at_stop = False
         raise group.exceptions[0] from None

@@ -19,6 +19,7 @@ import trio
 
 from makoredis.base import console
 from makoredis.base.errors import ClientError
+from makoredis.base.loop_clock import UptimeClock
 from makoredis.base.tls import HANDSHAKE_SECONDS, READABLE, RECORD_BYTES_MAX, TlsSocket
 from makoredis.commands.arguments import database_number, each_option
 from makoredis.commands.table import TABLE
@@ -164,7 +165,7 @@ class Loading:
 
     def __enter__(self) -> "Loading":
         self._stop_reader, self._stop_writer = socket.socketpair()
-        self._thread = Thread(target=trio.run, args=(self._run,), name="loading", daemon=True)
+        self._thread = Thread(target=lambda: trio.run(self._run, clock=UptimeClock()), name="loading", daemon=True)
         self._thread.start()
         return self
 

@@ -21,6 +21,7 @@ from makoredis.admin.web.recorder import Recorder
 from makoredis.admin.web.session import CommandError
 from makoredis.base import console
 from makoredis.base.addresses import address_text
+from makoredis.base.loop_clock import UptimeClock
 from makoredis.server.config.config import Config
 from makoredis.server.net.listeners import open_listeners
 from makoredis.server.server import Server
@@ -61,7 +62,7 @@ class Web:
         """Those of them with an API request running."""
         self._api_slots = trio.Semaphore(API_REQUESTS_MAX)
         self._stop_reader, self._stop_writer = socket.socketpair()
-        self._thread = Thread(target=trio.run, args=(self._run,), name="http", daemon=True)
+        self._thread = Thread(target=lambda: trio.run(self._run, clock=UptimeClock()), name="http", daemon=True)
         self._thread.start()
 
     def attach(self, server: Server, recorder: Recorder) -> None:

@@ -1,6 +1,5 @@
 """Active expiry: keys and fields past their deadline are deleted though nobody asks for them."""
 
-
 from makoredis.base.record import wire_encode
 from makoredis.base.uptime import monotonic
 from makoredis.cluster.jobs import repeat

@@ -394,7 +394,7 @@ def test_direct_writes_are_synced_within_the_interval(bench: Bench) -> None:
     assert disk.write(put(0), 0)
     assert disk.write(put(1), 1)
     assert engine.writes == [False, False]
-    wait_for(disk, lambda: engine.sync_count == 1)
+    wait_for(disk, lambda: engine.sync_count == 1 and any(disk.syncs.counts))  # the sync has ended
     assert disk.write(put(2), 2)
     wait_for(disk, lambda: engine.sync_count == 2)
 
