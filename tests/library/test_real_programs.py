@@ -136,6 +136,17 @@ with makoredis.open("data") as db:
     python(tmp_path, PROLOGUE + source)
 
 
+def test_an_idle_http_connection_ends_under_a_frozen_clock(tmp_path):
+    source = """
+import freezegun
+
+freezegun.api.call_stack_inspection_limit = 0  # else threads with short stacks get the real time
+with makoredis.open("data", parameters=dict([("http-port", {0})])), freezegun.freeze_time("2020-01-01"):
+    assert socket.create_connection(("127.0.0.1", {0}), timeout=30).recv(1) == b""
+"""
+    python(tmp_path, PROLOGUE + source.format(*free_ports(1)))
+
+
 def test_the_fixtures_work_under_freezegun(tmp_path):
     (tmp_path / "test_app.py").write_text("""
 import freezegun, pytest
