@@ -170,7 +170,8 @@ class SoundCopy:
         Args:
             block: the key of a block. Versions that are older than it do not count.
         """
-        return self._is_hidden(key, max(self._rewritten.get(key, 0), self._older_gaps.get(block, 0)))
+        first_gap = max(self._rewritten.get(key, 0), self._older_gaps.get(block, 0))
+        return key in self._dropped or any(gap.may_hide(key) for gap in self._gaps[first_gap:])
 
     def last_in_doubt(self, start: bytes, stop: bytes, block: bytes = b"") -> bytes | None:
         """Returns a bound, at most `stop`, on the keys of the lost blocks in a range; None if it has none."""
@@ -181,9 +182,6 @@ class SoundCopy:
     @cached_property
     def _dropped_blocks(self) -> list[bytes]:
         return [key for key in self._dropped if key.startswith(BLOCK_TABLE)]
-
-    def _is_hidden(self, key: bytes, first_gap: int) -> bool:
-        return key in self._dropped or any(gap.may_hide(key) for gap in self._gaps[first_gap:])
 
     def is_lost(self, shard: ShardId, generation: int, key_id: KeyId) -> bool:
         """Returns whether a key's row is in doubt, and was not recovered."""
@@ -251,7 +249,9 @@ class SoundCopy:
             new.write_ops([hard_state_op(shard, mended)], sync=False)
         # The next entry was written after the last one, so it is in no older table.
         first_gap = self._rewritten.get(log_key(shard, last), 0) if new.get(log_key(shard, last)) else 0
-        return bool(ops) or state.commit > last or self._is_hidden(log_key(shard, last + 1), first_gap)
+        key = log_key(shard, last + 1)
+        is_hidden = any(gap.may_hide(key) and not gap.skips(key) for gap in self._gaps[first_gap:])
+        return bool(ops) or state.commit > last or key in self._dropped or is_hidden
 
 
 def _is_whole(reader: Reader, key: bytes) -> bool:

@@ -56,13 +56,20 @@ class Gap:
     is_listed: bool = False
     """Whether `remains` has all its keys: they fill the blocks exactly and in order, and the filters confirm each."""
     neighbours: list[tuple[bytes, bytes]] = field(default_factory=list)
-    """The keys of adjacent rows whose own checksums hold. No key lies between them, whatever a filter says."""
+    """The keys of adjacent rows whose own checksums hold."""
 
     def may_hide(self, key: bytes) -> bool:
         if not self.first <= key <= self.last:
             return False
-        is_possible = self.filters is None or any(_may_contain(each, key) for each in self.filters)
-        return is_possible and not any(before < key < after for before, after in self.neighbours)
+        return self.filters is None or any(_may_contain(each, key) for each in self.filters)
+
+    def skips(self, key: bytes) -> bool:
+        """Returns whether a key would lie between two adjacent sound rows.
+
+        That proves nothing for a key among rows that are written many times: a misdirected write can shift such rows,
+        and the row that then appears twice passes for two versions.
+        """
+        return any(before < key < after for before, after in self.neighbours)
 
 
 def read_manifest(directory: Path) -> tuple[list[Table], int]:

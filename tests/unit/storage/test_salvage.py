@@ -79,11 +79,43 @@ def one_block(tmp_path):
     return read_manifest(tmp_path / "db")[0][0], keys
 
 
-def test_a_filters_false_positive_is_no_doubt_between_two_sound_rows(one_block):
-    table, _ = one_block
-    table.path.write_bytes(table.path.read_bytes().replace(b"<6>", b"=6>"))
-    (gap,) = TableReader(table).read()
-    assert not [index for index in range(4, 5000) if gap.may_hide(log_key(0, index))]
+def flipped_log(folder, shard, damaged):
+    """Salvages a block with two logs of three entries, after a bit flip in the shard's "own" log or in the "other".
+
+    Returns whether the filter admits a fourth entry, and whether salvage fears for the end of the log.
+    """
+    entries = [Entry(1, index, EntryKind.EMPTY, b"<%d>" % index) for index in range(1, 4)]
+    folder.mkdir()
+    with closing(LevelDbEngine(folder / "db", create=True)) as engine:
+        for each in (shard, 999):
+            engine.write_ops(ShardLog(each, 0, 0).append_ops(entries), sync=False)
+        engine.compact()
+    (table,) = read_manifest(folder / "db")[0]
+    content = bytearray(table.path.read_bytes())
+    content[content.index(b"<3>") if damaged == "own" else content.rindex(b"<3>")] ^= 1
+    table.path.write_bytes(content)
+    with closing(LevelDbEngine(folder / "new", create=True)) as engine:
+        copy = SoundCopy(folder / "db", folder / "no mark", engine)
+        return copy.is_in_doubt(log_key(shard, 4)), copy.mend_log(shard)
+
+
+def test_a_log_ends_at_a_sound_row_although_the_filter_admits_another_entry(tmp_path):
+    shard = next(each for each in range(1, 999) if flipped_log(tmp_path / str(each), each, "other")[0])
+    assert flipped_log(tmp_path / "other", shard, "other") == (True, False)
+    assert flipped_log(tmp_path / "own", shard, "own") == (True, True)
+
+
+def test_no_older_value_comes_back_when_a_write_of_another_table_is_misdirected(tmp_path):
+    keys = [b"w%c" % letter for letter in range(65, 95)]
+    layers = [(b"old", keys[3:4]), (b"new", keys), (b"top", keys[:3] + keys[4:]), (b"", [])]
+    for number, (value, written) in enumerate(layers):
+        with closing(LevelDbEngine(tmp_path / "db", create=not number)) as engine:
+            engine.write_ops([(key, seal(key, value * 10)) for key in written], sync=False)
+    _, target, source = (table.path for table in read_manifest(tmp_path / "db")[0])
+    sound, rows = target.read_bytes(), {key: seal(key, b"new" * 10 if key == keys[3] else b"top" * 10) for key in keys}
+    for end in range(480, 544):
+        target.write_bytes(source.read_bytes()[:end] + sound[end:])
+        assert copied(tmp_path / "db", tmp_path, rows) == {keys[3]}
 
 
 def test_rows_that_a_misdirected_write_has_replaced_by_later_ones_are_in_doubt(one_block):
@@ -92,7 +124,7 @@ def test_rows_that_a_misdirected_write_has_replaced_by_later_ones_are_in_doubt(o
     fourth, fifth, sixth = (sound.index(b"<%d>" % number) + 3 for number in (4, 5, 6))
     table.path.write_bytes(sound[:fourth] + sound[fifth:sixth] + sound[fifth:])
     (gap,) = TableReader(table).read()
-    assert all(map(gap.may_hide, keys))
+    assert all(map(gap.may_hide, keys)) and not any(map(gap.skips, keys))
 
 
 def test_every_row_of_a_block_is_in_doubt_whichever_bit_is_flipped(one_block):
@@ -103,7 +135,7 @@ def test_every_row_of_a_block_is_in_doubt_whichever_bit_is_flipped(one_block):
         content[bit // 8] ^= 1 << bit % 8
         table.path.write_bytes(content)
         (gap,) = TableReader(table).read()
-        assert all(map(gap.may_hide, keys))
+        assert all(map(gap.may_hide, keys)) and not any(map(gap.skips, keys))
 
 
 @pytest.mark.parametrize("from_end", [1, 45, 60, 100])
