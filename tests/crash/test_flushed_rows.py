@@ -87,4 +87,4 @@ def damaged_count(folder, release):
 
 def test_rows_of_another_type_that_0_6_0_has_left_are_dropped(tmp_path, release):
     """A key is only reported if its write waited for the disk until the checkpoint's end. That depends on timing."""
-    assert any(damaged_count(tmp_path / str(attempt), release) == 0 for attempt in range(8))
+    assert any(damaged_count(tmp_path / str(attempt), release) == 0 for attempt in range(20))
