@@ -8,6 +8,7 @@ own records the newest readable version is kept, because they can be checked aga
 import struct
 from collections.abc import Iterable, Iterator
 from contextlib import closing
+from enum import Enum, auto
 from functools import cached_property
 from pathlib import Path
 
@@ -47,6 +48,15 @@ _SYSTEM_DB = 0xFFFF
 
 Place = tuple[int, int]
 """A database and a slot."""
+
+
+class LogEnd(Enum):
+    """What is known of the entries behind the last one that a log has kept."""
+
+    WHOLE = auto()
+    DOUBTFUL = auto()
+    """Only a Bloom filter suggests another entry, as it does for about 1 % of the absent keys."""
+    CUT = auto()
 
 
 def _is_sealed(key: bytes, value: bytes) -> bool:
@@ -226,7 +236,7 @@ class SoundCopy:
                 is_inside = gap.last.startswith(prefix)
                 yield first, _PLACE.unpack_from(gap.last, len(prefix)) if is_inside else (_SYSTEM_DB, SLOT_COUNT - 1)
 
-    def mend_log(self, shard: ShardId) -> bool:
+    def mend_log(self, shard: ShardId) -> LogEnd:
         """Leaves the entries that follow the checkpoint without a gap. Returns whether later ones may be lost."""
         new = self.engine
         checkpoint = load_checkpoint(new, shard)
@@ -250,8 +260,10 @@ class SoundCopy:
         # The next entry was written after the last one, so it is in no older table.
         first_gap = self._rewritten.get(log_key(shard, last), 0) if new.get(log_key(shard, last)) else 0
         key = log_key(shard, last + 1)
-        is_hidden = any(gap.may_hide(key) and not gap.skips(key) for gap in self._gaps[first_gap:])
-        return bool(ops) or state.commit > last or key in self._dropped or is_hidden
+        gaps = [gap for gap in self._gaps[first_gap:] if gap.may_hide(key)]
+        if ops or state.commit > last or key in self._dropped or not all(gap.skips(key) for gap in gaps):
+            return LogEnd.CUT
+        return LogEnd.DOUBTFUL if gaps else LogEnd.WHOLE
 
 
 def _is_whole(reader: Reader, key: bytes) -> bool:

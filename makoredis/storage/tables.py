@@ -66,8 +66,7 @@ class Gap:
     def skips(self, key: bytes) -> bool:
         """Returns whether a key would lie between two adjacent sound rows.
 
-        That proves nothing for a key among rows that are written many times: a misdirected write can shift such rows,
-        and the row that then appears twice passes for two versions.
+        That is no proof of its absence, because a stale or misdirected sector has sound rows too.
         """
         return any(before < key < after for before, after in self.neighbours)
 

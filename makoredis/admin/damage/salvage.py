@@ -56,7 +56,7 @@ from makoredis.storage.engine import Engine, LevelDbEngine, has_database
 from makoredis.storage.errors import Damaged
 from makoredis.storage.layout import FORMAT_VERSION, hard_state_key
 from makoredis.storage.log import load_log
-from makoredis.storage.salvage import Place, SoundCopy
+from makoredis.storage.salvage import LogEnd, Place, SoundCopy
 from makoredis.storage.salvage_blocks import SalvagedBlocks
 from makoredis.storage.space import DiskSpace
 from makoredis.storage.state import load_checkpoint, read_row
@@ -210,8 +210,11 @@ def _rebuild(copy: SoundCopy, identity: Identity) -> tuple[_Losses, str]:
     """
     new, losses, shared = copy.engine, _Losses(), ""
     copy.check_checkpoint(METADATA)
-    if copy.mend_log(METADATA) or copy.lost_names(METADATA) or load_checkpoint(new, METADATA).metadata is None:
+    end = copy.mend_log(METADATA)
+    if end is LogEnd.CUT or copy.lost_names(METADATA) or load_checkpoint(new, METADATA).metadata is None:
         raise Damaged(new.place, "the metadata group's log or settings are lost")
+    if end is LogEnd.DOUBTFUL:
+        losses.warnings.append("the latest changes of nodes, shards, functions, users or parameters may be lost")
     if any(copy.lost_places(METADATA)):
         losses.warnings.append("functions, index definitions, users and shared parameters may be missing or outdated")
     cluster = stored_group(new, METADATA)[1]
@@ -224,7 +227,7 @@ def _rebuild(copy: SoundCopy, identity: Identity) -> tuple[_Losses, str]:
     for shard in {*stored_shards(new), *wanted}:
         copy.check_checkpoint(shard)
     for shard in stored_shards(new):
-        has_gap = copy.mend_log(shard)
+        has_gap = copy.mend_log(shard) is not LogEnd.WHOLE
         if len(stored_group(new, shard)[1].members()) > 1:
             shared = f"shard {shard}"
         _remove_lost(copy, shard, known, losses, has_blocks=identity.level >= BLOCKS)

@@ -91,6 +91,21 @@ def test_a_single_node_is_salvaged(new_server, tmp_path, capsys):
     assert server.start().client().set("key2", "back")
 
 
+def test_a_false_positive_for_the_metadata_logs_next_entry_is_a_warning(new_server, monkeypatch, capsys):
+    server = new_server().start()
+    server.client().set("key", b"<value>" * 20)
+    server.stop()
+    compact(server.data)
+    server.start().client().set("later", 1)
+    server.stop()
+    compact(server.data)
+    flip(server.data, b"<value>" * 20)
+    monkeypatch.setattr("makoredis.storage.tables._may_contain", lambda bloom, key: True)
+    assert salvage.main([str(server.data)]) == 0
+    assert "the latest changes of nodes" in capsys.readouterr().err
+    assert server.start().client().set("key", "back")
+
+
 def test_no_older_value_comes_back_wherever_the_bit_is(new_server, tmp_path):
     server = new_server().start()
     for version in (b"old", b"new"):

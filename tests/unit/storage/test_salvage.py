@@ -11,7 +11,7 @@ from makoredis.storage.engine import LevelDbEngine
 from makoredis.storage.errors import Damaged
 from makoredis.storage.layout import log_key, seal
 from makoredis.storage.log import ShardLog, hard_state_op, load_hard_states, load_log
-from makoredis.storage.salvage import SoundCopy
+from makoredis.storage.salvage import LogEnd, SoundCopy
 from makoredis.storage.state import StateTable
 from makoredis.storage.tables import TableReader, read_manifest
 from tests.damage import WAYS
@@ -25,7 +25,8 @@ def test_only_a_gap_behind_the_checkpoint_loses_entries(data_path, tmp_path, mis
         ops += StateTable(store.engine, 1).replacement_writer().finish(SnapshotMetadata(5, 1, Configuration((1,))), b"")
         store.write_ops([*ops, hard_state_op(1, HardState(1, 1, 9)), (log_key(1, missing), None)], sync=False)
     with closing(LevelDbEngine(tmp_path / "new", create=True)) as engine:
-        assert SoundCopy(data_path / "db", data_path / "synced", engine).mend_log(1) == (last < 9)
+        end = SoundCopy(data_path / "db", data_path / "synced", engine).mend_log(1)
+        assert end is (LogEnd.CUT if last < 9 else LogEnd.WHOLE)
         assert [each.index for each in load_log(engine, 1, 5).entries] == [*range(6, last + 1)]
         assert load_hard_states(engine)[1].commit == last
 
@@ -82,7 +83,7 @@ def one_block(tmp_path):
 def flipped_log(folder, shard, damaged):
     """Salvages a block with two logs of three entries, after a bit flip in the shard's "own" log or in the "other".
 
-    Returns whether the filter admits a fourth entry, and whether salvage fears for the end of the log.
+    Returns whether the filter admits a fourth entry, and what salvage knows of the end of the log.
     """
     entries = [Entry(1, index, EntryKind.EMPTY, b"<%d>" % index) for index in range(1, 4)]
     folder.mkdir()
@@ -99,10 +100,27 @@ def flipped_log(folder, shard, damaged):
         return copy.is_in_doubt(log_key(shard, 4)), copy.mend_log(shard)
 
 
-def test_a_log_ends_at_a_sound_row_although_the_filter_admits_another_entry(tmp_path):
+def test_a_log_that_ends_at_a_sound_row_is_only_doubtful_if_the_filter_admits_another_entry(tmp_path):
     shard = next(each for each in range(1, 999) if flipped_log(tmp_path / str(each), each, "other")[0])
-    assert flipped_log(tmp_path / "other", shard, "other") == (True, False)
-    assert flipped_log(tmp_path / "own", shard, "own") == (True, True)
+    assert flipped_log(tmp_path / "other", shard, "other") == (True, LogEnd.DOUBTFUL)
+    assert flipped_log(tmp_path / "own", shard, "own") == (True, LogEnd.CUT)
+    assert flipped_log(tmp_path / "next", shard + 1, "other") == (False, LogEnd.WHOLE)
+
+
+def test_a_log_whose_last_entry_a_stale_sector_hides_is_not_whole(tmp_path):
+    """With these sizes both blocks have one length, and the new filter admits every key of the old block."""
+    entries, contents = [Entry(1, index, EntryKind.EMPTY, b"x" * 154) for index in range(1, 61)], []
+    own, other = ShardLog(49, 0, 0).append_ops(entries[:4]), ShardLog(50, 0, 0).append_ops(entries)
+    with closing(LevelDbEngine(tmp_path / "db", create=True)) as engine:
+        for ops in (own[:3] + other, own[3:]):
+            engine.write_ops(ops, sync=False)
+            engine.compact()
+            (table,) = read_manifest(tmp_path / "db")[0]
+            contents.append(table.path.read_bytes())
+    table.path.write_bytes(contents[0][:4096] + contents[1][4096:])
+    with closing(LevelDbEngine(tmp_path / "new", create=True)) as engine:
+        assert SoundCopy(tmp_path / "db", tmp_path / "no mark", engine).mend_log(49) is LogEnd.DOUBTFUL
+        assert engine.get(log_key(49, 4)) is None
 
 
 def test_no_older_value_comes_back_when_a_write_of_another_table_is_misdirected(tmp_path):
