@@ -237,7 +237,7 @@ class SoundCopy:
                 yield first, _PLACE.unpack_from(gap.last, len(prefix)) if is_inside else (_SYSTEM_DB, SLOT_COUNT - 1)
 
     def mend_log(self, shard: ShardId) -> LogEnd:
-        """Leaves the entries that follow the checkpoint without a gap. Returns whether later ones may be lost."""
+        """Leaves the entries that follow the checkpoint without a gap. Returns what is known of later ones."""
         new = self.engine
         checkpoint = load_checkpoint(new, shard)
         last, ops = checkpoint.index, Ops()

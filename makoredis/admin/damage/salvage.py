@@ -218,8 +218,9 @@ def _rebuild(copy: SoundCopy, identity: Identity) -> tuple[_Losses, str]:
     if any(copy.lost_places(METADATA)):
         losses.warnings.append("functions, index definitions, users and shared parameters may be missing or outdated")
     cluster = stored_group(new, METADATA)[1]
-    if len(cluster.voters) > 1 and (copy.is_cut or copy.is_in_doubt(hard_state_key(METADATA))):
-        shared = "the metadata group"  # this node may have forgotten a vote
+    may_have_forgotten = copy.is_cut or end is LogEnd.DOUBTFUL or copy.is_in_doubt(hard_state_key(METADATA))
+    if len(cluster.voters) > 1 and may_have_forgotten:
+        shared = "the metadata group"  # the others may count on a vote or an entry of this node
     if copy.is_cut and cluster.members() != {identity.node_id}:
         losses.warnings.append("the log is damaged: any shard that has moved here since is lost; that needs a backup")
     known = notes_of(cluster).shard_set or first_set(max(stored_shards(new), default=1))

@@ -13,9 +13,11 @@ from makoredis.admin.ctl import makoctl
 from makoredis.admin.damage import salvage
 from makoredis.admin.from_redis import rdb_tool
 from makoredis.admin.start.member import read_member
+from makoredis.cluster.directory.shard_set import METADATA
 from makoredis.data.blocks import BLOCK_KEYS
 from makoredis.server.acl import repair_login
 from makoredis.storage.engine import LevelDbEngine
+from makoredis.storage.salvage import LogEnd, SoundCopy
 from tests.cluster.commands import Commands
 from tests.cluster.damage.test_repair import damage
 from tests.cluster.processes import Cluster, wait_for
@@ -104,6 +106,19 @@ def test_a_false_positive_for_the_metadata_logs_next_entry_is_a_warning(new_serv
     assert salvage.main([str(server.data)]) == 0
     assert "the latest changes of nodes" in capsys.readouterr().err
     assert server.start().client().set("key", "back")
+
+
+def test_a_voter_whose_metadata_log_is_doubtful_is_not_salvaged(tmp_path, monkeypatch, capsys):
+    with Cluster(tmp_path, shards=3, replication_factor=1).start() as cluster:
+        wait_for(lambda: cluster[1].client().mset(VALUES), "the shards have leaders")
+        cluster[1].kill()
+        compact(cluster[1].data)
+        (table,) = (cluster[1].data / "db").glob("*.ldb")
+        table.write_bytes(table.read_bytes()[:-1] + b"?")  # its footer, which costs no row
+        ends = {METADATA: LogEnd.DOUBTFUL}
+        monkeypatch.setattr(SoundCopy, "mend_log", lambda copy, shard: ends.get(shard, LogEnd.WHOLE))
+        assert salvage.main([str(cluster[1].data)]) == 1
+        assert "the metadata group" in capsys.readouterr().err
 
 
 def test_no_older_value_comes_back_wherever_the_bit_is(new_server, tmp_path):
