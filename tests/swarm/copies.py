@@ -365,17 +365,26 @@ def standby(run, rng):
     for at, words in steps:
         if "standby-faults" in run.plan and len(steps) > 1:
             _disturb(rng.choice((run, site)), rng)
-        if is_refused := _change_role(run, rng, at, words).status:
-            _change_role(run, rng, at, ["promote-standby"])
+        tool = _change_role(run, rng, at, words)
+        if is_refused := tool.status:
+            tool = _change_role(run, rng, at, ["promote-standby"])
         for each in (site, run):
             each.await_calm()
             contents = each.insist(lambda each=each: read_all(each.any_node(rng), run.model.start_ms), "it is read")
             run.check_present(f"a cluster after {words[0]}", contents)
+        if at is other:
+            _end_hold(run, rng, tool)
         if is_refused:
             break
     for each in site.nodes():
         each.retire()
     run.await_health()
+
+
+def _end_hold(run, rng, tool):
+    """Follows the advice of a promotion. Until then the source keeps logs for the standby, also of removed shards."""
+    if advice := re.search(r"`makoctl (each MAKO ARCHIVE FORGET \S+)`", tool.json().get("text", "")):
+        run.insist(lambda: run.ctl(rng, *advice[1].split()).status == 0, "the source forgets a promoted standby")
 
 
 def _change_role(run, rng, node, words):

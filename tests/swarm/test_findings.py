@@ -15,6 +15,7 @@ from tests.swarm import actions, copies, simulated
 from tests.swarm.connection import ask, try_to_ask
 from tests.swarm.faults import HOUR_MS
 from tests.swarm.plan import draw
+from tests.swarm.remains import await_no_remains
 from tests.swarm.run import Run
 from tests.swarm.simulated import Simulated
 
@@ -357,6 +358,20 @@ def follow(run, rows=""):
 def catch_up(run, standby):
     mark = run.write_mark(run.rng).encode()
     run.insist(lambda: ask(standby, "GET mark") == mark, "the standby catches up")
+
+
+def test_the_log_of_a_removed_shard_goes_when_a_promoted_standby_is_forgotten():
+    def story(run, node, *others):
+        run.is_last_rest = False
+        follower = copies.standby(run, run.rng)
+        next(follower)
+        assert run.ctl(run.rng, "remove-shard", 1, seconds=30).status == 0
+        run.is_last_rest = True
+        with patch.object(run.rng, "random", return_value=0.9):  # a promotion, not a switchover
+            next(follower, None)
+        await_no_remains(run)
+
+    tell("lists,nodes=3,shards=2", story)
 
 
 FLUSHES = [["FLUSHALL"], ["FLUSHDB"], ["MULTI", "FLUSHDB", "EXEC"], ["EVAL return(redis.call('FLUSHALL')) 0"]]
