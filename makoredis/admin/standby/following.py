@@ -35,6 +35,7 @@ from makoredis.admin.standby.promotion import promote
 from makoredis.admin.standby.users import Users
 from makoredis.admin.standby.writer import Writer
 from makoredis.base.uptime import monotonic
+from makoredis.server.transfer.archives import OTHER_HISTORY
 from makoredis.server.transfer.standby import Mark, Role, consumer_of
 from resp.replies import Error
 
@@ -198,10 +199,15 @@ class Following:
                 resume(self._feed, self._source, writer)
                 if replaces:  # only reading the log shows whether it is still of use
                     apply_up_to(self._feed, writer, self._feed.present_ts())
+            except Refused as refusal:
+                if str(refusal).startswith(OTHER_HISTORY):  # no node of the copied cluster responds
+                    writer.close()
+                    self._check_descent(writer.position, {name})
+                raise
             except Lost as lost:
                 writer.close()
-                if isinstance(lost, OtherCluster) and name in (mark.source, *writer.places):
-                    self._check_descent(writer.position)
+                if isinstance(lost, OtherCluster):
+                    self._check_descent(writer.position, {mark.source, *writer.places})
                 if not replaces:
                     raise
                 report("warning", f"{lost.reason}; copying the source again")
@@ -215,15 +221,23 @@ class Following:
         self._announce(f"copied the keys of {name} ({count:,}); replicating its writes")
         return writer
 
-    def _check_descent(self, position: str) -> None:
+    def _check_descent(self, position: str, places: set[str]) -> None:
         """Refuses a new cluster at the source's address, because the standby may have the only copy of the old one."""
         with closing(self._new_feed()) as feed:
             history = feed.check_cluster()
-        if history.rpartition("/")[2] != parse_position(position)[1].history.rpartition("/")[2]:
+            has_address = self._source.place in places or any(self._leads_to(feed, place) for place in places)
+        if has_address and history.rpartition("/")[2] != parse_position(position)[1].history.rpartition("/")[2]:
             raise Failed(
-                f"{self._source.place} now belongs to another cluster ({history}), and the standby may have the only "
+                f"{self._source.place} belongs to another cluster ({history}), and the standby may have the only "
                 "copy of the old one; `makoctl promote-standby` keeps that data, and only then does --replace delete it"
             )
+
+    def _leads_to(self, feed: Feed, place: str) -> bool:
+        """Returns whether a node of a feed's cluster responds at an address, which may have several spellings."""
+        with suppress(Refused, ValueError), closing(Wire(self._source.at(place), REPLY_SECONDS)) as wire:
+            feed.check_member(wire)
+            return True
+        return False
 
     def _announce(self, text: str) -> None:
         self._standby.forget_source()

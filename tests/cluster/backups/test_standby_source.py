@@ -1,11 +1,12 @@
 """A standby takes data and users only from the cluster that it follows."""
 
 import signal
+from itertools import product
 
 import pytest
 
 from tests.cluster.archiving import ctl
-from tests.cluster.backups.test_standby import catch_up, following, stop
+from tests.cluster.backups.test_standby import catch_up, following, running, stop
 from tests.cluster.processes import WAIT_SECONDS, Cluster, wait_for
 from tests.forked_process import pause
 from tools.ports import free_ports
@@ -46,6 +47,12 @@ def test_another_source_is_noticed_while_the_first_is_running(tmp_path, cluster,
     assert standby.client().keys() == [b"second"]
 
 
+def check_other_spelling_is_refused(folder, source, standby):
+    with running(folder, ["follow", f"localhost:{source.port}", "--port", standby.port, "--replace"]) as follow:
+        wait_for(lambda: "until Ctrl-C" in follow.output() or follow.poll() is not None, "it has decided")
+        assert standby.client().exists("only") and "promote-standby" in follow.output()
+
+
 def test_a_new_server_at_the_sources_address_does_not_replace_the_only_copy(tmp_path, new_server):
     source, standby = new_server(port=free_ports(1)[0]).start(), new_server().start()
     source.client().set("only", 1)
@@ -54,6 +61,25 @@ def test_a_new_server_at_the_sources_address_does_not_replace_the_only_copy(tmp_
     empty = new_server(port=source.port).start()
     with following(tmp_path, empty, standby, "--replace") as follow:
         assert standby.client().exists("only") and "promote-standby" in follow.output()
+    check_other_spelling_is_refused(tmp_path, empty, standby)
     ctl("-p", standby.port, "promote-standby")
     with following(tmp_path, empty, standby, "--replace"):
+        assert not standby.client().exists("only")
+
+
+def test_another_cluster_is_recognized_while_the_first_is_down(tmp_path, cluster, new_server):
+    seed, standby = cluster.leader(), new_server().start()
+    seed.client().set("only", 1)
+    with following(tmp_path, seed, standby):
+        catch_up(seed, standby)
+    for node in cluster.nodes:
+        node.kill()
+    at_same_address, elsewhere = new_server(port=seed.port).start(), new_server().start()
+    for source, options in product((at_same_address, elsewhere), ([], ["--replace"])):
+        with following(tmp_path, source, standby, *options) as follow:
+            assert follow.wait(WAIT_SECONDS) == 1
+            assert standby.client().exists("only") and "promote-standby" in follow.output()
+    check_other_spelling_is_refused(tmp_path, at_same_address, standby)
+    ctl("-p", standby.port, "promote-standby")
+    with following(tmp_path, elsewhere, standby, "--replace"):
         assert not standby.client().exists("only")
