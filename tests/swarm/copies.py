@@ -186,6 +186,12 @@ class _Service:
         self.run.services.remove(self)
         self.tool.kill()
 
+    def retire(self, name):
+        """Ends the tool and its hold, as the manual asks. Otherwise nodes keep logs for it, also of removed shards."""
+        self.close()
+        words = ["each", "MAKO", "ARCHIVE", "FORGET", name]
+        self.run.insist(lambda: self.run.ctl(self.rng, *words).status == 0, "the cluster forgets a follower of its log")
+
 
 @COPIES.row(0.8)
 def full_backup(run, rng):
@@ -223,7 +229,7 @@ def archive(run, rng):
     while True:
         yield
         if run.has_new_history:
-            return service.close()
+            return service.retire(place)
         margin = MOMENT_SECONDS + 3 * ("clock-step" in run.plan)
         if is_present := rng.random() < 0.4:  # then only one state is right
             driver.sleep(margin)
@@ -256,7 +262,7 @@ def changes(run, rng):
             lambda mark=mark: mark in service.output.read_text() or service.has_lost_log(), "the feed goes on"
         )
         if service.has_lost_log():
-            return service.close()
+            return service.retire(position.name)
         contents = Contents(run.model.start_ms)
         for line in map(json.loads, service.output.read_bytes().split(b"\n")[count:-1]):
             commands = [[_bytes(word) for word in each] for each in line["commands"]]

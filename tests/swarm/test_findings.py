@@ -374,6 +374,20 @@ def test_the_log_of_a_removed_shard_goes_when_a_promoted_standby_is_forgotten():
     tell("lists,nodes=3,shards=2", story)
 
 
+@pytest.mark.parametrize("follower", [copies.changes, copies.archive])
+def test_the_log_of_a_removed_shard_is_not_kept_for_a_follower_that_was_given_up(follower):
+    def story(run, node, *others):
+        steps = follower(run, run.rng)
+        next(steps)
+        run.has_new_history = True
+        with patch.object(copies._Service, "has_lost_log", return_value=True):
+            next(steps, None)
+        assert run.ctl(run.rng, "remove-shard", 1, seconds=30).status == 0
+        await_no_remains(run)
+
+    tell("lists,nodes=3,shards=2", story)
+
+
 FLUSHES = [["FLUSHALL"], ["FLUSHDB"], ["MULTI", "FLUSHDB", "EXEC"], ["EVAL return(redis.call('FLUSHALL')) 0"]]
 
 
