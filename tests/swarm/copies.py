@@ -307,9 +307,17 @@ def redis_replica(run, rng):
     words = ["serve-replicas", "--port", port, "--skip-unsupported"]
     service = _Service(run, rng, "makoctl", lambda node: [*node.address(), *words])
     service.await_(lambda: ask(redis, f"REPLICAOF 127.0.0.1 {port}"), "Redis starts")
+
+    def is_refused():
+        """A survivor that goes on alone is another cluster, which is copied only after a restart."""
+        return run.has_new_history and "restart this command" in service.tool.errors()
+
     while True:
         yield
-        _catch_up(run, rng, service, redis, "a Redis replica catches up")
+        _catch_up(run, rng, service, redis, "a Redis replica catches up", is_refused)
+        if is_refused():
+            service.restart()
+            _catch_up(run, rng, service, redis, "a Redis replica is copied again")
         if run.ctl(rng, "wait-replica", f"127.0.0.1:{redis.port}", seconds=30).status == 0:  # nothing was left out
             run.check_present("a Redis replica", read_all(redis, run.model.start_ms, is_redis=True), _fits_redis)
 

@@ -159,7 +159,7 @@ class Feed:
         self._wanted = _matcher(subscription.patterns)
         self._nodes = Nodes(address, report)
         self._history = ""
-        self._fallback: tuple[str, list[Address]] = ("", [])
+        self._fallback: list[Address] = []
         self._unread: deque[tuple[int, Cursor]] = deque()
         """Resume points that the consumer has not passed, each with the timestamp behind which it counts."""
         self._trail: deque[tuple[float, Cursor]] = deque()
@@ -179,7 +179,7 @@ class Feed:
     def start(self, after: str | None) -> None:
         """Behind a position; without one, with every transaction that begins after the call. Raises: ValueError too."""
         ts, logs = (0, None) if after is None else parse_position(after)
-        self._history = "" if logs is None else logs.history
+        self._history = self._history if logs is None else logs.history
         self.check_cluster()
         self._read_ts = time.time_ns() // 1000
         began = monotonic()
@@ -266,8 +266,8 @@ class Feed:
             self._nodes.add(address)
 
     def fall_back_on(self, other: "Feed") -> None:
-        """Has the start turn to the cluster of another feed, if the first address does not respond."""
-        self._fallback = other._history, other.members()
+        """Binds this feed to another feed's cluster, whose members are asked if the first address does not respond."""
+        self._history, self._fallback = other._history, other.members()
 
     def retire(self) -> None:
         """Closes the feed, and ends its hold. Nodes that do not respond learn that from the others."""
@@ -281,8 +281,7 @@ class Feed:
     def check_cluster(self) -> str:
         """Returns its history. A node of an earlier release would take the hold for an archive's."""
         while not (answers := self._ask(HoldRequest(self._history, "", None, closes_logs=False))):
-            self._history = self._history or self._fallback[0]
-            self.add_members(self._fallback[1])
+            self.add_members(self._fallback)
             self._pause(IDLE_ROUND_SECONDS)
         if self._nodes.seed.failure.startswith(OTHER_HISTORY):  # only the members of an earlier run have responded
             raise _other_cluster(self._nodes.seed.failure)

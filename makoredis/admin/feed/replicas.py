@@ -22,7 +22,7 @@ import trio
 
 from makoredis.admin.archive.archive import Stopped, report
 from makoredis.admin.common.wire import Address, Failed, Refused
-from makoredis.admin.feed.feed import TEMPORARY_US, Feed, Subscription, Unreachable
+from makoredis.admin.feed.feed import TEMPORARY_US, Feed, OtherCluster, Subscription, Unreachable
 from makoredis.admin.feed.replica_forms import ReplicaForms, Unsupported
 from makoredis.base.addresses import address_text
 from makoredis.version import VERSION
@@ -37,6 +37,8 @@ SILENCE_SECONDS = 60.0
 KEEPALIVE_SECONDS = 1.0
 RIVAL_SECONDS = 2.5
 """A link that is heard from within this time is not taken over: another replica has the same replication id."""
+REFUSAL_SECONDS = 2.0
+"""A refused replica is kept waiting for so long, because Redis comes back at once."""
 BACK_OFF_SECONDS_MAX = 300.0
 FAILURES_MAX = 1000
 """Replicas whose failed copies are remembered."""
@@ -106,7 +108,8 @@ class _History:
 class _Master:
     def __init__(self, address: Address, options: argparse.Namespace, scope: trio.CancelScope, first: Feed) -> None:
         self._last_feed = first
-        """It knows the members, for a new feed whose first address has died."""
+        """It tells a new feed which cluster to accept, and the members in case the first address has died."""
+        self._place = address.place
         self.failure: Failed | None = None
         subscription = Subscription(log_bytes=options.node_log_max, has_messages=True)
         self._new_feed = partial(Feed, address, subscription, options.timeout, report)
@@ -137,6 +140,11 @@ class _Master:
         except* Unsupported as group:
             self.failure = Failed(_text(group))
             self.stop()
+        except* OtherCluster:  # after an exit, a supervisor would restart the command and so overwrite the replica
+            reason = f"{self._place} now belongs to another cluster, and the replica may have the only copy"
+            remedy = "restart this command with a node of the cluster whose data is to replace that copy"
+            report("warning", f"replica {link.name} gets no data: {reason}; {remedy}")
+            await trio.sleep(REFUSAL_SECONDS)
         except* (Failed, Refused, OSError) as group:
             report("warning", f"replica {link.name}: {_text(group)}")
         except* _BROKEN:

@@ -365,3 +365,30 @@ def test_a_function_that_moves_to_another_library(tmp_path, node):
         check_equal(replica, node)
         theirs, ours = (sorted(restore_libraries(each.function_dump())) for each in (replica, client))
         assert theirs == ours
+
+
+def test_a_new_server_at_the_sources_address_does_not_overwrite_a_replica(tmp_path, new_server):
+    source = new_server(port=free_ports(1)[0]).start()
+    source.client().set("only", 1)
+    with serving(tmp_path, source) as master, real_server(tmp_path, replicaof=f"127.0.0.1 {master.port}") as replica:
+        catch_up(replica, source.client())
+        time.sleep(1.5)  # until it has acknowledged its copy, its next one would be delayed anyway
+        source.kill()
+        empty = new_server(port=source.port).start()
+        wait_for(lambda: master.output().count("restart this command") > 1 or not replica.dbsize(), "it has decided")
+        assert replica.exists("only") and master.poll() is None
+        time.sleep(1)
+        assert master.output().count("full resynchronization") < 5
+        with serving(tmp_path, empty) as restarted:
+            replica.replicaof("127.0.0.1", restarted.port)
+            check_equal(replica, empty)
+
+
+@LONG
+def test_a_recovered_cluster_is_copied_again(tmp_path):
+    with Cluster(tmp_path, disk_ballast_bytes=0).start() as cluster, serving(tmp_path, cluster[1]) as master:
+        for node in cluster.nodes[1:]:
+            node.kill()
+        ctl("-p", cluster[1].port, "recover", "--lost", "2,3", "--yes")
+        with real_server(tmp_path, replicaof=f"127.0.0.1 {master.port}") as replica:
+            check_equal(replica, cluster[1])
