@@ -202,12 +202,12 @@ class Following:
             except Refused as refusal:
                 if str(refusal).startswith(OTHER_HISTORY):  # no node of the copied cluster responds
                     writer.close()
-                    self._check_descent(writer.position, {name})
+                    self._check_descent(writer.position, [mark.source, *writer.places, name])
                 raise
             except Lost as lost:
                 writer.close()
                 if isinstance(lost, OtherCluster):
-                    self._check_descent(writer.position, {mark.source, *writer.places})
+                    self._check_descent(writer.position, [mark.source, *writer.places])
                 if not replaces:
                     raise
                 report("warning", f"{lost.reason}; copying the source again")
@@ -221,19 +221,21 @@ class Following:
         self._announce(f"copied the keys of {name} ({count:,}); replicating its writes")
         return writer
 
-    def _check_descent(self, position: str, places: set[str]) -> None:
+    def _check_descent(self, position: str, places: list[str]) -> None:
         """Refuses a new cluster at the source's address, because the standby may have the only copy of the old one."""
         with closing(self._new_feed()) as feed:
             history = feed.check_cluster()
-            has_address = self._source.place in places or any(self._leads_to(feed, place) for place in places)
-        if has_address and history.rpartition("/")[2] != parse_position(position)[1].history.rpartition("/")[2]:
+            taken = next((place for place in dict.fromkeys(places) if self._leads_to(feed, place)), None)
+        if taken and history.rpartition("/")[2] != parse_position(position)[1].history.rpartition("/")[2]:
             raise Failed(
-                f"{self._source.place} belongs to another cluster ({history}), and the standby may have the only "
-                "copy of the old one; `makoctl promote-standby` keeps that data, and only then does --replace delete it"
+                f"{taken} belongs to another cluster ({history}), and the standby may have the only copy of the old "
+                "one; `makoctl promote-standby` keeps that data, and only then does --replace delete it"
             )
 
     def _leads_to(self, feed: Feed, place: str) -> bool:
         """Returns whether a node of a feed's cluster responds at an address, which may have several spellings."""
+        if place == self._source.place:
+            return True
         with suppress(Refused, ValueError), closing(Wire(self._source.at(place), REPLY_SECONDS)) as wire:
             feed.check_member(wire)
             return True

@@ -51,6 +51,7 @@ def check_other_spelling_is_refused(folder, source, standby):
     with running(folder, ["follow", f"localhost:{source.port}", "--port", standby.port, "--replace"]) as follow:
         wait_for(lambda: "until Ctrl-C" in follow.output() or follow.poll() is not None, "it has decided")
         assert standby.client().exists("only") and "promote-standby" in follow.output()
+        assert f"127.0.0.1:{source.port} belongs to another cluster" in follow.output()
 
 
 def test_a_new_server_at_the_sources_address_does_not_replace_the_only_copy(tmp_path, new_server):
@@ -83,3 +84,14 @@ def test_another_cluster_is_recognized_while_the_first_is_down(tmp_path, cluster
     ctl("-p", standby.port, "promote-standby")
     with following(tmp_path, elsewhere, standby, "--replace"):
         assert not standby.client().exists("only")
+
+
+@pytest.mark.long
+def test_a_server_elsewhere_does_not_replace_the_copy_of_a_single_node_that_hangs(tmp_path, new_server):
+    source, standby, elsewhere = (new_server().start() for _ in range(3))
+    source.client().set("only", 1)
+    with following(tmp_path, source, standby):
+        catch_up(source, standby)
+    pause(source.pid)
+    with following(tmp_path, elsewhere, standby, "--replace") as follow:
+        assert standby.client().exists("only") and "promote-standby" in follow.output()
