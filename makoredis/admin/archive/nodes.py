@@ -3,6 +3,7 @@
 from collections.abc import Callable
 from concurrent.futures import FIRST_COMPLETED, Future, ThreadPoolExecutor, wait
 from contextlib import suppress
+from functools import partial
 from math import inf
 from typing import cast
 
@@ -152,8 +153,10 @@ class Nodes:
         """The seed's node is not reached twice: the address that it announces may be one that only peers can use."""
         self._members_at = monotonic()
         asked, seed = max(answers, key=lambda link: 0 in answers[link].led), answers.get(self.seed)
+        check_cluster = partial(describe, history=answers[asked].history)
         with suppress(Refused):
-            addresses = [self.seed.address, *member_addresses(asked.address, None if seed is None else seed.node)]
+            members = member_addresses(asked.address, None if seed is None else seed.node, check_cluster)
+            addresses = [self.seed.address, *members]
             links = {each.place: self.links.get(each.place) or Link(each, self._report) for each in addresses}
             for place in self.links.keys() - links.keys():
                 self.links[place].close()

@@ -1,10 +1,14 @@
 """A standby takes data and users only from the cluster that it follows."""
 
 import signal
+from contextlib import closing
 from itertools import product
 
 import pytest
 
+from makoredis.admin.archive import nodes
+from makoredis.admin.common.wire import Address
+from makoredis.server.transfer.archives import HoldRequest
 from tests.cluster.archiving import ctl
 from tests.cluster.backups.test_standby import catch_up, following, running, stop
 from tests.cluster.processes import WAIT_SECONDS, Cluster, wait_for
@@ -32,6 +36,22 @@ def test_an_empty_server_at_the_source_address_deletes_no_user(tmp_path, cluster
         assert cluster.leader() and other.client().acl_setuser("new")
         wait_for(lambda: standby.client().acl_users() != ["app", "default"], "the users change")
         assert standby.client().acl_users() == ["app", "default", "new"]
+
+
+def test_the_members_are_not_taken_from_a_server_that_has_just_taken_an_address(cluster, new_server, monkeypatch):
+    seed, request = cluster.leader(), HoldRequest("", "", None, closes_logs=False)
+
+    def replace_the_node_first(address, *arguments, plain=nodes.member_addresses, **options):
+        next(node for node in cluster.nodes if node.port == address.port).kill()
+        new_server(port=address.port).start()
+        return plain(address, *arguments, **options)
+
+    with closing(nodes.Nodes(Address("127.0.0.1", seed.port, "default", ""))) as known:
+        assert known.hold(request) and len(known.links) == 3
+        monkeypatch.setattr(nodes, "member_addresses", replace_the_node_first)
+        monkeypatch.setattr(nodes, "MEMBERS_SECONDS", 0)
+        assert len(known.hold(request)) == 3
+        assert {link.address.port for link in known.links.values()} == {node.port for node in cluster.nodes}
 
 
 def test_another_source_is_noticed_while_the_first_is_running(tmp_path, cluster, new_server):
