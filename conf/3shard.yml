@@ -68,8 +68,8 @@ prefer_spread_leaders: true
 # Consensus protocol: `raft` or `paxos`.
 consensus: raft
 
-# When a write is acknowledged. `sync`: once a majority has it on disk. `interval`: once a majority has handed it to the
-# operating system; it reaches their disks within a second. (`memory` is for a single node only.)
+# When a write is acknowledged. `sync`: once a majority has it on disk. A cluster of several shards does the same with
+# `interval`. (`memory` is for a single node only.)
 durability: sync
 
 # How a leader confirms its leadership before it serves a read: with a `lease`, or by checking with a `quorum`.

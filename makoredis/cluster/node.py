@@ -199,6 +199,8 @@ class Node(Host):
         self.identity = NodeIdentity(self.store, self.membership, self.resizer.hosting, self.outbox, self.rng)
         self.levels = self.identity.levels
         self._follow_level()
+        if self.durability is Durability.INTERVAL:
+            self._choose_syncs()
         load_decided(self.store, shards.knowledge)
         replay([each for each in self.keepers.checkpointers() if each is not checkpointer], progress)
         if not self.is_replicated:
@@ -485,11 +487,7 @@ class Node(Host):
             self._marks.tick(self.shards, self.now(), self._mark_age_seconds())
         self.account_time()
         if self.durability is Durability.INTERVAL:
-            # Other nodes build on what a group commits. No majority could return it to a group's only voter.
-            is_sole = any(core.state.is_only_voter for core in self.cores().values())
-            has_peers = len(self.metadata.core.state.configuration.members()) > 1
-            must_sync = (is_sole and has_peers) or self._unwritten_terms > 0
-            self.disk.set_durability(Durability.SYNC if must_sync else Durability.INTERVAL)
+            self._choose_syncs()
             for group in self.shards.groups.values():
                 group.note_synced(self.store.last_number, self.store.synced_number)
         if self.identity.is_busy() or self.now() >= self._look_due:
@@ -510,6 +508,18 @@ class Node(Host):
             self._look_around()
         is_refusing = self.full_disk.refusal is not None
         self.keepers.tick(self.settings.log_bytes_per_checkpoint, self.disk.state, is_refusing=is_refusing)
+
+    def _choose_syncs(self) -> None:
+        """Has a node with durability `interval` sync every write, if a power cut could cost more than the last second.
+
+        Other nodes build on what a group commits. No majority could return it to a group's only voter, and the
+        checkpoint of another shard would keep half of a transaction (docs/adr/0236).
+        """
+        is_sole = any(core.state.is_only_voter for core in self.cores().values())
+        has_peers = len(self.metadata.core.state.configuration.members()) > 1
+        has_shards = len(self.shards.knowledge.shards) > 1
+        must_sync = (has_peers and (is_sole or has_shards)) or self._unwritten_terms > 0
+        self.disk.set_durability(Durability.SYNC if must_sync else Durability.INTERVAL)
 
     def _mark_age_seconds(self) -> float:
         groups = self.shards.replicas.values()

@@ -279,8 +279,49 @@ def test_with_interval_a_power_cut_keeps_terms_and_votes(rows, sync_ms):
     tell(f"lists,{rows},durability=interval,prefer_spread_leaders=False", story)
 
 
+@pytest.mark.parametrize("saved_shard", [1, 2])
+def test_with_interval_a_power_cut_leaves_no_half_of_a_transaction_over_two_shards(saved_shard):
+    """Key `b` is in shard 1, which one node does not hear from. Key `a` is in shard 2, which that node leads.
+
+    A checkpoint of shard 2 must not hold a write whose other half shard 1 can lose: no log would show the difference.
+    """
+
+    def lead(run, node, shard):
+        run.insist(lambda: run.ctl(run.rng, "transfer", node.id, "--shard", shard).status == 0, "a node leads")
+
+    def story(run, ahead, synced, unsynced):
+        lead(run, unsynced, 1)
+        lead(run, synced, 2)
+        ask(ahead, "RPUSH a old", "RPUSH b old")
+        _stop_periodic_syncs(run, [unsynced])
+        run.driver.set_link(unsynced, synced, 60)  # shard 1 commits without `synced`
+        assert ask(ahead, "MULTI", "RPUSH a new", "RPUSH b new", "EXEC") == [2, 2]
+        run.driver.sleep(0.2)
+
+        checkpointer = ahead.process.node.keepers.of[saved_shard].checkpointer
+        count = checkpointer.count
+        ahead.process.deliver(checkpointer.request)
+        assert run.wait(lambda: checkpointer.count > count, 5, 0.01), "the checkpoint ends"
+        for node in (ahead, synced):
+            node.process.node.store.engine.sync()
+        for node in (ahead, synced, unsynced):
+            node.cut_power(SimpleNamespace(choice=max, randint=max))
+
+        run.driver.set_link(unsynced, synced, 0)
+        for node in (synced, unsynced):
+            node.start()
+        run.insist(lambda: ask(synced, "MSET {a}later 1 {b}later 1"), "both shards have new leaders")
+        ahead.start()
+        run.await_health()
+        for node in (ahead, synced, unsynced):
+            run.insist(lambda node=node: ask(node, "READONLY", "EXISTS {a}later {b}later") == 2, "a node catches up")
+            assert [ask(node, "READONLY", f"LRANGE {key} 0 -1") for key in "ab"] == [[b"old", b"new"]] * 2
+
+    tell("lists,nodes=3,shards=2,durability=interval,prefer_spread_leaders=False", story)
+
+
 @pytest.mark.sample(3)
-@pytest.mark.parametrize("rows", ["nodes=3", "nodes=3,shards=3", "nodes=3,consensus=paxos"])
+@pytest.mark.parametrize("rows", ["nodes=3", "nodes=3,consensus=paxos"])
 @pytest.mark.parametrize("later_writes", [0, 40])
 def test_with_interval_a_node_is_repaired_whose_checkpoint_has_what_a_majority_has_lost(rows, later_writes):
     def story(run, ahead, *others):
