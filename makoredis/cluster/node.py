@@ -486,14 +486,14 @@ class Node(Host):
         if self.is_replicated and self.disk.state is DiskState.RUNNING:
             self._marks.tick(self.shards, self.now(), self._mark_age_seconds())
         self.account_time()
-        if self.durability is Durability.INTERVAL:
-            self._choose_syncs()
-            for group in self.shards.groups.values():
-                group.note_synced(self.store.last_number, self.store.synced_number)
         if self.identity.is_busy() or self.now() >= self._look_due:
             self.identity.tick()
         self._follow_level()
         self._resize()
+        if self.durability is Durability.INTERVAL:
+            self._choose_syncs()
+            for group in self.shards.groups.values():
+                group.note_synced(self.store.last_number, self.store.synced_number)
         self.shards.tick()
         if not self.catching_up.is_over and self.is_replicated:
             self._catch_up(self.shards)
