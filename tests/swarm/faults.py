@@ -54,10 +54,13 @@ def blackout(run, rng):
     """With `durability: interval`, all nodes lose power under load, which may cost the last second.
 
     Or one node does, which costs nothing. Its log may be too short then, so it is repaired, as the manual says.
+    A cluster of several shards loses nothing in either case, because it syncs every write.
     """
-    is_one = len(run.voters()) >= 3 and not any(node.is_old for node in run.nodes()) and rng.random() < 0.3
+    is_new = not any(node.is_old for node in run.nodes())
+    is_one = len(run.voters()) >= 3 and is_new and rng.random() < 0.3
+    is_synced = is_new and len(run.voters()) > 1 and len(run.ctl(rng, "status").json().get("shards", ())) > 1
     nodes = [rng.choice(run.voters())] if is_one else run.nodes()
-    with disaster(run, rng, 0 if is_one else 1 + run.driver.lag_seconds):
+    with disaster(run, rng, 0 if is_one or is_synced else 1 + run.driver.lag_seconds):
         for node in nodes:
             node.kill()
         for node in nodes:

@@ -385,7 +385,7 @@ def test_with_interval_the_only_voter_of_a_group_loses_nothing_that_another_node
     labels = {1: Labels(machine="a"), 2: Labels(machine="b" if is_observer else "a", is_observer=is_observer)}
     placed = {"labels": labels, "replication_factor": 0 if is_observer else 3}
     monkeypatch.setattr(simulated, "node_settings", lambda plan, plain=simulated.node_settings: plain(plan) | placed)
-    tell("lists,nodes=2,shards=2,durability=interval", story)
+    tell(f"lists,nodes=2,{'' if is_observer else 'shards=2,'}durability=interval", story)
 
 
 def follow(run, rows=""):

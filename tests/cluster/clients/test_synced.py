@@ -18,7 +18,9 @@ def test_waitaof_waits_for_all_disks(tmp_path: Path, shards: int) -> None:
     with Cluster(tmp_path, shards=shards, durability="interval", quiesce_ms=1000).start() as cluster:
         for node in cluster.nodes:
             client = node.client(single_connection_client=True)
-            wait_for(lambda client=client: is_written_only(client), "writes are synced later")  # type: ignore[misc]
+            if shards == 1:  # several shards sync every write
+                wait_for(lambda client=client: is_written_only(client), "writes are synced later")  # type: ignore[misc]
+            assert client.set("k", "v")
             assert client.execute_command("WAIT", 2, 0) == 2
             assert client.execute_command("WAITAOF", 0, 1, 0)[1] >= 1
             assert client.execute_command("WAITAOF", 1, 2, 0) == [1, 2]
