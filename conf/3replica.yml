@@ -86,7 +86,8 @@ leader_region: ""
 preferred_leader: ""
 
 # When a write is acknowledged. `sync`: once a majority has it on disk. `interval`: once a majority has handed it to the
-# operating system; it reaches their disks within a second. (`memory` is for a single node only.)
+# operating system; it reaches their disks within a second. A cluster of several shards syncs every write in either
+# case. (`memory` is for a single node only.)
 durability: sync
 
 # How a leader confirms its leadership before it serves a read. `lease`: a majority has promised not to elect another
