@@ -8,6 +8,7 @@ from makoredis.admin.common.cluster import LIST_SECONDS
 from makoredis.admin.common.wire import Address, Failed, Refused, Wire, plain
 from makoredis.admin.feed.core_types import Command
 from makoredis.admin.feed.feed import SET_TAKEOVERS, Change, Feed, Lost, Subscription, Unreachable
+from makoredis.admin.feed.position import parse_position
 from makoredis.admin.standby.writer import Writer
 from makoredis.base.uptime import monotonic
 from makoredis.server.transfer.standby_position import POSITION_KEY
@@ -22,6 +23,13 @@ def open_feed(source: Address, consumer: str, log_bytes: int, patience_seconds: 
 def places_of(feed: Feed) -> list[str]:
     """Returns the addresses of the source's nodes that are stored with a position. A Unix socket is none."""
     return [each.place for each in feed.members() if each.port]
+
+
+def history_of(position: str) -> str:
+    """Returns a valid position's history. It is newer than the mark's if a standalone source has grown since."""
+    with suppress(ValueError):
+        return parse_position(position)[1].history
+    return ""
 
 
 def check_no_takeover(members: list[Address], outcome: str = "the standby is not promoted") -> None:

@@ -19,12 +19,12 @@ from makoredis.admin.archive.nodes import MEMBERS_SECONDS
 from makoredis.admin.common.progress import Progress
 from makoredis.admin.common.wire import Address, Failed, Refused, Wire, plain
 from makoredis.admin.feed.feed import Feed, Lost, OtherCluster, Subscription, Unreachable
-from makoredis.admin.feed.position import parse_position
 from makoredis.admin.standby import copying
 from makoredis.admin.standby.catching_up import (
     apply_up_to,
     check_no_takeover,
     commands_up_to,
+    history_of,
     open_feed,
     places_of,
     resume,
@@ -192,8 +192,10 @@ class Following:
         self._users.check()
         if mark is not None:
             self._standby.set_mark(mark)
+        position, places = "", list[str]()
         if mark is not None and not (mark.is_copying or mark.is_switching):
             writer = self._new_writer()
+            position, places = writer.position, writer.places
             try:
                 self._feed.patience_seconds = inf
                 resume(self._feed, self._source, writer)
@@ -202,42 +204,47 @@ class Following:
             except Refused as refusal:
                 if str(refusal).startswith(OTHER_HISTORY):  # no node of the copied cluster responds
                     writer.close()
-                    self._check_descent(writer.position, [mark.source, *writer.places, name])
+                    self._check_descent(mark, position, [*places, name])
                 raise
             except Lost as lost:
                 writer.close()
-                if isinstance(lost, OtherCluster):
-                    self._check_descent(writer.position, [mark.source, *writer.places])
                 if not replaces:
+                    if isinstance(lost, OtherCluster):  # --replace is not advised if it would be refused
+                        self._check_descent(mark, position, places)
                     raise
                 report("warning", f"{lost.reason}; copying the source again")
-                self._feed.close()
-                self._feed = self._new_feed()
             else:
                 self._announce(f"resumed at {moment_text(self._feed.ts)}; replicating the writes of {name}")
                 return writer
+        if mark is not None and not mark.is_copying:
+            self._check_descent(mark, position, places)
         count = self._copy(replaces=replaces or mark is not None)
         writer = self._new_writer()
         self._announce(f"copied the keys of {name} ({count:,}); replicating its writes")
         return writer
 
-    def _check_descent(self, position: str, places: list[str]) -> None:
-        """Refuses a new cluster at the source's address, because the standby may have the only copy of the old one."""
-        with closing(self._new_feed()) as feed:
-            history = feed.check_cluster()
-            taken = next((place for place in dict.fromkeys(places) if self._leads_to(feed, place)), None)
-        if taken and history.rpartition("/")[2] != parse_position(position)[1].history.rpartition("/")[2]:
+    def _check_descent(self, mark: Mark, position: str, places: list[str]) -> None:
+        """Refuses a new cluster at the source's address, because the standby may have the only copy of the old one.
+
+        The feed begins anew, and stays bound to the cluster that was checked.
+        """
+        self._feed.close()
+        self._feed = self._new_feed()
+        history, copied = self._feed.check_cluster(), history_of(position) or mark.history
+        if history.rpartition("/")[2] == copied.rpartition("/")[2]:
+            return
+        if taken := next(filter(self._leads_to, dict.fromkeys([mark.source, *places])), None):
             raise Failed(
                 f"{taken} belongs to another cluster ({history}), and the standby may have the only copy of the old "
                 "one; `makoctl promote-standby` keeps that data, and only then does --replace delete it"
             )
 
-    def _leads_to(self, feed: Feed, place: str) -> bool:
-        """Returns whether a node of a feed's cluster responds at an address, which may have several spellings."""
+    def _leads_to(self, place: str) -> bool:
+        """Returns whether a node of the feed's cluster responds at an address, which may have several spellings."""
         if place == self._source.place:
             return True
         with suppress(Refused, ValueError), closing(Wire(self._source.at(place), REPLY_SECONDS)) as wire:
-            feed.check_member(wire)
+            self._feed.check_member(wire)
             return True
         return False
 

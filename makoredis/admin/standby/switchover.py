@@ -21,12 +21,12 @@ from makoredis.admin.archive.moments import moment_text
 from makoredis.admin.common.cluster import RETRY_SECONDS, attempts
 from makoredis.admin.common.wire import Address, Failed, Outcome, Refused
 from makoredis.admin.feed.feed import Feed
-from makoredis.admin.feed.position import parse_position
 from makoredis.admin.standby import promotion
 from makoredis.admin.standby.catching_up import (
     apply_up_to,
     check_no_takeover,
     commands_up_to,
+    history_of,
     open_feed,
     places_of,
     resume,
@@ -183,7 +183,7 @@ class Switchover:
             raise Failed(f"{target} is the source of an unfinished switchover; repeat that one")
         elif new.mark.is_copying or not (position := promotion.stored_position(new, new.mark.database)):
             raise Failed(f"{target} has no complete copy of {new.mark.source}")
-        elif not any(each.endswith(tuple(old.role.ids)) for each in (new.mark.history, _history_of(position))):
+        elif not any(each.endswith(tuple(old.role.ids)) for each in (new.mark.history, history_of(position))):
             raise Failed(f"{target} is a standby of {new.mark.source}, which is another cluster than {source}")
 
     def _open_feed(self) -> Feed:
@@ -287,10 +287,3 @@ class Switchover:
             "user_differences": differences or None,
             "text": "\n".join([*lines, *user_lines(differences)]),
         }
-
-
-def _history_of(position: str) -> str:
-    """It is newer than the mark's if a standalone source has grown into a cluster."""
-    with suppress(ValueError):
-        return parse_position(position)[1].history
-    return ""

@@ -8,6 +8,8 @@ import pytest
 
 from makoredis.admin.archive import nodes
 from makoredis.admin.common.wire import Address
+from makoredis.admin.standby.connection import Standby
+from makoredis.base.record import changed
 from makoredis.server.transfer.archives import HoldRequest
 from tests.cluster.archiving import ctl
 from tests.cluster.backups.test_standby import catch_up, following, running, stop
@@ -115,3 +117,50 @@ def test_a_server_elsewhere_does_not_replace_the_copy_of_a_single_node_that_hang
     pause(source.pid)
     with following(tmp_path, elsewhere, standby, "--replace") as follow:
         assert standby.client().exists("only") and "promote-standby" in follow.output()
+
+
+def check_is_kept(follow, standby):
+    assert follow.wait(WAIT_SECONDS) == 1 and "belongs to another cluster" in follow.output()
+    assert standby.client().exists("only")
+
+
+def test_a_new_server_does_not_replace_a_copy_that_has_no_position(tmp_path, cluster, new_server):
+    source, standby = new_server(port=free_ports(1)[0]).start(), cluster.leader()
+    source.client().set("only", 1)
+    with following(tmp_path, source, standby):
+        catch_up(source, standby)
+    for node in (source, *cluster.nodes):
+        node.kill()
+    standby.start("--alone")
+    wait_for(lambda: standby.client().exists("only"), "the survivor serves")
+    with following(tmp_path, new_server(port=source.port).start(), standby, "--replace") as follow:
+        assert "the standby has no position" in follow.output()
+        check_is_kept(follow, standby)
+
+
+def test_a_new_server_does_not_replace_the_source_of_an_unfinished_switchover(tmp_path, new_server):
+    old, new = new_server().start(), new_server(port=free_ports(1)[0]).start()
+    old.client().set("only", 1)
+    with following(tmp_path, old, new):
+        catch_up(old, new)
+    ctl("-p", new.port, "switchover", "--from", f"127.0.0.1:{old.port}")
+    role = Standby(Address("127.0.0.1", old.port, "default", ""), WAIT_SECONDS)
+    role.set_mark(changed(role.mark, is_switching=True))
+    new.kill()
+    with following(tmp_path, new_server(port=new.port).start(), old, "--replace") as follow:
+        check_is_kept(follow, old)
+
+
+@pytest.mark.long
+def test_a_new_server_is_not_copied_while_a_second_copy_waits_for_a_dead_node(tmp_path, cluster, new_server):
+    seed, standby = cluster[2], new_server().start()
+    cluster.leader().client().set("only", 1)
+    with following(tmp_path, seed, standby):
+        catch_up(seed, standby)
+    for lost in (2, 3):
+        cluster[lost].kill()
+    ctl("-p", cluster[1].port, "recover", "--lost", "2,3", "--yes")
+    with running(tmp_path, ["follow", f"127.0.0.1:{seed.port}", "--port", standby.port, "--replace"]) as follow:
+        wait_for(lambda: "copying the source again" in follow.output(), "the position is of no use")
+        new_server(port=seed.port).start()
+        check_is_kept(follow, standby)
