@@ -32,6 +32,7 @@ from makoredis.admin.archive.nodes import (
     describe,
     has_all_leaders,
     is_complete,
+    present_history,
 )
 from makoredis.admin.archive.replay import Replay, Spool, apply_again
 from makoredis.admin.common.cluster import REFUSALS, first_of
@@ -399,6 +400,9 @@ class Feed:
     def _ask(self, request: HoldRequest) -> Answers:
         """Empty while the nodes fail in ways that may pass."""
         answers = self._nodes.hold(request, is_patient=not self._trail or self._follower.lacks_entries)
+        if (history := self._present_history(answers)) != request.history:
+            self._history = history
+            return self._ask(changed(request, history=history))
         if answers:
             self._failing_since = inf
             return answers
@@ -412,6 +416,13 @@ class Feed:
             self._failing_since = inf
             raise Unreachable(failures[0])
         return answers
+
+    def _present_history(self, answers: Answers) -> str:
+        """Returns the feed's history, or its successor if a node has refused it because a standalone one has grown."""
+        refusing = [link for link in self._nodes.links.values() if link.failure.startswith(OTHER_HISTORY)]
+        if not refusing:
+            return self._history
+        return next(iter(answers.values())).history if answers else present_history(refusing[0].address, self._history)
 
     def _pause(self, seconds: float) -> None:
         if self.stop.wait(max(0.0, seconds)):

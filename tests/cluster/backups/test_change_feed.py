@@ -26,7 +26,7 @@ from makoredis.admin.common.wire import Address, Wire
 from makoredis.admin.ctl.makoctl import table
 from makoredis.admin.feed import feed as feed_module
 from makoredis.admin.feed import printing
-from makoredis.admin.feed.feed import Feed, Subscription
+from makoredis.admin.feed.feed import Feed, OtherCluster, Subscription
 from makoredis.admin.feed.position import parse_position
 from makoredis.base.record import wire_encode
 from makoredis.cluster.state.log_retention import Hold
@@ -37,6 +37,7 @@ from tests.cluster.backups.test_backup import LIBRARY
 from tests.cluster.following import everything, makoctl, replay, until_now
 from tests.cluster.processes import ROOT, WAIT_SECONDS, Cluster, wait_for
 from tests.cluster.release import UpgradableCluster, extract_release
+from tools.ports import free_series
 
 
 @pytest.fixture(scope="module")
@@ -494,3 +495,13 @@ def test_an_unbuffered_output_gets_whole_lines(tmp_path, monkeypatch):
         monkeypatch.setattr(sys, "stdout", SimpleNamespace(fileno=file.fileno, buffer=short))
         printing._Output().print([printing.Change("position", 1, [("SET", b"key", b"value")])])
     assert json.loads((tmp_path / "output").read_bytes())["commands"] == [["SET", "key", "value"]]
+
+
+def test_the_members_of_another_cluster_get_neither_a_link_nor_a_hold(db, new_server):
+    other = new_server(port=free_series(), arguments=["--workers", "2"]).start()
+    address = Address("127.0.0.1", other.port, "default", "")
+    with db.changes() as ours, closing(Feed(address, Subscription(), 60, print)) as feed:
+        with pytest.raises(OtherCluster):
+            feed.start(ours.position)
+        assert feed.members() == [address]
+    assert not ctl("-p", other.port, "status")["consumers"]

@@ -7,7 +7,7 @@ import socket
 import subprocess
 import sys
 import time
-from contextlib import contextmanager, suppress
+from contextlib import closing, contextmanager, suppress
 from random import Random
 
 import pytest
@@ -26,7 +26,7 @@ from tests.cluster.security.test_least_rights import RULES, login
 from tests.compat.test_rdb_tool import real_server
 from tests.compat.test_replay_every_write import Maker, run_some, write_commands
 from tests.compat.versions import ON_THE_PATH
-from tools.ports import free_ports
+from tools.ports import free_ports, free_series
 
 pytestmark = pytest.mark.redis
 LONG = pytest.mark.long
@@ -392,3 +392,17 @@ def test_a_recovered_cluster_is_copied_again(tmp_path):
         ctl("-p", cluster[1].port, "recover", "--lost", "2,3", "--yes")
         with real_server(tmp_path, replicaof=f"127.0.0.1 {master.port}") as replica:
             check_equal(replica, cluster[1])
+
+
+def test_a_source_that_has_got_workers_is_still_copied(tmp_path, new_server):
+    """The address leads to the second worker, which has never had the standalone server's history."""
+    source = new_server(port=free_series()).start()
+    source.client().set("only", 1)
+    with closing(Proxy(source.port)) as balancer, serving(tmp_path, balancer) as master:
+        source.stop()
+        source.arguments = ["--workers", "2"]
+        balancer.target_port = source.start().port + 200
+        with real_server(tmp_path, replicaof=f"127.0.0.1 {master.port}") as replica:
+            wait_for(lambda: "gets no data" in master.output() or replica.exists("only"), "it has decided")
+            assert "gets no data" not in master.output()
+            check_equal(replica, source)
