@@ -163,9 +163,15 @@ class _Round:
 
 
 def _sources(shard: int, index: int, answers: Answers) -> list[Link]:
-    """The nodes whose log goes on from an index: the longest first, and among those followers before the leader."""
+    """The nodes whose log goes on from an index: the longest first, and among those followers before the leader.
+
+    If none describes a later entry, the leader is first. It may have described only a file of older entries at the
+    hold, whereas the log of a destroyed replica never grows.
+    """
     logs = {link: each.logs[shard] for link, each in answers.items() if shard in each.logs}
     able = [link for link, log in logs.items() if log.base_index <= index and link.paused_until <= monotonic()]
+    if all(logs[link].last_index <= index for link in able):
+        return sorted(able, key=lambda link: (shard not in answers[link].led, -logs[link].last_index))
     return sorted(able, key=lambda link: (-logs[link].last_index, shard in answers[link].led))
 
 

@@ -30,7 +30,7 @@ from makoredis.admin.feed.feed import Feed, OtherCluster, Subscription
 from makoredis.admin.feed.position import parse_position
 from makoredis.base.record import wire_encode
 from makoredis.cluster.state.log_retention import Hold
-from makoredis.server.transfer.archives import CONSUMERS_MAX, HoldRequest
+from makoredis.server.transfer.archives import CONSUMERS_MAX, HOLDS_FILE, HoldRequest
 from tests.cluster.archiving import ctl
 from tests.cluster.backups.test_archive_faults import ACCOUNTS, BALANCE, SETTINGS, Bank
 from tests.cluster.backups.test_backup import LIBRARY
@@ -505,3 +505,22 @@ def test_the_members_of_another_cluster_get_neither_a_link_nor_a_hold(db, new_se
             feed.start(ours.position)
         assert feed.members() == [address]
     assert not ctl("-p", other.port, "status")["consumers"]
+
+
+def test_the_feed_follows_a_shards_only_replica_to_another_node(new_server):
+    """The new node describes the log at the hold, which trails the feed. So the old node's log seems to be longer."""
+    source = new_server(port=free_series()).start()
+    for _ in range(3):
+        ctl("-p", source.port, "add-shard")
+    with closing(Feed(Address("127.0.0.1", source.port, "default", ""), Subscription(), 60, print)) as feed:
+        feed.start(None)
+        source.client().mset({f"key{number}": 1 for number in range(50)})
+        source.client().save()  # so the shards move as snapshots, which carry the held entries as files
+        wait_for((source.data / HOLDS_FILE).exists, "the hold is saved")
+        source.stop()
+        source.arguments = ["--workers", "2"]
+        source.start(wait=False)
+        wait_for(lambda: (feed.poll(), "deleted its replica" in source.read_output())[1], "a shard has moved")
+        source.wait_until_ready()
+        source.client().set("new", 1)
+        wait_for(lambda: any(b"new" in each for change in feed.poll() for each in change.commands), "the write")
