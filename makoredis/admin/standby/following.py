@@ -15,7 +15,7 @@ from typing import Any, cast
 
 from makoredis.admin.archive.archive import Stopped, report
 from makoredis.admin.archive.moments import moment_text
-from makoredis.admin.archive.nodes import MEMBERS_SECONDS
+from makoredis.admin.archive.nodes import MEMBERS_SECONDS, present_history
 from makoredis.admin.common.progress import Progress
 from makoredis.admin.common.wire import Address, Failed, Refused, Wire, plain
 from makoredis.admin.feed.feed import Feed, Lost, OtherCluster, Subscription, Unreachable
@@ -230,7 +230,8 @@ class Following:
         """
         self._feed.close()
         self._feed = self._new_feed()
-        history, copied = self._feed.check_cluster(), history_of(position) or mark.history
+        history = self._feed.check_cluster()
+        copied = present_history(self._source, history_of(position) or mark.history)
         if history.rpartition("/")[2] == copied.rpartition("/")[2]:
             return
         if taken := next(filter(self._leads_to, dict.fromkeys([mark.source, *places])), None):

@@ -15,7 +15,7 @@ from tests.cluster.archiving import ctl
 from tests.cluster.backups.test_standby import catch_up, following, running, stop
 from tests.cluster.processes import WAIT_SECONDS, Cluster, wait_for
 from tests.forked_process import pause
-from tools.ports import free_ports
+from tools.ports import free_ports, free_series
 
 
 @pytest.fixture
@@ -164,3 +164,19 @@ def test_a_new_server_is_not_copied_while_a_second_copy_waits_for_a_dead_node(tm
         wait_for(lambda: "copying the source again" in follow.output(), "the position is of no use")
         new_server(port=seed.port).start()
         check_is_kept(follow, standby)
+
+
+@pytest.mark.long
+def test_a_source_that_has_got_workers_replaces_a_copy_that_has_no_position(tmp_path, cluster, new_server):
+    source, standby = new_server(port=free_series()).start(), cluster.leader()
+    with following(tmp_path, source, standby):
+        catch_up(source, standby)
+    for node in cluster.nodes:
+        node.kill()
+    standby.start("--alone")
+    source.stop()
+    source.arguments = ["--workers", "2"]
+    assert source.start().client().set("later", 1)
+    wait_for(lambda: standby.client().dbsize() >= 0, "the survivor serves")
+    with following(tmp_path, source, standby, "--replace") as follow:
+        assert "copied the keys" in follow.output() and standby.client().exists("later")
