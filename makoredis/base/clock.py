@@ -64,6 +64,15 @@ class HybridClock:
         if ts > self.last:
             self.last = ts
 
+    def notice_set_back(self, wall_us: int) -> None:
+        """Notes a wall clock that has been set back, and forgets the times that scripts saw before that step."""
+        self.skew.observe(self.last, wall_us)
+        latest_us = wall_us + self.skew.ahead_us_max
+        if self.last > latest_us:
+            self._placed = [each for each in self._placed if each[1] <= latest_us]
+            if self.shown_us > latest_us:
+                self.shown_us = 0
+
     def read_ms(self, wall_us: int) -> int:
         """Begins a transaction, and returns its time. Later timestamps are above it."""
         if wall_us > self.last and not self.fixed_ts:

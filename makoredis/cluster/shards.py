@@ -342,7 +342,7 @@ class Shards:
                 participant.resolve_after_us = self.resolve_after_us
                 participant.first_table = self._first_table(replica)
                 participant.tick(self.time_us)
-                self.roster.skew.observe(participant.clock.last, self.wall_us)
+                participant.clock.notice_set_back(self.wall_us)
                 end_epoch_if_in_doubt(replica)
             self.leaders.tick(replica)
         self.coordinator.suspect(self.leaders.silent())
