@@ -10,9 +10,11 @@ from makoredis.base.errors import Fatal
 from makoredis.cluster.state.capture import Capture
 from makoredis.placement.model import Labels
 from makoredis.server.execute.snapshot_reads import SnapshotReads
+from makoredis.server.notify.feed import Feed
+from makoredis.txn.shard.participant import Participant
 from tests.sim.cluster.recovering import continue_alone
 from tests.swarm import actions, copies, simulated
-from tests.swarm.connection import ask, try_to_ask
+from tests.swarm.connection import Connection, ask, try_to_ask
 from tests.swarm.faults import HOUR_MS
 from tests.swarm.plan import draw
 from tests.swarm.remains import await_no_remains
@@ -481,3 +483,51 @@ def test_a_hung_node_of_a_standby_does_not_bring_an_old_definition_back(monkeypa
         assert [sorted(ask(each, "FT.DICTDUMP words")) for each in nodes] == [[b"new", b"old"]] * 3
 
     tell("lists", story)
+
+
+@pytest.mark.parametrize("subscribes", [True, False], ids=["subscribe", "unsubscribe"])
+def test_a_single_node_orders_subscriptions_behind_a_message_that_waits_for_an_earlier_transaction(subscribes):
+    def story(run, node):
+        early, late = Connection(node), Connection(node)
+        early.ask("SUBSCRIBE news")
+        with patch.object(Participant, "_closable_ts", lambda self: self.closed_ts):  # an earlier place holds it
+            ask(node, "PUBLISH news old")
+            late.send(["SUBSCRIBE news"]) if subscribes else early.send(["UNSUBSCRIBE news"])
+            run.driver.sleep(0.05)
+        assert early.receive() == [b"message", b"news", b"old"]
+        if subscribes:
+            assert late.receive()[0] == b"subscribe"
+            ask(node, "PUBLISH news new")
+            assert late.receive() == [b"message", b"news", b"new"]
+        else:
+            assert early.receive()[0] == b"unsubscribe"
+
+    tell("lists", story)
+
+
+@pytest.mark.parametrize("rows", ["lists", "lists,durability=memory"])
+def test_an_idle_single_node_reaches_the_barrier_of_a_subscriber(monkeypatch, rows):
+    def story(run, node):
+        ask(node, "SET key 1", "TIME", "GET key")
+        began = run.driver.now()
+        assert Connection(node).ask("SUBSCRIBE news")[0] == b"subscribe" and run.driver.now() < began + 0.05
+
+    monkeypatch.setattr(Feed, "_may_lag", lambda _: True)
+    tell(rows, story)
+
+
+def test_time_does_not_jump_when_the_wall_clock_nears_what_a_script_saw_before_it_was_set_back():
+    def story(run, *nodes):
+        for node in nodes:
+            node.set_clock(3000)
+        run.driver.sleep(0.5)
+        ask(nodes[0], [b"EVAL", b"return redis.call('TIME')", b"1", b"key"], "SET key 1")
+        for node in nodes:
+            node.set_clock(0)
+        run.driver.sleep(2.7)
+        for node in nodes:
+            _, (seconds, microseconds) = ask(node, "MULTI", "SET key 2", "TIME", "EXEC")
+            assert run.driver.time_of(int(seconds) * 10**6 + int(microseconds)) < run.driver.now() + 0.01
+        run.check_time(Connection(nodes[0]))
+
+    tell("lists,nodes=3", story)

@@ -143,8 +143,8 @@ class Feed:
         return True
 
     def _may_lag(self) -> bool:
-        """Whether a transaction can be acknowledged before it is delivered here: it waits for the other shards."""
-        return self.node.is_replicated or len(self.node.shards.replicas) > 1
+        """Whether an acknowledged transaction may not be delivered here yet: it waits for every earlier timestamp."""
+        return self.node.is_replicated or len(self.node.shards.replicas) > 1 or len(self.stream.waiting) > 0
 
     def _command(self, argv: list[bytes]) -> str:
         """The name of a request's command, which the configuration may have renamed; empty if it is not valid."""
