@@ -106,14 +106,16 @@ def _load(run, what, load, since, until, keeps=None):
 
     Among faults a load may fail, and is then repeated. One that reports success has to be whole.
     """
-    began, tool = run.driver.now(), None
+    began, tool, told = run.driver.now(), None, len(run.story)
     if "faulty-loads" in run.plan:
         run.disturb(run.plan.rng(f"{what} {since}"), has_begun=lambda: "writing" in run.last_tool.errors())
         tool = load()
         run.await_late_writes()
     if tool is None or tool.status:
         tool = load()
-    if tool.status and not run.excuses.grant("refused load"):
+    # A step during the first attempt can make the clock pass through the moment again, which is then refused.
+    is_stepped = "was stepped" in tool.errors() and any("clock-step" in line for line in run.story[told:])
+    if tool.status and not run.excuses.grant("moment in a clock step" if is_stepped else "refused load"):
         raise AssertionError(f"{what} fails: {tool.errors()}")
     contents = run.read_all()
     if tool.status == 0:
