@@ -4,6 +4,7 @@ import secrets
 import socket
 from collections.abc import Callable, Collection, Iterator
 from contextlib import closing, suppress
+from itertools import chain
 from typing import Any, cast
 
 from makoredis.admin.common.cluster import REFUSALS, AllRefused, ClusterClient, retried
@@ -54,6 +55,11 @@ class Standby:
                     if (role := decode_role(reply)).ids[:1] == self.role.ids[:1]:
                         self._nodes[address.place] = role.node
                         yield role
+
+    def has_history(self, *histories: str) -> bool:
+        """Returns whether a history is this cluster's. Only the first node knows the one from when it was alone."""
+        roles = chain([self.role], self.member_roles(but=()))
+        return any(each.endswith(tuple(role.ids)) for role in roles for each in histories)
 
     @property
     def mark(self) -> Mark:

@@ -179,7 +179,9 @@ class Following:
 
     def _is_source_our_standby(self) -> bool:
         status = _standby_status(self._source)
-        return status is not None and bool(status["source_history"].endswith(tuple(self._standby.role.ids)))
+        if status is None:
+            return False
+        return self._standby.has_history(status["source_history"], history_of(status.get("position") or ""))
 
     def _begin(self, *, replaces: bool) -> Writer:
         mark, name = self._standby.role.mark, self._source.place

@@ -171,7 +171,7 @@ class Switchover:
         if min(old.role.level, new.role.level) < SWITCHOVER:
             raise Failed("a switchover needs feature level 5 on both sides: upgrade them, and run `makoctl finalize`")
         if old.role.mark is not None:
-            if not old.mark.history.endswith(tuple(new.role.ids)):
+            if not new.has_history(old.mark.history):
                 raise Failed(f"{source} is a standby of {old.mark.source}; promote it first")
             self._state = f"{source} refuses writes"
         if new.role.mark is None:
@@ -183,7 +183,7 @@ class Switchover:
             raise Failed(f"{target} is the source of an unfinished switchover; repeat that one")
         elif new.mark.is_copying or not (position := promotion.stored_position(new, new.mark.database)):
             raise Failed(f"{target} has no complete copy of {new.mark.source}")
-        elif not any(each.endswith(tuple(old.role.ids)) for each in (new.mark.history, history_of(position))):
+        elif not old.has_history(new.mark.history, history_of(position)):
             raise Failed(f"{target} is a standby of {new.mark.source}, which is another cluster than {source}")
 
     def _open_feed(self) -> Feed:

@@ -137,6 +137,7 @@ class Standby:
         if self.mark is None:
             return None
         ts, lag_ms = self._progress(self.mark)
+        stored = self._position(self.mark)  # the token and the source's addresses follow the first word
         return Map(
             [
                 (b"source", self.mark.source.encode()),
@@ -146,6 +147,7 @@ class Standby:
                 (b"user_differences", self.mark.user_differences.encode() or None),
                 (b"complete_ts", ts or None),
                 (b"lag_ms", lag_ms if ts else None),
+                (b"position", stored.partition(b" ")[0] if isinstance(stored, bytes) else None),
             ]
         )
 

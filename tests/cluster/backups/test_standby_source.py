@@ -13,6 +13,7 @@ from makoredis.base.record import changed
 from makoredis.server.transfer.archives import HoldRequest
 from tests.cluster.archiving import ctl
 from tests.cluster.backups.test_standby import catch_up, following, running, stop
+from tests.cluster.commands import Commands
 from tests.cluster.processes import WAIT_SECONDS, Cluster, wait_for
 from tests.forked_process import pause
 from tools.ports import free_ports, free_series
@@ -180,3 +181,46 @@ def test_a_source_that_has_got_workers_replaces_a_copy_that_has_no_position(tmp_
     wait_for(lambda: standby.client().dbsize() >= 0, "the survivor serves")
     with following(tmp_path, source, standby, "--replace") as follow:
         assert "copied the keys" in follow.output() and standby.client().exists("later")
+
+
+@pytest.fixture
+def grown(tmp_path, new_server):
+    """A standby was copied from a standalone source, which has got two workers since. The second has another id."""
+    source, standby = new_server(port=free_series()).start(), new_server().start()
+    with following(tmp_path, source, standby):
+        catch_up(source, standby)
+    source.stop()
+    source.arguments = ["--workers", "2"]
+    assert source.start().client().set("later", 1)
+    return source, source.port + 200, standby
+
+
+def test_a_grown_source_is_not_replaced_by_its_standby_through_another_node(tmp_path, grown):
+    source, second_port, standby = grown
+    with following(tmp_path, standby, second_port, "--replace") as follow:
+        assert "is a standby of" in follow.output()
+    assert source.client().exists("later")
+
+
+@pytest.mark.long
+def test_a_grown_source_is_switched_over_through_another_node(grown):
+    _, second_port, standby = grown
+    ctl("-p", standby.port, "switchover", "--from", f"127.0.0.1:{second_port}")
+    assert standby.client().exists("later") and standby.client().set("new", 1)
+
+
+@pytest.mark.long
+def test_a_grown_source_is_not_replaced_by_its_standby_while_its_first_node_is_down(tmp_path, new_server):
+    with Commands(tmp_path) as commands:
+        first, standby = commands.new().start().ready(), new_server().start()
+        with following(tmp_path, first, standby):
+            catch_up(first, standby)
+        second, _ = (commands.new().start("--join", first.address).ready() for _ in range(2))
+        wait_for(lambda: first.voters() == [1, 2, 3], "three voters")
+        with following(tmp_path, first, standby):
+            catch_up(first, standby)
+        first.kill()
+        wait_for(lambda: second.client().set("later", 1), "the others have a leader")
+        with following(tmp_path, standby, second, "--replace") as follow:
+            assert "is a standby of" in follow.output()
+        assert second.client().exists("later")
