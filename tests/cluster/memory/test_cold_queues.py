@@ -57,9 +57,9 @@ class Peak:
             while not self._is_over.wait(0.01):
                 self._most = max(self._most, anonymous_bytes(self._pid))
 
-    def check(self):
+    def check(self, factor=1.25):
         self._is_over.set()
-        assert self._most - self.empty_bytes < 1.25 * PEAK_LIMIT
+        assert self._most - self.empty_bytes < factor * PEAK_LIMIT
 
 
 def test_they_are_filled_restarted_and_drained_within_the_limit(new_server):
@@ -112,7 +112,7 @@ def test_slow_readers_get_them_whole_within_the_limit(new_server):
     assert readers[0].read_response() == [*map(value_of, range(FEWER))]
     entries = [[b"%d-0" % (number + 1), [b"f", value_of(number)]] for number in range(FEWER)]
     assert readers[1].read_response() == entries == readers[2].read_response()[::-1]
-    peak.check()
+    peak.check(1.75)  # a checkpoint and the copies of a long reply may coincide; whole values would take 2.3
     wait_for(lambda: client.info("memory")["values_on_disk_bytes"] == 0, "the pages are released")
 
 
