@@ -332,6 +332,8 @@ class Member:
                 request.operations.append((kind, key, elements(result)))
                 if session.is_caching and request.form in ("alone", "multi"):
                     session.cache[key] = elements(result)
+        if request.form == "script":  # it leaves the snapshot only for a write that is not refused
+            request.is_stale = session.is_readonly and not request.of_kind("append")
         self.run.succeeded["crowd"] += 1
 
     def _watch(self) -> None:

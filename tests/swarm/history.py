@@ -132,8 +132,11 @@ class History:
         if transaction.is_aborted:
             return "" if self.model.fails(transaction.db, transaction.commands) else "no command fails", list
         replies = transaction.replies or [ANY] * len(transaction.commands)
-        protocol = 2 if transaction.form in SCRIPTS else transaction.protocol
-        return self.model.apply(transaction.db, transaction.commands, replies, referee, protocol, transaction.encoded)
+        is_script = transaction.form in SCRIPTS
+        protocol = 2 if is_script else transaction.protocol
+        return self.model.apply(
+            transaction.db, transaction.commands, replies, referee, protocol, transaction.encoded, is_script=is_script
+        )
 
     def _commit(self, batch, families, order, states):
         for each in order:

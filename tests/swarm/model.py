@@ -22,7 +22,7 @@ from makoredis.data.values import sorted_set as sorted_set_values
 from resp.encode import encode
 from resp.replies import Error as ErrorReply
 from tests.swarm.contents import CATALOG, DEFINITIONS, LIBRARIES, Contents, family_of, short
-from tests.swarm.replies import Error, agrees, differs_in_bytes, new_reader
+from tests.swarm.replies import Error, agrees, differs_in_bytes, new_reader, through_lua
 
 ANY = object()
 """This stands for a reply that was lost, or that may be anything."""
@@ -85,7 +85,7 @@ class Model:
         access.rollback_to(0, 0)
         return "Error(text" in repr(replies)
 
-    def apply(self, db, commands, replies, referee=None, protocol=2, encoded=None):
+    def apply(self, db, commands, replies, referee=None, protocol=2, encoded=None, *, is_script=False):
         """Runs a transaction that a server has answered. Returns the first disagreement, and a way to roll back.
 
         Args:
@@ -97,6 +97,8 @@ class Model:
             expected = self._call(words) if found is ANY else self._expected(words, found)
             if verdict:
                 verdict(expected)
+            if is_script:
+                expected = through_lua(expected)
             if found is not ANY and not agrees(name_of(words), expected, found):
                 complaint = complaint or f"{short(words)} in db {db} gave {short(found)}, not {short(expected)}"
             called, own = self._last_call

@@ -108,6 +108,15 @@ def agrees(name, expected, found):
     return repr(expected) == repr(found)  # in RESP3 it may have a NaN
 
 
+def through_lua(reply):
+    """Returns a reply as a script passes it on. As in Redis, its integers become doubles, and the largest overflow."""
+    if isinstance(reply, list):
+        return [through_lua(each) for each in reply]
+    if type(reply) is int:
+        return rounded if (rounded := int(float(reply))) < 2**63 else -(2**63)
+    return reply
+
+
 def differs_in_bytes(words, expected, found, expected_bytes, found_bytes):
     """Equal replies and all errors need equal bytes. A parser takes several types for the same."""
     is_comparable = isinstance(found, Error) or repr(expected) == repr(found)

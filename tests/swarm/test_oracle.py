@@ -2,13 +2,16 @@
 
 from contextlib import nullcontext
 from math import inf
+from unittest.mock import MagicMock
 
 import pytest
 
 from tests.swarm.appends import Appends, Request, lists_of
 from tests.swarm.contents import Contents
+from tests.swarm.crowd import Member
 from tests.swarm.history import History, Transaction
 from tests.swarm.model import Model
+from tests.swarm.replies import Error
 
 START_MS = 1 << 40
 
@@ -96,6 +99,35 @@ def test_a_copy_of_the_crowds_keys_has_to_be_a_cut_of_its_moment(history, writes
     history.adopt(final, [1], 0, Appends([first, second], lists_of(final.families[1]), None).judge_copy)
     with pytest.raises(AssertionError, match=problem) if problem else nullcontext():
         history.check("it", stored(*writes), moment, moment)
+
+
+@pytest.mark.parametrize(
+    ("form", "before", "reply", "is_right"),
+    [
+        ("script", 2**60, 2**60, True),
+        ("script", 2**60, 2**60 + 1, False),
+        ("script", 2**63 - 2, -(2**63), True),
+        ("script", 2**52, 2**52, False),
+        ("alone", 2**60, 2**60, False),
+    ],
+)
+def test_only_a_script_rounds_a_long_integer(history, form, before, reply, is_right):
+    history.settle([sent(f"SET 1:a {before}", b"OK", 0, 1)], [1])
+    with nullcontext() if is_right else pytest.raises(AssertionError, match="a reply is wrong"):
+        history.settle([Transaction(0, [[b"INCR", b"1:a"]], form, [reply], 2, 3)], [1])
+
+
+@pytest.mark.parametrize(
+    ("is_readonly", "result", "is_stale"),
+    [(True, Error("MISCONF"), True), (True, 1, False), (False, Error("MISCONF"), False)],
+)
+def test_a_script_may_read_a_snapshot_only_after_readonly_and_without_a_write(is_readonly, result, is_stale):
+    member, operations = Member.__new__(Member), [("r", "1:a", None), ("append", "1:a", 1)]
+    member.crowd, member.run, member.excuses = MagicMock(), MagicMock(), MagicMock()
+    member.session = MagicMock(is_readonly=is_readonly, forbids=lambda _: False)
+    request = member._invoke("script", operations)
+    member._complete(request, operations, [[[], result]])
+    assert request.is_stale is is_stale
 
 
 def test_a_random_result_is_checked_and_adopted(history):
