@@ -81,7 +81,9 @@ class Screening:
         shown, settings = hello.credentials, self._settings
         if not shown.cluster_id and (shown.standing is not Standing.MEMBER or own.standing is Standing.MEMBER):
             return True
-        if shown.echo == self._callers.transport.hello.incarnation:
+        transport = self._callers.transport
+        # A guest is dialled only because it has called, so its echo proves nothing.
+        if shown.echo == transport.hello.incarnation and hello.node not in transport.guests:
             return True
         if shown.known is not None and shown.known.id == own.directory:
             return True

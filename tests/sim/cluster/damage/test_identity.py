@@ -200,6 +200,27 @@ def test_a_new_node_at_a_dead_members_address_is_not_taken_over() -> None:
     assert world.leader().group().core.status().configuration.voters == (1, 2, 3)
 
 
+def test_a_joining_node_does_not_give_its_clusters_id_to_a_new_node_at_a_dead_members_address() -> None:
+    """The joining node calls before it has an id, so its call is taken and it is called back."""
+    world = World()
+    dead = world.node(3)
+    dead.crash()
+    addresses = {1: ("127.0.1.11", 7100), 2: ("127.0.1.12", 7100), 3: dead.settings.listen}
+    stranger = world.strangers[dead.id] = Process(world, replace(dead.settings, addresses=addresses))
+    stranger.start()
+    world.run(3000)
+    members = [world.node(1), world.node(2)]
+    for member in members:
+        member.crash()
+    joining = world.add_node()
+    world.until(lambda: [hello.node for hello in stranger.node.identity.callers()] == [joining.id])
+    for member in members:
+        member.start()
+    world.until(lambda: joining.node.identity.cluster_id)
+    world.run(5000)
+    assert (stranger.node.identity.standing, stranger.node.identity.cluster_id) == (Standing.EMPTY, "")
+
+
 def test_an_emptied_node_that_has_met_a_stranger_first_rejoins_its_own_cluster() -> None:
     world = World()
     write_keys(world, 1)
