@@ -83,12 +83,15 @@ class Screening:
             return True
         transport = self._callers.transport
         # A guest is dialled only because it has called, so its echo proves nothing.
-        if shown.echo == transport.hello.incarnation and hello.node not in transport.guests:
+        is_dialled = hello.node in transport.links and hello.node not in transport.guests
+        if is_dialled and shown.echo == transport.hello.incarnation:
             return True
         if shown.known is not None and shown.known.id == own.directory:
             return True
         is_waiting = own.standing is Standing.EMPTY and not settings.members
-        return is_waiting and (shown.known is None or settings.addresses.keys() <= {settings.id})
+        # A joining node has no records yet, so only a member can tell that this node's id is free.
+        is_id_free = shown.known is None and shown.standing is Standing.MEMBER
+        return is_waiting and (is_id_free or settings.addresses.keys() <= {settings.id})
 
     def _duplicate(self, hello: Hello, known: Directory | None, name: str) -> Refusal | None:
         """Refuses a second process under one id for as long as the first is heard."""

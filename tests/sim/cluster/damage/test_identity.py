@@ -200,13 +200,15 @@ def test_a_new_node_at_a_dead_members_address_is_not_taken_over() -> None:
     assert world.leader().group().core.status().configuration.voters == (1, 2, 3)
 
 
-def test_a_joining_node_does_not_give_its_clusters_id_to_a_new_node_at_a_dead_members_address() -> None:
-    """The joining node calls before it has an id, so its call is taken and it is called back."""
+@pytest.mark.parametrize("first_members", [(1, 2, 3), ()], ids=["founder", "waits to be added"])
+def test_a_joining_node_does_not_give_its_clusters_id_to_a_new_node_at_a_dead_members_address(first_members) -> None:
+    """The joining node calls before it has an id or any record, so its call is taken and it is called back."""
     world = World()
     dead = world.node(3)
     dead.crash()
     addresses = {1: ("127.0.1.11", 7100), 2: ("127.0.1.12", 7100), 3: dead.settings.listen}
-    stranger = world.strangers[dead.id] = Process(world, replace(dead.settings, addresses=addresses))
+    settings = replace(dead.settings, addresses=addresses, members=first_members)
+    stranger = world.strangers[dead.id] = Process(world, settings)
     stranger.start()
     world.run(3000)
     members = [world.node(1), world.node(2)]
