@@ -75,6 +75,8 @@ class Run:
         """Raises: AssertionError."""
         self.history.referee = self.driver.begin()
         self.await_health()
+        if "workers" in self.plan:  # the first worker answers while the others still load
+            self.insist(lambda: all("ready on" in node.output() for node in self.nodes()), "all workers are ready")
         count = 1 if "chase" in self.plan else self.rng.choice((1, 2, 2, 3))
         for number in range(count):
             self.clients.all[0].define()
