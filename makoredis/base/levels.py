@@ -100,5 +100,16 @@ DISK_ROOM: Final = 8
 REPLAY_MARKS: Final = 8
 """A node stores how far the logs of the shards that it lacks are committed."""
 
-LEVEL_MAX: Final = 8
+ARRAYS: Final = 9
+"""Redis's array type."""
+BOUNDED_INCREMENTS: Final = 9
+"""INCREX."""
+STREAM_PRODUCERS: Final = 9
+"""A stream remembers the idempotent ids of its producers."""
+STREAM_NACKS: Final = 9
+"""A pending entry of a stream may belong to no consumer."""
+VALKEY_OPTIONS: Final = 9
+"""The options that only Valkey's commands have, such as HSETEX NX."""
+
+LEVEL_MAX: Final = 9
 """CONTRIBUTING.md says how to add a level."""

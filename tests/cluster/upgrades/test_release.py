@@ -22,6 +22,7 @@ from tests.cluster.release import (
     EIGHTH_RELEASE,
     FIFTH_RELEASE,
     FOURTH_RELEASE,
+    NINTH_RELEASE,
     RELEASE,
     SECOND_RELEASE,
     SEVENTH_RELEASE,
@@ -47,10 +48,11 @@ DEPLOYMENTS = {
     "level5-three-shards": (SIXTH_RELEASE, 3, 3),
     "level6-three-shards": (SEVENTH_RELEASE, 3, 3),
     "level7-three-shards": (EIGHTH_RELEASE, 3, 3),
+    "level8-three-shards": (NINTH_RELEASE, 3, 3),
 }
 """The commit, nodes and shards."""
 RELEASES = {name.partition("-")[0]: commit for name, (commit, _, _) in DEPLOYMENTS.items()}
-BETWEEN = ("level3", "level4", "level5", "level6")
+BETWEEN = ("level3", "level4", "level5", "level6", "level7")
 """Only the release check runs these levels. CI has the first release of each format, and the last release."""
 ROUNDS = 4
 HISTORY_FIELDS = ("cmdstat_", "errorstat_", "latency_percentiles_")

@@ -23,6 +23,7 @@ from tests.cluster.release import (
     EIGHTH_RELEASE,
     FIFTH_RELEASE,
     FOURTH_RELEASE,
+    NINTH_RELEASE,
     ROLLING_FROM,
     SEVENTH_RELEASE,
     SIXTH_RELEASE,
@@ -249,7 +250,8 @@ def home_last_requests(cluster: UpgradableCluster) -> int:
         pytest.param(FIFTH_RELEASE, 4, id="0.4.0", marks=pytest.mark.release),
         pytest.param(SIXTH_RELEASE, 5, id="0.5.0", marks=pytest.mark.release),
         pytest.param(SEVENTH_RELEASE, 6, id="0.6.0", marks=pytest.mark.release),
-        pytest.param(EIGHTH_RELEASE, 7, id="0.7.0"),
+        pytest.param(EIGHTH_RELEASE, 7, id="0.7.0", marks=pytest.mark.release),
+        pytest.param(NINTH_RELEASE, 8, id="0.8.0"),
     ],
 )
 def test_the_commit_protocol_of_a_release_is_upgraded_under_cross_shard_load(
