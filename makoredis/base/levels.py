@@ -110,6 +110,8 @@ STREAM_NACKS: Final = 9
 """A pending entry of a stream may belong to no consumer."""
 VALKEY_OPTIONS: Final = 9
 """The options that only Valkey's commands have, such as HSETEX NX."""
+KEEPALIVES: Final = 9
+"""A node reads keepalives. Its hello decides, not the active level: they need no other node and are not stored."""
 
 LEVEL_MAX: Final = 9
 """CONTRIBUTING.md says how to add a level."""

@@ -41,9 +41,10 @@ from makoredis.cluster.membership.members import notes_of
 from makoredis.cluster.net.clocks import PeerClocks
 from makoredis.cluster.net.feed_messages import Definitions
 from makoredis.cluster.net.inbox import Inbox
+from makoredis.cluster.net.keepalives import Keepalives
 from makoredis.cluster.net.long_values import LongValues
 from makoredis.cluster.net.messages import PROTOCOL_VERSION, Hello
-from makoredis.cluster.net.outbox import BYTE_SECONDS, Outbox
+from makoredis.cluster.net.outbox import Outbox
 from makoredis.cluster.net.transport import Transport
 from makoredis.cluster.reports import CatchingUp, GroupReports
 from makoredis.cluster.settings import NodeSettings
@@ -81,7 +82,8 @@ CONGESTED_BYTES: Final = 64 * 1024 * 1024
 """While so much waits for the disk, clients' requests are left in their sockets. A turn may still add what it has read
 and what commands make of that; the disk thread refuses more than 256 MiB."""
 _new_disk: Callable[[Store, Durability], DiskThread[Written]] = DiskThread
-"""A variable, so that a simulation can replace it in the compiled build too."""
+_new_keepalives: Callable[[float, Callable[[], float], Callable[[str, str], None]], Keepalives] = Keepalives
+"""These are variables, so that a simulation can replace them in the compiled build too."""
 
 
 class Clients(Protocol):
@@ -138,6 +140,7 @@ class Node(Host):
         self.disk: DiskThread[Written] = _new_disk(store, durability)
         self.disk_fd: int = self.disk.wakeup_fd
         self.outbox = Outbox(settings, self.now, self.disk, {})
+        self.keepalives = _new_keepalives(settings.election_ticks * settings.tick_seconds, self.now, console.log)
         self.joint_disk = JointDisk(self.disk, self.outbox.flush)
         self.long_values = LongValues(settings.id, self.outbox, lambda shard: self.shards.members_of(shard), self.now)
         self.connectivity = Connectivity(settings, self.outbox.send, self.is_connected, console.log)
@@ -253,7 +256,7 @@ class Node(Host):
         return self._has_caught_up() and not self.shards.definitions.local[METADATA].waiting_count()
 
     def _make_space(self, shard: ShardId) -> Keyspace:
-        return Keyspace(self._databases, self._config, self.outbox.begin_long_command, shard != METADATA)
+        return Keyspace(self._databases, self._config, shard != METADATA)
 
     def _peers(self) -> list[NodeId]:
         return [] if self.transport is None else list(self.transport.links)
@@ -311,6 +314,13 @@ class Node(Host):
         """Called often by a long command, so that the node keeps its leaderships and the command its locks."""
         self.outbox.say_alive()
         self.shards.keep_locks(self.now())
+
+    def note_alive(self, peer: NodeId, *, is_working: bool) -> None:
+        """Counts a peer as heard, because of a piece of a long message, or of a keepalive if it `is_working`."""
+        self.connectivity.note_alive(peer, self.now())
+        for core in self.cores().values():
+            core.note_alive(peer, is_working)
+        self.shards.note_alive(peer)
 
     def is_member(self) -> bool:
         """Whether this node belongs to the cluster, so that it gets definitions and changes."""
@@ -474,13 +484,10 @@ class Node(Host):
     def tick(self) -> None:
         """About `tick_seconds` have passed."""
         self.outbox.tick()
+        self.keepalives.tick()
         if self.transport is not None:
             for peer in self.transport.take_moving():
-                self.connectivity.note_alive(peer, self.now())
-                seconds = self.transport.callers.coming_bytes(peer) * BYTE_SECONDS
-                for core in self.cores().values():
-                    core.note_alive(peer, int(seconds / self.settings.tick_seconds))
-                self.shards.note_alive(peer)
+                self.note_alive(peer, is_working=False)
                 for message in self.transport.long_messages(peer):
                     self.inbox.note_working(peer, message, 0)
         if self.is_replicated and self.disk.state is DiskState.RUNNING:
@@ -639,6 +646,7 @@ class Node(Host):
         if self.transport is not None:
             self.transport.close()
             self.transport = self.outbox.transport = None
+        self.keepalives.close()
 
     def close(self, *, saves: bool = True) -> None:
         """Writes what is queued, and releases the directory. Durability `memory` saves all, if `saves`."""

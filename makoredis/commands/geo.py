@@ -114,7 +114,6 @@ def _points(access: Access, query: GeoQuery) -> Iterator[Point]:
         low, high = cell.scores()
         start = value.rank_of_score(low, False)
         stop = max(start, value.rank_of_score(high, False))
-        access.space.begins_long(stop - start)
         for member, score in zip(value.members(start, stop), value.scores(start, stop)):
             longitude, latitude = decode(score)
             metres = shape.distance_within(longitude, latitude)

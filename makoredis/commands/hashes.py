@@ -22,7 +22,6 @@ from makoredis.data import events
 from makoredis.data.access import WRONG_TYPE, Access
 from makoredis.data.effects import HashDelete, HashSet
 from makoredis.data.effects.bodies.hashes import hash_set_change
-from makoredis.data.encoding import weight
 from makoredis.data.sampling import random_items, random_places
 from makoredis.data.values import Hash
 from resp.numbers import LongDouble, parse_integer
@@ -103,17 +102,9 @@ def hmget(access: Access, key: bytes, *fields: bytes) -> Reply:
     return value.get_all(list(fields))
 
 
-def _whole(access: Access, key: bytes) -> Hash | None:
-    """A hash of which every field is about to be read."""
-    value = access.hash(key)
-    if value is not None and not value.packed_bytes:
-        access.space.begins_long(weight(value))
-    return value
-
-
 @command("HGETALL", "Returns all fields and values in a hash.")
 def hgetall(access: Access, key: bytes) -> Reply:
-    value = _whole(access, key)
+    value = access.hash(key)
     if access.protocol == 2:
         return [] if value is None else value.flat()
     return Map([] if value is None else list(value.fields.items()))
@@ -121,13 +112,13 @@ def hgetall(access: Access, key: bytes) -> Reply:
 
 @command("HKEYS", "Returns all fields in a hash.")
 def hkeys(access: Access, key: bytes) -> Reply:
-    value = _whole(access, key)
+    value = access.hash(key)
     return [] if value is None else value.names()
 
 
 @command("HVALS", "Returns all values in a hash.")
 def hvals(access: Access, key: bytes) -> Reply:
-    value = _whole(access, key)
+    value = access.hash(key)
     return [] if value is None else value.values()
 
 
@@ -221,7 +212,6 @@ def hrandfield(access: Access, key: bytes, *options: bytes) -> Reply:
     value = access.stored_hash(key)
     if value is None or count == 0:
         return []
-    access.space.begins_long(-count if count < 0 else min(count, len(value)))
     fields = _pick(access, value, count)
     if not with_values:
         return fields
@@ -261,7 +251,6 @@ def hscan(access: Access, key: bytes, cursor: bytes, *options: bytes) -> Reply:
     if value is None:
         return [b"0", []]
     chosen = parse_scan_options(options, _NOVALUES)
-    access.space.begins_long(value.scan_weight(chosen.count))
     is_whole = position == 0 and len(value) <= chosen.count
     if is_whole or value.encoding(access.space.config) != b"hashtable":
         if chosen.has_values and chosen.matches is None:

@@ -16,8 +16,6 @@ _NOT_A_HYPERLOGLOG = ClientError("WRONGTYPE Key is not a valid HyperLogLog strin
 _CORRUPTED = ClientError("INVALIDOBJ Corrupted HLL object detected")
 _NO_SUCH_KEY = ClientError("ERR The specified key does not exist")
 _NOT_SPARSE = ClientError("ERR HLL encoding is not sparse")
-_ELEMENTS_PER_KEY = 50
-"""Merging one HyperLogLog takes about as long as this number of elements in other long commands."""
 
 
 def _get(access: Access, key: bytes) -> bytes | bytearray | None:
@@ -146,7 +144,6 @@ def pfcount(access: Access, *keys: bytes) -> Reply:
 
 def _union(access: Access, keys: tuple[bytes, ...]) -> tuple[bytes, bool]:
     """The registers of several keys together, and whether one of them is dense."""
-    access.space.begins_long(len(keys) * _ELEMENTS_PER_KEY)
     registers = b""
     is_dense = False
     for key in keys:

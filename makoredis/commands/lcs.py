@@ -18,8 +18,6 @@ NOT_STRINGS = ClientError("ERR The specified keys must contain string values")
 LENGTH_AND_INDEXES = ClientError("ERR If you want both the length and indexes, please just use IDX.")
 TOO_MUCH_MEMORY = ClientError("ERR Insufficient memory, transient memory for LCS exceeds proto-max-bulk-len")
 
-_BYTES_PER_ELEMENT = 8
-"""This number of a string's bytes takes about as long as one element of a collection in other long commands."""
 _CELL_BYTES = 4
 """What a cell costs Redis; the limit is on that."""
 
@@ -46,7 +44,6 @@ def lcs(access: Access, first: bytes, second: bytes, *options: bytes) -> Reply:
     a, b = bytes(a or b""), bytes(b or b"")
     if (len(a) + 1) * (len(b) + 1) * _CELL_BYTES > access.space.config.proto_max_bulk_len:
         raise TOO_MUCH_MEMORY
-    access.space.begins_long((len(a) + len(b)) // _BYTES_PER_ELEMENT)
     if chosen.wants_length:
         return _length(a, b)
     ranges = _matches(a, b)

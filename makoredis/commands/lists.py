@@ -1,8 +1,6 @@
 """Commands on lists that never wait. Those that do are in `lists_blocking`."""
 
-from collections.abc import Iterator
 from itertools import islice
-from typing import Final
 
 from makoredis.base.errors import ClientError
 from makoredis.commands.arguments import (
@@ -25,8 +23,6 @@ from makoredis.data.effects.bodies.lists import list_pop_change, list_push_chang
 from makoredis.data.values import List, Value
 from resp.replies import NULL_ARRAY, OK, Reply
 
-_ELEMENTS_PER_PAGE: Final = 100
-"""Reading a page takes about as long as going over so many."""
 _NO_SUCH_KEY = ClientError("ERR no such key")
 _INDEX_OUT_OF_RANGE = ClientError("ERR index out of range")
 _RANK_ZERO = ClientError(
@@ -163,13 +159,6 @@ def lset(access: Access, key: bytes, index: bytes, element: bytes) -> Reply:
     return OK
 
 
-def _positions(access: Access, value: List, element: bytes, from_left: bool, among: int = 0) -> Iterator[int]:
-    """A search that may read many pages is announced."""
-    if value.is_paged and not among:
-        access.space.begins_long(len(value.blocks) * _ELEMENTS_PER_PAGE)
-    return value.positions(element, from_left, among)
-
-
 @command("LINSERT", "Inserts an element before or after another element in a list.")
 def linsert(access: Access, key: bytes, where: bytes, pivot: bytes, element: bytes) -> Reply:
     side = where.upper()
@@ -178,7 +167,7 @@ def linsert(access: Access, key: bytes, where: bytes, pivot: bytes, element: byt
     value = access.list(key)
     if value is None:
         return 0
-    at = next(_positions(access, value, pivot, True), -1)
+    at = next(value.positions(pivot, True), -1)
     if at < 0:
         return -1
     access.apply(ListInsert(access.database.id, key, at + (side == b"AFTER"), element))
@@ -194,7 +183,7 @@ def lrem(access: Access, key: bytes, count: bytes, element: bytes) -> Reply:
     value = access.list(key)
     if value is None:
         return 0
-    found = list(islice(_positions(access, value, element, limit >= 0), min(abs(limit) or value.length, value.length)))
+    found = list(islice(value.positions(element, limit >= 0), min(abs(limit) or value.length, value.length)))
     if not found:
         return 0
     found.sort()
@@ -258,7 +247,7 @@ def lpos(access: Access, key: bytes, element: bytes, *options: bytes) -> Reply:
     if value is None:
         return None if count is None else []
     from_left, length = rank > 0, value.length
-    matches = _positions(access, value, element, from_left, looked_at_max)
+    matches = value.positions(element, from_left, looked_at_max)
     found: list[int] = []
     wanted = 1 if count is None else count or length
     for number, at in enumerate(matches, 1):

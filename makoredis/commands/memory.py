@@ -65,8 +65,6 @@ def memory_usage(access: Access, key: bytes, *options: bytes) -> int | None:
     value = access.peek(key)
     if value is None:
         return None
-    if isinstance(value, Hash | List | Set | SortedSet):
-        access.space.begins_long(min(samples or len(value), len(value)))
     size = _value_bytes(value, samples or len(value), access.space.config)
     return string_bytes(len(key)) + _DICT_ENTRY + size
 

@@ -33,7 +33,6 @@ def scan(access: Access, cursor: bytes, *options: bytes) -> list[Any]:
     start = parse_cursor(cursor)
     chosen = parse_scan_options(options, SCAN_TAKES)
     access.walk(chosen.pattern)
-    access.space.begins_long(min(chosen.count, access.database.size))
     following, keys = _scan_slots(access, start, chosen)
     if chosen.matches is not None:
         keys = list(filter(chosen.matches, keys))

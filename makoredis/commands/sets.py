@@ -111,7 +111,6 @@ def _pop_many(access: Access, key: bytes, counts: tuple[bytes, ...]) -> Reply:
     value = access.set(key)
     if value is None or count == 0:
         return SetReply([])
-    access.space.begins_long(min(count, len(value)))
     chosen = _pick(access, value, count)
     remove(access, key, value, chosen, b"spop")
     return SetReply(chosen)
@@ -128,7 +127,6 @@ def srandmember(access: Access, key: bytes, *counts: bytes) -> Reply:
     value = access.set(key)
     if value is None or count == 0:
         return []
-    access.space.begins_long(-count if count < 0 else min(count, len(value)))
     return _pick(access, value, count)
 
 
@@ -147,7 +145,6 @@ def sscan(access: Access, key: bytes, cursor: bytes, *options: bytes) -> Reply:
     if value is None:
         return [b"0", []]
     chosen = parse_scan_options(options)
-    access.space.begins_long(min(chosen.count, len(value)))
     if value.encoding(access.space.config) == b"hashtable":
         position, members = value.scan(position, chosen.count)
     else:

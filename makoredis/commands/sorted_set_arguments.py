@@ -93,8 +93,7 @@ def score_reply(access: Access, score: float) -> bytes | Double:
 
 
 def pairs_reply(access: Access, members: Sequence[bytes], scores: Sequence[float]) -> list[object]:
-    """Members with scores: flat in RESP2, an array of pairs in RESP3. Many of them take long."""
-    access.space.begins_long(len(members))
+    """Members with scores: flat in RESP2, an array of pairs in RESP3."""
     if access.protocol == 2:
         flat: list[object] = [None] * (2 * len(members))
         flat[::2] = members

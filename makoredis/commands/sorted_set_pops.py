@@ -4,7 +4,6 @@ A request that waits is run again when one of its keys may hold a sorted set, so
 ones with another answer for "nothing there".
 """
 
-
 from makoredis.commands.arguments import INT64_MAX, NOT_POSITIVE, SYNTAX_ERROR, pop_arguments, ranged, timeout_ms
 from makoredis.commands.registry import WouldBlock, command
 from makoredis.commands.sorted_set_arguments import nested_pairs_reply, pairs_reply, score_reply
@@ -18,7 +17,6 @@ def pop(access: Access, key: bytes, value: SortedSet, count: int, is_max: bool) 
     """Removes up to `count` members from one end. Returns them with their scores, the outermost first."""
     size = len(value)
     count = min(count, size)
-    access.space.begins_long(count)
     start, stop = (size - count, size) if is_max else (0, count)
     members, scores = value.members(start, stop), value.scores(start, stop)
     remove_ranks(access, key, value, start, stop, b"zpopmax" if is_max else b"zpopmin")

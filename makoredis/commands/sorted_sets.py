@@ -215,7 +215,6 @@ def zrandmember(access: Access, key: bytes, *options: bytes) -> Reply:
 def _random_members(access: Access, value: SortedSet, count: int) -> list[bytes]:
     """Up to `count` different members, or -count of them, each drawn anew, when it is negative."""
     size = len(value)
-    access.space.begins_long(-count if count < 0 else min(count, size))
     if count >= size:
         return list(value)
     return [value.members(at, at + 1)[0] for at in random_places(access.rng, size, count)]
@@ -229,7 +228,6 @@ def zscan(access: Access, key: bytes, position: bytes, *options: bytes) -> Reply
     if value is None:
         return [b"0", []]
     chosen = parse_scan_options(options)
-    access.space.begins_long(min(chosen.count, len(value)))
     is_skiplist = value.settle_encoding(access.space.config)
     following, pairs = value.scan(start, chosen.count) if is_skiplist else (0, list(value.items()))
     found: list[bytes] = []

@@ -77,9 +77,8 @@ def entry_reply(entry: Entry) -> Reply:
     return [id_text(entry[0]), list(entry[1])]
 
 
-def entries_reply(access: Access, entries: list[Entry]) -> list[Reply]:
-    """Entries as clients see them. Many of them take long."""
-    access.space.begins_long(len(entries))
+def entries_reply(entries: list[Entry]) -> list[Reply]:
+    """Entries as clients see them."""
     return [entry_reply(entry) for entry in entries]
 
 

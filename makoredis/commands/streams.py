@@ -280,7 +280,7 @@ def _range(
     if stream.is_paged:
         check_stream(access, stream, (first, last), max(0, count), reverse, is_reply=True)
     select = stream.reverse_range if reverse else stream.range
-    return entries_reply(access, select(first, last, max(0, count)))
+    return entries_reply(select(first, last, max(0, count)))
 
 
 @command("XDEL", "Returns the number of messages after removing them from a stream.")

@@ -43,8 +43,6 @@ def xinfo_stream(access: Access, key: bytes, *options: bytes) -> Reply:
     stream = _stream(access, key)
     if options:
         count = _full_count(options)
-        entries, pending = len(stream), stream.sums.pending
-        access.space.begins_long(min(count or entries, entries) + min(count * len(stream.groups) or pending, pending))
         return _full(access, stream, count)
     first = stream.range(0, ID_MAX, 1)
     last = stream.reverse_range(0, ID_MAX, 1)

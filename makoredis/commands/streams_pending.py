@@ -1,6 +1,5 @@
 """What consumers were handed and have not acknowledged: XACK, XPENDING, XCLAIM and XAUTOCLAIM."""
 
-
 from makoredis.base.errors import ClientError, printable
 from makoredis.commands.arguments import SYNTAX_ERROR, int64, ranged
 from makoredis.commands.registry import command
@@ -68,7 +67,6 @@ def xpending(access: Access, key: bytes, name: bytes, *filters: bytes) -> Reply:
         if consumer is None:
             return []
         pending = consumer.pending
-    access.space.begins_long(min(len(pending), count))
     reply: list[Reply] = []
     for id in pending.ids_from(first):
         if id > last or len(reply) == count:
@@ -159,7 +157,6 @@ class _Claim:
         """Makes the claimed entries the consumer's, which is created, and forgets those that are gone."""
         access, key, name = self.access, self.key, self.name
         db = access.database.id
-        access.space.begins_long(2 * len(self.counts))
         consumer = self.group.consumers.get(self.consumer)
         active_ms = NEVER_ACTIVE if consumer is None else consumer.active_ms
         if self.counts:
@@ -265,7 +262,6 @@ def xautoclaim(
     count, just_ids = _autoclaim_options(words)
     stream, group = group_of(access, key, name)
     claim = _Claim(access, key, stream, name, group, consumer, idle_ms_min, access.now_ms, None, just_ids, {}, {}, [])
-    access.space.begins_long(2 * min(len(group.pending), count))  # each is looked up twice
     attempts = count * _LOOKED_AT_PER_CLAIMED
     next_id = 0
     for id in group.pending.ids_from(first):

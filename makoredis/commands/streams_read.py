@@ -66,7 +66,7 @@ def xread(access: Access, *words: bytes) -> Reply | WouldBlock:
             elif stream.is_paged:
                 check_stream(access, stream, (start + 1, ID_MAX), count, False, is_reply=False)
             entries = stream.range(start + 1, ID_MAX, count)
-            found.append((key, entries_reply(access, entries)))
+            found.append((key, entries_reply(entries)))
     if found:
         return _per_stream(access, found)
     if request.timeout_ms is None or not access.may_block:
@@ -124,7 +124,6 @@ def _idle(access: Access, stream: Stream, group: Group, request: _Request) -> li
     if request.idle_ms_min is None:
         return []
     pending = group.pending.entries
-    access.space.begins_long(len(pending))
     latest_ms = access.now_ms - request.idle_ms_min
     due = sorted([(entry.delivered_ms, id) for id, entry in pending.items() if entry.delivered_ms <= latest_ms])
     return list(islice((id for _, id in due if stream.find(id) is not None), request.count or None))
@@ -192,7 +191,6 @@ def _deliver(access: Access, key: bytes, stream: Stream, group: Group, request: 
     if stream.is_paged:
         count = delivered_count(stream, group.last_id + 1, count)
     entries = stream.range(group.last_id + 1, ID_MAX, count)
-    access.space.begins_long(len(entries))
     read = entries_read_after(stream, group, [id for id, _ in entries])
     db = access.database.id
     access.apply(StreamPutGroup(db, key, request.group, pack_id(entries[-1][0]), read))
@@ -201,7 +199,7 @@ def _deliver(access: Access, key: bytes, stream: Stream, group: Group, request: 
         access.apply(StreamPutPending(db, key, request.group, request.consumer, ids, access.now_ms, [1]))
     if request.idle_ms_min is not None:
         return [[id_text(id), list(fields), 0, 0] for id, fields in entries]
-    return entries_reply(access, entries)
+    return entries_reply(entries)
 
 
 def entries_read_after(stream: Stream, group: Group, ids: list[StreamId]) -> int:
@@ -220,7 +218,6 @@ def _deliver_again(
 ) -> Reply:
     """What is pending for the consumer after an id. Entries that were deleted have null for their fields."""
     pending = group.consumers[request.consumer].pending
-    access.space.begins_long(min(len(pending), request.count or len(pending)))
     reply: list[Reply] = []
     ids: list[bytes] = []
     counts: list[int] = []

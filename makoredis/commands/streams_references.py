@@ -97,14 +97,12 @@ def trim_entries(access: Access, key: bytes, stream: Stream, policy: bytes, coun
     """Removes the `count` oldest entries; if only some may go, so many of the `among` oldest. Returns how many went."""
     ids: list[StreamId] = []
     if policy == ACKED and stream.groups:
-        access.space.begins_long(min(among, count + stream.sums.pending))
         ids = list(islice(_unreferred(stream, islice(_ids(stream), among)), count))
         count = len(ids)
         if ids:
             access.apply(StreamDelete(access.database.id, key, [pack_id(id) for id in ids]))
     else:
         if policy == DROP:
-            access.space.begins_long(count)
             ids = list(islice(_ids(stream), count))
         access.apply(StreamTrim(access.database.id, key, count))
         if access.space.config.is_followed:

@@ -2,12 +2,10 @@
 
 from makoredis.base.errors import ClientError
 from makoredis.commands.arguments import int64
-from makoredis.commands.long import LONG_STRING_BYTES
 from makoredis.commands.registry import command
 from makoredis.data import events
 from makoredis.data.access import Access
 from makoredis.data.effects import SetRange, SetString
-from makoredis.data.encoding import weight
 
 OFFSET_OUT_OF_RANGE = ClientError("ERR offset is out of range")
 STRING_TOO_LONG = ClientError("ERR string exceeds maximum allowed size (proto-max-bulk-len)")
@@ -55,8 +53,6 @@ def getrange(access: Access, key: bytes, start: bytes, end: bytes) -> bytes:
     if value is None:
         return b""
     chosen = resolve_range(first, last, len(value))
-    if len(chosen) > LONG_STRING_BYTES:
-        access.space.begins_long(weight(value))
     return bytes(value[chosen.start : chosen.stop])
 
 

@@ -20,14 +20,12 @@ from makoredis.commands.arguments import (
 )
 from makoredis.commands.comparisons import is_met
 from makoredis.commands.deadlines import KEYWORDS, deadline_from
-from makoredis.commands.long import LONG_STRING_BYTES
 from makoredis.commands.registry import command
 from makoredis.commands.table import COMPARISONS
 from makoredis.data import events
 from makoredis.data.access import WRONG_TYPE, Access
 from makoredis.data.effects import Delete, SetDeadline, SetString
 from makoredis.data.effects.bodies.strings import KEEP_DEADLINE, put_string
-from makoredis.data.encoding import weight
 from resp.numbers import LongDouble
 from resp.replies import OK, Reply
 
@@ -44,8 +42,6 @@ def get(access: Access, key: bytes) -> bytes | None:
         return None
     if type(value) is not bytes and type(value) is not bytearray:
         raise WRONG_TYPE
-    if len(value) > LONG_STRING_BYTES:
-        access.space.begins_long(weight(value))
     return value if type(value) is bytes else bytes(value)
 
 

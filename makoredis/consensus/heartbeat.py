@@ -6,7 +6,7 @@ began, however long answer or heartbeat were under way.
 
 from makoredis.base.ids import Index, NodeId
 from makoredis.consensus.core import Outgoing
-from makoredis.consensus.messages import Heartbeat, HeartbeatResponse
+from makoredis.consensus.messages import Heartbeat
 from makoredis.consensus.quorum import has_quorum
 from makoredis.consensus.state import RaftState
 
@@ -15,8 +15,6 @@ PATIENCE_TIMEOUTS_MAX = 60
 ALIVE_TIMEOUTS_MAX = 5
 """Long messages stand in for heartbeats for so many election timeouts. Heartbeats pass between their pieces, so a node
 that sends none for that long does not lead any more, and may never campaign to make that known."""
-FOLLOWERS_SHARE = 3
-"""Followers come to it when their leader is done, and may share its processors."""
 
 
 def broadcast(state: RaftState) -> int:
@@ -49,38 +47,29 @@ def forgive_pause(state: RaftState, ticks: int) -> None:
         progress.heard_at += ticks
 
 
-def note_alive(state: RaftState, node: NodeId, patience: int) -> None:
-    """A peer is busy with a long message: a follower goes on waiting for its leader, and a leader for its followers.
-    Leases still need whole answers."""
+def note_alive(state: RaftState, node: NodeId, is_working: bool) -> None:
+    """A peer is busy with a long message or with long work: a follower goes on waiting for its leader, and a leader for
+    its followers. Leases still need whole answers."""
+    timeouts_max = PATIENCE_TIMEOUTS_MAX if is_working else ALIVE_TIMEOUTS_MAX
     if state.is_leader:
         progress = state.peers.get(node)
         if progress is not None:
             progress.heard_at = state.now
-    elif node == state.leader and state.alive_ticks < ALIVE_TIMEOUTS_MAX * state.config.election_ticks:
+    elif node == state.leader and state.alive_ticks < timeouts_max * state.config.election_ticks:
         state.alive_ticks += 1
-        be_patient(state, max(patience, state.heard_at - state.now, 0))
+        be_patient(state, max(state.heard_at - state.now, 0))
 
 
-def signs_of_life(state: RaftState, patience: int) -> list[Outgoing]:
-    """For followers whose leader runs a script for seconds: heartbeats of no round, which prove nothing to anybody.
-
-    What takes the leader long is about to take its followers as long, so it waits for them, too. A
-    follower has something to say only if it begins something long by itself, as a checkpoint.
-    """
-    if state.is_quiesced or state.is_held:
+def signs_of_life(state: RaftState) -> list[Outgoing]:
+    """For followers whose leader runs a script for seconds: heartbeats of no round, which prove nothing to anybody."""
+    if state.is_quiesced or state.is_held or not state.is_leader:
         return []
-    if not state.is_leader:
-        leader = state.leader
-        return [] if leader is None or not patience else [(leader, HeartbeatResponse(state.term, 0, patience))]
-    for progress in state.peers.values():
-        if patience:
-            progress.busy_until = max(progress.busy_until, state.now + limited(state, FOLLOWERS_SHARE * patience))
-    heartbeat = Heartbeat(state.term, Index(0), 0, state.log.last_index, patience)
+    heartbeat = Heartbeat(state.term, Index(0), 0, state.log.last_index)
     return [(node, heartbeat) for node in state.peers]
 
 
 def limited(state: RaftState, patience: int) -> int:
-    """For how many ticks a silent node is waited for that has asked for so many."""
+    """For how many ticks a silent node is waited for that has asked for so many. Only 0.8.0 and earlier ask."""
     return min(patience, PATIENCE_TIMEOUTS_MAX * state.config.election_ticks)
 
 

@@ -111,22 +111,13 @@ class Raft:
         change.tick(state)
         snapshot.tick(state)
 
-    def note_alive(self, node: NodeId, patience: int = 0) -> None:
-        """A long message to or from a node is under way: it counts as heard, whole messages or not.
+    def note_alive(self, node: NodeId, is_working: bool = False) -> None:
+        """Counts a node as heard: a long message to or from it is under way, or it `is_working` on something long."""
+        heartbeat.note_alive(self.state, node, is_working)
 
-        Args:
-            patience: for how many ticks it may stand still, because the node has other things to do with what is in it.
-        """
-        heartbeat.note_alive(self.state, node, patience)
-
-    def signs_of_life(self, patience: int = 0) -> list[Outgoing]:
-        """What a leader says to its followers while its node is busy with something else. Nobody answers.
-
-        Args:
-            patience: for so many ticks more it may say nothing at all. Whatever it says next ends that, and so does the
-                end of the connection (`unreachable`).
-        """
-        return heartbeat.signs_of_life(self.state, patience)
+    def signs_of_life(self) -> list[Outgoing]:
+        """What a leader says to its followers while its node is busy with something else. Nobody answers."""
+        return heartbeat.signs_of_life(self.state)
 
     def step(self, sender: NodeId, message: Message) -> None:
         """A message arrived. Late, repeated or reordered ones are harmless.

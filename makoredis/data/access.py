@@ -365,7 +365,6 @@ class Access:
         order, view = self.database.order, self.in_database(self.number)
         assert order is not None
         view.is_replica, view.notes_misses = True, False
-        self.space.begins_long(order.count(wanted))
         rows: _Rows = []
         for key in order.keys(wanted):
             if len(rows) == wanted.limit:

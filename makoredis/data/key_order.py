@@ -93,12 +93,6 @@ class KeyOrder:
             self._added = None
         return self._added is None
 
-    def count(self, wanted: KeyRange) -> int:
-        """How many keys a range has, at most its limit."""
-        end = len(self._keys) if wanted.end is None else self._keys.bisect_left(wanted.end)
-        count: int = max(0, end - self._keys.bisect_left(wanted.start))
-        return count if wanted.limit is None else min(count, wanted.limit)
-
     def keys(self, wanted: KeyRange) -> Iterator[bytes]:
         """All keys of a range, in its direction. No key may be created or removed until the iterator is dropped."""
         found: Iterator[bytes] = self._keys.irange(wanted.start, wanted.end, (True, False), wanted.is_reversed)

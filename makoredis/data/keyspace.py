@@ -18,7 +18,7 @@ A slot is a plain dict until it holds `SLOT_KEYS_MAX` keys, which takes 16 milli
 it becomes a `ScanDict`, so that SCAN can return its keys a few at a time.
 """
 
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from itertools import islice
 from random import Random
 from typing import Any, Final
@@ -589,17 +589,12 @@ class Database:
         return listing.keys(self.slots.used_numbers())
 
 
-def _nobody_waits(elements: int) -> None:
-    """Unless somebody does."""
-
-
 class Keyspace:
     """All databases of one shard."""
 
     __slots__ = (
         "_census",
         "_frozen",
-        "begins_long",
         "by_id",
         "catalog",
         "changes",
@@ -624,7 +619,6 @@ class Keyspace:
         self,
         database_count: int = DATABASE_COUNT_DEFAULT,
         config: DataConfig | None = None,
-        begins_long: Callable[[int], None] = _nobody_waits,
         has_keys: bool = True,
     ) -> None:
         """A keyspace that has only definitions, and never keys, does without an object for each database."""
@@ -657,8 +651,6 @@ class Keyspace:
         """The indexes of the keys that are here (a `SearchEngine`); no part of the state either."""
         self.scripting: object | None = None
         """What this node has compiled of scripts and libraries (a `ScriptEngine`); no part of the state."""
-        self.begins_long = begins_long
-        """Called before a command goes over so many elements; no part of the state either."""
         self.slot_table: SlotTable | None = None
         """Which keys belong here and where others went, where there are several shards."""
         self.staged: Database | None = None
@@ -671,7 +663,7 @@ class Keyspace:
         return min(len(self.databases), self.config.databases)
 
     def empty_like(self) -> "Keyspace":
-        return Keyspace(len(self.by_id), self.config, self.begins_long, len(self.distinct()) > DATABASE_COUNT_DEFAULT)
+        return Keyspace(len(self.by_id), self.config, len(self.distinct()) > DATABASE_COUNT_DEFAULT)
 
     def database(self, id: int) -> Database:
         """The one with this id, which may be that of the staged values."""

@@ -138,8 +138,8 @@ class Waiting:
     def peer_stated(self, peer: NodeId, quiesced: list[QuiescedGroup]) -> None:
         """This process has no groups."""
 
-    def begin_long_value(self, size: int) -> None:
-        """No peer waits for this process."""
+    def peer_working(self, peer: NodeId, keepalives: bytes) -> None:
+        """This process waits for no peer."""
 
     def log(self, level: str, text: str) -> None:
         console.log(level, text)

@@ -188,7 +188,6 @@ class Mover:
             part = stage(ticket.copy)
             coordinator.begin(ticket, {ticket.target: part}, is_read_only=False, result_bytes=len(part.operation))
             return True
-        self._begin_long(ticket.size)
         copies = [] if ticket.sender is None else ticket.sender.outgoing.copies
         parts = batch(ticket.shard, ticket.target, ticket.first, ticket.last, copies, is_packed=self._level >= BLOCKS)
         combine = partial(self._combine, ticket)
@@ -237,13 +236,7 @@ class Mover:
             sender.close()
 
     def _combine(self, ticket: MoveTicket, results: Mapping[int, bytes]) -> dict[int, list[Effect]]:
-        self._begin_long(ticket.size)
         return batch_effects(ticket.shard, ticket.target, ticket.first, ticket.last, results)
-
-    def _begin_long(self, size: int) -> None:
-        """Others are told that this node may be busy with a large value."""
-        if size:
-            self.long_values.outbox.begin_long_value(size)
 
     def finished(self, result: Finished) -> None:
         """A batch is over, one way or the other; the tables know."""

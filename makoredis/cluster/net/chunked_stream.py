@@ -300,11 +300,10 @@ def _next_long(message: bytes, start: int, stop: int, end: int) -> tuple[int, in
 class Assembly:
     """What has come in pieces from one peer."""
 
-    def __init__(self, take_back: Callable[[int], Bytes | None], begins_long: Callable[[int], None]) -> None:
+    def __init__(self, take_back: Callable[[int], Bytes | None]) -> None:
         """
         Args:
             take_back: as that of the lanes to the same peer.
-            begins_long: told before so many bytes are put together.
         """
         self.borrowed: dict[int, bytes] = {}
         """Long values in messages of the peer, which it has as well, by its numbers."""
@@ -313,7 +312,6 @@ class Assembly:
         self.kept: dict[int, bytes] = {}
         """Values that either may leave out."""
         self._take_back = take_back
-        self._begins_long = begins_long
         self._pieces: dict[int, list[bytes]] = {}
         self._values: dict[int, bytes] = {}
 
@@ -346,7 +344,6 @@ class Assembly:
         if head.left:
             return None
         del self._pieces[head.number]
-        self._begins_long(sum(map(len, pieces)) + sum([stop - start for _, _, start, stop in head.gaps]))
         if head.is_value:
             place = self.kept if head.is_kept else self.borrowed if head.is_lent else self._values
             place[head.number] = b"".join(pieces)

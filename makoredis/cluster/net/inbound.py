@@ -45,7 +45,7 @@ REFUSALS_MAX = 256
 """So many refusals are remembered, so that each is logged once."""
 
 CLOSED = "closed by the peer"
-_NOTHING = Assembly(lambda number: None, lambda size: None)
+_NOTHING = Assembly(lambda number: None)
 
 
 class Receiver(Protocol):
@@ -78,8 +78,8 @@ class Receiver(Protocol):
         """A node has said which groups are quiesced there."""
         ...
 
-    def begin_long_value(self, size: int) -> None:
-        """A message of more than `LONG_BYTES` has come, and is to be looked at; or one is to leave."""
+    def peer_working(self, peer: NodeId, keepalives: bytes) -> None:
+        """Keepalives have come from a node whose loop is working on something long."""
         ...
 
     def log(self, level: str, text: str) -> None: ...
@@ -111,8 +111,6 @@ class _Caller:
         self.receive_into = sock.recv_into
         self.emptied_at = 0.0
         """When everything that had come was read last."""
-        self.held_bytes = 0
-        """Of a frame that is not there whole."""
         self.parser = RequestParser(LIMITS, authenticated=False)
         self.node: NodeId | None = None
         """None until it has said hello, which is all that it has memory for."""
@@ -198,9 +196,9 @@ class Callers:
         if node in self._by_node:
             self._hang_up(self._by_node[node])
 
-    def coming_bytes(self, node: NodeId) -> int:
-        """How much has come of a node's message that is not there whole."""
-        return self._by_node[node].held_bytes if node in self._by_node else 0
+    def socket_of(self, node: NodeId) -> socket.socket:
+        """Returns the connection of a node that has called."""
+        return self._by_node[node].sock
 
     def assembly(self, node: NodeId) -> Assembly:
         """What has come from a node in pieces, and is kept."""
@@ -275,8 +273,7 @@ class Callers:
             self.transport.say(f"refused a peer: {error}", error.subject if isinstance(error, _BadPeer) else "")
             self._hang_up(caller)
             return
-        caller.held_bytes = caller.parser.held_bytes
-        if caller.node is not None and caller.held_bytes:
+        if caller.node is not None and caller.parser.held_bytes:
             self.transport.moving.add(caller.node)
         if caller.parser.broken:
             self.transport.say("refused a peer: it does not use the peer protocol; clients must use the client port")
@@ -296,10 +293,7 @@ class Callers:
 
     def _hear(self, caller: _Caller, data: bytes) -> None:
         was_stranger = caller.node is None
-        frames = caller.parser.parse(data)
-        if frames:
-            self.transport.begin_if_long(caller.held_bytes)
-        for frame in frames:
+        for frame in caller.parser.parse(data):
             if len(frame) == 3 and frame[0] == PIECE and caller.node is not None:
                 self.transport.moving.add(caller.node)
                 whole = caller.assembly.take(frame)
@@ -348,7 +342,7 @@ class Callers:
         self._check_clock(node, hello.clock_us)
         self.hang_up(node)
         caller.node, self._by_node[node], self.hellos[node] = node, caller, hello
-        caller.assembly = Assembly(partial(self.transport.take_back, node), self.transport.begin_if_long)
+        caller.assembly = Assembly(partial(self.transport.take_back, node))
         if hello.peer_port:
             self.transport.call_back(node, (hello.host, hello.peer_port))
         self.receiver.peer_called(node)

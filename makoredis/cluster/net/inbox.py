@@ -6,6 +6,7 @@ from typing import TYPE_CHECKING, Any, Final, get_args
 from makoredis.base import console
 from makoredis.base.errors import Diverged
 from makoredis.base.ids import NodeId, ShardId
+from makoredis.base.levels import KEEPALIVES
 from makoredis.cluster.directory.shard_set import METADATA
 from makoredis.cluster.net.batch_messages import BatchMessage
 from makoredis.cluster.net.long_work import COMMAND, LongWork
@@ -26,6 +27,7 @@ from makoredis.cluster.net.messages import (
     ToShard,
     TurnedAway,
 )
+from makoredis.cluster.net.watcher import FIRST
 from makoredis.cluster.watermark.recency import Recency
 from makoredis.consensus.messages import Heartbeat, Message, Quiesce, TimeoutNow, decode_message
 from makoredis.storage.disk import Durability
@@ -109,7 +111,7 @@ class Inbox:
                 raise
 
     def note_working(self, peer: NodeId, work: Hashable, ticks: int) -> None:
-        """Notes that a peer is busy with long work, and has announced this many ticks of silence."""
+        """Notes that a peer is busy with long work, and may be silent for this many ticks."""
         self.long_work.note(peer, work, self.node.now(), (ticks + WORKING_TICKS) * self.node.settings.tick_seconds)
 
     def _hear_leader(self, message: Message) -> None:
@@ -150,6 +152,10 @@ class Inbox:
         self.node.clients.peer_connected(peer)
 
     def peer_called(self, peer: NodeId) -> None:
+        transport = self.node.transport
+        assert transport is not None
+        if min(transport.hello.level_max, transport.callers.hellos[peer].level_max) >= KEEPALIVES:
+            self.node.keepalives.add(peer, transport.callers.socket_of(peer))
         self.node.wake()
         for core in self.node.cores().values():
             core.end_back_off()
@@ -157,6 +163,7 @@ class Inbox:
 
     def peer_gone(self, peer: NodeId) -> None:
         self.node.wake()
+        self.node.keepalives.remove(peer)
         self.node.long_values.peer_gone(peer)
         self.node.clients.peer_gone(peer)
 
@@ -165,8 +172,12 @@ class Inbox:
         for core in self.node.cores().values():
             core.unreachable(peer)
 
-    def begin_long_value(self, size: int) -> None:
-        self.node.outbox.begin_long_value(size)
+    def peer_working(self, peer: NodeId, keepalives: bytes) -> None:
+        node = self.node
+        if FIRST in keepalives:
+            self.long_work.end(peer, COMMAND)
+        self.note_working(peer, COMMAND, node.settings.election_ticks)
+        node.note_alive(peer, is_working=True)
 
     def log(self, level: str, text: str) -> None:
         console.log(level, text)

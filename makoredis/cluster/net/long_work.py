@@ -9,7 +9,7 @@ from collections.abc import Hashable
 from makoredis.base.ids import NodeId
 
 COMMAND = "command"
-"""This names the work that a peer's signs of life announce. A message is named by its direction and number."""
+"""This names the work that a peer's keepalives show. A message is named by its direction and number."""
 
 
 class LongWork:

@@ -5,7 +5,6 @@ A frame is one RESP array of bulk strings, each of them one encoded message. The
 """
 
 from enum import IntEnum
-from typing import Final
 
 from makoredis.base.ids import Index, Term
 from makoredis.base.record import Wire, field, wire_decoder, wire_encode
@@ -23,8 +22,6 @@ from makoredis.txn.messages import Watermark
 
 PROTOCOL_VERSION = 10
 """Nodes with another one refuse each other. `tests/golden/formats` knows what it stands for."""
-LONG_BYTES: Final = 8 * 1024 * 1024
-"""A longer message keeps a loop for so long that others may think the node gone (`outbox.Outbox.begin_long`)."""
 
 
 class Standing(IntEnum):

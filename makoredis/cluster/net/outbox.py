@@ -1,5 +1,4 @@
-"""What a node's groups have for its peers: what leaves at once, what waits for more, and when others are asked to be
-patient because this node will be busy."""
+"""What a node's groups have for its peers: what leaves at once, what waits for more, and a script's signs of life."""
 
 from collections.abc import Callable
 from typing import Final
@@ -26,12 +25,6 @@ SPARE_BYTES_MAX: Final = 16 * 1024
 two replicas is worth more."""
 SLOW_SECONDS: Final = 0.004
 """They go at once when an entry is not committed by then, or nothing has happened for so long."""
-LONG_ELEMENTS: Final = 5_000
-"""Fewer are gone over in less time than others wait for a node, also on a busy machine."""
-ELEMENT_SECONDS: Final = 50e-6
-"""What a command takes at most for each element that it goes over: RESTORE of a sorted set, on a busy machine."""
-BYTE_SECONDS = 200e-9
-"""The same for each byte of a long value: some copies of it, in memory that the system has to find first."""
 _APPEND: Final = AppendRequest
 WAKING_SIGN: Final = 3
 """With this sign of life in a row, the quiesced groups that the node leads wake up: it cannot vouch for them now."""
@@ -64,10 +57,6 @@ class Outbox:
         self._said_alive_at = 0.0
         self._sign_count = 0
         """How often it has said so since the last tick."""
-        self._long_ends = 0.0
-        """When what has begun since the last tick will be done at the latest (`begin_long`); 0: nothing long has."""
-        self._has_spoken = False
-        """Whether followers have been told anything since they were asked to wait; they do not wait any longer then."""
 
     # -- messages
 
@@ -76,7 +65,6 @@ class Outbox:
         transport = self.transport
         if transport is None:
             return
-        self._has_spoken = True
         group = self.groups.get(shard)
         # Where syncs take long, a write gains more from the fastest majority than from the saved CPU time.
         may_spare = shard != METADATA and self._disk.is_fast
@@ -94,7 +82,7 @@ class Outbox:
                     continue  # it is repeated until it is answered, which on a slow way would be again and again
                 may_wait = node in spares and node not in self.interested
             elif type(message) is Heartbeat:  # one that has only the commit index goes with the next entry
-                may_wait = len(spares) > 0 and not (message.round or message.patience or message.supported)
+                may_wait = len(spares) > 0 and not (message.round or message.supported)
                 may_wait = may_wait and node not in self.interested
             elif type(message) is HeartbeatResponse and message.round:
                 may_wait = self._settings.lease_reads and (transport.holds(node) or self._is_gathering())
@@ -128,9 +116,6 @@ class Outbox:
         """Sends what may not wait."""
         transport = self.transport
         if transport is not None:
-            if self._long_ends and self._has_spoken:
-                self._give_signs()
-                self._has_spoken = False
             transport.flush()
 
     def _release_if_due(self, transport: Transport) -> None:
@@ -155,7 +140,7 @@ class Outbox:
     # -- being busy
 
     def say_alive(self) -> None:
-        """To be called again and again by who keeps the loop from going on, or followers elect somebody else."""
+        """Sends signs of life for a running script. Unlike keepalives they have no limit, as a script has none."""
         now = self._now()
         if self.transport is None or now - self._said_alive_at < self._settings.tick_seconds:
             return
@@ -165,38 +150,12 @@ class Outbox:
             if group.is_leader and group.core.quiesced() is not None:
                 group.announce()
                 group.core.wake()
-        self._give_signs()  # what was announced holds
+        for shard, group in self.groups.items():
+            self.send_group(shard, group.core.signs_of_life())
         for peer in self.transport.connected() if self._sign_count >= WAKING_SIGN else []:
             self.transport.send(peer, _SIGN_OF_NODE)
         self.hurry()
 
-    def begin_long(self, seconds: float) -> None:
-        """Something begins that may keep the loop for so long without a chance to `say_alive`.
-
-        Nothing else would do: what takes long are mostly single steps for Python's interpreter, and no other thread
-        gets a turn meanwhile. So followers are told before, and wait for this process as long as it is there.
-        """
-        ends = self._now() + seconds
-        if self.transport is not None and ends > self._long_ends:
-            self._long_ends = ends
-            self._has_spoken = True
-            self.flush()
-
-    def begin_long_value(self, size: int) -> None:
-        """The same for a value of so many bytes, which is copied for the log, the disk and each peer."""
-        self.begin_long(size * BYTE_SECONDS)
-
-    def begin_long_command(self, elements: int) -> None:
-        """The same for a command that goes over so many elements."""
-        if elements > LONG_ELEMENTS:
-            self.begin_long(elements * ELEMENT_SECONDS)
-
     def tick(self) -> None:
-        """What was begun before is done, or is not long."""
+        """The loop runs again."""
         self._sign_count = 0
-        self._long_ends = 0.0
-
-    def _give_signs(self) -> None:
-        patience = max(0, int((self._long_ends - self._now()) / self._settings.tick_seconds))
-        for shard, group in self.groups.items():
-            self.send_group(shard, group.core.signs_of_life(patience))

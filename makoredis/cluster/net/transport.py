@@ -29,8 +29,8 @@ from makoredis.cluster.net.batch_messages import Submit
 from makoredis.cluster.net.chunked_stream import AHEAD_BYTES, PIECE_BYTES, Bytes, Lanes
 from makoredis.cluster.net.clocks import PeerClocks
 from makoredis.cluster.net.inbound import CLOSED, Callers, Identity, Receiver
+from makoredis.cluster.net.keepalives import take_keepalives
 from makoredis.cluster.net.messages import (
-    LONG_BYTES,
     Clock,
     Credentials,
     Hello,
@@ -128,6 +128,8 @@ def _no_delay(node: NodeId) -> float:
 def _refusal_on(link: _Link, sock: socket.socket) -> Refusal | None:
     """Why the peer has closed a connection, if it has said so. A write may have noticed the end first."""
     try:
+        if not link.response:
+            take_keepalives(sock)
         refusal: Refusal = decode_refusal(link.response or sock.recv(RECORD_BYTES_MAX))
     except (OSError, ValueError):
         return None
@@ -274,7 +276,6 @@ class Transport:
             lane: what has to arrive in order with it, even if that is long (`chunked_stream`).
             lends: whether the peer may soon have long parts of it to send.
         """
-        self.begin_if_long(len(encoded))  # more than one copy is made of it; that flushes, which may end the connection
         link = self.links.get(node)
         if link is None or link.state != "up":
             self.dropped += 1
@@ -331,11 +332,6 @@ class Transport:
         if is_known or self.has_left(node, number) is not None:
             link.lanes.forget(number)
             self._write(link)
-
-    def begin_if_long(self, size: int) -> None:
-        """So many bytes are about to be copied: others may have to wait for this node."""
-        if size > LONG_BYTES:
-            self.receiver.begin_long_value(size)
 
     def take_back(self, node: NodeId, number: int) -> Bytes | None:
         """What a peer has left out of a message, because it is from here."""
@@ -573,6 +569,9 @@ class Transport:
             return
         if event & ~WRITABLE:
             try:
+                if keepalives := take_keepalives(sock):
+                    self.receiver.peer_working(link.node, keepalives)
+                    return  # whatever follows has an event of its own
                 data = sock.recv(RECORD_BYTES_MAX)  # only a refusal comes here, and the end
                 link.response = data or link.response
             except BlockingIOError:

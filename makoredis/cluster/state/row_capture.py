@@ -163,7 +163,6 @@ class RowCapture:
             self._journals.drop(db, key)
         if value is None:
             return [(*head[:4], None, TOMBSTONE, b"")]
-        space.begins_long(weight(value))
         if isinstance(value, bytearray) and weight(value) >= sizes.LARGE_LENGTH:
             return (*head, CHANGED_STRING_TAG, space.freeze(value).pieces())
         if isinstance(value, ModuleValue) and weight(value) >= sizes.LARGE_LENGTH:

@@ -13,7 +13,6 @@ from makoredis.data.effects.base import Forget
 from makoredis.data.effects.documents import Place
 from makoredis.data.json_text import BadJson, Json, parse
 from makoredis.data.values import Document
-from makoredis.data.values.document import TEXT_BYTES_PER_ELEMENT
 
 NO_DOCUMENT: Final = ClientError("ERR could not perform this operation on a key that doesn't exist")
 NO_PATH: Final = ClientError("ERR Path does not exist")
@@ -37,30 +36,27 @@ def query(options: tuple[bytes, ...]) -> Query:
     return parse_query(text(options[0]) if options else ".")
 
 
-def json(access: Access, raw: bytes) -> Json:
+def json(raw: bytes) -> Json:
     """A value that a client has sent. Raises: ClientError."""
-    access.space.begins_long(len(raw) // TEXT_BYTES_PER_ELEMENT)
     try:
         return parse(raw)
     except BadJson as error:
         raise ClientError(str(error)) from None
 
 
-def document(access: Access, key: bytes, *queries: Query) -> Document | None:
-    """The document of a key, for what is asked of it. Raises: ClientError if the key holds something else."""
+def document(access: Access, key: bytes) -> Document | None:
+    """The document of a key. Raises: ClientError if the key holds something else."""
     value = access.get(key)
     if value is None:
         return None
     if not isinstance(value, Document):
         raise _NO_JSON
-    if any(each.is_search for each in queries):
-        access.space.begins_long(len(value))
     return value
 
 
-def existing(access: Access, key: bytes, *queries: Query) -> Document:
+def existing(access: Access, key: bytes) -> Document:
     """The same; raises ClientError if there is none."""
-    found = document(access, key, *queries)
+    found = document(access, key)
     if found is None:
         raise NO_DOCUMENT
     return found

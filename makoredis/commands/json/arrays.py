@@ -40,7 +40,7 @@ def json_arrinsert(access: Access, key: bytes, path: bytes, raw_index: bytes, *v
 
 
 def _insert(access: Access, key: bytes, path: bytes, values: tuple[bytes, ...], splice: Splice, event: bytes) -> Reply:
-    elements = [json(access, value) for value in values]
+    elements = [json(value) for value in values]
     raw = b"[" + b",".join(values) + b"]"
     return _splice(access, key, parse_query(text(path)), splice, event, raw, elements)
 
@@ -64,7 +64,7 @@ def _splice(
     access: Access, key: bytes, where: Query, splice: Splice, event: bytes, raw: bytes = b"[]", elements: Json = ()
 ) -> Reply:
     """Replaces elements of all arrays at a path. Returns their new sizes, or with the older kind of paths the last."""
-    found = existing(access, key, where)
+    found = existing(access, key)
     matches = where.find(found)
     arrays = inner_first(matches, list)
     check_copies(len(arrays), raw)
@@ -101,7 +101,7 @@ def json_arrpop(access: Access, key: bytes, *options: bytes) -> Reply:
         raise ClientError("Legacy paths are supported only with FORMAT STRINGS")
     given = parse_integer(options[1]) if len(options) > 1 else None
     index = -1 if given is None else given
-    found = existing(access, key, where)
+    found = existing(access, key)
     matches = where.find(found)
     arrays = inner_first(matches, list)
     is_changed = any(array for _, (_, array) in arrays)

@@ -51,8 +51,8 @@ def _power(base: Any, exponent: Any) -> Any:
 
 def _compute(access: Access, key: bytes, path: bytes, raw: bytes, compute: Operation, event: bytes) -> Reply:
     """Changes all numbers at a path. The reply is text, but for RESP3."""
-    where, operand = parse_query(text(path)), json(access, raw)
-    found = existing(access, key, where)
+    where, operand = parse_query(text(path)), json(raw)
+    found = existing(access, key)
     if type(operand) not in _NUMBERS:
         raise ClientError("bad input number")
     results: list[Json] = []
@@ -102,7 +102,7 @@ def _result(value: Any, operand: Any, compute: Operation, in_array: bool) -> int
 @command("JSON.TOGGLE", "Turns true into false, and false into true.")
 def json_toggle(access: Access, key: bytes, path: bytes) -> Reply:
     where = parse_query(text(path))
-    found = existing(access, key, where)
+    found = existing(access, key)
     results: list[int | None] = []
     changed: dict[Place, Json] = {}
     for place, value in where.find(found):
@@ -124,7 +124,7 @@ def json_strappend(access: Access, key: bytes, first: bytes, *options: bytes) ->
     """The path comes before the string, and may be missing."""
     where = parse_query(text(first) if options else ".")
     raw = options[0] if options else first
-    suffix, found = json(access, raw), existing(access, key, where)
+    suffix, found = json(raw), existing(access, key)
     if type(suffix) is not str:
         raise wrong_kind("string")
     matches = where.find(found)

@@ -33,7 +33,7 @@ _FLOAT_TYPES: Final = (b"BF16", b"FP16", b"FP32", b"FP64")
 @command("JSON.SET", "Puts a value at a path of a JSON document.")
 def json_set(access: Access, key: bytes, path: bytes, raw: bytes, *options: bytes) -> Reply:
     where, condition = parse_query(text(path)), _set_options(options)
-    value, found = json(access, raw), document(access, key, where)
+    value, found = json(raw), document(access, key)
     return OK if _put(access, key, found, _places(where, found, condition), value, raw, b"json.set") else None
 
 
@@ -111,8 +111,8 @@ def json_mset(access: Access, *triplets: bytes) -> Reply:
     puts = []
     for key, path, raw in zip(triplets[::3], triplets[1::3], triplets[2::3]):
         where = parse_query(text(path))
-        places = _places(where, document(access, key, where))
-        puts.append((key, places, json(access, raw), raw))
+        places = _places(where, document(access, key))
+        puts.append((key, places, json(raw), raw))
         check_copies(len(places), raw)  # an error does not roll back, so it has to precede the first change
     are_all_put = True
     for key, places, value, raw in puts:
@@ -123,8 +123,8 @@ def json_mset(access: Access, *triplets: bytes) -> Reply:
 @command("JSON.MERGE", "Merges a value into what is at a path of a JSON document.")
 def json_merge(access: Access, key: bytes, path: bytes, raw: bytes, *options: bytes) -> Reply:
     """As in RFC 7396: what is null is removed."""
-    where, patch = parse_query(text(path)), json(access, raw)
-    found = document(access, key, where)
+    where, patch = parse_query(text(path)), json(raw)
+    found = document(access, key)
     if _set_options(options):
         raise SYNTAX_ERROR
     places = [] if found is None else [place for place, _ in where.find(found)]
@@ -155,7 +155,7 @@ def _fits_merged(value: Json, patch: Json, level: int) -> bool:
 @command("JSON.DEL", "Removes what is at a path of a JSON document.")
 def json_del(access: Access, key: bytes, *options: bytes) -> Reply:
     where = query(options)
-    found = document(access, key, where)
+    found = document(access, key)
     if found is None:
         return 0
     places = outermost(place for place, _ in where.find(found))
@@ -180,7 +180,7 @@ def json_clear(access: Access, key: bytes, *options: bytes) -> Reply:
     if len(options) > 1:
         raise wrong_arity("json.clear")
     where = query(options)
-    found = where.find(existing(access, key, where))
+    found = where.find(existing(access, key))
     before = {place: value for place, value in found if value and type(value) in _CLEARED}
     places = outermost(before)
     if places:

@@ -328,11 +328,6 @@ class Query:
         self.path = expression if isinstance(expression, Path) and expression.is_from_root else None
 
     @property
-    def is_search(self) -> bool:
-        """Whether it may go over much of a document."""
-        return self.path is None or self.path.keys is None
-
-    @property
     def is_root(self) -> bool:
         return self.path is not None and not self.path.selectors
 
@@ -342,9 +337,7 @@ class Query:
         Raises: ClientError if this is no path, or takes too long.
         """
         if self.path is None:
-            raise ClientError(
-                "ERR computed/projection expressions are only supported by JSON.GET/JSON.MGET/JSON.RESP"
-            )
+            raise ClientError("ERR computed/projection expressions are only supported by JSON.GET/JSON.MGET/JSON.RESP")
         return self.path.find(document.root, Search(document))
 
     def find_new(self, document: Document) -> list[Place]:

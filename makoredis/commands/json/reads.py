@@ -85,7 +85,7 @@ def json_get(access: Access, key: bytes, *options: bytes) -> Reply:
         elif option != b"NOESCAPE":
             paths.append(word)
     queries = [parse_query(text(path)) for path in paths or [b"."]]
-    found = document(access, key, *queries)
+    found = document(access, key)
     if found is None:
         return None
     if reply_format != b"STRING":
@@ -165,7 +165,7 @@ def _get_leniently(access: Access, key: bytes, path: str) -> bytes | None:
     """As JSON.GET, with null for any fault."""
     try:
         where = parse_query(path)
-        found = document(access, key, where)
+        found = document(access, key)
         return None if found is None else _result(where, found, where.is_legacy)
     except ClientError as error:
         error.__traceback__ = None  # a constant would keep the frames of every call
@@ -175,7 +175,7 @@ def _get_leniently(access: Access, key: bytes, path: str) -> bytes | None:
 @command("JSON.RESP", "Returns what is at a path of a JSON document, as replies of the protocol.")
 def json_resp(access: Access, key: bytes, *options: bytes) -> Reply:
     where = query(options)
-    found = document(access, key, where)
+    found = document(access, key)
     if found is None:
         return None
     values = where.values(found)
@@ -203,7 +203,7 @@ def _as_resp(value: Json) -> Any:
 @command("JSON.TYPE", "Returns the type of what is at a path.")
 def json_type(access: Access, key: bytes, *options: bytes) -> Reply:
     where = query(options)
-    found = document(access, key, where)
+    found = document(access, key)
     types: Any = None if found is None else [_TYPES[type(value)] for _, value in where.find(found)]
     if where.is_legacy and types is not None:
         types = types[0] if types else None
@@ -214,7 +214,7 @@ def json_type(access: Access, key: bytes, *options: bytes) -> Reply:
 @command("JSON.STRLEN", "Returns the length of a string in a JSON document, in bytes.")
 def json_strlen(access: Access, key: bytes, *options: bytes) -> Reply:
     where = query(options)
-    found = document(access, key, where)
+    found = document(access, key)
     if not where.is_legacy:
         return [len(value.encode()) if type(value) is str else None for _, value in _find(where, found)]
     if found is None:
@@ -228,7 +228,7 @@ def json_strlen(access: Access, key: bytes, *options: bytes) -> Reply:
 @command("JSON.ARRLEN", "Returns the number of elements of an array in a JSON document.")
 def json_arrlen(access: Access, key: bytes, *options: bytes) -> Reply:
     where = query(options)
-    found = document(access, key, where)
+    found = document(access, key)
     if not where.is_legacy:
         return [len(value) if type(value) is list else None for _, value in _find(where, found)]
     if found is None:
@@ -242,7 +242,7 @@ def json_arrlen(access: Access, key: bytes, *options: bytes) -> Reply:
 @command("JSON.OBJLEN", "Returns the number of members of an object in a JSON document.")
 def json_objlen(access: Access, key: bytes, *options: bytes) -> Reply:
     where = query(options)
-    found = document(access, key, where)
+    found = document(access, key)
     if not where.is_legacy:
         if found is None:
             raise ClientError("ERR Path does not exist or not an object")
@@ -256,7 +256,7 @@ def json_objlen(access: Access, key: bytes, *options: bytes) -> Reply:
 @command("JSON.OBJKEYS", "Returns the names of an object's members in a JSON document.")
 def json_objkeys(access: Access, key: bytes, *options: bytes) -> Reply:
     where = query(options)
-    found = document(access, key, where)
+    found = document(access, key)
     if not where.is_legacy:
         return [_names(value) if type(value) is dict else None for _, value in _find(where, found)]
     values = [] if found is None else where.find(found)
@@ -288,8 +288,8 @@ def json_arrindex(access: Access, key: bytes, path: bytes, raw: bytes, *options:
     if len(options) > 2:
         raise wrong_arity("json.arrindex")
     start, stop = [int64(option, NOT_AN_INTEGER) for option in (*options, b"0", b"0")[:2]]
-    where, value = parse_query(text(path)), json(access, raw)
-    found = document(access, key, where)
+    where, value = parse_query(text(path)), json(raw)
+    found = document(access, key)
     if found is None:
         raise NO_PATH
     if not where.is_legacy:
@@ -327,7 +327,7 @@ def json_debug(access: Access, subcommand: bytes, *arguments: bytes) -> Reply:
     if not arguments:
         raise wrong_arity("json.debug")
     where = query(arguments[1:])
-    found = document(access, arguments[0], where)
+    found = document(access, arguments[0])
     if not where.is_legacy:
         return [] if found is None else [memory_bytes(value) for _, value in where.find(found)]
     return 0 if found is None else memory_bytes(_first(where, found))

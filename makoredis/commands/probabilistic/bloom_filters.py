@@ -13,7 +13,7 @@ from makoredis.data.effects import BloomAdd, BloomCreate, FilterWrite
 from makoredis.data.effects.filters import TakeBackItems
 from makoredis.data.values.bloom_filter import BloomFilter
 from makoredis.data.values.chunks import BadHeader, chunk, find
-from makoredis.data.values.module import BYTES_PER_ELEMENT, TABLE_BYTES_MAX
+from makoredis.data.values.module import TABLE_BYTES_MAX
 from resp.replies import OK, Boolean, Error, Map, Reply, Simple
 
 _ERROR_RATE_MAX: Final = 0.25
@@ -176,7 +176,6 @@ def _insert(
             grown_bytes = value.byte_count + following.bit_count // 8
             if exceeds_maxmemory(access, grown_bytes):
                 break
-            access.space.begins_long(grown_bytes // BYTES_PER_ELEMENT)
         if following is not None or not value.is_full:
             added.append(hashes)
             changes.append(value.add(hashes))

@@ -119,7 +119,6 @@ def merge(access: Access, key: bytes, count: bytes, *words: bytes) -> Reply:
         if (sketch.width, sketch.depth) != (value.width, value.depth):
             raise ClientError("CMS: width/depth is not equal")
         sketches.append((sketch, weight_number))
-    access.space.begins_long(len(value.counters) * len(sketches))
     merged = _merged(sketches)
     access.apply(PutValue(access.database.id, key, encode_value(merged), access.deadline(key)))
     return OK

@@ -18,7 +18,6 @@ from makoredis.data.values.cuckoo_filter import (
     SUB_FILTERS_MAX,
     CuckooFilter,
 )
-from makoredis.data.values.module import BYTES_PER_ELEMENT
 from resp.replies import OK, Boolean, Map, Reply, Simple
 
 _CAPACITY_MIN, _CAPACITY_MAX = 4, 1 << 30
@@ -180,7 +179,6 @@ def _insert(
             grown_bytes = value.byte_count + value.next_bytes()
             if exceeds_maxmemory(access, grown_bytes):
                 break
-            access.space.begins_long(value.next_bytes() // BYTES_PER_ELEMENT)
             changes = value.add(hash, sub_filters_max)
         if changes is None:
             replies.append(outcomes.fails)

@@ -89,7 +89,6 @@ def merge(access: Access, key: bytes, *words: bytes) -> Reply:
         compression = merging.compression or max([source.compression for source in sources])
     if compression > COMPRESSION_MAX:
         raise ClientError("ERR T-Digest: allocation of destination digest failed")
-    access.space.begins_long(sum(map(len, sources)))
     merged = TDigest(compression)
     for source in sources:
         _merge(merged, source.centroids())

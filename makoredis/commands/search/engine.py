@@ -187,13 +187,11 @@ class SearchEngine:
         index.uses += 1
         self._sizes.pop(kept, None)
         kept.note(passing)
-        read_count = kept.waiting
         try:
-            kept.read(view, read_count)
+            kept.read(view, kept.waiting)
         finally:
             kept.note(passing)  # whatever becomes of this transaction, the next one reads them again
             self._busy[kept] = None
-        access.space.begins_long(read_count)  # for the query
         return kept
 
     def work(self, access: Access, definitions: Iterable[Definition], count: int) -> bool:

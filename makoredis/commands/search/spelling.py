@@ -79,9 +79,7 @@ def _options(arguments: Sequence[bytes]) -> _Options:
                 raise ClientError("DISTANCE arg is given but no DISTANCE comes after")
             distance = parse_integer(words.word("DISTANCE"))
             if distance is None or not 1 <= distance <= _DISTANCE_MAX:
-                raise ClientError(
-                    f"bad distance given, distance must be a natural number between 1 to {_DISTANCE_MAX}"
-                )
+                raise ClientError(f"bad distance given, distance must be a natural number between 1 to {_DISTANCE_MAX}")
             options.distance = distance
         elif words.take(b"TERMS"):
             if len(words) < 2:

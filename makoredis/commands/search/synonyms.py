@@ -1,6 +1,5 @@
 """FT.SYNUPDATE and FT.SYNDUMP: words of an index that stand for each other."""
 
-
 from makoredis.base.record import changed
 from makoredis.commands.registry import command
 from makoredis.commands.search.catalog import definition_of, put_definition

@@ -38,9 +38,6 @@ def answer(
     access: Access, key: bytes, series: TimeSeries, query: Query, gaps: GapBudget, *, is_reversed: bool
 ) -> list[Row]:
     """The rows of a series. Raises: ClientError."""
-    start, stop = series.places(query.first, query.last)
-    count = query.count if not query.aggregations and query.values is None else None
-    access.space.begins_long(min(stop - start, count or stop))
     latest = latest_of(access, key, series) if query.is_latest and query.last > series.last_timestamp else None
     return list(rows(series, query, latest, gaps, is_reversed=is_reversed))
 

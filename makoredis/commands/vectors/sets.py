@@ -200,7 +200,6 @@ def vrandmember(access: Access, key: bytes, *options: bytes) -> Reply:
     names = value.names
     if not options:
         return names[access.rng.randrange(len(names))]
-    access.space.begins_long(min(abs(count), len(names)) if count > 0 else -count)
     if count < 0:
         return [names[access.rng.randrange(len(names))] for _ in range(-count)]
     return access.rng.sample(names, min(count, len(names)))

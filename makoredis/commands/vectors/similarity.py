@@ -25,9 +25,6 @@ if TYPE_CHECKING:
 _COUNT_DEFAULT: Final = 10
 _EFFORT_PER_RESULT: Final = 100
 _DISTANCE_MAX: Final = 2.0
-_COMPONENTS_PER_ELEMENT: Final = 40_000
-"""So many are compared while another command is done with an element (`Keyspace.begins_long`)."""
-_FILTERED_PER_ELEMENT: Final = 4
 _SYNTAX_ERROR: Final = ClientError("ERR syntax error in VSIM command")
 _FLAGS = frozenset((b"WITHSCORES", b"WITHATTRIBS", b"TRUTH", b"NOTHREAD"))
 
@@ -86,7 +83,6 @@ def vsim(access: Access, key: bytes, *rest: bytes) -> Reply:
     if value is None:
         return []
     query, search = _parse_request(value, rest)
-    _announce(access, value)
     return _reply(access, value, _nearest(access, value, vectors.distances(value, query), search), search.flags)
 
 
@@ -106,11 +102,6 @@ def _parse_request(value: VectorSet, rest: tuple[bytes, ...]) -> tuple[Vector, _
     return vectors.quantize(vector, value.form.quantization), _parse_search(rest[used:])
 
 
-def _announce(access: Access, value: VectorSet, count: int = 1) -> None:
-    """Some searches begin, which may take long."""
-    access.space.begins_long(count * len(value) * value.form.dimension // _COMPONENTS_PER_ELEMENT)
-
-
 def _nearest(access: Access, value: VectorSet, distances: "Floats", search: _Search) -> list[Found]:
     """The rows that are wanted, the most similar first."""
     from makoredis.data import vectors
@@ -118,7 +109,6 @@ def _nearest(access: Access, value: VectorSet, distances: "Floats", search: _Sea
     tried = search.count
     if search.filter is not None:
         tried = len(value) if b"TRUTH" in search.flags else search.filter_effort * value.form.links
-        access.space.begins_long(min(tried, len(value)) // _FILTERED_PER_ELEMENT)
     found: list[Found] = []
     for row, distance in vectors.nearest(distances, tried):
         if distance / 2 > search.epsilon or len(found) == search.count:
@@ -156,7 +146,6 @@ def vlinks(access: Access, key: bytes, element: bytes, *options: bytes) -> Reply
         return None
     from makoredis.data import vectors
 
-    _announce(access, value)
     search = _Search(value.form.links + 1, _DISTANCE_MAX, None, 0, frozenset())
     distances = vectors.distances(value, value.vector(row))
     found = [each for each in _nearest(access, value, distances, search) if each[0] != row]

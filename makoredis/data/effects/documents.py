@@ -15,7 +15,7 @@ from makoredis.data.json_text import Json, decode, encode, member_bytes, shared_
 from makoredis.data.keyspace import Keyspace
 from makoredis.data.tables import is_due, shrink
 from makoredis.data.values import Document
-from makoredis.data.values.document import TEXT_BYTES_PER_ELEMENT, measure
+from makoredis.data.values.document import measure
 
 Place = tuple[str | int, ...]
 
@@ -185,7 +185,6 @@ class JsonSet(Wire, tag=90):
     """An array of the values: one for each place, or a single one for all."""
 
     def apply(self, space: Keyspace) -> Undo:
-        space.begins_long(len(self.text) // TEXT_BYTES_PER_ELEMENT)
         return self.put(space, decode(self.text))
 
     def put(self, space: Keyspace, values: list[Json]) -> Undo:

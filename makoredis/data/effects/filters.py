@@ -8,7 +8,6 @@ from makoredis.data.keyspace import Keyspace
 from makoredis.data.values.bloom_filter import BloomFilter
 from makoredis.data.values.chunks import find
 from makoredis.data.values.cuckoo_filter import Change, CuckooFilter, take_back
-from makoredis.data.values.module import BYTES_PER_ELEMENT
 
 
 class BloomCreate(Wire, tag=95):
@@ -21,7 +20,6 @@ class BloomCreate(Wire, tag=95):
 
     def apply(self, space: Keyspace) -> Undo:
         created = BloomFilter.of_header(self.header)
-        space.begins_long(len(created))
         created.allocate()
         space.by_id[self.db].put(self.key, created)
         return Forget(self.db, self.key)
@@ -100,7 +98,6 @@ class CuckooCreate(Wire, tag=98):
 
     def apply(self, space: Keyspace) -> Undo:
         created, count = CuckooFilter.of_header(self.header)
-        space.begins_long(created.next_bytes() * count // BYTES_PER_ELEMENT)
         created.allocate(count)
         space.by_id[self.db].put(self.key, created)
         return Forget(self.db, self.key)
@@ -135,7 +132,6 @@ class CuckooRemove(Wire, tag=100):
         undo = RestoreCuckoo.of(self.db, self.key, value)
         undo.changes.extend(value.remove(self.item) or ())
         if value.is_compaction_due:
-            space.begins_long(len(value))
             value.compact(is_thorough=False)
         return undo.noted(space)
 
@@ -149,7 +145,6 @@ class CuckooCompact(Wire, tag=101):
     def apply(self, space: Keyspace) -> Undo:
         value = _cuckoo_filter(space, self.db, self.key)
         undo = RestoreCuckoo.of(self.db, self.key, value)
-        space.begins_long(len(value))
         value.compact(is_thorough=True)
         return undo
 

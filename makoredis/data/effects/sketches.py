@@ -7,7 +7,6 @@ from makoredis.base.record import Wire
 from makoredis.data.effects.base import Forget, Undo
 from makoredis.data.keyspace import Keyspace
 from makoredis.data.values.count_min_sketch import CountMinSketch
-from makoredis.data.values.module import BYTES_PER_ELEMENT
 from makoredis.data.values.t_digest import State, TDigest
 from makoredis.data.values.top_k import Bucket, Change, TopK
 
@@ -21,7 +20,6 @@ class CountMinCreate(Wire, tag=102):
     depth: int
 
     def apply(self, space: Keyspace) -> Undo:
-        space.begins_long(4 * self.width * self.depth // BYTES_PER_ELEMENT)
         space.by_id[self.db].put(self.key, CountMinSketch(self.width, self.depth))
         return Forget(self.db, self.key)
 
@@ -74,7 +72,6 @@ class TopKCreate(Wire, tag=104):
     decay: float
 
     def apply(self, space: Keyspace) -> Undo:
-        space.begins_long(TopK.byte_count(self.k, self.width, self.depth) // BYTES_PER_ELEMENT)
         space.by_id[self.db].put(self.key, TopK(self.k, self.width, self.depth, self.decay))
         return Forget(self.db, self.key)
 

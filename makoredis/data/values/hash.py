@@ -225,11 +225,6 @@ class Hash:
             indexes.order = FieldIndex(self.fields)
         return indexes.order
 
-    def scan_weight(self, count: int) -> int:
-        """Returns how many fields `scan` will go over. Its first call indexes them all."""
-        is_indexed = self._indexes is not None and self._indexes.places is not None
-        return min(count, len(self)) if is_indexed else len(self)
-
     def scan(self, cursor: int, count: int) -> tuple[int, list[bytes]]:
         """Some fields and the next cursor (0 = done), as `ScanDict.scan`: the same cursor on every replica."""
         if self._table is None:

@@ -351,7 +351,7 @@ class Scratch:
         self.node = node
         self.handlers = handlers
         config = self.node.definitions()
-        self.space = Keyspace(0, config.config, config.begins_long)
+        self.space = Keyspace(0, config.config)
         self.missing = Missing()
         unopened: Database = Part(_UNOPENED, self.missing)
         self.space.by_id = [unopened] * len(config.by_id)
@@ -386,7 +386,6 @@ class Scratch:
             for number, count in enumerate(survey.sizes):
                 counts[number] = counts.get(number, 0) + count
             for names in survey.names:
-                self.space.begins_long(len(names.keys))
                 database = self.space.by_id[names.database]
                 if not isinstance(database, Whole):
                     database = Whole(names.database, names.database)
@@ -437,7 +436,6 @@ class Scratch:
 
     def close(self) -> None:
         """Leaves what was borrowed, or guessed, as it was."""
-        self.space.begins_long(len(self._undo))
         while self._undo and (self._are_borrowed or self.missing):
             self._undo.pop().apply(self.space)
 

@@ -7,7 +7,6 @@ from makoredis.base import console
 from makoredis.base.errors import ClientError, Fatal, SubcommandError
 from makoredis.commands.arguments import wrong_arity
 from makoredis.data.access import Access
-from makoredis.server.execute.limits import ARGUMENTS_MANY
 from makoredis.server.execute.range_views import RangeViews
 from makoredis.server.lookup.reach import SCRIPT
 from makoredis.server.lookup.routes import Route, Routes
@@ -81,8 +80,6 @@ class Handlers:
         if refusal is not None:
             return self._run_refusing(access, route, argv, caller, refusal)
         access.notes_misses = self.conditions.notes_misses and route.reads
-        if len(argv) > ARGUMENTS_MANY:
-            access.space.begins_long(len(argv))
         if access.leaves_no_trace and route.name != "TOUCH":
             return self._run_without_trace(access, route, argv, caller)
         return self.scripting.call(access, route, argv, caller) if route.kind == SCRIPT else route.run(access, argv)

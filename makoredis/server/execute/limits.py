@@ -6,8 +6,6 @@ COMMANDS_MAX: Final = 256
 """Of a request; more go into the client's next one."""
 REQUEST_BYTES_MAX: Final = 256 * 1024
 """Of a request's arguments, beyond its first step; and of one message with several requests."""
-ARGUMENTS_MANY: Final = 1000
-"""With more a command may take long, whatever it is about (`Keyspace.begins_long`)."""
 LOGGED_BYTES_MAX: Final = 64 * 1024
 """A request that writes stops when its replies are this long, because the log keeps them for deduplication."""
 REPLY_BYTES_MAX: Final = 1024 * 1024

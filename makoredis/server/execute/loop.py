@@ -26,7 +26,7 @@ from makoredis.server.acl import unnamed
 from makoredis.server.execute import limits
 from makoredis.server.execute.bounds import BY_SHA1, Bounds
 from makoredis.server.execute.handlers import INTERNAL_ERROR, Handlers, as_sent
-from makoredis.server.execute.limits import ARGUMENTS_MANY, LOGGED_BYTES_MAX
+from makoredis.server.execute.limits import LOGGED_BYTES_MAX
 from makoredis.server.execute.operations import RunPart
 from makoredis.server.execute.waiters import Waiter, Waiters
 from makoredis.server.execute.watching import Watching
@@ -326,7 +326,7 @@ class Execution:
         access.counts_lookups, access.hits, access.misses = route.counts_lookups, 0, 0
         reply: Any
         try:
-            if self._is_rare or route.kind & _NEEDS_MORE or len(argv) > ARGUMENTS_MANY:
+            if self._is_rare or route.kind & _NEEDS_MORE:
                 reply = self._call_rare(request, at, route, argv)
             else:
                 reply = route.run(access, argv)

@@ -96,11 +96,9 @@ def delta_of(shards: Shards, access: Access, known_ts: int) -> Delta:
     participant = shards.leader_on(space)
     written = participant.written.written_after(known_ts) if known_ts else None
     if written is None:
-        space.begins_long(space.key_count())
         keys = [(number, database.keys()) for number, database in space.used_by_number()]
         names = [(number, key) for number, each in keys for key in each]
         return Delta(participant.epoch, 0, [], fetch(shards, access, names))
-    space.begins_long(len(written))
     numbers = space.numbers()
     names = [(numbers[id], key) for id, key in written]
     return Delta(participant.epoch, known_ts, names, fetch(shards, access, names))
@@ -116,7 +114,6 @@ def survey(access: Access, walks: Iterable[int], ranges: list[Wanted]) -> Survey
 
 def _names(space: Keyspace, number: int) -> Names:
     database = space.databases[number]
-    space.begins_long(database.size)
     keys: list[bytes] = []
     kinds = bytearray()
     for slot in database.slots:

@@ -23,7 +23,6 @@ from makoredis.base.latencies import Histogram
 from makoredis.base.sockets import receive
 from makoredis.base.uptime import monotonic
 from makoredis.cluster.net.chunked_stream import AHEAD_BYTES
-from makoredis.cluster.net.messages import LONG_BYTES
 from makoredis.cluster.net.outbox import SLOW_SECONDS
 from makoredis.cluster.node import Node
 from makoredis.server.config.config import Config
@@ -386,8 +385,6 @@ class Reactor:
             session.refresh_special()
         if held_bytes > AHEAD_BYTES and len(backlog) > count:
             self.long_requests.expect(session)
-            if held_bytes > LONG_BYTES:
-                self.node.outbox.begin_long_value(held_bytes)
 
     def _resume_deferred(self, session: Session) -> None:
         session.is_deferred = False

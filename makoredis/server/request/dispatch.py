@@ -13,7 +13,6 @@ from makoredis.commands.guards import NO_ROOM
 from makoredis.server.acl.control import AccessControl
 from makoredis.server.config.config import Config
 from makoredis.server.execute.handlers import Handlers
-from makoredis.server.execute.limits import ARGUMENTS_MANY
 from makoredis.server.lookup.keys import is_routed, names_of, shards_for
 from makoredis.server.lookup.reach import Reach
 from makoredis.server.lookup.routes import NO_REPLY, Route, Routes
@@ -80,9 +79,7 @@ class Dispatcher:
 
     def take(self, session: Session, commands: list[list[bytes]]) -> None:
         """Takes a session's commands, up to one that has to wait. The rest goes to its backlog."""
-        last = session.last_command = commands[-1]
-        if len(last) > ARGUMENTS_MANY:
-            self.node.outbox.begin_long_command(len(last))
+        session.last_command = commands[-1]
         if not self._has_started:
             self._has_started = self.admission.is_confirmed and not self.recovery.is_on()
         at = 0

@@ -184,8 +184,6 @@ class Replica:
             self.before_apply(transaction)
         ts = transaction.ts
         self.version += request_count(transaction)
-        if len(transaction.effects) > STEP_EFFECTS:
-            self.space.begins_long(len(transaction.effects))
         for effect in transaction.effects:
             try:
                 self._apply_effect(effect, ts)

@@ -147,6 +147,12 @@ class Process:
     def pause(self) -> None:
         self.is_paused = True
 
+    def work(self, duration_us: int) -> None:
+        """Blocks the node's loop with work that uses CPU time."""
+        self.pause()
+        self.node.keepalives.watch(self.world.clock.now + duration_us)
+        self.world.clock.after(duration_us, self.resume)
+
     def pause_within_turn(self, duration_us: int) -> None:
         """Pauses the node when it next reads a client's socket. The world's events run meanwhile, inside that call."""
         self._pause_us = duration_us

@@ -185,7 +185,7 @@ class PeerSocket:
         return len(segment)
 
     def _respond(self, data: bytes) -> int:
-        """The end that was dialled sends only a refusal. It arrives with the end of the connection, if at all."""
+        """The end that was dialled sends only keepalives and a refusal, which is read at the connection's end."""
         if self.other is not None and self.world.is_reachable(self.process.id, self.other.process.id):
             self.other.input += data
         return len(data)

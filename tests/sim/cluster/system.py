@@ -27,12 +27,14 @@ import trio
 from makoredis.base import console
 from makoredis.base.uptime import monotonic, uptime_seconds
 from makoredis.cluster.jobs import Slice
+from makoredis.cluster.net.keepalives import Keepalives
 from makoredis.server.memory.meter import MemoryMeter, mapped_bytes, resident_bytes
 from makoredis.storage.disk import DiskThread
 from makoredis.storage.engine import LevelDbEngine
 from makoredis.storage.space import DiskSpace
 from makoredis.version import build_kind
 from tests.sim.cluster.disk import MemoryEngine, SimulatedDisk
+from tests.sim.cluster.keepalives import SimulatedKeepalives
 from tests.sim.cluster.sockets import Epoll, Idle, PeerSocket
 from tests.sim.compiled import clocks
 
@@ -202,6 +204,7 @@ _SUBSTITUTES = [
     (os, _Module(os, fsync=lambda fd: None, fdatasync=lambda fd: None)),
     (LevelDbEngine, lambda path, **options: MemoryEngine(System.current.rows, path)),
     (DiskThread, lambda store, durability: SimulatedDisk(System.current, store, durability)),
+    (Keepalives, lambda timeout_seconds, now, log: SimulatedKeepalives(System.current, timeout_seconds)),
     (DiskSpace, _Space),
     (MemoryMeter, _Memory),
     (resident_bytes, lambda: 0),

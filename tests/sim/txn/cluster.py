@@ -7,7 +7,6 @@ nothing is on the disk.
 
 from collections.abc import Callable
 from random import Random
-from types import SimpleNamespace
 from typing import Any
 
 from makoredis.base.clock import Skew
@@ -103,7 +102,7 @@ class Replica(ShardReplica):
         """Nobody reads it."""
 
 
-NO_LONG_VALUES: Any = SimpleNamespace(outbox=SimpleNamespace(begin_long_value=lambda size: None))
+NO_LONG_VALUES: Any = None
 """No value here is long enough to be sent ahead."""
 
 

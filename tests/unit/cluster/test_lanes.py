@@ -16,7 +16,7 @@ from makoredis.txn.messages import Part
 from resp.parser import RequestParser
 
 LONG = bytes(range(256)) * (AHEAD_BYTES // 256 + 1)
-NOTHING = Assembly(lambda number: None, lambda size: None)
+NOTHING = Assembly(lambda number: None)
 
 
 class Way:
@@ -24,7 +24,7 @@ class Way:
 
     def __init__(self, back: Lanes | None = None) -> None:
         self.lanes = Lanes(count(1))
-        self.assembly = Assembly(lambda number: None if back is None else back.take_back(number), lambda size: None)
+        self.assembly = Assembly(lambda number: None if back is None else back.take_back(number))
 
     def frames(self, now: float = 0.0) -> Iterator[list[bytes]]:
         """All that may leave."""
@@ -145,7 +145,7 @@ def test_what_has_no_lane_has_one_of_its_own() -> None:
 
 def test_what_is_missing_is_noticed() -> None:
     way = Way()
-    other = Assembly(lambda number: None, lambda size: None)
+    other = Assembly(lambda number: None)
     other.borrowed[7] = LONG
     way.lanes.put_with_gaps("log", b"head", LONG, 0.0, other)
     with pytest.raises(msgspec.DecodeError):

@@ -32,9 +32,7 @@ def test_a_snapshot_of_the_leader_shows_what_the_other_shards_show() -> None:
         knowledge.hear(Watermark(shard, 1, 90, []))
     snapshot.advance()
     unused: Any = None
-    replica = ShardReplica(
-        SHARD, Core(), unused, unused, unused, Host(), Roster(unused), snapshot, unused, Random(1)
-    )
+    replica = ShardReplica(SHARD, Core(), unused, unused, unused, Host(), Roster(unused), snapshot, unused, Random(1))
     records = [(7, TransactionRecord(ts, [SetString(0, b"key", b"%d" % ts)])) for ts in (80, 95)]
     saved = ShardCheckpoint(7, 50, 50, 100, 100, records, [], [], [], [])
     metadata = SnapshotMetadata(Index(7), Term(1), Configuration(voters=(NodeId(1),)))
@@ -73,12 +71,3 @@ def test_a_follower_takes_in_what_is_chosen_behind_what_its_leader_waits_for() -
     assert not core.has_ready() and (core.applied_index, replica.applied_index) == (0, 0)
     replica.follow()
     assert (core.applied_index, replica.applied_index, snapshot.local[SHARD].waiting_count()) == (1, 1, 1)
-
-
-def test_the_keyspace_of_a_received_snapshot_announces_long_commands() -> None:
-    told: list[int] = []
-    unused: Any = None
-    snapshot = Snapshot([Replica(SHARD, Keyspace(begins_long=told.append))], Knowledge([SHARD]))
-    replica = ShardReplica(SHARD, Core(), *[unused] * 3, Host(), Roster(unused), snapshot, unused, Random(1))
-    replica.new_loader(SnapshotMetadata(Index(0), Term(0), Configuration()), b"").space.begins_long(7)
-    assert told == [7]

@@ -18,7 +18,6 @@ from makoredis.cluster.net.chunked_stream import PIECE, PIECE_BYTES, Assembly
 from makoredis.cluster.net.clocks import PeerClocks
 from makoredis.cluster.net.inbound import LIMITS, STRANGERS_MAX
 from makoredis.cluster.net.messages import (
-    LONG_BYTES,
     PROTOCOL_VERSION,
     Credentials,
     Followed,
@@ -108,8 +107,6 @@ class Peers:
 
     def peer_lost(self, node: NodeId) -> None: ...
 
-    def begin_long_value(self, size: int) -> None: ...
-
 
 @contextlib.contextmanager
 def connected() -> Iterator[tuple[Transport, RequestParser, socket.socket]]:
@@ -165,7 +162,7 @@ def test_what_waits_leaves_when_it_is_released() -> None:
 def received_until(transport: Transport, other: socket.socket, last: bytes) -> list[bytes]:
     """The messages behind the greeting, up to this one."""
     other.settimeout(0.01)  # what is there may be read before the connection takes more
-    parser, assembly, said = RequestParser(is_binary=True), Assembly(lambda number: None, lambda size: None), []
+    parser, assembly, said = RequestParser(is_binary=True), Assembly(lambda number: None), []
     while last not in said:
         transport.send_due()
         with contextlib.suppress(TimeoutError):
@@ -429,16 +426,6 @@ def test_a_long_value_is_sent_as_it_is_in_order_with_the_rest() -> None:
         assert first == b"a"
         message = decode_peer_message(long)
         assert message.shard == 2 and decode_message(message.encoded) == request
-
-
-def test_a_connection_may_end_while_a_long_message_is_announced() -> None:
-    """The announcement is flushed, which is when a dead peer is noticed."""
-    with connected() as (transport, _, _other):
-        transport.links[NodeId(2)].sock.shutdown(socket.SHUT_WR)
-        transport.receiver.begin_long_value = lambda size: transport.flush()
-        transport.send_encoded(NodeId(2), b"a")
-        transport.send_encoded(NodeId(2), bytes(LONG_BYTES + 1))
-        assert not transport.is_up(NodeId(2)) and transport.dropped == 1
 
 
 def test_a_long_frame_may_wait_behind_a_short_one() -> None:

@@ -1,4 +1,4 @@
-"""A command on a module's type costs what it reads and changes, and announces only the long work that it does."""
+"""A command on a module's type costs what it reads and changes."""
 
 import tracemalloc
 from array import array
@@ -94,28 +94,6 @@ def test_a_range_of_many_series_takes_linear_time(access):
 
     run(access, *[f"TS.ADD t {at} 1" for at in range(10)])
     assert cost(2000) < 3 * cost(50)
-
-
-@pytest.mark.parametrize(
-    ("setup", "line", "is_long"),
-    [
-        (["CF.RESERVE k 1000000"], "CF.ADD k a", False),
-        (["CF.RESERVE k 4 EXPANSION 32768"], "CF.INSERT k ITEMS a a a a a", True),
-        (["CF.RESERVE k 4 EXPANSION 32768", "CF.INSERT k ITEMS a a a a a"], "CF.COMPACT k", True),
-        (["CF.RESERVE k 4 EXPANSION 32768", "CF.INSERT k ITEMS a a a a a"], "CF.DEL k a", True),
-        (["CF.RESERVE k 1000000", "CF.ADD k a"], "CF.DEL k a", False),
-        (["BF.RESERVE k 0.01 2 EXPANSION 32768"], "BF.MADD k a b c", True),
-        (["BF.RESERVE k 1e-300 2 EXPANSION 32768", "BF.MADD k a b"], "BF.ADD k a", False),
-        ([f"TS.ADD k {at} 1" for at in range(200)], "TS.REVRANGE k - + COUNT 1", False),
-        ([f"TS.ADD k {at} 1" for at in range(200)], "TS.RANGE k - + COUNT 1 FILTER_BY_VALUE 2 3", True),
-    ],
-)
-def test_only_long_work_is_announced(access, setup, line, is_long):
-    run(access, *setup)
-    announced = [0]
-    access.space.begins_long = announced.append
-    run(access, line)
-    assert (max(announced) > 100) == is_long
 
 
 def test_a_rollback_of_many_removals_rebuilds_the_object_once():

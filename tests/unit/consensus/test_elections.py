@@ -7,6 +7,7 @@ from makoredis.consensus.messages import (
     AppendRequest,
     AppendResponse,
     Heartbeat,
+    HeartbeatResponse,
     PreVoteRequest,
     PreVoteResponse,
     VoteRequest,
@@ -313,9 +314,11 @@ def test_what_was_accepted_from_one_leader_is_not_acknowledged_to_the_next() -> 
 
 
 def begin_long(bench: Bench, node: int, patience: int) -> None:
-    """A node says that it may be silent."""
-    for other, message in bench[node].signs_of_life(patience):
-        bench.step(other, node, message)
+    """Node 1 or one of its followers says that it may be silent, as 0.8.0 does."""
+    if node != 1:
+        bench.step(1, node, HeartbeatResponse(bench.term(node), 0, patience))
+    for other in (2, 3) if node == 1 else ():
+        bench.step(other, 1, Heartbeat(bench.term(1), Index(0), 0, Index(0), patience))
 
 
 def leader_without_the_first(bench: Bench, ticks: int) -> bool:
@@ -357,12 +360,13 @@ def test_nobody_waits_for_a_leader_whose_process_is_gone() -> None:
     assert leader_without_the_first(bench, 60)
 
 
-def test_a_leader_waits_for_followers_that_are_about_to_do_the_same() -> None:
+def test_a_leader_waits_for_followers_that_are_working() -> None:
     bench = Bench(THREE)
     bench.lead(1)
-    begin_long(bench, 1, 50)
     bench.isolate(1)
-    bench.tick(1, 140)
+    for _ in range(140):
+        bench[1].note_alive(NodeId(2), is_working=True)
+        bench.tick(1)
     assert bench.role(1) is Role.LEADER and not bench[1].lease_valid()
     bench.tick(1, 40)
     assert bench.role(1) is not Role.LEADER
@@ -390,14 +394,15 @@ def test_a_leader_that_campaigns_again_gets_no_vote_while_its_lease_may_hold() -
     assert bench.term(2) == 1 and bench[2].state.is_leader_live
 
 
-def test_followers_wait_while_a_long_message_stands_still_but_not_for_ever() -> None:
+def test_followers_wait_for_a_working_leader_but_not_for_ever() -> None:
     bench = Bench(THREE)
     bench.lead(1)
-    for node in (2, 3):
-        bench[node].note_alive(NodeId(1), 50)
-        bench[node].note_alive(NodeId(1))
-    assert not leader_without_the_first(bench, 55)
-    assert leader_without_the_first(bench, 60)
+    ticks = 0
+    while ticks < 700 and not leader_without_the_first(bench, 1):
+        ticks += 1
+        for node in (2, 3):
+            bench[node].note_alive(NodeId(1), is_working=True)
+    assert 600 <= ticks < 660
 
 
 @pytest.mark.parametrize("is_gone", [False, True])

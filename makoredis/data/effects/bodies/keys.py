@@ -9,7 +9,6 @@ from makoredis.data.encoding import decode_value, encode_value
 from makoredis.data.keyspace import Database, Keyspace
 from makoredis.data.markers import NO_VALUE, Marked
 from makoredis.data.values import List, Stream, Value
-from makoredis.data.values.module import BYTES_PER_ELEMENT
 
 _DEADLINE_MS_MAX: Final = 2**63 - 1
 """Releases up to 0.5.0 have logged a later deadline for RESTORE, and no row can hold it."""
@@ -50,7 +49,6 @@ class _RestoreDeadline:
 def put_value(effect: PutValue, space: Keyspace) -> Undo:
     database = space.by_id[effect.db]
     deadline = database.expires.get(effect.key, 0)
-    space.begins_long(len(effect.encoded) // BYTES_PER_ELEMENT)
     if len(effect.encoded) > 0 and effect.encoded[0] == NO_VALUE:
         old = database.put_cold(effect.key, Marked("it was damaged where it came from", NO_VALUE, effect.encoded[1:]))
     else:

@@ -52,7 +52,6 @@ def sorted_set_remove_range(effect: SortedSetRemoveRange, space: Keyspace) -> Un
     assert isinstance(value, SortedSet)
     if effect.stop - effect.start == len(value):
         return remove_key(database, effect.key)
-    space.begins_long(effect.stop - effect.start)
     was_listpack = not value.settle_encoding(space.config)
     return _RestoreScores(effect.db, effect.key, value.remove_range(effect.start, effect.stop), was_listpack)
 

@@ -223,7 +223,6 @@ def stream_put_consumer(effect: StreamPutConsumer, space: Keyspace) -> Undo:
 @applies(StreamDeleteConsumer)
 def stream_delete_consumer(effect: StreamDeleteConsumer, space: Keyspace) -> Undo:
     group = _group_at(space, effect.db, effect.key, effect.group)
-    space.begins_long(len(group.consumers[effect.consumer].pending))
     consumer = group.drop_consumer(effect.consumer)
     return _PutBackConsumer(effect.db, effect.key, effect.group, effect.consumer, consumer)
 

@@ -6,7 +6,6 @@ from makoredis.data.effects.base import Forget, PutBack, Undo
 from makoredis.data.effects.declaring import applies
 from makoredis.data.effects.strings import SetRange, SetString, SpliceString
 from makoredis.data.keyspace import Database, Keyspace
-from makoredis.data.values.module import BYTES_PER_ELEMENT
 
 KEEP_DEADLINE: Final = -1
 
@@ -31,14 +30,12 @@ def set_range(effect: SetRange, space: Keyspace) -> Undo:
     old = database.edit(effect.key)
     end = effect.offset + len(effect.data)
     if old is None:
-        space.begins_long(end // BYTES_PER_ELEMENT)
         created = bytearray(end)
         created[effect.offset :] = effect.data
         database.put(effect.key, created)
         return Forget(effect.db, effect.key)
     assert isinstance(old, bytes | bytearray)
     if isinstance(old, bytes):
-        space.begins_long(len(old) // BYTES_PER_ELEMENT)
         changed = bytearray(old)
         database.put(effect.key, changed)
         database.will_change(changed)
@@ -50,7 +47,6 @@ def set_range(effect: SetRange, space: Keyspace) -> Undo:
             space.note_overwritten(old, [(effect.offset, replaced)])
         undo = _RestoreRange(effect.db, effect.key, effect.offset, replaced, len(old))
     if effect.offset > len(changed):
-        space.begins_long((effect.offset - len(changed)) // BYTES_PER_ELEMENT)
         changed.extend(bytes(effect.offset - len(changed)))
     changed[effect.offset : effect.offset + len(effect.data)] = effect.data
     return undo

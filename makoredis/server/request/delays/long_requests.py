@@ -72,5 +72,4 @@ class LongRequests:
             if session.closed_reason is not None:
                 self._end(session)
             elif session.blocked is Wait.LONG_VALUE and known is not None and self.node.long_values.is_there(known[1]):
-                self.node.outbox.begin_long_value(sum(map(len, known[0])))  # it is about to be executed
                 self.clients.release(session)

@@ -65,7 +65,6 @@ class Home:
         lent = [(shard, run.effects.get(shard, [])) for shard in sorted(votes)]
         decision = Commit(id, node, state.epoch, ts, dependencies, lent)
         state.pending.logs_reads = True
-        state.space.begins_long(len(own))
         cross = CrossShard(id if votes else None, dependencies, [(state.shard, [])], [], state.reads_of(run.names, own))
         record = TransactionRecord(ts, own, None, run.notices, [], cross, run.answers[0] if run.answers else None)
         item = state.append(PendingTransaction(record, vector))

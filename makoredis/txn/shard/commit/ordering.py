@@ -246,7 +246,6 @@ class Ordering:
         reads = state.reads_of(place.names, access.effects)
         cross = CrossShard(prepare.id, transaction.dependencies, [], [], reads, logged)
         record = TransactionRecord(place.ts, access.effects, None, access.notices, [], cross)
-        state.space.begins_long(len(access.effects))
         state.outcomes[prepare.id] = state.append(PendingTransaction(record, transaction.vector), access.undo)
         state.note_used(place.names, [])
         self.results.hand_over(kept, may_wait=prepare.is_wide)

@@ -240,7 +240,6 @@ class Voting:
         state.clock.note_shown(decision.shown_us, decision.ts)
         by_shard = dict(decision.effects)
         effects = by_shard.get(state.shard, []) if by_shard else transaction.effects
-        state.space.begins_long(len(effects))
         notices = (decision.notices if state.shard == min(by_shard) else []) if by_shard else transaction.notices
         reads = state.reads_of(transaction.names(), effects)
         cross = CrossShard(id, decision.vector, [(state.shard, [])] if by_shard else [], [], reads)

@@ -111,9 +111,8 @@ def be_starved(world, node):
 
 
 def run_a_command_on_many_elements(world, node):
-    System.current = world.leader()
-    world.leader().node.outbox.begin_long_command(6000)
-    world.run(20)
+    world.leader().work(250 * MS)
+    world.run(260)
 
 
 def exchange_a_message_in_pieces(world, node):
@@ -135,16 +134,10 @@ def test_many_short_delays_are_no_progress(other_work, monkeypatch):
     assert [str(reply).split()[0] for reply in replies(client)] == ["UNKNOWN"]
 
 
-def test_a_scripts_signs_of_life_do_not_shorten_its_announced_silence():
+def test_a_long_command_of_the_leader_is_progress():
     world = impatient_world()
-    leader, client = world.leader(), world.send(world.follower().id, "INCR a")
-    leader.pause()
-    for _ in range(5):
-        System.current = leader
-        leader.node.outbox.begin_long(4 * TIMEOUT_MS / 1000)
-        leader.node.outbox.say_alive()
-        world.run(60)
-    world.run(2 * TIMEOUT_MS)
-    leader.resume()
+    client = world.send(world.follower().id, "INCR a")
+    world.leader().work(3 * TIMEOUT_MS * MS)
+    world.run(3 * TIMEOUT_MS)
     world.until(lambda: client.replies)
     assert replies(client) == [1]

@@ -1,0 +1,103 @@
+"""A node's side of its keepalive process (`watcher`, docs/adr/0265).
+
+Keepalives travel against the direction of messages, on the connections that the peers have dialled. So they never meet
+a frame that is half sent. They bypass TLS, because its state is in the node's process, and a peer takes them from the
+socket before TLS reads it. A forged keepalive can only delay an election.
+"""
+
+import os
+import socket
+import ssl
+import subprocess
+import sys
+from collections.abc import Callable
+from math import inf
+
+from makoredis.base.ids import NodeId
+from makoredis.cluster.net import watcher
+
+RESTART_SECONDS = 10.0
+"""The process is started at most this often."""
+_READ_BYTES = 4096
+
+
+def take_keepalives(sock: socket.socket) -> bytes:
+    """Reads the keepalives that are next on a connection that this node has dialled. Raises: what `recv` raises."""
+    receive = super(ssl.SSLSocket, sock).recv if isinstance(sock, ssl.SSLSocket) else sock.recv
+    data: bytes = receive(_READ_BYTES, socket.MSG_PEEK)
+    count = len(data) - len(data.lstrip(watcher.FIRST + watcher.NEXT))
+    return receive(count) if count else b""
+
+
+class Keepalives:
+    """Runs the process from the first peer's call on, and starts another one if it ends or does not read."""
+
+    def __init__(self, timeout_seconds: float, now: Callable[[], float], log: Callable[[str, str], None]) -> None:
+        """
+        Args:
+            timeout_seconds: the election timeout.
+        """
+        self._period_seconds = timeout_seconds / watcher.PERIODS_PER_TIMEOUT
+        self._now = now
+        self._log = log
+        self._sockets: dict[NodeId, socket.socket] = {}
+        self._process: subprocess.Popen[bytes] | None = None
+        self._control: socket.socket | None = None
+        self._ticks_fd = -1
+        self._started_at = -inf
+
+    def add(self, peer: NodeId, sock: socket.socket) -> None:
+        """Has keepalives sent on the connection that a peer has dialled."""
+        self._sockets[peer] = sock
+        self._send(peer, [sock.fileno()])
+
+    def remove(self, peer: NodeId) -> None:
+        """Has the process close its copy of a connection. The peer sees the end only then."""
+        if self._sockets.pop(peer, None) is not None:
+            self._send(peer, [])
+
+    def tick(self) -> None:
+        """Tells the process that the loop runs."""
+        try:
+            if self._process is not None:
+                os.write(self._ticks_fd, b".")
+            elif self._sockets and self._now() >= self._started_at + RESTART_SECONDS:
+                self._start()
+        except OSError as error:
+            self._fail(error)
+
+    def close(self) -> None:
+        """Ends the process."""
+        if self._process is not None:
+            self._process.kill()
+            self._process.communicate()
+        if self._control is not None:
+            self._control.close()
+        self._process = self._control = None
+
+    def _start(self) -> None:
+        self._started_at = self._now()
+        self._control, other_end = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
+        self._control.setblocking(False)
+        command = [sys.executable, "-I", "-S", watcher.__file__, str(os.getpid()), str(self._period_seconds)]
+        with other_end:
+            self._process = subprocess.Popen(
+                command, bufsize=0, stdin=subprocess.PIPE, stdout=other_end.fileno(), stderr=subprocess.DEVNULL
+            )
+        assert self._process.stdin is not None
+        self._ticks_fd = self._process.stdin.fileno()
+        os.set_blocking(self._ticks_fd, False)
+        for peer, sock in self._sockets.items():
+            self._send(peer, [sock.fileno()])
+
+    def _send(self, peer: NodeId, fds: list[int]) -> None:
+        try:
+            if self._control is not None:
+                socket.send_fds(self._control, [b"%d" % peer], fds)
+        except OSError as error:
+            self._fail(error)
+
+    def _fail(self, error: OSError) -> None:
+        reason = error.strerror or "error"
+        self._log("warning", f"no keepalive process ({reason}): until it restarts, long commands may cause elections")
+        self.close()

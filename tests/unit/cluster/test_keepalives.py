@@ -1,0 +1,71 @@
+"""The keepalive process, with this test's process as its node."""
+
+import select
+import socket
+import time
+from contextlib import closing
+
+import pytest
+
+from makoredis.base.ids import NodeId
+from makoredis.cluster.net.keepalives import RESTART_SECONDS, Keepalives, take_keepalives
+from makoredis.cluster.net.watcher import FIRST, NEXT, PERIODS_MAX, Watch
+
+PEER = NodeId(2)
+
+
+def test_only_cpu_time_without_a_tick_earns_a_keepalive_and_not_for_ever():
+    watch = Watch(0.1)
+    periods = [(True, 0.1), (False, 0.0001), (False, 0.1), (False, 0.01), (False, 0.0), (True, 0.1), (False, 0.1)]
+    assert [watch.look(*each) for each in periods] == [b"", b"", FIRST, NEXT, b"", b"", FIRST]
+    assert b"".join(watch.look(False, 0.1) for _ in range(2 * PERIODS_MAX)) == NEXT * (PERIODS_MAX - 1)
+
+
+def test_what_follows_keepalives_stays_in_the_socket():
+    here, there = socket.socketpair()
+    with here, there:
+        there.send(FIRST + NEXT + b"\x92" + NEXT)
+        assert [take_keepalives(here), take_keepalives(here), here.recv(9)] == [FIRST + NEXT, b"", b"\x92" + NEXT]
+
+
+@pytest.fixture
+def watched():
+    clock, lines = [0.0], []
+    keepalives = Keepalives(0.1, lambda: clock[0], lambda level, text: lines.append(text))
+    here, there = socket.socketpair()
+    with here, there, closing(keepalives):
+        keepalives.add(PEER, here)
+        keepalives.tick()
+        yield keepalives, here, there, clock, lines
+
+
+def work_until_readable(sock):
+    ends = time.monotonic() + 30
+    while not select.select([sock], [], [], 0)[0]:
+        assert time.monotonic() < ends
+        sum(range(1_000_000))  # one call into C
+
+
+def test_a_peer_gets_keepalives_and_then_the_end_of_its_connection(watched):
+    keepalives, here, there, _, lines = watched
+    work_until_readable(there)
+    assert take_keepalives(there).startswith(FIRST)
+    here.close()
+    keepalives.remove(PEER)
+    there.settimeout(30)
+    while take_keepalives(there):
+        pass
+    assert there.recv(1) == b"" and not lines
+
+
+def test_a_process_that_has_ended_is_replaced(watched):
+    keepalives, _, there, clock, lines = watched
+    keepalives._process.kill()
+    keepalives._process.wait()
+    keepalives.tick()
+    keepalives.tick()
+    assert len(lines) == 1 and keepalives._process is None
+    clock[0] += RESTART_SECONDS
+    keepalives.tick()
+    work_until_readable(there)
+    assert take_keepalives(there).startswith(FIRST)
