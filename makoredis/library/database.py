@@ -7,7 +7,7 @@ import time
 from collections.abc import Callable, Iterator, Mapping
 from itertools import count
 from random import Random
-from types import EllipsisType
+from types import EllipsisType, GeneratorType
 from typing import TYPE_CHECKING, Any, Final, Literal, Self, TypeVar
 
 from redis import Redis
@@ -16,7 +16,7 @@ from redis.connection import parse_url
 from makoredis.library.errors import Conflict, DatabaseError, Unavailable, UnknownOutcome
 from makoredis.library.snapshot import Snapshot
 from makoredis.library.transaction import Changes, Transaction, WriteBatch
-from makoredis.library.transport import CommandTransport
+from makoredis.library.transport import THREAD_WRITES, CommandTransport
 from makoredis.library.views import (
     TABLES,
     TABLES_END,
@@ -71,7 +71,7 @@ class Table(ReadView, WriteView):
         """Calls a function with a transaction and commits it, until there is no conflict. Returns the last result.
 
         If the function raises after reading something that has changed since, it is retried too: it may have seen a
-        state that never existed.
+        state that never existed. A conflict of another transaction is retried only if the call has written nothing.
 
         Args:
             attempts: after so many, `Conflict` is raised; None: no limit.
@@ -83,11 +83,13 @@ class Table(ReadView, WriteView):
             raise ValueError("attempts must be at least 1")
         pause_max = BACKOFF_SECONDS_FIRST
         for attempt in count(1):
+            self._transport.check_open()
+            changes, writes = Changes(self._transport), THREAD_WRITES.count
             try:
-                with self.transaction() as txn:
-                    return _finished(_attempt(function, txn))
+                with Transaction(self._transport, self._prefix, changes) as txn:
+                    return _finished(_attempt(function, txn, changes), changes)
             except Conflict:
-                if attempt == attempts:
+                if attempt == attempts or (THREAD_WRITES.count != writes and not changes.has_conflicted):
                     raise
             time.sleep(_JITTER.uniform(0, pause_max))
             pause_max = min(2 * pause_max, BACKOFF_SECONDS_MAX)
@@ -120,22 +122,35 @@ class Table(ReadView, WriteView):
         changes.commit()
 
 
-def _attempt(function: Callable[[Transaction], T], txn: Transaction) -> T:
+def _attempt(function: Callable[[Transaction], T], txn: Transaction, changes: Changes) -> T:
     try:
         return function(txn)
     except Exception as error:
-        if txn.is_open and not isinstance(error, Conflict | Unavailable | UnknownOutcome) and txn.has_conflict():
+        is_own = not isinstance(error, Conflict | Unavailable | UnknownOutcome)
+        if is_own and txn.is_open and not changes.is_single_read() and txn.has_conflict():
+            changes.has_conflicted = True
             raise Conflict("something that the transaction read has changed") from error
         raise
 
 
-def _finished(result: T) -> T:
-    """Raises: TypeError if the function has only made a coroutine."""
+def _finished(result: T, changes: Changes) -> T:
+    """Raises: TypeError if the function has only made a coroutine or a generator."""
+    if inspect.isgenerator(result) and _is_put_off(result, changes):
+        raise TypeError("the function has returned a generator, which would run after the commit; return a list")
     if inspect.iscoroutine(result):
         result.close()
     elif not inspect.isasyncgen(result):
         return result
     raise TypeError("run() cannot await; pass an ordinary function, as in `await asyncio.to_thread(db.run, function)`")
+
+
+def _is_put_off(generator: "GeneratorType[Any, Any, Any]", changes: Changes) -> bool:
+    """Returns whether a generator holds the transaction's work, and not only results that were read before."""
+    if inspect.getgeneratorstate(generator) != inspect.GEN_CREATED:
+        return False
+    if changes.is_unused() and generator.gi_code.co_name != "<genexpr>":
+        return True
+    return any(isinstance(each, Transaction) for each in inspect.getgeneratorlocals(generator).values())
 
 
 class Database(Table):

@@ -10,7 +10,7 @@ class Conflict(DatabaseError):
 
 
 class Unavailable(DatabaseError):
-    """No node, or no leader, could be reached. A later retry is safe."""
+    """No node, no leader, or too few replicas could be reached. A later retry is safe."""
 
 
 class PositionLost(DatabaseError):

@@ -53,6 +53,8 @@ class Changes:
         self.ttls_ms: dict[bytes, int] = {}
         """Of each key's last write; 0: none."""
         self.is_over = False
+        self.has_conflicted = False
+        """Whether the transaction has ended because something that it read had changed."""
 
     def check_open(self) -> None:
         if self.is_over:
@@ -69,11 +71,18 @@ class Changes:
     def is_written(self, key: bytes) -> bool:
         return key in self.writes or any(span.includes(key) for span in self.cleared)
 
+    def is_unused(self) -> bool:
+        return not (self.reads or self.scans or self.cleared or self.writes)
+
+    def is_single_read(self) -> bool:
+        """Returns whether at most one key was read. That is serializable by itself."""
+        return not self.scans and len(self.reads) < 2
+
     def commit(self) -> None:
         """Raises: Conflict, and what the transport raises."""
         is_write = bool(self.writes or self.cleared)
-        if not is_write and not self.scans and len(self.reads) < 2:
-            return  # a single read is serializable by itself
+        if not is_write and self.is_single_read():
+            return
         deletes = [key for key, value in self.writes.items() if value is None]
         puts = {key: value for key, value in self.writes.items() if value is not None}
         keys = [*self.reads, *deletes, *puts]
@@ -88,6 +97,7 @@ class Changes:
             words += (value, self.ttls_ms[key])
         name = "EVAL" if is_write else "EVAL_RO"
         if not self.transport.call(name, _COMMIT, len(keys), *keys, *words, is_write=is_write):
+            self.has_conflicted = True
             raise Conflict("something that the transaction read has changed")
 
 
@@ -144,9 +154,9 @@ class Transaction(ReadView, WriteView):
     different moments.
     """
 
-    def __init__(self, transport: CommandTransport, prefix: bytes) -> None:
+    def __init__(self, transport: CommandTransport, prefix: bytes, changes: Changes | None = None) -> None:
         super().__init__(prefix)
-        self._changes = Changes(transport)
+        self._changes = changes or Changes(transport)
         self._writes = self._changes.writes = SortedDict()
 
     def table(self, name: str) -> Self:
@@ -174,6 +184,8 @@ class Transaction(ReadView, WriteView):
     def has_conflict(self) -> bool:
         """Whether something that was read has changed since."""
         reads = Changes(self._changes.transport)
+        if self._changes.is_single_read():
+            return any(reads.transport.get(key) != value for key, value in self._changes.reads.items())
         reads.reads, reads.scans = self._changes.reads, self._changes.scans
         try:
             reads.commit()

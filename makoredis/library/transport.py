@@ -8,7 +8,7 @@ import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from functools import partial
-from threading import Lock
+from threading import Lock, local
 from typing import Any, Final
 
 import redis
@@ -36,10 +36,20 @@ PLAIN_SECONDS: Final = 10.0
 """After a server has refused MAKO ONCE and taken the write without it, it is not tried for this long."""
 _CONNECTIONS_MAX: Final = 1 << 30
 """In place of redis-py's limit: each thread needs at most one."""
+_OF_UNIX_SOCKETS: Final = ("path", "connection_class", "engine")
 
 
 class _NotRun(Exception):
     """A node has failed in a way that allows sending the command to another."""
+
+
+class _ThreadWrites(local):
+    """Counts the calls of the present thread, to any database, that may have changed something."""
+
+    count = 0
+
+
+THREAD_WRITES: Final = _ThreadWrites()
 
 
 class CommandTransport:
@@ -90,8 +100,19 @@ class CommandTransport:
 
     def call(self, *words: Word, is_write: bool) -> Any:
         """A command's reply. Raises: DatabaseError, Unavailable, UnknownOutcome."""
-        if not is_write or not self._retry_seconds or monotonic() < self._plain_until:
-            return self._call_any(partial(_ask, words), is_write=is_write)
+        if not is_write:
+            return self._call_any(partial(_ask, words), is_write=False)
+        try:
+            reply = self._write(words)
+        except UnknownOutcome:
+            THREAD_WRITES.count += 1
+            raise
+        THREAD_WRITES.count += reply != 0  # DEL, SETNX and a commit return 0 if they have changed nothing
+        return reply
+
+    def _write(self, words: Sequence[Word]) -> Any:
+        if not self._retry_seconds or monotonic() < self._plain_until:
+            return self._call_any(partial(_ask, words), is_write=True)
         try:
             return self._write_once(words)
         except Refused:
@@ -166,6 +187,8 @@ class CommandTransport:
             self.check_open()
             if name not in self._pools:
                 arguments = {"max_connections": _CONNECTIONS_MAX, **self._nodes[node], **options}
+                if "host" in options and "path" in arguments:  # a redirection leads from a Unix socket to a port
+                    arguments = {key: value for key, value in arguments.items() if key not in _OF_UNIX_SOCKETS}
                 self._pools[name] = redis.ConnectionPool(**arguments)
             return self._pools[name]
 
@@ -221,5 +244,5 @@ def _translated(error: Exception) -> DatabaseError:
     text = str(error)
     if text.startswith("UNKNOWN "):
         return UnknownOutcome(text.removeprefix("UNKNOWN "))
-    is_retryable = isinstance(error, exceptions.TryAgainError) or text.startswith("BUSY ")
+    is_retryable = isinstance(error, exceptions.TryAgainError) or text.startswith(("BUSY ", "NOREPLICAS "))
     return Unavailable(text) if is_retryable else DatabaseError(text)
