@@ -6,7 +6,7 @@ from collections import deque
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from typing import Annotated, Any
-from urllib.parse import quote_from_bytes, unquote_to_bytes, urlencode
+from urllib.parse import quote_from_bytes, unquote, unquote_to_bytes, urlencode
 
 import msgspec
 import trio
@@ -64,7 +64,8 @@ class NewNode(msgspec.Struct, forbid_unknown_fields=True):
 
 
 def is_api_path(path: str) -> bool:
-    return re.match(r"/(kv|shards|nodes)(/|$)", path) is not None
+    """Returns whether a path is meant for the API, even with a stray slash or an escape in its first part."""
+    return re.match(r"/+(kv|shards|nodes)(/|$)", unquote(path)) is not None
 
 
 class Api:
@@ -88,7 +89,8 @@ class Api:
         collection, slash, name = request.path[1:].partition("/")
         handlers = self._routes.get(f"/{collection}{slash}")
         if handlers is None:
-            raise HttpError(404, "not found; valid paths: /kv /kv/{key} /shards /nodes /nodes/{id}")
+            status = 404 if collection == "shards" else 400  # for the others, 404 means that a key or node is missing
+            raise HttpError(status, "not found; valid paths: /kv /kv/{key} /shards /nodes /nodes/{id}")
         if request.method not in handlers:
             raise HttpError(405, f"{request.method} is not allowed here", [("Allow", ", ".join(handlers))])
         value_bytes_max = min(VALUE_BYTES_MAX, self._server.config.request_limits.bulk_bytes_max)

@@ -70,7 +70,7 @@ class Pages:
             valid = " ".join(path for path in self._by_path if not path.startswith("/console/"))
             return text_response(404, f"not found; valid paths: {valid}")
         if request.method not in ("GET", "HEAD"):
-            return text_response(405, "only GET and HEAD are allowed")
+            return text_response(405, "only GET and HEAD are allowed", [("Allow", "GET, HEAD")])
         return await page(request)
 
     def _on_loop(self, respond: Callable[[Request], Response]) -> Page:

@@ -66,9 +66,11 @@ def vitals(server: Server, sync_p99_us: int | None, errors_per_second: float) ->
     recent = [entry for entry in islice(server.slowlog.entries, SLOW_ENTRIES_MAX) if entry.at > since]
     slowest = nlargest(SLOW_COMMANDS_MAX, recent, key=lambda entry: entry.duration_us)
     may_mark = server.node.levels.active >= FORWARDED_CLIENTS
+    own_names = {secret: name for name, secret in server.config.renamed.items()}  # the console needs no login
+    typed = [each.argv[0].upper().decode("latin-1") for each in slowest]
     slow = [
-        SlowCommand(each.at, each.argv[0].upper().decode("latin-1"), each.duration_us, each.is_forwarded)
-        for each in slowest
+        SlowCommand(each.at, own_names.get(name, name), each.duration_us, each.is_forwarded)
+        for each, name in zip(slowest, typed)
         if may_mark or not each.is_forwarded
     ]
     limit = server.config.maxmemory_bytes

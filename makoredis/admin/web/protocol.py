@@ -26,6 +26,7 @@ _COMMON_HEADERS = (
     ("Cross-Origin-Resource-Policy", "same-origin"),
 )
 _INERT = "default-src 'none'; frame-ancestors 'none'; sandbox"
+_ABSOLUTE_TARGET = re.compile(r"https?://([^/?]*)/?(.*)", re.IGNORECASE)
 _ENTITY_TAG = re.compile(r'(W/)?"([\x21\x23-\x7e\x80-\xff]*)"')
 _ENTITY_TAGS = re.compile(rf"[ \t,]*+({_ENTITY_TAG.pattern}[ \t]*+(,[ \t,]*+|$))*+")
 
@@ -102,8 +103,8 @@ class Response:
     """The Content-Security-Policy. By default a browser may load and run nothing."""
 
 
-def text_response(status: int, text: str) -> Response:
-    return Response(status, "text/plain; charset=utf-8", f"{text}\n".encode())
+def text_response(status: int, text: str, headers: Headers = ()) -> Response:
+    return Response(status, "text/plain; charset=utf-8", f"{text}\n".encode(), headers)
 
 
 def json_response(status: int, value: object, headers: Headers = ()) -> Response:
@@ -143,14 +144,24 @@ class Connection:
         for raw_name, raw_value in event.headers:
             name, value = raw_name.decode(), raw_value.decode("latin-1")
             headers[name] = f"{headers[name]},{value}" if name in headers else value
-        self._request = Request(event.method.decode(), event.target.decode("latin-1"), headers)
+        target = event.target.decode("latin-1")
+        if absolute := _ABSOLUTE_TARGET.fullmatch(target):  # its host replaces the header (RFC 9112, 3.2.2)
+            headers["host"], target = absolute[1], f"/{absolute[2]}"
+        self._request = Request(event.method.decode(), target, headers)
+        if not target.startswith("/"):
+            raise h11.RemoteProtocolError("the target must be a path or an absolute URL")
+        if "content-length" in headers and "transfer-encoding" in headers:  # a proxy may have used the other one
+            raise h11.RemoteProtocolError("Content-Length and Transfer-Encoding exclude each other")
         if headers.get("content-length", "0") == "0" and "transfer-encoding" not in headers:
             self._parser.next_event()  # the end of the message
         return self._request
 
     async def read_body(self, bytes_max: int) -> bytes:
-        """Raises: HttpError for a longer one."""
+        """Raises: HttpError for a longer one, and for one that is compressed."""
         assert self._request is not None
+        if self._request.headers.get("content-encoding", "").lower() not in ("", "identity"):  # RFC 9110, 15.5.16
+            text = "Content-Encoding is not supported; send the value as it is to be stored"
+            raise HttpError(415, text, [("Accept-Encoding", "identity")])
         too_long = HttpError(413, f"the body is longer than {bytes_max} bytes")
         if int(self._request.headers.get("content-length", "0")) > bytes_max:
             raise too_long
