@@ -34,21 +34,25 @@ _PATTERNS_KEPT: Final = 64
 _TEXT_MAX: Final = 1 << 24
 """What `concat` makes is not longer."""
 _BYTES_PER_STEP: Final = 16
+_LETTERS_PER_STEP: Final = 128
+"""Strings are compared and joined at the speed of memory."""
 _BYTES_PER_INSTRUCTION: Final = 64
 """Of a text, for each instruction of a pattern: what a step takes where RE2 is slowest."""
 
 
 def steps(compute: Callable[..., Operand], operands: Sequence[Operand]) -> int:
     """About how many steps an operator or function takes, each as long as to compare two numbers."""
-    size, pairs = 0, 1
+    size, letters, pairs = 0, 0, 1
     for each in operands:
-        if isinstance(each, _SIZED):
-            size += len(each) if type(each) is str else len(encode(each))
-            pairs *= 1 if type(each) is str else len(each)
+        if type(each) is str:
+            letters += len(each)
+        elif isinstance(each, _CONTAINERS):
+            size += len(encode(each))
+            pairs *= len(each)
     if compute in _WITH_PATTERNS:
         patterns = operands[1] if isinstance(operands[1], Nodes) else operands[1:]
-        return pairs + (1 + size // _BYTES_PER_INSTRUCTION) * sum(map(_instructions, patterns))
-    return pairs + size // _BYTES_PER_STEP
+        return pairs + (1 + (size + letters) // _BYTES_PER_INSTRUCTION) * sum(map(_instructions, patterns))
+    return pairs + size // _BYTES_PER_STEP + letters // _LETTERS_PER_STEP
 
 
 def _instructions(pattern: Operand) -> int:

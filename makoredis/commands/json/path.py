@@ -165,9 +165,7 @@ class _Parser:
         if self.text.startswith("*", self.at):
             return self.star(), None
         if self.take("?"):
-            start_at = self.at
-            test = condition(self.operation(_OR))
-            return filtered(test, self.at - start_at), None
+            return filtered(condition(self.operation(_OR))), None
         if bounds := self.match(_SLICE):
             start, end, step = [None if bound is None else _saturated(bound) for bound in bounds.groups()]
             return slice_of(start or 0, end, step or 1), None
@@ -209,7 +207,6 @@ class _Parser:
             second = self.operation(_TIGHTNESS[name] + 1)
             if _TIGHTNESS[name] <= _AND:
                 second = condition(second)
-                first = first if rest else condition(first)
             rest.append((name, second))
         return operations(first, rest) if rest else first
 

@@ -16,15 +16,15 @@ from makoredis.data.values import Document
 Found = tuple[Place, Json]
 """A value, and where it is."""
 
-STEPS_MIN: Final = 1_000_000
-STEPS_PER_BYTE: Final = 2
+STEPS_MIN: Final = 2_000_000
+STEPS_PER_BYTE: Final = 4
 """How many steps a search may take, each of about 1 µs: so many for any document, and so many more for each byte of its
 text. To look at everything in it, with several conditions, takes up to two for each byte."""
 _KEYS_PER_STEP: Final = 8
 
 _REPEATED_BYTES_PER_STEP: Final = 16
-_FREE_FILTER_LENGTH: Final = 256
-_FILTER_LENGTH_PER_STEP: Final = 64
+_PART_STEPS: Final = 0.25
+"""A condition or an argument costs this much when it is evaluated, beside its operators and selectors."""
 
 
 class Search:
@@ -34,11 +34,11 @@ class Search:
 
     def __init__(self, document: Document) -> None:
         self.root = document.root
-        self.steps_left = STEPS_MIN + STEPS_PER_BYTE * document.text_bytes
+        self.steps_left: float = STEPS_MIN + STEPS_PER_BYTE * document.text_bytes
         self.from_root: dict[Path, Operand] = {}
         """What paths within filters that begin at the root have found."""
 
-    def spend(self, steps: int) -> None:
+    def spend(self, steps: float) -> None:
         """Raises: ClientError when there were too many."""
         self.steps_left -= steps
         if self.steps_left < 0:
@@ -69,6 +69,8 @@ class Path:
             return _find_one(self.keys, start)
         found: list[Found] = [((), start)]
         for select in self.selectors:
+            if not found:
+                break
             if select is None:
                 found = [each for place, value in found for each in _descend(place, value, search)]
                 continue
@@ -183,12 +185,8 @@ def slice_of(start: int, end: int | None, step: int) -> Selector:
     return select
 
 
-def filtered(test: Expression, length: int) -> Selector:
-    """Returns a filter. A long one costs steps by the `length` of its text, because not all its parts count theirs."""
-    cost = max(length - _FREE_FILTER_LENGTH, 0) // _FILTER_LENGTH_PER_STEP
-
+def filtered(test: Expression) -> Selector:
     def select(value: Json, search: Search) -> Iterable[tuple[str | int, Json]]:
-        search.spend(cost * _steps((), value))
         return [(key, child) for key, child in _children(value) if test(child, search)]
 
     return select
@@ -206,7 +204,7 @@ def applied(compute: Callable[..., Operand], arguments: Sequence[Expression]) ->
 
     def evaluate(current: Json, search: Search) -> Operand:
         operands = [argument(current, search) for argument in arguments]
-        search.spend(steps(compute, operands))
+        search.spend(steps(compute, operands) + _PART_STEPS * len(operands))
         try:
             return compute(*operands)
         except (OverflowError, ValueError):  # a number is too large, infinite or NaN
@@ -216,20 +214,36 @@ def applied(compute: Callable[..., Operand], arguments: Sequence[Expression]) ->
 
 
 def operations(first: Expression, rest: Sequence[tuple[str, Expression]]) -> Expression:
-    """Operators with their second operands, one after the other."""
+    """Returns operators with their second operands, one after the other. `&&` and then `||` come last in `rest`."""
+    computed = [(name, operand) for name, operand in rest if name in OPERATORS]
+    expression = _computed(first, computed) if computed else first
+    for logical in ("&&", "||"):
+        if tests := [operand for name, operand in rest if name == logical]:
+            expression = _until(logical == "||", [condition(expression), *tests])
+    return expression
 
+
+def _until(decisive: bool, tests: Sequence[Expression]) -> Expression:
+    """Returns an expression that evaluates conditions until one has the decisive result, and pays only for those."""
+
+    def evaluate(current: Json, search: Search) -> Operand:
+        for test in tests:
+            search.spend(_PART_STEPS)
+            if test(current, search) is decisive:
+                return decisive
+        return not decisive
+
+    return evaluate
+
+
+def _computed(first: Expression, rest: Sequence[tuple[str, Expression]]) -> Expression:
     def evaluate(current: Json, search: Search) -> Operand:
         result = first(current, search)
         for name, operand in rest:
-            if name == "||":
-                result = _holds(result) or operand(current, search)
-            elif name == "&&":
-                result = _holds(result) and operand(current, search)
-            else:
-                second = operand(current, search)
-                compute = OPERATORS[name]
-                search.spend(steps(compute, (result, second)))
-                result = compute(result, second)
+            second = operand(current, search)
+            compute = OPERATORS[name]
+            search.spend(steps(compute, (result, second)))
+            result = compute(result, second)
         return result
 
     return evaluate

@@ -18,8 +18,9 @@ from makoredis.data.aggregation import AGGREGATIONS, TIME_WEIGHTED, Aggregation,
 from makoredis.data.values import TimeSeries
 
 GAP_BUCKETS_MAX: Final = 1_000_000
-"""So many buckets without samples one query may have filled in."""
-_TOO_MANY_GAPS = ClientError(f"ERR TSDB: EMPTY would add more than {GAP_BUCKETS_MAX} buckets")
+"""A query may fill in so many buckets without samples for one series."""
+ALL_GAP_BUCKETS_MAX: Final = 10_000_000
+"""This limit is for all series of a command together, whose rows then take about 1 GB."""
 _TIME_WEIGHTED = AGGREGATIONS[TIME_WEIGHTED]
 _LAST = AGGREGATIONS[7]
 
@@ -33,11 +34,12 @@ class GapBudget:
     def __init__(self) -> None:
         self._count = 0
 
-    def spend(self) -> None:
-        """Counts one bucket. Raises: ClientError above the limit."""
+    def spend(self, of_series: int) -> None:
+        """Counts one bucket, which makes so many for its series. Raises: ClientError above a limit."""
         self._count += 1
-        if self._count > GAP_BUCKETS_MAX:
-            raise _TOO_MANY_GAPS
+        if of_series > GAP_BUCKETS_MAX or self._count > ALL_GAP_BUCKETS_MAX:
+            limit = GAP_BUCKETS_MAX if of_series > GAP_BUCKETS_MAX else ALL_GAP_BUCKETS_MAX
+            raise ClientError(f"ERR TSDB: EMPTY would add more than {limit} buckets")
 
 
 def rows(
@@ -149,14 +151,18 @@ class _Buckets:
             return
         first = self._start_of(query.first if has_earlier else self.timestamps[start])
         last = self._start_of(query.last if has_later else self.timestamps[stop - 1])
-        step = query.bucket_ms
+        step, count = query.bucket_ms, 0
+        filling: list[float] = []
         for begin in range(last, first - 1, -step) if is_reversed else range(first, last + 1, step):
             place = bisect_left(self.timestamps, max(begin, 0), start, stop)
             places = range(place, bisect_left(self.timestamps, begin + step, place, stop))
             row = self._row(begin, places) if places else None
             if row is None:
-                gaps.spend()
-                row = self._shown_at(begin), [self._of_gap(each, begin) for each in query.aggregations]
+                count += 1
+                gaps.spend(count)
+                if not filling or _LAST in query.aggregations or _TIME_WEIGHTED in query.aggregations:
+                    filling = [self._of_gap(each, begin) for each in query.aggregations]  # else the rows share it
+                row = self._shown_at(begin), filling
             yield row
 
     def _shown_at(self, start: int) -> int:

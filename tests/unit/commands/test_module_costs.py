@@ -58,7 +58,11 @@ def test_the_names_of_removed_members_are_freed(access, line):
 
 @pytest.mark.parametrize(
     "condition",
-    ["@" + ".*" * 500, "concat(" + "1," * 500 + "1)", "||".join(["(" + "||".join(["(@.a||@.a||@.a)"] * 7) + ")"] * 7)],
+    [
+        "||".join(["@.*.*"] * 100),
+        "concat(" + "1," * 500 + "1)",
+        "||".join(["(" + "||".join(["(@.a||@.a||@.a)"] * 7) + ")"] * 7),
+    ],
     ids=["selectors", "arguments", "brackets"],
 )
 def test_a_long_filter_counts_as_steps(access, monkeypatch, condition):

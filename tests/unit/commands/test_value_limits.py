@@ -97,7 +97,7 @@ def test_a_refused_insert_changes_no_array(access):
     "line", ["TS.MRANGE - + AGGREGATION sum 1 EMPTY FILTER x=y", "TS.NRANGE 2 a b - + AGGREGATION sum sum 1 EMPTY"]
 )
 def test_all_series_of_a_query_share_the_limit_on_empty_buckets(access, monkeypatch, line):
-    monkeypatch.setattr(rows, "GAP_BUCKETS_MAX", 100)
+    monkeypatch.setattr(rows, "ALL_GAP_BUCKETS_MAX", 100)
     for key in "ab":
         run(access, f"TS.ADD {key} 1 1 LABELS x y")
         run(access, f"TS.ADD {key} 80 1")
