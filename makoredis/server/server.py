@@ -9,7 +9,6 @@ import socket
 from collections.abc import Callable
 from contextlib import ExitStack, closing
 from functools import partial
-from pathlib import Path
 from typing import Any, Protocol
 
 import trio
@@ -104,7 +103,7 @@ from makoredis.server.scripts.scripting import Scripting
 from makoredis.server.sessions.clients import ClientTable
 from makoredis.server.sessions.session import Session, Wait
 from makoredis.server.settings.admission import Admission
-from makoredis.server.settings.local import LocalSettings, has_cold_values
+from makoredis.server.settings.local import LocalSettings, apply_stored_parameters
 from makoredis.server.settings.replication import SharedSettings
 from makoredis.server.state.conditions import Conditions
 from makoredis.server.state.monitors import Monitors
@@ -154,7 +153,7 @@ class Server(Stages):
         """The node and the reporter call the server, so it builds them too. Raises: what `open_node` raises."""
         self.config = config
         self.memory = MemoryMeter()  # first, so that it counts what is recovered as data
-        config.data.cold_values |= has_cold_values(Path(config.directory))
+        apply_stored_parameters(config)
         self._has_cold = config.data.cold_values
         self.node = node = open_node(self)
         loaded_bytes = self.memory.used()

@@ -67,6 +67,8 @@ class Restore:
         """The numbers of keys, by database and by the minute in which they expire; 0 for those that do not."""
         self._before: list[Words] = []
         self._settings: Entries = {}
+        self._present: dict[bytes, bytes] = {}
+        """These are the target's values of the backup's parameters."""
         self._libraries = 0
         self._takeovers: Records | None = None
         """The target has these records, and a whole restore ends them."""
@@ -132,8 +134,10 @@ class Restore:
             self._before = self._missing_definitions(definitions.catalog)
         for each in takeovers_of(b"".join(entries.get(TAKEOVERS) or ())):
             self._warnings.append(f"the backup is from an unfinished takeover, so it may lack keys of {each.source}")
-        entries = self._settable(of_files) | entries
-        self._settings = self._wanted_settings({key: value for key, value in entries.items() if key != TAKEOVERS})
+        entries = {key: value for key, value in entries.items() if key != TAKEOVERS}
+        own = self._own_parameters(entries, of_files) if self._is_whole else set()
+        entries = self._settable({key: value for key, value in of_files.items() if key not in own}) | entries
+        self._settings = self._wanted_settings({key: value for key, value in entries.items() if key not in own})
         commands = settings.commands_of(self._settings, self._target)
         capacity = self._load.check([*self._before, *commands])
         if not capacity.is_known:
@@ -188,13 +192,28 @@ class Restore:
             return False
         return True
 
+    def _own_parameters(self, entries: Entries, of_files: Entries) -> set[bytes]:
+        """Returns the backup's parameters that yield to the target's, and warns of those that differ."""
+        values = {key: value for key, value in (of_files | entries).items() if not key.startswith(USER)}
+        self._present = settings.present_values(values, self._target)
+        own = settings.own_parameters(entries, of_files, self._target)
+        for key in sorted(own):
+            if (value := values[key]) and value[0] != self._present.get(key):
+                remedy = f"CONFIG SET {key.decode()} {shown(value[0])} takes the backup's"
+                self._warnings.append(f"the backup's {key.decode()} is left out: the target keeps its own; {remedy}")
+        return own
+
+    def _changed_parameters(self) -> dict[str, str]:
+        changed = {key: value[0] for key, value in self._settings.items() if value and not key.startswith(USER)}
+        return {key.decode(): value.decode() for key, value in changed.items() if value != self._present.get(key)}
+
     def _settable(self, of_files: Entries) -> Entries:
         """Leaves out the parameters of the source's files that the target has already, or takes only from a file."""
         entries = dict(of_files)
         for key, value in of_files.items() if self._is_whole else ():
             if key.startswith(USER) or value is None:
                 continue
-            if self._target.send([(0, (b"CONFIG", b"GET", key))]) == [[key, *value]]:
+            if self._present.get(key) == value[0]:
                 del entries[key]
             elif not self._may_send(b"CONFIG", b"SET", key, *value):
                 del entries[key]
@@ -269,6 +288,7 @@ class Restore:
             "indexes": sum(words[:2] == (b"MAKO", b"DEFINE") for words in self._before),
             "users": sum(key.startswith(USER) and value is not None for key, value in self._settings.items()),
             "parameters": sum(not key.startswith(USER) for key in self._settings),
+            "changed_parameters": self._changed_parameters(),
             "deleted": self._deleted,
             "overwritten": load.present if wanted.replaces else 0,
             "kept": load.total - keys,
@@ -291,4 +311,6 @@ def outcome_text(counts: dict[str, Any], summary: str) -> str:
         "indexes": f"search indexes and dictionaries {were} created",
     }
     text = "; ".join([summary, *(f"{counts[name]:,} {note}" for name, note in notes.items() if counts[name])])
+    for name, value in counts["changed_parameters"].items():
+        text += f"; {name} {'would be' if counts['dry_run'] else 'was'} set to {value!r}"
     return f"dry run, nothing was changed: {text}" if counts["dry_run"] else text

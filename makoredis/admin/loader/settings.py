@@ -1,9 +1,12 @@
 """Which of a backup's users and parameters a restore sets."""
 
+from collections.abc import Iterable
+
 from makoredis.admin.common.wire import Failed, Words, error_text
 from makoredis.admin.loader.capacity import Capacity
 from makoredis.admin.loader.sizes import Sizes
-from makoredis.admin.loader.target import Target
+from makoredis.admin.loader.target import Target, as_dict
+from makoredis.server.config.parameters import PARAMETERS
 from makoredis.server.settings.model import DEFAULT_USER, ENCODING_LIMITS, USER, Entries, is_open
 from makoredis.server.users.user import DEFAULT, user_from
 from resp.replies import Error
@@ -27,6 +30,27 @@ def has_users(target: Target) -> bool:
     if lines is None or len(lines) > 1:
         return True
     return {rule for rule in lines[0].split()[2:] if "sanitize" not in rule} != _UNRESTRICTED
+
+
+def present_values(keys: Iterable[bytes], target: Target) -> dict[bytes, bytes]:
+    """Returns the target's values of some parameters, as far as it shows them."""
+    replies = target.send([(0, (b"CONFIG", b"GET", key)) for key in keys])
+    return {reply[0]: reply[1] for reply in replies if isinstance(reply, list) and len(reply) == 2}
+
+
+def own_parameters(entries: Entries, of_files: Entries, target: Target) -> set[bytes]:
+    """Returns the parameters of a backup in whose place the target keeps its own.
+
+    It keeps what its files state. The source's files describe the source's machine, so they also yield to any other
+    choice of the target, and their parameters on memory apply together or not at all.
+    """
+    status = as_dict(target.look(b"MAKO", b"STATUS", b"LOCAL") or [])
+    stated = {name.encode() for name in status.get("stated_parameters", ())}
+    present = present_values({*_OF_MEMORY, *(key for key in of_files if not is_of_users(key))}, target)
+    chosen = stated | {key for key, value in present.items() if value.decode() != PARAMETERS[key.decode()].default}
+    if not chosen.isdisjoint(_OF_MEMORY):
+        chosen |= _OF_MEMORY.keys()
+    return {key for key in (stated & entries.keys()) | (chosen & of_files.keys()) if not is_of_users(key)}
 
 
 def unsuitable(entries: Entries, capacity: Capacity, sizes: Sizes) -> dict[bytes, str]:

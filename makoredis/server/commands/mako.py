@@ -108,6 +108,7 @@ def local_status(server: "Server") -> Map:
             *server.archives.status(),
             (b"standby", server.standby.status()),
             (b"takeovers", [each.source.encode() for each in takeovers_of(server.settings.local.takeovers())]),
+            (b"stated_parameters", [*server.settings.local.stated_parameters()]),
         ]
     )
 

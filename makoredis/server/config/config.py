@@ -78,8 +78,10 @@ class Config:
         self._refresh_data()
         table.values["client-output-buffer-limit"] = self.set_output_limits(table["client-output-buffer-limit"])
 
-    def _refresh_data(self) -> None:
-        table, data = self.table, self.data
+    def preview(self, values: dict[str, str]) -> None:
+        """Lets the data follow other encoding limits than the table's, until the next change or preview."""
+        table, data = ParameterTable(), self.data
+        table.values = self.table.values | values
         data.hash_max_listpack_entries = table.integer("hash-max-listpack-entries")
         data.hash_max_listpack_value = table.integer("hash-max-listpack-value")
         data.list_max_listpack_size = table.integer("list-max-listpack-size")
@@ -91,6 +93,10 @@ class Config:
         data.hll_sparse_max_bytes = table.integer("hll-sparse-max-bytes")
         data.stream_node_max_bytes = table.integer("stream-node-max-bytes")
         data.stream_node_max_entries = table.integer("stream-node-max-entries")
+
+    def _refresh_data(self) -> None:
+        table, data = self.table, self.data
+        self.preview({})
         data.proto_max_bulk_len = table.integer("proto-max-bulk-len")
         data.filters = FilterConfig(
             bf_error_rate=float(table["bf-error-rate"]),

@@ -23,6 +23,7 @@ from makoredis.server.settings.model import (
     COLD_VALUES,
     CREATED,
     DEFAULT_USER,
+    ENCODING_LIMITS,
     REQUIREPASS,
     SHARED_PARAMETERS,
     SINCE_CLIENT_MEMORY,
@@ -104,6 +105,7 @@ class LocalSettings:
         if self._acl.has_passwords():
             self.stated |= self.users([DEFAULT])
         self._refresh()
+        self._config.preview({})
         self.restore_password()
         if self._stored() != known:
             self.save()
@@ -151,6 +153,10 @@ class LocalSettings:
         """Those of some parameters that are shared."""
         shared = SHARED_PARAMETERS.intersection(ALIASES.get(name.lower(), name.lower()) for name in names)
         return {name.encode(): [self._config.table[name].encode("utf-8", "surrogateescape")] for name in sorted(shared)}
+
+    def stated_parameters(self) -> list[bytes]:
+        """Returns the names of the shared parameters that this node's files or command line gave at its start."""
+        return sorted(key for key in self.stated if not key.startswith(USER) and key != REQUIREPASS)
 
     def users(self, names: Iterable[bytes]) -> Entries:
         return {USER + name: None if (user := self._acl.users.get(name)) is None else user.rules() for name in names}
@@ -291,6 +297,20 @@ def _read(path: Path) -> Stored | None:
     return stored
 
 
+def apply_stored_parameters(config: Config) -> None:
+    """Puts the parameters that shape values into force, before a start loads the keys and replays the log."""
+    directory = Path(config.directory)
+    entries, stated = _stored_entries(directory), {ALIASES.get(name.lower(), name.lower()) for name in config.stated}
+    stored = _read_leniently(directory) or Stored(Settings())
+    before, values = stored.left_out | stored.stated, {}
+    for name in ENCODING_LIMITS:
+        is_edited = name in stated and before.get(name.encode()) != digest([config.table[name].encode()])
+        if (value := entries.get(name.encode())) and not is_edited:
+            values[name] = value[0].decode()
+    config.preview(values)
+    config.data.cold_values |= has_cold_values(directory)
+
+
 def has_cold_values(directory: Path) -> bool:
     """Whether the settings in a data directory turn them on. The start has to know that before it loads the keys."""
     return _stored_entries(directory).get(COLD_VALUES, [b"no"]) != [b"no"]
@@ -323,12 +343,15 @@ def last_known_users(config: Config) -> dict[bytes, User]:
     return users
 
 
-def _stored_entries(directory: Path) -> Entries:
+def _read_leniently(directory: Path) -> Stored | None:
     try:
-        stored = _read(directory / FILE)
+        return _read(directory / FILE)
     except (Damaged, OSError):
-        return {}  # the start reports it
-    if stored is None:
+        return None  # the start reports it
+
+
+def _stored_entries(directory: Path) -> Entries:
+    if (stored := _read_leniently(directory)) is None:
         return {}
     entries = stored.settings.entries | {edit.key: edit.value for edit in stored.pending}
     with_rules = edited(stored.settings, 0, stored.pending).entries
