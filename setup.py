@@ -39,7 +39,8 @@ HOT = {
     "makoredis/data/rdb": "lzf listpack reader writer module encode decode payload crc64 decode_stream encode_stream "
     "old_packs",
     "makoredis/data/values": "list hash set sorted_set ranking scan_dict stream stream_group bloom_bits "
-    "cuckoo_buckets centroids stream_node frozen field_index page packed list_blocks packed_index",
+    "cuckoo_buckets centroids stream_node frozen field_index page packed list_blocks packed_index "
+    "block_lengths scan_index",
     "makoredis/consensus": "state raft ready log replication progress quorum follower reads heartbeat dispatch support "
     "retention",
     "makoredis/commands": "strings lists hashes sets sorted_sets sorted_set_pops expiry scripting arguments counters "

@@ -114,7 +114,7 @@ def _points(access: Access, query: GeoQuery) -> Iterator[Point]:
         low, high = cell.scores()
         start = value.rank_of_score(low, False)
         stop = max(start, value.rank_of_score(high, False))
-        for member, score in zip(value.members(start, stop), value.scores(start, stop)):
+        for member, score in value.walk(start, stop):
             longitude, latitude = decode(score)
             metres = shape.distance_within(longitude, latitude)
             if metres is not None:

@@ -53,7 +53,7 @@ def _union(sets: Sequence[Set | None]) -> list[bytes]:
 def _difference(sets: Sequence[Set | None]) -> list[bytes]:
     """The members of the first set that are in no other."""
     first = sets[0]
-    members = [] if first is None else first.between(0, len(first))
+    members = [] if first is None or first in sets[1:] else first.between(0, len(first))
     for other in sets[1:]:
         if other is not None:
             members = other.select(members, False)

@@ -6,6 +6,8 @@ shows in the last digit of a sum of doubles. Not a number becomes 0, also as in 
 
 import math
 from collections.abc import Callable, Iterable
+from itertools import repeat
+from operator import itemgetter
 
 from makoredis.base.errors import ClientError
 from makoredis.commands.arguments import INT64_MAX, SYNTAX_ERROR, double, int64, ranged
@@ -57,8 +59,9 @@ class Source:
         """Its members with their scores, unweighted."""
         value = self.value
         if isinstance(value, SortedSet):
-            return value.items() if self.has_scores else ((member, 1.0) for member, _ in value.items())
-        return () if value is None else ((member, 1.0) for member in value)
+            pairs = value.walk(0, len(value))
+            return pairs if self.has_scores else zip(map(itemgetter(0), pairs), repeat(1.0))
+        return () if value is None else zip(value, repeat(1.0))
 
     def get(self, member: bytes) -> float | None:
         """A member's score, unweighted; None if it is not there."""

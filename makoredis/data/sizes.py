@@ -14,6 +14,7 @@ from makoredis.data.values import Document, Hash, List, Set, SortedSet, Stream, 
 from makoredis.data.values.bloom_filter import BloomFilter
 from makoredis.data.values.count_min_sketch import CountMinSketch
 from makoredis.data.values.cuckoo_filter import CuckooFilter
+from makoredis.data.values.scan_index import index_bytes
 from makoredis.data.values.top_k import TopK
 
 LARGE_LENGTH = 1024
@@ -66,13 +67,14 @@ def _set_bytes(value: Set) -> int:
     if value.packed_bytes > 0:
         return PACKED_BYTES + value.packed_bytes
     length = len(value)  # the positions up to 256 are shared objects
-    return value.payload_bytes + 400 + 80 * length + (40 * (length - 256) if length > 256 else 0)
+    return value.payload_bytes + 400 + 80 * length + index_bytes(length) + (40 * (length - 256) if length > 256 else 0)
 
 
 def _hash_bytes(value: Hash) -> int:
     size, deadlines = PACKED_BYTES + value.packed_bytes, value.deadlines
     if value.packed_bytes == 0:
         size += 150 + value.payload_bytes + 119 * len(value) - STRING_BYTES * value.shared_count
+        size += index_bytes(len(value))
     if deadlines is not None and len(deadlines.by_name) > 0:
         size += 500 + 160 * len(deadlines.by_name)
     return size

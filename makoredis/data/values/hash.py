@@ -3,8 +3,8 @@
 A small hash is one byte string (`packed`, `packed_index`), and any other a plain dict.
 The form follows the content in both directions.
 
-What only some hashes need hangs beside it: an index of the fields for random choice and another for scans, each made
-when first asked for, and the deadlines of fields (HEXPIRE).
+What only some hashes need hangs beside it: an index of the fields for random choice, made when first asked for, one
+for scans (`scan_index`), and the deadlines of fields (HEXPIRE).
 """
 
 from collections.abc import Iterable
@@ -41,7 +41,7 @@ from makoredis.data.values.packed_index import (
     with_index,
     with_values,
 )
-from makoredis.data.values.scan_dict import ScanDict
+from makoredis.data.values.scan_index import SCAN_INDEXED_FROM, ScanIndex
 
 _UNKNOWN: Final = 0
 _LISTPACK: Final = 1
@@ -81,7 +81,7 @@ class _Indexes:
         self.payload_bytes = 0
         self.shared_count = 0
         self.order: FieldIndex | None = None
-        self.places: ScanDict[bool] | None = None
+        self.places: ScanIndex | None = None
 
 
 @mypyc_attr(acyclic=True)
@@ -231,9 +231,8 @@ class Hash:
             return Finder(self._packed, i64(self._count), 2).scan(cursor, count)
         indexes = self._own_indexes()
         if indexes.places is None:
-            indexes.places = ScanDict(dict.fromkeys(self.fields, True))
-        following, pairs = indexes.places.scan(cursor, count)
-        return following, [field for field, _ in pairs]
+            indexes.places = ScanIndex(self.fields)
+        return indexes.places.scan(cursor, count)
 
     def without(self, fields: Iterable[bytes]) -> "Hash":
         """A copy that lacks some fields, for reading what a replica may not delete yet."""
@@ -286,7 +285,7 @@ class Hash:
         return self._encoding != _HASHTABLE
 
     def assign(self, fields: dict[bytes, bytes]) -> None:
-        """Takes over a dict in place of all fields. The indexes are not told."""
+        """Takes over a dict in place of all fields. The index for random choice is not told."""
         payload = _payload_bytes(fields)
         if fits(len(fields), PACKED_FIELDS_MAX, payload):
             self._packed = with_index(pack(_flat(fields)), len(fields), list(fields))
@@ -299,6 +298,7 @@ class Hash:
         self._table, self._packed, self._count, self._payload = table, b"", 0, 0
         indexes = self._own_indexes()
         indexes.payload_bytes, indexes.shared_count = payload, _shared_count(table)
+        indexes.places = ScanIndex(table) if len(table) >= SCAN_INDEXED_FROM else None
 
     def _pack_if_small(self, table: dict[bytes, bytes]) -> None:
         if fits(len(table), PACKED_FIELDS_MAX, self.payload_bytes):
@@ -320,7 +320,7 @@ class Hash:
         indexes.payload_bytes += len(value) + (len(field) if old is None else -len(old))
         indexes.shared_count += int(len(value) < 2) - int(old is not None and len(old) < 2)
         if old is None:
-            self._note_new(field)
+            self._note_new(table, field)
         return old
 
     def _put_packed(self, field: bytes, value: bytes) -> bytes | None:
@@ -437,18 +437,19 @@ class Hash:
     def extend(self, fields: dict[bytes, bytes]) -> None:
         """Adds new fields to a large hash that is being loaded."""
         table = self._unpacked()
-        table.update(fields)
-        self._own_indexes().payload_bytes += _payload_bytes(fields)
-        self._own_indexes().shared_count += _shared_count(fields)
+        for field, value in fields.items():
+            self._put_in(table, field, value)
         self._pack_if_small(table)
         self._encoding = _UNKNOWN
 
-    def _note_new(self, field: bytes) -> None:
-        indexes = self._indexes
-        if indexes is not None and indexes.order is not None:
+    def _note_new(self, table: dict[bytes, bytes], field: bytes) -> None:
+        indexes = self._own_indexes()
+        if indexes.order is not None:
             indexes.order.add(field)
-        if indexes is not None and indexes.places is not None:
-            indexes.places[field] = True
+        if indexes.places is not None:
+            indexes.places.add(field)
+        elif len(table) >= SCAN_INDEXED_FROM:
+            indexes.places = ScanIndex(table)
 
     def remove(self, field: bytes) -> tuple[bytes, int] | None:
         """Removes a field. Returns its value and its deadline (0: none), None if there was no such field."""
@@ -486,7 +487,7 @@ class Hash:
         if indexes.order is not None:
             indexes.order.remove(field)
         if indexes.places is not None:
-            indexes.places.pop(field)
+            indexes.places.remove(field)
         return value
 
     def put_back(self, field: bytes, value: bytes, deadline_ms: int, rank: int = -1) -> None:

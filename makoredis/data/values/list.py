@@ -1,8 +1,8 @@
 """A list of byte strings: cheap at both ends, and in the middle about as cheap as in Redis.
 
-An unrolled list of packed blocks (`list_blocks`), like Redis's quicklist. An element in the middle is found by
-bisection in sums of the blocks' lengths. These leave out the first and the last block, so that pushing and popping
-seldom makes them invalid. A block that shrinks is joined with a neighbour, so the list's memory follows its content
+An unrolled list of packed blocks (`list_blocks`), like Redis's quicklist. An element far from both ends is found by
+`BlockLengths`, which is made at the first such access and kept up to date from then on.
+A block that shrinks is joined with a neighbour, so the list's memory follows its content
 whatever its history.
 
 With cold values a block may be a `Page`, whose elements are on disk. Reading leaves it there, and a change replaces it
@@ -11,14 +11,14 @@ by its elements first, so that a failed read changes nothing.
 Invariants:
 * `length` is the number of elements over all blocks.
 * `resident_bytes` is the sum of `block_bytes` over all blocks.
-* `_ends[i]` is the number of elements in the blocks 1 to 1 + i; None when blocks came, went or changed in the middle.
+* `_lengths`, if there is one, has the length of each block.
 * `packed_bytes` is what they would take in a listpack; `_QUICKLIST` once Redis would have made it one, `_UNKNOWN` while
   nobody has asked.
 """
 
-from bisect import bisect_left, bisect_right
+from bisect import bisect_left
 from collections.abc import Iterable, Iterator, Sequence
-from itertools import accumulate, chain
+from itertools import chain
 from typing import Any, Final
 
 from mypy_extensions import i32, i64
@@ -26,12 +26,12 @@ from mypy_extensions import i32, i64
 from makoredis.data.config import DataConfig
 from makoredis.data.listpack import HEADER_BYTES, entries_bytes, entry_bytes, exceeds_limit
 from makoredis.data.tables import total_length
+from makoredis.data.values.block_lengths import BlockLengths
 from makoredis.data.values.list_blocks import (
     CHUNK_BYTES_MAX,
     CHUNK_LENGTH_MAX,
     PACKED_ELEMENT_BYTES_MAX,
     Block,
-    block_bytes,
     blocks_bytes,
     blocks_of,
     elements_of,
@@ -42,7 +42,7 @@ from makoredis.data.values.packed import BYTE, checked_texts, end_of, entry_of, 
 from makoredis.data.values.page import Page
 
 _REBUILD_FROM: Final = 64
-"""Reinserting more elements than this rebuilds the list instead of looking for each place."""
+"""Reinserting more than one in this many elements rebuilds the list instead of looking for each place."""
 _NEAR_BLOCKS: Final = 16
 _QUICKLIST: Final = -1
 _UNKNOWN: Final = -2
@@ -62,14 +62,14 @@ _EXTENDED_BYTES_MAX: Final = 16 << 10
 class List:
     """A list. Indexes count from 0 and are in range; commands see to negative ones."""
 
-    __slots__ = ("_ends", "_listpack_bytes", "blocks", "is_paged", "length", "resident_bytes")
+    __slots__ = ("_lengths", "_listpack_bytes", "blocks", "is_paged", "length", "resident_bytes")
 
     def __init__(self, elements: Iterable[bytes] = ()) -> None:
         flat = list(elements)
         self.blocks: list[Block] = blocks_of(flat).copy()  # without room to grow
         self.length = len(flat)
         self.resident_bytes = blocks_bytes(self.blocks)
-        self._ends: list[int] | None = None
+        self._lengths: BlockLengths | None = None
         self._listpack_bytes: i32 = _UNKNOWN if flat else HEADER_BYTES
         self.is_paged = False
         """Whether it has ever had a page."""
@@ -217,6 +217,8 @@ class List:
             return False
         self.blocks[at] = b"%b%b%b" % (count, entry, chunk[1:]) if left else b"%b%b%b" % (count, chunk[1:], entry)
         self.resident_bytes += len(entry)
+        if self._lengths is not None:
+            self._lengths.add(0 if left else len(self.blocks) - 1, 1)
         return True
 
     def pop(self, left: bool, config: DataConfig) -> bytes:
@@ -228,6 +230,8 @@ class List:
             rest = BYTE[block[0] - 1] + (block[end_of(block, 1) :] if left else block[1:at])
             self.blocks[0 if left else -1] = rest
             self.resident_bytes -= len(block) - len(rest)
+            if self._lengths is not None:
+                self._lengths.add(0 if left else len(self.blocks) - 1, -1)
             self.length -= 1
         else:
             element = _element_at(block, 0 if left else length_of(block) - 1)
@@ -306,16 +310,19 @@ class List:
             removed = [_element_at(self.blocks[number], offset)]
             self._change(number, offset, 1, [])
         else:
-            removed = self._remove_many(indexes)
+            removed = self._remove_many(indexes) if len(indexes) > 0 else []
         self.length -= len(removed)
         self._shrink(removed, config)
         return removed
 
     def _remove_many(self, indexes: Sequence[int]) -> list[bytes]:
+        """Goes over the blocks from the first index to the last."""
         removed: list[bytes] = []
-        old, base = self.blocks, 0
-        self.blocks, self._ends = [], None
-        for block in old:
+        kept: list[Block] = []
+        start, offset = self._locate(indexes[0])
+        number, base = start, indexes[0] - offset
+        while len(removed) < len(indexes):
+            block = self.blocks[number]
             first, end = len(removed), base + length_of(block)
             stop = bisect_left(indexes, end, first)
             pieces = [block]
@@ -323,16 +330,19 @@ class List:
                 elements, gone = elements_of(block), {index - base for index in indexes[first:stop]}
                 removed += [elements[index - base] for index in indexes[first:stop]]
                 pieces = blocks_of([element for at, element in enumerate(elements) if at not in gone])
-                self.resident_bytes += blocks_bytes(pieces) - block_bytes(block)
             for piece in pieces:
-                self.blocks.append(piece)
-                self._join_at(len(self.blocks) - 1)
-            base = end
+                whole = joined(kept[-1], piece) if len(kept) > 0 else None
+                if whole is None:
+                    kept.append(piece)
+                else:
+                    kept[-1] = whole
+            number, base = number + 1, end
+        self._replace(start, number, kept)
         return removed
 
     def reinsert(self, places: Sequence[tuple[int, bytes]], config: DataConfig) -> None:
         """Takes back `remove`: (index, element), ascending."""
-        if len(places) <= _REBUILD_FROM or self.is_paged:
+        if len(places) <= max(_REBUILD_FROM, self.length // _REBUILD_FROM) or self.is_paged:
             for index, element in places:
                 self.insert(index, element, config)
             return
@@ -356,9 +366,9 @@ class List:
 
     def add_pages(self, pages: list[Page]) -> None:
         """The same for pages."""
-        self.blocks.extend(pages)
+        self._put(len(self.blocks), len(self.blocks), list(pages))
         self.length += sum([page.count for page in pages])
-        self._listpack_bytes, self._ends, self.is_paged = _UNKNOWN, None, True
+        self._listpack_bytes, self.is_paged = _UNKNOWN, True
 
     def put_pages(self, start: int, stop: int, blocks: list[Block]) -> None:
         """Replaces some blocks by others with the same elements."""
@@ -380,14 +390,21 @@ class List:
 
     # -- inside
 
-    def _replace(self, start: int, stop: int, blocks: list[Block]) -> None:
-        """Replaces some blocks, and joins the new ones with their neighbours. The length is left to the caller."""
-        self.resident_bytes += blocks_bytes(blocks) - blocks_bytes(self.blocks[start:stop])
+    def _put(self, start: int, stop: int, blocks: list[Block]) -> None:
+        """Replaces some blocks as they are."""
         if len(self.blocks) == 0:
             self.blocks = blocks.copy()  # without room to grow
         else:
             self.blocks[start:stop] = blocks
-        self._ends = None
+        if self._lengths is not None:
+            self._lengths.replace(start, stop, [length_of(block) for block in blocks])
+            if len(self.blocks) <= _NEAR_BLOCKS:
+                self._lengths = None
+
+    def _replace(self, start: int, stop: int, blocks: list[Block]) -> None:
+        """Replaces some blocks, and joins the new ones with their neighbours. The length is left to the caller."""
+        self.resident_bytes += blocks_bytes(blocks) - blocks_bytes(self.blocks[start:stop])
+        self._put(start, stop, blocks)
         self._join_at(start + len(blocks))
         if len(blocks) > 0:
             self._join_at(start)
@@ -397,8 +414,7 @@ class List:
         if 0 < number < len(self.blocks):
             block = joined(self.blocks[number - 1], self.blocks[number])
             if block is not None:
-                self.blocks[number - 1] = block
-                del self.blocks[number]
+                self._put(number - 1, number + 1, [block])
 
     def _change(self, number: int, offset: int, count: int, elements: list[bytes]) -> None:
         """Replaces `count` elements within a block that is in memory."""
@@ -411,10 +427,7 @@ class List:
                 pieces[at - 1] = whole
                 del pieces[at]
             at -= 1
-        ends, block_count = self._ends, len(self.blocks)
         self._replace(number, number + 1, pieces)
-        if count == len(elements) and len(pieces) == 1 and len(self.blocks) == block_count:
-            self._ends = ends
 
     def _split_at(self, index: int) -> int:
         """Has a block begin at an index, and returns its number. Raises: Unreadable."""
@@ -426,16 +439,14 @@ class List:
         if not offset:
             return number
         block = self.blocks[number]
-        self.blocks[number : number + 1] = _head_of(block, offset) + _tail_of(block, offset)
-        self._ends = None
+        self._put(number, number + 1, _head_of(block, offset) + _tail_of(block, offset))
         return number + 1
 
     def _open(self, number: int, page: Page) -> None:
         """Replaces a page by blocks in memory. Raises: Unreadable."""
         blocks = blocks_of(page.content.take())
-        self.blocks[number : number + 1] = blocks
+        self._put(number, number + 1, blocks)
         self.resident_bytes += blocks_bytes(blocks)
-        self._ends = None
 
     def _open_at(self, index: int) -> tuple[int, int]:
         """Returns what `_locate` does, for a block that is in memory from now on. Raises: Unreadable."""
@@ -463,15 +474,12 @@ class List:
         from_end = self.length - index
         if from_end <= last:
             return len(blocks) - 1, last - from_end
-        if self._ends is None:
+        if self._lengths is None:
             near = self._locate_near_end(index)
             if near[0] >= 0:
                 return near
-            self._ends = list(accumulate([length_of(block) for block in blocks[1:-1]]))
-        ends = self._ends
-        index -= first
-        at = bisect_right(ends, index)
-        return at + 1, index - ends[at - 1] if at else index
+            self._lengths = BlockLengths([length_of(block) for block in blocks])
+        return self._lengths.locate(index)
 
     def _locate_near_end(self, index: int) -> tuple[int, int]:
         """Does the same within a few blocks of either end, where a queue is trimmed. Returns -1 for any other index."""

@@ -6,8 +6,7 @@ SortedList of pairs with a million members (CPython 3.11): as fast to fill, a ra
 bytes less per member. Scores are in arrays, not lists, because what takes time among a million members is waiting for
 memory: each float object that is compared lies elsewhere. That halves the time to find a place.
 
-A Fenwick tree over the blocks' lengths turns a place into a rank and back. It is built when first needed, kept up to
-date by single changes, and dropped when the number of blocks changes.
+`BlockLengths` turns a place into a rank and back. It is made when first needed, and kept up to date from then on.
 
 Invariants:
 * No block is empty, except the only one of an empty ranking.
@@ -19,6 +18,7 @@ from bisect import bisect_left, bisect_right
 from copy import copy
 from typing import Any, Final
 
+from makoredis.data.values.block_lengths import BlockLengths
 from makoredis.data.values.frozen import FrozenBlocks
 
 BLOCK_MAX: Final = 1024
@@ -28,7 +28,7 @@ BLOCK_MAX: Final = 1024
 class Ranking:
     """Pairs of score and member, ascending. A pair stands in it at most once; NaN is no score."""
 
-    __slots__ = ("_last_members", "_last_scores", "_members", "_scores", "_size", "_tree", "frozen")
+    __slots__ = ("_last_members", "_last_scores", "_lengths", "_members", "_scores", "_size", "frozen")
 
     def __init__(self, scores: list[float], members: list[bytes]) -> None:
         """Takes over two parallel lists, already in order."""
@@ -39,7 +39,7 @@ class Ranking:
         self._last_scores = array("d", [block[-1] for block in self._scores if block])
         self._last_members = [block[-1] for block in self._members if block]
         self._size = len(scores)
-        self._tree: list[int] | None = None
+        self._lengths: BlockLengths | None = None
         self.frozen: FrozenBlocks[Any] | None = None
         """As a checkpoint reads it: the members of each block, then its scores."""
 
@@ -74,7 +74,7 @@ class Ranking:
             self._last_scores.append(self._scores[-1][-1])
             self._last_members.append(self._members[-1][-1])
         self._size += len(scores)
-        self._tree = None
+        self._lengths = None
 
     def add(self, score: float, member: bytes) -> None:
         """Adds a pair that is not there."""
@@ -95,8 +95,8 @@ class Ranking:
         self._size += 1
         if len(scores) > BLOCK_MAX:
             self._cut(at)
-        elif self._tree is not None:
-            self._count(at, 1)
+        elif self._lengths is not None:
+            self._lengths.add(at, 1)
 
     def remove(self, score: float, member: bytes) -> None:
         """Removes a pair that is there."""
@@ -112,8 +112,8 @@ class Ranking:
             return
         if place == len(scores):
             self._last_scores[at], self._last_members[at] = scores[-1], members[-1]
-        if self._tree is not None:
-            self._count(at, -1)
+        if self._lengths is not None:
+            self._lengths.add(at, -1)
 
     def remove_range(self, start: int, stop: int) -> list[tuple[bytes, float]]:
         """Removes the ranks `start` ≤ rank < `stop`, both within the size. Returns what they held."""
@@ -134,8 +134,8 @@ class Ranking:
                 continue
             if place == len(scores):
                 self._last_scores[at], self._last_members[at] = scores[-1], members[-1]
-            if self._tree is not None:
-                self._count(at, place - end)
+            if self._lengths is not None:
+                self._lengths.add(at, place - end)
             at += 1
             place = 0
         return removed
@@ -150,7 +150,8 @@ class Ranking:
         del members[half:]
         self._last_scores.insert(at, scores[-1])
         self._last_members.insert(at, members[-1])
-        self._tree = None
+        if self._lengths is not None:
+            self._lengths.replace(at, at + 1, [half, len(self._scores[at + 1])])
 
     def _drop(self, at: int) -> None:
         """Removes an empty block, unless it is the only one."""
@@ -159,7 +160,10 @@ class Ranking:
         if self._last_scores:
             del self._scores[at]
             del self._members[at]
-        self._tree = None
+        if len(self._members) == 1:
+            self._lengths = None
+        elif self._lengths is not None:
+            self._lengths.replace(at, at + 1, [])
 
     # -- finding
 
@@ -229,16 +233,7 @@ class Ranking:
         from_end = self._size - rank
         if from_end <= len(self._members[-1]):
             return len(self._members) - 1, len(self._members[-1]) - from_end
-        tree = self._tree or self._build()
-        at = 0
-        step = 1 << (len(tree).bit_length() - 1)
-        while step:
-            further = at + step
-            if further < len(tree) and tree[further] <= rank:
-                at = further
-                rank -= tree[further]
-            step >>= 1
-        return at, rank
+        return self._counted().locate(rank)
 
     def _before(self, at: int) -> int:
         """How many members the blocks before this one hold."""
@@ -246,28 +241,9 @@ class Ranking:
             return 0
         if at == len(self._last_scores):
             return self._size
-        tree = self._tree or self._build()
-        total = 0
-        while at:
-            total += tree[at]
-            at &= at - 1
-        return total
+        return self._counted().before(at)
 
-    def _count(self, at: int, change: int) -> None:
-        """Notes that a block has grown or shrunk by so many."""
-        tree = self._tree
-        assert tree is not None
-        at += 1
-        while at < len(tree):
-            tree[at] += change
-            at += at & -at
-
-    def _build(self) -> list[int]:
-        """The tree: element i (from 1) sums up the lengths of the i & -i blocks that end with block i - 1."""
-        tree = [0, *map(len, self._members)]
-        for at in range(1, len(tree)):
-            parent = at + (at & -at)
-            if parent < len(tree):
-                tree[parent] += tree[at]
-        self._tree = tree
-        return tree
+    def _counted(self) -> BlockLengths:
+        if self._lengths is None:
+            self._lengths = BlockLengths([len(block) for block in self._members])
+        return self._lengths

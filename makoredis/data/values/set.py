@@ -3,7 +3,7 @@
 A small set is one byte string (`packed`). Any other has a list of its members and a dict of their places, so that one
 can be found, picked or removed in constant time. The form follows the content in both directions.
 
-An intset is sorted for replies only: cursors are places, which all releases must agree on.
+An intset is sorted for replies only: all releases must agree on the places.
 """
 
 from collections.abc import Iterable, Iterator
@@ -39,12 +39,17 @@ from makoredis.data.values.packed_index import (
     set_number_at,
     with_marks,
 )
+from makoredis.data.values.scan_dict import scan_keys
+from makoredis.data.values.scan_index import SCAN_INDEXED_FROM, ScanIndex
 from resp.numbers import integer_text
 
 PACKED_MEMBERS_MAX: Final = 1100
 """As for the fields of a hash."""
 _SEARCH_COST: Final = 2
 """A search takes about as long as putting this many members into a table."""
+
+_FIRST_CURSOR: Final = 1 << 32
+"""A cursor is this plus a CRC-32. In 0.8.0 and earlier it is a place, and one beyond the end restarts the scan."""
 
 _UNKNOWN: Final = 0
 _INTSET: Final = 1
@@ -92,11 +97,19 @@ class _Table:
     def __init__(self, members: list[bytes]) -> None:
         self.members = members
         self.positions: dict[bytes, int] = {member: at for at, member in enumerate(members)}
+        self.index = ScanIndex(members) if len(members) >= SCAN_INDEXED_FROM else None
+
+    def note_new(self, member: bytes) -> None:
+        """Has the scan index follow a member that was just added."""
+        if self.index is not None:
+            self.index.add(member)
+        elif len(self.members) >= SCAN_INDEXED_FROM:
+            self.index = ScanIndex(self.members)
 
 
 @mypyc_attr(acyclic=True)
 class Set:
-    """Removal moves the last member into the gap, in either form. That makes scans safe (see `scan`)."""
+    """Removal moves the last member into the gap, in either form."""
 
     __slots__ = ("_count", "_encoding", "_packed", "_table", "frozen", "payload_bytes")
 
@@ -226,14 +239,25 @@ class Set:
         return [self._table]
 
     def scan(self, cursor: int, count: int) -> tuple[int, list[bytes]]:
-        """Up to `count` members and the cursor to go on with; 0 begins and ends.
+        """Returns about `count` members and the cursor to go on with; 0 begins and ends.
 
-        Goes from the last place down to the first. A cursor is the number of places still to be seen. Members only ever
-        move to lower places (into a gap), so one that is there all the time cannot be passed by.
+        The order is that of `ScanDict.scan`, so a cursor also holds for a set that replaces this one. A scan that an
+        earlier release has begun goes on by places, from the last to the first. Members only move to lower ones.
         """
-        end = len(self) if cursor == 0 else min(cursor, len(self))
-        start = max(end - count, 0)
-        return start, self.between(start, end)
+        if cursor == 0 and len(self) <= count:
+            return 0, self.between(0, len(self))
+        if 0 < cursor < _FIRST_CURSOR:
+            end = min(cursor, len(self))
+            start = max(end - count, 0)
+            return start, self.between(start, end)
+        table, hashed = self._table, max(0, cursor - _FIRST_CURSOR)
+        if table is None:
+            following, members = scan_keys(self.members, hashed, count)
+        else:
+            if table.index is None:
+                table.index = ScanIndex(table.members)
+            following, members = table.index.scan(hashed, count)
+        return following and _FIRST_CURSOR + following, members
 
     def encoding(self, config: DataConfig) -> bytes:
         """What OBJECT ENCODING answers. Once converted upwards, a set stays so until it is created anew."""
@@ -325,6 +349,7 @@ class Set:
             for member in members:
                 table.positions[member] = len(table.members)
                 table.members.append(member)
+                table.note_new(member)
             self._pack_if_small()
         elif fits(count + len(members), INDEXED_FROM - 1, self.payload_bytes):
             for member in members:
@@ -364,6 +389,8 @@ class Set:
             return at
         members = table.members
         self.payload_bytes -= len(member)
+        if table.index is not None:
+            table.index.remove(member)
         if self.frozen is not None:
             self.frozen.save(at)
             self.frozen.save(len(members) - 1)
@@ -390,5 +417,6 @@ class Set:
             table.positions[moved], table.positions[member] = len(table.members), at
             table.members.append(moved)
             table.members[at] = member
+            table.note_new(member)
             self.payload_bytes += len(member)
             self._pack_if_small()

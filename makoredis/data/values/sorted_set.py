@@ -43,6 +43,7 @@ PACKED_MEMBERS_MAX: Final = 280
 """This covers Redis's limit of 128, and the 256 that applications raise it to. A capped set that hovers at this one
 changes its form with each write, so it is no usual cap."""
 SCANNED_AT_ONCE_MAX: Final = 64
+_FIRST_STEP: Final = 128
 _UNKNOWN: Final = 0
 _LISTPACK: Final = 1
 _SKIPLIST: Final = 2
@@ -382,6 +383,14 @@ class SortedSet:
         """All pairs in order."""
         size = len(self)
         return zip(self.members(0, size), self.scores(0, size))
+
+    def walk(self, start: int, stop: int) -> Iterator[tuple[bytes, float]]:
+        """Yields the pairs of a range of ranks, reading ahead only a little. The set must not change meanwhile."""
+        step = _FIRST_STEP
+        while start < stop:
+            end = min(stop, start + step)
+            yield from zip(self.members(start, end), self.scores(start, end))
+            start, step = end, 2 * step
 
     def __iter__(self) -> Iterator[bytes]:
         """All members in order."""
