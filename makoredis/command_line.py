@@ -18,6 +18,7 @@ from makoredis.admin.start import demo, examples, workers
 from makoredis.admin.start.check_config import describe
 from makoredis.admin.start.data_path import directory_in_use, expanded, volume_or, within_redis_dir
 from makoredis.admin.start.decision import Content, Outcome, Peers, Refusal, Request, content_of, decide, withdrawal
+from makoredis.admin.start.first_start import names_files
 from makoredis.admin.start.joining import NEEDS_FACTOR, Joiner, read_seeds
 from makoredis.admin.start.launcher import launch
 from makoredis.admin.start.lookout import Lookout
@@ -25,11 +26,21 @@ from makoredis.admin.start.member import Member, configured, describes_cluster, 
 from makoredis.admin.start.repair import Repair, advice, check_room, recorded
 from makoredis.admin.start.serving import holding_ports, serve
 from makoredis.admin.start.settings import configure, labels_of
+from makoredis.admin.start.shared_dir import own_directory
 from makoredis.admin.start.survivor import carry_on
 from makoredis.admin.start.worker_setup import WORKERS_MAX
 from makoredis.base import console
 from makoredis.base.addresses import Address
-from makoredis.base.config import OWN_KEYS, ConfigError, FileConfig, NodeConfig, checked_key, load_config, zone_name
+from makoredis.base.config import (
+    DEFAULT_DIRECTORY,
+    OWN_KEYS,
+    ConfigError,
+    FileConfig,
+    NodeConfig,
+    checked_key,
+    load_config,
+    zone_name,
+)
 from makoredis.base.errors import Fatal
 from makoredis.base.ids import NodeId
 from makoredis.base.levels import LEVEL_MAX
@@ -273,6 +284,7 @@ def _read(words: list[str]) -> tuple[argparse.Namespace, FileConfig]:
     for line in lines:
         redis_conf.take(line, "command line")
     options.redis_conf = redis_conf
+    options.names_data = Path(options.dir or "").name == DEFAULT_DIRECTORY
     for name, value in redis_conf.parameters.items():
         if name not in OWN_KEYS:
             file.parameters[name] = value
@@ -380,6 +392,11 @@ def _locate_data(options: argparse.Namespace, file: FileConfig, node: NodeConfig
         each.dir, each.previous_dir = expanded(each.dir), each.previous_dir and expanded(each.previous_dir)
     if options.dir is None and not options.check_config:
         node.dir = volume_or(directory_in_use(file, node), file)
+    if file.path is None and names_files(options.redis_conf):
+        config = configure(options, file, node)
+        if (first := Path(config.directory)).name == DEFAULT_DIRECTORY:
+            own = own_directory(first, config.table, is_named=options.names_data, claims=not options.check_config)
+            node.dir = node.dir if own == first else str(own)
 
 
 def _pick_node(file: FileConfig, name: str | None) -> NodeConfig:

@@ -517,7 +517,11 @@ class Node(Host):
         self.keepers.tick(self.settings.log_bytes_per_checkpoint, self.disk.state, is_refusing=is_refusing)
 
     def _choose_syncs(self) -> None:
-        """Has a node with durability `interval` sync every write, if a power cut could cost more than the last second.
+        must_sync = self.effective_durability() is Durability.SYNC or self._unwritten_terms > 0
+        self.disk.set_durability(Durability.SYNC if must_sync else Durability.INTERVAL)
+
+    def effective_durability(self) -> Durability:
+        """Returns `sync` in place of `interval`, if a power cut could cost more than the last second.
 
         Other nodes build on what a group commits. No majority could return it to a group's only voter, and the
         checkpoint of another shard would keep half of a transaction (docs/adr/0236).
@@ -525,8 +529,8 @@ class Node(Host):
         is_sole = any(core.state.is_only_voter for core in self.cores().values())
         has_peers = len(self.metadata.core.state.configuration.members()) > 1
         has_shards = len(self.shards.knowledge.shards) > 1
-        must_sync = (has_peers and (is_sole or has_shards)) or self._unwritten_terms > 0
-        self.disk.set_durability(Durability.SYNC if must_sync else Durability.INTERVAL)
+        is_raised = self.durability is Durability.INTERVAL and has_peers and (is_sole or has_shards)
+        return Durability.SYNC if is_raised else self.durability
 
     def _mark_age_seconds(self) -> float:
         groups = self.shards.replicas.values()

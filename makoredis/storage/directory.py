@@ -40,6 +40,8 @@ MEMBER_FILE = "member.json"
 """Written before the directory is initialised, by a node that joins a cluster (`admin.member`)."""
 WORKER_PREFIX = "worker-"
 """Begins the names of the directories of the second and further workers (`admin.workers`)."""
+OWNER_FILE = "owner.json"
+"""Says which of the servers that share a Redis `dir` uses this directory (`admin.start.shared_dir`)."""
 NEW_IDENTITY_FILE = "identity.new"
 _LOCK_FILE = "lock"
 _DATABASE_DIRECTORY = "db"
@@ -50,7 +52,7 @@ DAMAGED_PREFIX = "damaged-"
 _NOT_DATA = re.compile(
     r"lost\+found|\.snapshots?|\.zfs|\.fseventsd|\.Spotlight-V100|\.Trash.*|System Volume Information"
     r"|\.DS_Store|\._.*|\.localized|[Tt]humbs\.db|[Dd]esktop\.ini|\.directory|\.(git)?keep|\.gitignore"
-    rf"|{DAMAGED_PREFIX}\d{{8}}-\d{{6}}(-\d+)?"
+    rf"|{re.escape(OWNER_FILE)}(\.new)?|{DAMAGED_PREFIX}\d{{8}}-\d{{6}}(-\d+)?"
 )
 """What file systems, file managers, version control and repairs leave in a directory. It is never touched."""
 _OF_OTHERS = re.compile(rf"{re.escape(MEMBER_FILE)}(\.new)?|{WORKER_PREFIX}\d+(\.removed)?|repair-unfinished")

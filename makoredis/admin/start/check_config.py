@@ -5,7 +5,7 @@ from dataclasses import asdict
 import yaml
 
 from makoredis.admin.start.process import processors
-from makoredis.base.config import OWN_KEYS, SECRET_PARAMETERS, FileConfig, NodeConfig
+from makoredis.base.config import OWN_KEYS, SECRET_PARAMETERS, ConfigError, FileConfig, NodeConfig
 from makoredis.server.acl.control import check_users
 from makoredis.server.config.config import Config
 from makoredis.server.config.parameters import ALIASES
@@ -16,7 +16,7 @@ MASK = "********"
 def describe(file: FileConfig, node: NodeConfig, config: Config) -> str:
     """Every key, and the parameters that were given. `node` is shown with what the command line overrides.
 
-    Raises: Fatal for what a start would refuse only once it builds the server.
+    Raises: Fatal for what a start would refuse only once it builds the server; ConfigError if no write could succeed.
     """
     table = config.table
     check_users(config)
@@ -44,7 +44,22 @@ def describe(file: FileConfig, node: NodeConfig, config: Config) -> str:
         notes.append(f"# {node.name} listens for clients on {table['bind']}\n")
     if reason := config.why_cold_values_stay():
         notes.append(f"# warning: {reason}\n")
+    if reason := _lack_of_followers(file, config.replicas_min):
+        if len(file.nodes) > 1:
+            raise ConfigError(f"{file.path}: {reason}")
+        notes.append(f"# warning: {reason}, until other nodes have joined\n")
     return yaml.safe_dump(shown, sort_keys=False, allow_unicode=True, width=1000) + "".join(notes)
+
+
+def _lack_of_followers(file: FileConfig, wanted: int) -> str:
+    """Returns why the file's nodes can never meet `min-replicas-to-write`; empty if they can."""
+    copies = sum(not (each.witness or each.observer) for each in file.nodes) or 1
+    followers = min(copies, file.replication_factor or copies) - 1 + sum(each.observer for each in file.nodes)
+    if wanted <= followers:
+        return ""
+    witness = " (a witness stores no data)" * any(each.witness for each in file.nodes)
+    count = f"{followers} follower{'s' * (followers != 1)}"
+    return f"min-replicas-to-write is {wanted}, but a shard has only {count}{witness}, so every write is refused"
 
 
 def _shown(name: str, value: str) -> str | int:

@@ -18,6 +18,7 @@ from makoredis.admin.common.wire import Address, Failed, Refused
 from makoredis.admin.from_redis.append_only import parts_of, replay_parts
 from makoredis.admin.from_redis.private_server import Start, free_stopped_servers, private_server
 from makoredis.admin.from_redis.rdb_import import Contents, import_contents
+from makoredis.admin.start.shared_dir import FURTHER_PREFIX
 from makoredis.base import console
 from makoredis.base.config import DEFAULT_DIRECTORY
 from makoredis.base.errors import Fatal
@@ -39,6 +40,11 @@ class NotLoaded(Fatal):
     """Redis's files cannot be loaded, so the server does not start."""
 
 
+def names_files(conf: RedisConf) -> bool:
+    """Returns whether a configuration says which files of Redis are this server's, be it by their defaults."""
+    return conf.has_file or not _NAMING_FILES.isdisjoint(conf.parameters)
+
+
 def take_place_of_redis(config: Config, conf: RedisConf, workers: int | None = None) -> None:
     """Sets `config.redis_directory`: with a redis.conf, with options that name Redis's files, or if there are such
     files where redis-server would find them. `save` points ask for a dump too, unless workers share the keys.
@@ -48,7 +54,7 @@ def take_place_of_redis(config: Config, conf: RedisConf, workers: int | None = N
     data = Path(config.directory)
     is_data = has_data(data) or (data / "db").exists()
     has_points = bool(conf.parameters.get("save")) and (workers or max(worker_directories(data), default=1)) == 1
-    is_configured = conf.has_file or has_points or not _NAMING_FILES.isdisjoint(conf.parameters)
+    is_configured = has_points or names_files(conf)
     is_beside = data == Path(DEFAULT_DIRECTORY) and (
         (data / KNOWN_FILE).exists() if is_data else RedisFiles(data.parent, config.table).exist()
     )
@@ -59,7 +65,7 @@ def take_place_of_redis(config: Config, conf: RedisConf, workers: int | None = N
     elif os.path.isdir(conf.parameters.get("dir", "")):
         directory = Path(conf.parameters["dir"])
     else:
-        directory = data.parent if data.name == Path(DEFAULT_DIRECTORY).name else data
+        directory = data.parent if data.name == DEFAULT_DIRECTORY or data.name.startswith(FURTHER_PREFIX) else data
     signal.signal(signal.SIGCHLD, signal.SIG_DFL)  # if it is ignored, the exit status of a dump is lost
     config.redis_directory = directory.absolute()
     config.table.set_at_start("dir", str(config.redis_directory))  # backup jobs ask for it, and add `dbfilename`

@@ -12,6 +12,7 @@ from copy import copy
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
+from tempfile import TemporaryFile
 from typing import TYPE_CHECKING
 
 import trio
@@ -233,10 +234,9 @@ def serve(
     server, recorder, web = _start(config, settings, before_clients)
     addresses = ", ".join(_addresses(config, server))
     recovered = _recovered(server.node, monotonic() - started)
-    banner = (
-        f"makoredis {VERSION}: ready on {addresses}; data in {config.directory}; durability {config.durability}; "
-        f"{recovered}"
-    )
+    durability = server.node.effective_durability().value
+    banner = f"makoredis {VERSION}: ready on {addresses}; data in {config.directory}; durability {durability}"
+    banner += f"; {recovered}"
     if web is not None:
         web.attach(server, recorder)
         banner += f"; watch it on http://{web.address}/"
@@ -244,7 +244,7 @@ def serve(
     stay_on(config.table["server_cpulist"])
 
     def announce() -> None:
-        for text in (*warnings(server), *_config_warnings(config)):
+        for text in (*warnings(server), *_config_warnings(config), *_dump_warnings(server)):
             console.log("warning", text)
         if supervision is None:
             console.announce(banner)
@@ -295,6 +295,25 @@ def _config_warnings(config: Config) -> Iterator[str]:
     for name in SECRET_PARAMETERS:
         if re.fullmatch(r"\$\{\w+\}", config.table[name]):
             yield f"{name} is taken literally; to read it from the environment, write `{name}: {{env: NAME}}`"
+
+
+def _dump_warnings(server: Server) -> Iterator[str]:
+    """Yields why the `save` points will write no dump. The first of them may be an hour away."""
+    config, name, shards = server.config, server.config.table["dbfilename"], server.node.shards
+    directory, remedy = config.redis_directory, "back up with makoctl backup"
+    if not config.table["save"]:
+        return
+    if directory is None:
+        yield f"`save` writes checkpoints, but no {name}: that takes one process and no YAML file; {remedy}"
+    elif server.node.is_member() and not all(map(shards.holds, shards.slots.shards)):
+        yield f"`save` cannot write {name} while this node does not have all shards; {remedy}"
+    elif (directory / name).is_dir():
+        yield f"`save` cannot write {directory / name}: it is a directory"
+    else:
+        try:
+            TemporaryFile(dir=directory).close()
+        except OSError as error:
+            yield f"`save` cannot write {directory / name}: {error.strerror}; the data in {config.directory} is safe"
 
 
 def _addresses(config: Config, server: Server) -> Iterator[str]:

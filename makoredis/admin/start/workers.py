@@ -405,9 +405,10 @@ class Workers:
         ports = [(port, " (TLS)" * is_tls) for is_tls, port in enumerate((places.port, places.tls_port)) if port]
         addresses = [f"{address_text(host, port)}{kind}" for host in bind_hosts(config) for port, kind in ports]
         own = ", ".join(str(_shifted(self._own_ports[not places.port], each + 1)) for each in range(self.count))
+        durability = "sync" if self.count > 1 else config.durability  # each worker is the only voter of its shards
         console.announce(
             f"makoredis {VERSION}: ready on {', '.join(addresses)}; data in {config.directory}; durability "
-            f"{config.durability}; {self.count} worker{'s' * (self.count > 1)}, for cluster clients on port {own}"
+            f"{durability}; {self.count} worker{'s' * (self.count > 1)}, for cluster clients on port {own}"
         )
         if address_file := os.environ.get(ADDRESS_FILE):
             host = {"*": "0.0.0.0", "::*": "::"}.get(bind_hosts(config)[0], bind_hosts(config)[0])

@@ -2,6 +2,7 @@
 
 * A node is *up* if it has reported, *unreachable* if it has not but other nodes work with it, and otherwise *down*.
 * A shard is *unavailable* without a leader, without a majority of its voters, or when no replica has disk space.
+  The cluster is also unavailable while a shard refuses writes for `min-replicas-to-write`.
   It is *under-replicated* while a voter is down or lacks its data, or while it has fewer voters than it should.
 * The cluster is *unavailable* if any shard is, and *degraded* if anything else is wrong.
 
@@ -81,6 +82,8 @@ class Layout:
     """The nodes whose clocks look too far behind this one's. A delayed message looks the same."""
     takeovers: list[str] = field(default_factory=list)
     """Each unfinished takeover from Redis has a sentence here."""
+    followers_min: int = 0
+    """This is `min-replicas-to-write`."""
 
     def voters_wanted(self, shard: int) -> int:
         if shard and self.replication_factor and not self.is_standalone:
@@ -258,6 +261,16 @@ def _outages(layout: Layout, shards: list[Facts]) -> Iterator[str]:
     for outage, text in _OUTAGES.items():
         if ids := [shard["id"] for shard in shards if shard["outage"] == outage]:
             yield f"{text} for {shard_names(ids)}"
+    serving = [shard for shard in shards if shard["id"] and not shard["outage"] and shard["phase"] != "starting"]
+    if ids := [shard["id"] for shard in serving if _followers(shard) < layout.followers_min]:
+        lack = f"fewer followers with data are up than min-replicas-to-write ({layout.followers_min})"
+        yield f"writes to {shard_names(ids)} are refused, because {lack}"
+
+
+def _followers(shard: Facts) -> int:
+    """Returns how many of a shard's replicas count for `min-replicas-to-write`."""
+    others = [each for each in shard["replicas"] if each["node"] != shard["leader"] and each["role"] != "witness"]
+    return sum(each["health"] not in ("down", "behind") for each in others)
 
 
 def _defects(layout: Layout, nodes: list[Facts], shards: list[Facts], states: States) -> Iterator[str]:

@@ -153,6 +153,7 @@ def layout(server: Server) -> Layout:
         takeovers=[*map(problem_of, takeovers_of(server.settings.local.takeovers()))],
         out_of_memory=server.eviction.pressure.full_nodes(),
         clocks_behind=node.clocks.behind(node.now()),
+        followers_min=server.config.replicas_min,
     )
 
 

@@ -49,6 +49,7 @@ class Recorder:
         self._errors_per_second = 0.0
         self._pings = Pings(server)
         self._has_failed = False
+        self._durability = server.node.durability
         self._warned: dict[str, float] = {}
         """By certificate, the whole days that it had left when that was last logged."""
         self._events["start"].append(Event(time.time(), "start", f"node {server.node.settings.id} started"))
@@ -101,12 +102,21 @@ class Recorder:
         self.readiness.look()
         self._pings.send()
         self._warn_of_certificates(now)
+        self._log_durability()
         for kind, text in self._observer.observe(probe.observation(self._server)):
             self._events[kind].append(Event(now, kind, text))
         self._lag_us = max(self._lag_us, self._watermark_lag_us())
         at = int(now) // SAMPLE_SECONDS * SAMPLE_SECONDS
         if not self._samples or at != self._samples[-1].at:  # also after the clock was set back
             self._samples.append(self._sample(at))
+
+    def _log_durability(self) -> None:
+        """Logs when the node begins or ceases to sync more than it was configured to."""
+        node = self._server.node
+        before, self._durability = self._durability, node.effective_durability()
+        if self._durability is not before and node.is_replicated:
+            cause = ": the cluster has several shards, or this node is a shard's only voter"
+            console.log("info", f"the durability is {self._durability.value}{cause * (before is node.durability)}")
 
     def _warn_of_certificates(self, now: float) -> None:
         """Logs an overdue certificate once a day, and when it expires."""

@@ -222,7 +222,7 @@ def _persistence(server: "Server") -> Lines:
         "aof_rewrites_consecutive_failures": 0,
         "module_fork_in_progress": 0,
         "module_fork_last_cow_size": 0,
-        "durability": node.durability.value,
+        "durability": node.effective_durability().value,
         "disk_queue_bytes": node.disk.queued_bytes,
         "disk_writes": node.disk.write_count,
         "disk_last_write_usec": int(node.disk.last_write_seconds * 1_000_000),

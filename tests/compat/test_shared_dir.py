@@ -1,0 +1,77 @@
+"""Servers whose redis.conf files share `dir` have their own keys, and `save` points warn if they can write no dump."""
+
+import pytest
+
+from makoredis.storage.directory import OWNER_FILE
+from tests.forked_process import start_forked
+from tests.server_process import ServerProcess
+from tools.ports import free_ports
+
+
+class FromConf(ServerProcess):
+    def start(self, *, wait=True):
+        self._starts += 1
+        self._process = start_forked([str(self.folder / "redis.conf"), *self.arguments], self.log_path)
+        if wait:
+            self.wait_until_ready()
+        return self
+
+
+@pytest.fixture
+def server(tmp_path):
+    """Makes a server from the number of its port and the name of its dump."""
+    made, ports = [], free_ports(3)
+    (tmp_path / "dir").mkdir()
+
+    def make(port, dump, *arguments):
+        made.append(FromConf(tmp_path / str(len(made)), arguments=arguments))
+        (made[-1].folder / "redis.conf").write_text(f"dir {tmp_path / 'dir'}\nport {ports[port]}\ndbfilename {dump}\n")
+        return made[-1]
+
+    yield make
+    for each in made:
+        each.kill()
+
+
+def keys_of(server):
+    with server:
+        return server.client().keys()
+
+
+def test_two_servers_that_start_together(server, tmp_path):
+    servers = {b"a": server(0, "a.rdb").start(wait=False), b"b": server(1, "b.rdb").start(wait=False)}
+    for key, each in servers.items():
+        each.wait_until_ready()
+        assert each.client().set(key * 9, 1) and each.stop() == 0
+    for key, each in reversed(servers.items()):
+        assert keys_of(each) == [key * 9]
+        assert key * 9 in (tmp_path / "dir" / f"{key.decode()}.rdb").read_bytes()
+
+
+def test_a_server_keeps_its_data_when_its_port_or_its_dump_changes(server):
+    for key, port in (("a", 0), ("b", 1)):
+        with server(port, f"{key}.rdb") as each:
+            each.client().set(key, 1)
+    assert keys_of(server(2, "b.rdb")) == keys_of(server(2, "c.rdb")) == [b"b"]
+    assert keys_of(server(0, "d.rdb")) == [b"a"]
+
+
+def test_a_directory_of_an_earlier_release(server, tmp_path):
+    first, data = server(0, "a.rdb").start(), tmp_path / "dir" / "makoredis-data"
+    assert first.client().set("a", 1) and first.stop() == 0
+    (data / OWNER_FILE).unlink()
+    second = server(1, "b.rdb")
+    assert keys_of(second) == [] and f"start it once with --dir {data}" in second.output
+    assert keys_of(first) == keys_of(server(2, "c.rdb", "--dir", str(data))) == keys_of(server(2, "c.rdb")) == [b"a"]
+
+
+def test_a_start_warns_of_a_dump_that_it_cannot_write(server, new_server, tmp_path):
+    with server(0, "a.rdb") as each:
+        assert "`save`" not in each.read_output()
+    (tmp_path / "dir" / "a.rdb").mkdir()
+    assert "a.rdb: it is a directory" in each.start().read_output()
+    with server(1, "b.rdb", "--dir", str(tmp_path / "data")) as each:
+        each.kill()
+    (each.folder / "redis.conf").write_text("dir /proc\nport 0\n")
+    assert "`save` cannot write /proc/dump.rdb" in each.start().read_output()
+    assert "but no dump.rdb" in new_server(arguments=["--save", "60 1"]).start().read_output()
