@@ -28,7 +28,7 @@ QUICK := tests/test_tidy.py tests/golden tests/unit tests/compat/test_strings.py
 	tests/crash/test_kill.py tests/cluster/replication/test_three_replicas.py
 
 .DEFAULT_GOAL := help
-.PHONY: help setup run dist test test-all test-quick test-shards test-long check format docs bench performance sim chaos spec java clean
+.PHONY: help setup run dist test test-all test-quick test-shards test-long check format docs bench performance sim chaos soak spec java clean
 .PHONY: release-check lane-short-servers lane-short-simulations lane-clusters lane-servers lane-simulations
 
 help: ## Shows this list
@@ -135,6 +135,9 @@ sim: $(if $(findstring --sources,$(ARGS)),$(VENV)/.tools,setup) ## Runs simulate
 
 chaos: setup ## Runs the random test on real processes for ten minutes (ARGS='shards --seconds N')
 	$(RUN) -m tools.chaos $(ARGS)
+
+soak: setup ## Runs a load with faults for an hour, and fails if a node's needs keep rising (ARGS='--shards 3')
+	$(RUN) -m makobench soak --out build/soak $(ARGS)
 
 release-check: setup ## Runs all that a release needs, for over an hour; it resumes after an interruption (ARGS= names parts)
 	$(RUN) -m tools.release_check $(ARGS)

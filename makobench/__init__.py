@@ -11,6 +11,7 @@ In reading order:
 * `suite`: the runs behind docs/performance.md. `scale`, `quota`: more nodes and cores.
 * `size`, `watch`: much data, and what operations on it cost.
 * `sustained`: the cost of writes over whole checkpoint cycles. `volume`: a simulated slower disk.
+* `soak`: a long load with faults, and whether a node's needs keep rising.
 * `cache`: the hit rate under `maxmemory`.
 * `compare`, `costs`, `sweep`, `sweep_cases`, `dead_weight`: single commands beside redis-server.
 * `options`, `cli`: the command.

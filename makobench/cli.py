@@ -22,8 +22,16 @@ from makobench.database import Database
 from makobench.driver import Load
 from makobench.run import Run, fitted
 from makobench.scale import Scale
-from makobench.servers import REDIS_DURABILITY, Deployment, read_topology, start_makoredis, start_redis
+from makobench.servers import (
+    REDIS_DURABILITY,
+    Deployment,
+    read_topology,
+    start_makoredis,
+    start_redis,
+    start_replicated_redis,
+)
 from makobench.size import SHAPES, Shape, Size, Tasks
+from makobench.soak import Soak
 from makobench.steady import Steady
 from makobench.suite import Suite
 from makobench.target import from_urls
@@ -46,6 +54,7 @@ def main(arguments: Sequence[str] | None = None) -> int:
     actions["cache"] = _cache
     actions["steady"] = _steady
     actions["sustained"] = _sustained
+    actions["soak"] = _soak
     try:
         return 0 if actions[given.action](given) else 1
     except (BenchError, OSError, redis.RedisError) as error:
@@ -62,7 +71,7 @@ def _without_password(word: str) -> str:
 
 
 def _mistake(given: Namespace) -> str:
-    if not (given.url or given.topology or given.redis):
+    if not (given.url or given.topology or given.redis or given.redis_replicated):
         return "name the server with --url, --topology or --redis"
     if given.url and given.sync_ms:
         return "--sync-ms cannot slow down a running server: use --topology or --redis instead of --url"
@@ -103,6 +112,8 @@ def _servers(given: Namespace) -> list[tuple[AbstractContextManager[Deployment],
         servers.append((start_makoredis(name, topology, given.makoredis, sync_ms=given.sync_ms), given.kill_leader_at))
     if given.redis:
         servers.append((start_redis(durability, sync_ms=given.sync_ms), None))
+    if given.redis_replicated:
+        servers.append((start_replicated_redis(given.sync_ms), None))
     return servers
 
 
@@ -182,6 +193,27 @@ def _steady(given: Namespace) -> bool:
 def _sustained(given: Namespace) -> bool:
     print(sustained.report(given.makoredis, given.keys, given.log_mb << 20))
     return True
+
+
+def _soak(given: Namespace) -> bool:
+    soak = Soak(given.makoredis, given.shards, given.minutes, given.rate)
+    if given.out:
+        given.out.mkdir(parents=True, exist_ok=True)
+    try:
+        soak.run()
+    finally:
+        if given.out:
+            samples = {"round_seconds": soak.round_seconds, "curves": soak.curves}
+            (given.out / "soak.json").write_bytes(msgspec.json.encode(samples))
+    print(soak.report())
+    if given.out:
+        try:
+            from makobench.plots import plot_soak
+        except ModuleNotFoundError as error:
+            log(f"No plot, because {error.name} is missing: pip install 'makoredis[plots]'")
+        else:
+            print(plot_soak(soak.curves, soak.round_seconds, given.out / "soak.png"))
+    return soak.has_passed()
 
 
 def _cache(given: Namespace) -> bool:

@@ -95,6 +95,7 @@ WEIGHTS = {
     "patterns": Weight(0.2, "PSUBSCRIBE old#n:*", needs_client=True),
     "idle clients": Weight(0.3, "PING", needs_client=True),
     "blocked clients": Weight(0.3, "BRPOP old#n 9999", needs_client=True),
+    "clients in WAIT": Weight(0.1, "SET old#n 1; WAIT 9 0", needs_client=True),
     "watching clients": Weight(0.3, "WATCH old#n", needs_client=True),
     "tracking clients": Weight(0.3, "HELLO 3; CLIENT TRACKING ON; GET old#n", needs_client=True),
     "tracked prefixes": Weight(0.1, "HELLO 3; CLIENT TRACKING ON BCAST PREFIX old#n:", needs_client=True),

@@ -12,7 +12,7 @@ from collections import Counter
 from collections.abc import Iterator
 from contextlib import closing, contextmanager
 from dataclasses import dataclass, field
-from functools import lru_cache
+from functools import lru_cache, partial
 from itertools import cycle, islice
 from math import ceil, log
 from multiprocessing.connection import Connection
@@ -23,7 +23,7 @@ import redis
 from makobench.connections import Call, Connections
 from makobench.console import BenchError
 from makobench.histogram import BUCKETS_PER_E
-from makobench.request import Request
+from makobench.request import Request, confirmed
 from makobench.target import REPLY_SECONDS, Target
 from makobench.workloads.base import Workload
 
@@ -94,11 +94,14 @@ def drive(target: Target, workload: Workload, load: Load, round_number: int) -> 
     context = multiprocessing.get_context("fork")  # the workers inherit the prepared requests
     count = min(load.processes, load.clients)
     prepared = _prepared(workload, load.prepared) if workload.is_repeatable else []
+    confirm = partial(confirmed, reads=target.unconfirmed)
+    prepared = list(map(confirm, prepared)) if target.unconfirmed else prepared
     processes, pipes = [], []
     try:
         for number in range(count):
             stream = round_number << 16 | number
-            requests = cycle(prepared[number::count]) if prepared[number:] else workload.requests(stream)
+            drawn = map(confirm, workload.requests(stream)) if target.unconfirmed else workload.requests(stream)
+            requests = cycle(prepared[number::count]) if prepared[number:] else drawn
             mine, theirs = context.Pipe()
             clients = range(number, load.clients, count)
             process = context.Process(target=_work, args=(theirs, target, workload, load, clients, requests))

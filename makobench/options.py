@@ -71,6 +71,7 @@ def parser() -> argparse.ArgumentParser:
     _add_cache(commands.add_parser("cache", help="the hit rate of a read-through cache, beside redis-server"))
     _add_scale(commands.add_parser("scale", help="more nodes, more workers, adding and healing a node, Paxos"))
     _add_steady(commands.add_parser("steady", help="p99 at a low rate during each background job, beside redis-server"))
+    _add_soak(commands.add_parser("soak", help="a long load with faults, which fails if a node's needs keep rising"))
     _add_compare(commands.add_parser("compare", help="single commands beside redis-server, by redis-benchmark"))
     return top
 
@@ -148,6 +149,8 @@ def _add_servers(parser: argparse.ArgumentParser) -> None:
     either("-s", "--socket", dest="url", type=_socket_urls, metavar="PATH", help="short for --url unix://PATH")
     either("--topology", type=Path, metavar="FILE", help="start the nodes of a makoredis configuration file")
     add("--redis", action="store_true", help="also start a redis-server, with the topology's durability or else `sync`")
+    text = "also start a redis-server with two replicas that all sync, and send WAITAOF 1 1 behind each write"
+    add("--redis-replicated", action="store_true", help=text + "; needs Redis 7.2 or later")
     add("--set", type=_setting, action="append", default=[], metavar="KEY=VALUE", help="override a key of the topology")
     for key, values in (("consensus", ("raft", "paxos")), ("fast_path", ("never", "always", "adaptive"))):
         flag, convert = f"--{key.replace('_', '-')}", partial(_choice, key, values)
@@ -196,6 +199,15 @@ def _add_steady(parser: argparse.ArgumentParser) -> None:
     add("--rounds", type=_number(int), default=3, help="a cell is the median of these" + _DEFAULT)
     _add_program(parser)
     _add_makoctl(parser)
+
+
+def _add_soak(parser: argparse.ArgumentParser) -> None:
+    add = parser.add_argument
+    add("--minutes", type=_number(float, 0.05), default=60.0, help="of load" + _DEFAULT)
+    add("--shards", type=_number(int, 1, 64), default=1, help="on three nodes" + _DEFAULT)
+    add("--rate", type=_number(float, 1), default=2000.0, help="requests per second" + _DEFAULT)
+    add("--out", type=Path, metavar="DIR", help="write the samples to DIR/soak.json, and their plot to DIR/soak.png")
+    _add_program(parser)
 
 
 def _add_compare(parser: argparse.ArgumentParser) -> None:

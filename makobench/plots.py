@@ -104,6 +104,21 @@ def plot_failover(results: Sequence[Result], path: Path) -> Path:
     return path
 
 
+def plot_soak(curves: dict[str, dict[str, list[float]]], round_seconds: float, path: Path) -> Path:
+    """Draws a panel for each figure of a soak, with a line for each node."""
+    with rc_context({"font.size": 9}):
+        figure = Figure(figsize=(8, 4.8), layout="constrained")
+        for number, (name, nodes) in enumerate(curves.items(), 1):
+            axes = figure.add_subplot(2, 2, number, title=name, xlabel="minutes")
+            for node, values in nodes.items():
+                axes.plot([(at + 1) * round_seconds / 60 for at in range(len(values))], values, label=node)
+            axes.set_ylim(0, 1.1 * axes.get_ylim()[1])
+            axes.grid(alpha=0.3)
+            axes.legend(frameon=False)
+        figure.savefig(path, dpi=80, pil_kwargs={"optimize": True})
+    return path
+
+
 @contextmanager
 def _picture(path: Path, title: str, across: str, up: str) -> Iterator[Axes]:
     lines = cycler(linestyle=["-", "--", ":"]) * cycler(color=[colormaps["tab10"](number) for number in range(10)])

@@ -47,6 +47,15 @@ def multi(kind: str, *commands: Command) -> Request:
     return prepare(kind, str(commands[0][1]), ("MULTI",), *commands, ("EXEC",))
 
 
+def confirmed(request: Request, reads: frozenset[bytes]) -> Request:
+    """Returns a request that also waits until its writes, if it has any, are on the disks of two servers."""
+    reader = hiredis.Reader()
+    reader.feed(request.data)
+    if all(words[0].lower() in reads for words in iter(reader.gets, False)):
+        return request
+    return request._replace(data=request.data + packed(("WAITAOF", 1, 1, 0)), replies=request.replies + 1)
+
+
 def script_call(kind: str, source: str, keys: Sequence[str], arguments: Sequence[str | int]) -> Request:
     """An EVALSHA, routed by its first key."""
     return prepare(kind, keys[0], ("EVALSHA", _digest(source), len(keys), *keys, *arguments))

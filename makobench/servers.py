@@ -35,6 +35,7 @@ REDIS_DURABILITY = {
     "interval": ("--appendonly", "yes", "--appendfsync", "everysec"),
 }
 """By makoredis's durability, the options that give redis-server the same."""
+REPLICATED_REDIS = "redis-server, two replicas"
 _NODE_KEYS_KEPT = ("id", "witness", "observer", "zone", "machine", "region")
 _PARAMETERS_DROPPED = ("daemonize", "logfile", "pidfile", "unixsocket", "tls-port")
 
@@ -254,6 +255,22 @@ def start_redis(
         with target.client() as client:
             _wait(nodes, "redis-server is ready", lambda: bool(client.wait(replicas, 100) >= replicas))
         yield _on_volume(Deployment(name, target, nodes), sync_ms)
+
+
+@contextmanager
+def start_replicated_redis(sync_ms: float = 0.0) -> Iterator[Deployment]:
+    """Runs a Redis that is as durable as three replicas: each write waits for the syncs of the primary and a replica.
+
+    WAITAOF is pipelined with its write, so it costs no round trip. Reads do not wait for it, and there is no failover.
+    """
+    with start_redis("sync", 2, ("--repl-diskless-sync-delay", "0"), sync_ms, REPLICATED_REDIS) as deployment:
+        with deployment.target.client() as client:
+            client.response_callbacks.clear()
+            flags = {row[0]: row[2] for row in client.execute_command("COMMAND")}
+        if b"waitaof" not in flags:
+            raise BenchError("the redis-server on the PATH has no WAITAOF; it needs version 7.2 or later")
+        reads = frozenset([b"multi", b"exec", *(name for name in flags if b"readonly" in flags[name])])
+        yield replace(deployment, target=replace(deployment.target, unconfirmed=reads))
 
 
 @contextmanager

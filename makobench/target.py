@@ -32,6 +32,8 @@ class Target:
     """Whether each request goes to the leader of its key's slot."""
     options: dict[str, Any] = field(default_factory=dict, repr=False)
     """Keyword arguments of `redis.Redis`: credentials, database and TLS."""
+    unconfirmed: frozenset[bytes] = frozenset()
+    """If it is not empty, a measured request with any other command is followed by `WAITAOF 1 1`."""
 
     def client(self, address: Address | None = None) -> Any:
         """A blocking client that does not retry."""
