@@ -44,6 +44,7 @@ def check_counts(space):
         fresh.tally.index_bytes, fresh.tally.indexed_count = database.tally.index_bytes, database.tally.indexed_count
         assert database.counts() == fresh.counts(), "the memory count differs from a recount"
         assert database.tally.volatile_hash_count() == fresh.tally.volatile_hash_count()
+        assert database.tally.series == fresh.tally.series
     used = [database for database in space.by_id if database.size]
     assert space.used() == used
     assert space.counts() == tuple(sum(database.counts()[at] for database in used) for at in (0, 1))

@@ -8,8 +8,8 @@ from typing import Final
 
 from makoredis.data.sizes import STRING_BYTES, can_be_cold, is_droppable, memory_bytes
 from makoredis.data.slot_array import DENSE_FROM
-from makoredis.data.tables import NO_ENTRIES
-from makoredis.data.values import Hash, List, Stream, Value
+from makoredis.data.tables import NO_ENTRIES, delete
+from makoredis.data.values import Hash, List, Stream, TimeSeries, Value
 
 KEY_BYTES: Final = STRING_BYTES + 45
 DEADLINE_BYTES: Final = 130
@@ -49,11 +49,16 @@ class Tally:
         self._edited_bytes = 0
         """What that value took before its latest change."""
         self._paged: dict[bytes, List | Stream] = NO_ENTRIES
+        self.series: dict[bytes, TimeSeries] = NO_ENTRIES
+        """The time series, so that a query by labels passes over no other keys. They are never cold."""
 
     def add(self, key: bytes, value: Value) -> None:
         if isinstance(value, (List, Stream)) and value.is_paged:
             self._paged = self._paged or {}
             self._paged[key] = value
+        elif type(value) is TimeSeries:
+            self.series = self.series or {}
+            self.series[key] = value
         self._count(value, 1)
 
     def remove(self, key: bytes, value: Value) -> None:
@@ -63,6 +68,8 @@ class Tally:
             self._count(value, -1)
         if len(self._paged) > 0:
             self._paged.pop(key, None)
+        if type(value) is TimeSeries:
+            delete(self.series, key)
 
     def will_change(self, value: Value) -> None:
         if self._edited is value:

@@ -173,12 +173,7 @@ def find(access: Access, selection: Selection) -> list[Found]:
     """The series that meet all conditions, with what is wanted of them. Raises: ClientError."""
     access.walk(None, TimeSeries)
     matches = matcher(selection.conditions)
-    chosen = [
-        (key, value)
-        for slot in access.database.slots
-        for key, value in slot.items()
-        if type(value) is TimeSeries and matches(value.settings.labels)
-    ]
+    chosen = [(key, value) for key, value in access.database.tally.series.items() if matches(value.settings.labels)]
     gaps = GapBudget()
     return [_found(access, selection, key, series, gaps) for key, series in chosen if access.is_live(key)]
 

@@ -1,7 +1,6 @@
 """Texts with scores that complete what somebody has begun to type (FT.SUGADD).
 
-Upper and lower case make no difference to what completes what. The texts in that order are made when somebody first
-asks, and kept up from then on.
+Upper and lower case make no difference to what completes what. The texts are also kept in that order.
 """
 
 import math
@@ -65,22 +64,24 @@ class Suggestions(ModuleValue):
         self.entries: dict[bytes, Entry] = {}
         self.payload_bytes = 0
         """The length of all payloads, and twice that of all texts."""
-        self._ordered: list[tuple[str, bytes]] | None = None
-        """Folded texts and texts, in order; None: nobody has asked."""
+        self._ordered: list[tuple[str, bytes]] = []
+        """Folded texts and texts, in order."""
 
     def put(self, text: bytes, entry: Entry) -> Entry | None:
         """Returns: what there was of it."""
-        old = self.entries.get(text)
-        if old is None and self._ordered is not None:
+        if text not in self.entries:
             insort(self._ordered, (fold(text), text))
+        return self._put_entry(text, entry)
+
+    def _put_entry(self, text: bytes, entry: Entry) -> Entry | None:
+        old = self.entries.get(text)
         self.entries[text] = entry
         self.payload_bytes += len(entry[1]) + (2 * len(text) if old is None else -len(old[1]))
         return old
 
     def remove(self, text: bytes) -> Entry:
         """Removes a text that is there. Returns: what there was of it."""
-        if self._ordered is not None:
-            del self._ordered[bisect_left(self._ordered, (fold(text), text))]
+        del self._ordered[bisect_left(self._ordered, (fold(text), text))]
         self.payload_bytes -= 2 * len(text) + len(self.entries[text][1])
         entry = self.entries.pop(text)
         if is_due(len(self.entries)):
@@ -96,8 +97,6 @@ class Suggestions(ModuleValue):
             is_fuzzy: they may also begin with something that differs by one character.
             is_trimmed: leaves out those that are much worse than the best one.
         """
-        if self._ordered is None:
-            self._ordered = sorted([(fold(text), text) for text in self.entries])
         begun, size = fold(typed), len(typed)
         scored = (
             (self._score(folded, text, begun, size, is_fuzzy), text)
@@ -131,7 +130,6 @@ class Suggestions(ModuleValue):
         return ranges
 
     def _range(self, begun: str) -> tuple[int, int]:
-        assert self._ordered is not None
         low = bisect_left(self._ordered, (begun,))
         stem = begun.rstrip(_LAST)  # that character has no successor
         if not stem:
@@ -150,7 +148,6 @@ class Suggestions(ModuleValue):
 
     def _letters_behind(self, begun: str) -> Iterator[str]:
         """The characters that follow a beginning in some text."""
-        assert self._ordered is not None
         low, high = self._range(begun)
         while low < high:
             folded = self._ordered[low][0]
@@ -169,7 +166,7 @@ class Suggestions(ModuleValue):
         return 100 + 200 * len(self) + self.payload_bytes
 
     def counted_bytes(self) -> int:
-        """This includes the ordered list, which the first query builds."""
+        """This includes the ordered list."""
         return 200 + 280 * len(self) + self.payload_bytes
 
     # -- writing
@@ -189,7 +186,8 @@ class Suggestions(ModuleValue):
         found = cls()
         for _ in range(reader.unsigned()):
             text, score = reader.string()[:-1], single(reader.double())
-            found.put(text, (score, reader.string()[:-1] if version else b""))
+            found._put_entry(text, (score, reader.string()[:-1] if version else b""))
+        found._ordered = sorted([(fold(text), text) for text in found.entries])
         return found
 
 
