@@ -36,9 +36,10 @@ PARTS = {
     "sim-4": f"{_PYTHON} -m tests.sim --sources --kind swarm --jobs 1 --minutes 15",  # only these have forced branches
     "scenarios": f"{_PYTHON} -m pytest $(grep -rlE 'tests.sim.marks import .*reaches' tests --include='test_*.py')",
     "variants": f"{_PYTHON} -m pytest -n 2 --dist loadfile -m 'release and not long' "
-    "--ignore tests/cluster/upgrades",  # see `upgrade`
+    "--ignore tests/cluster/upgrades --ignore tests/swarm/test_bounds.py",  # see `upgrade` and `bounds`
     **{f"chaos-{number}": f"{_PYTHON} -m tools.chaos --seconds 900" for number in range(1, 5)},
     "upgrade": f"{_PYTEST} tests/cluster/upgrades && {_PYTHON} -m tools.chaos upgrade --runs 5",
+    "bounds": f"{_PYTEST} tests/swarm/test_bounds.py",
     "costs": f"mkdir -p {_OLD} && git archive {LAST_RELEASE} | tar -x -C {_OLD} && make -C {_OLD} setup && "
     f"{_PYTHON} -m makobench compare --big --row collections --beside {_OLD}/.venv/bin/makoredis",
 }

@@ -20,17 +20,19 @@ from itertools import count, islice, takewhile
 from math import inf
 from typing import NamedTuple
 
-from tests.sim.cluster import bystanders
+from tests.sim.cluster import bystanders, waits
 from tests.sim.cluster.system import IS_COMPILED, System
 from tests.sim.compiled import use_sources
 from tests.sim.marks import all_marks, recording
 from tests.sim.txn.run import Simulation
-from tests.swarm import hunt
+from tests.swarm import hunt, work
 from tests.swarm.events import When
 from tests.swarm.excuses import HARMLESS, IMPATIENT, LARGE, MILD, REFUSING
 from tests.swarm.plan import EVENTS
 
-KINDS = ("swarm", "model", "cluster", "bystanders")
+BOUNDS = {"bystanders": bystanders.AnySeed, "waits": waits.Waits, "overload": waits.Overload, "work": work.Scene}
+"""Each of these takes a seed and a number of shards, and has `run`, `story` and `clock`."""
+KINDS = ("swarm", "model", "cluster", *BOUNDS)
 SWARM_WEIGHT = 2 * (len(KINDS) - 1)
 _PLACED = "nodes=5,replication_factor,dead_after_ms,zone,add,remove,death,unattended-death,move-replica"
 _CROWD = "nodes=3,shards,crowd,crowd-throngs"
@@ -109,7 +111,7 @@ def run(seed: int, kind: str, options: argparse.Namespace) -> Outcome:
                 result = hunt.run_seed(seed, "sim", options, PRESETS[kind] + f",shards={shards}" * bool(shards))
                 problems, story, now_us = [result.problem] * bool(result.problem), result.story, result.seconds * 1e6
             else:
-                play = _run_bystanders if kind == "bystanders" else _run_protocol
+                play = _run_bounds if kind in BOUNDS else _run_protocol
                 problems, story, now_us = play(seed, kind, shards)
     except Exception:  # noqa: BLE001 - see above
         problems, story, now_us = [traceback.format_exc(limit=-4)], "", 0
@@ -125,8 +127,8 @@ def _run_protocol(seed: int, kind: str, shards: int | None) -> tuple[list[str], 
     return problems, f"{simulation.options}\n  {simulation.world.statistics}", simulation.world.now_us
 
 
-def _run_bystanders(seed: int, kind: str, shards: int | None) -> tuple[list[str], str, int]:
-    world, problems = bystanders.AnySeed(seed, shards), []
+def _run_bounds(seed: int, kind: str, shards: int | None) -> tuple[list[str], str, int]:
+    world, problems = BOUNDS[kind](seed, shards), []
     try:
         world.run()
     except AssertionError as error:
@@ -144,11 +146,12 @@ def run_all(runs: Iterable[tuple[int, str]], options: argparse.Namespace, jobs: 
     with (
         ProcessPoolExecutor(jobs, multiprocessing.get_context("fork")) as own_build,
         # The protocol's worlds derive test doubles from hot classes, which only the sources allow.
+        # Nor can the lines and calls of compiled code be counted.
         ProcessPoolExecutor(jobs, multiprocessing.get_context("spawn"), use_sources) as sources,
     ):
         running: set[Future[Outcome]] = set()
         for seed, kind in runs:
-            pool = sources if IS_COMPILED and kind in ("model", "cluster") else own_build
+            pool = sources if IS_COMPILED and kind in ("model", "cluster", "overload", "work") else own_build
             running.add(pool.submit(run, seed, kind, options))
             if len(running) == jobs:
                 done, running = wait(running, return_when=FIRST_COMPLETED)

@@ -113,7 +113,7 @@ EXCUSES: dict[str, Cause] = REFUSALS | {
     # Requests
     "UNKNOWN": _GIVEN_UP,
     "lost connection": either(_OUTAGE, _short_timeout),
-    "closed connection": either(_GIVEN_UP, during(*KILLS)),
+    "closed connection": either(_GIVEN_UP, both(during(*KILLS), _was_starting)),
     "unseen refusal": either(_GIVEN_UP, both(_OUTAGE, _MAY_RETRY), rows(*REFUSING)),
     "many lost replies": rows("deep-pipelines"),
     "pop that timed out unserved": _OUTAGE,

@@ -2,6 +2,7 @@
 
 The faults go into a copy of the tree, which runs uncompiled. Those of the simulation are in place together, so one
 search serves all. A failing seed counts for a fault if it fails with that one alone, and passes without it.
+The search mixes the random test with the checks of the bounds on work, waits and overload.
 """
 
 import argparse
@@ -21,6 +22,8 @@ from tools.server_command import ROOT
 
 TABLE = Path(__file__).with_suffix(".txt")
 SEARCH = "import sys; from tests.swarm.known_faults import search; search(sys.argv[1], *map(int, sys.argv[2:]))"
+KINDS = ("swarm", "work", "waits", "work", "work", "waits") * 4 + ("overload",)
+"""Simulated seeds take these kinds in turn, which gives the random test about half of the time."""
 
 
 class Fault(NamedTuple):
@@ -37,15 +40,22 @@ def read_faults(table=TABLE):
 
 def search(driver, first, seconds):
     """Runs at least one seed. Prints the last one, the seconds that all have taken, and its problem."""
+    from tests.sim import run
     from tests.swarm import hunt, plan
 
     def spent():
         times = os.times()
-        return times.user + times.system if driver == "sim" else times.elapsed  # nodes are not this process's children
+        return sum(times[:4]) if driver == "sim" else times.elapsed  # real nodes are not this process's children
+
+    def problem_of(seed):
+        if driver != "sim" or (kind := KINDS[seed % len(KINDS)]) == "swarm":
+            return hunt.play(plan.draw(seed, driver)).kind()
+        problems = run.run(seed, kind, argparse.Namespace(shards=None)).problems
+        return "".join(f"{kind}: {' '.join(each.split())[:300]}" for each in problems[:1])
 
     began = spent()
     for seed in count(first):
-        if (kind := hunt.play(plan.draw(seed, driver)).kind()) or spent() - began >= seconds:
+        if (kind := problem_of(seed)) or spent() - began >= seconds:
             return print(seed, round(spent() - began), kind, sep="\t")
 
 
@@ -54,7 +64,7 @@ class Tree:
 
     def __init__(self, folder, driver):
         self.folder, self.driver, self._paths = folder, driver, set()
-        for name in ("makoredis", "resp", "tests", "tools"):
+        for name in ("makoredis", "makobench", "resp", "tests", "tools"):
             shutil.copytree(ROOT / name, folder / name)
         (folder / ".git").symlink_to(ROOT / ".git")
 
@@ -73,13 +83,12 @@ class Tree:
         return int(seed), int(seconds), kind
 
     def blame(self, faults, seed):
-        """Returns the fault that alone makes a seed fail, or None."""
-        is_confirmed = True
-        while len(faults) > 1:
-            half = len(faults) // 2
-            is_confirmed = bool(self.search(faults[:half], seed)[2])
-            faults = faults[:half] if is_confirmed else faults[half:]
-        return faults[0] if is_confirmed or self.search(faults, seed)[2] else None
+        """Returns a fault that alone makes a failing seed fail, and its problem then; or None."""
+        for part in (faults[: len(faults) // 2], faults[len(faults) // 2 :]):
+            kind = part and self.search(part, seed)[2]
+            if kind and (found := (part[0], kind) if len(part) == 1 else self.blame(part, seed)):
+                return found
+        return None
 
 
 def measure(faults, seconds):
@@ -91,11 +100,15 @@ def measure(faults, seconds):
         while faults and spent < seconds:
             seed, taken, kind = tree.search(faults, seed + 1, seconds - spent)
             spent += taken
-            if kind and tree.search([], seed)[2]:
-                print(f"seed {seed} of {tree.driver} also fails without a fault: {kind}", flush=True)
-            elif kind and (fault := tree.blame(faults, seed)):
-                print(f"{fault.name}: found after {seed - first} seeds and {spent} s: {kind}", flush=True)
-                faults = [each for each in faults if each != fault]
+            if not kind:
+                continue
+            if own := tree.search([], seed)[2]:
+                print(f"seed {seed} of {tree.driver} also fails without a fault: {own}", flush=True)
+            elif found := tree.blame(faults, seed):
+                print(f"{found[0].name}: found after {seed - first} seeds and {spent} s: {found[1]}", flush=True)
+                faults = [each for each in faults if each != found[0]]
+            else:
+                print(f"seed {seed} of {tree.driver} has failed, but with no fault alone: {kind}", flush=True)
     for fault in faults:
         print(f"{fault.name}: not found in {seed - first} seeds and {spent} s", flush=True)
     return not faults

@@ -59,6 +59,7 @@ CONDITIONS = [
     "archive",
     "standby",
     "maxmemory",
+    "log_keep_bytes",
     "redis.conf",
     "crowd",
     "nodes",
@@ -198,7 +199,7 @@ def impossible(plan):
         (
             plan.driver == "chaos",
             "It looks into the program's memory.",
-            "chase pause-in-turn late-step-back late-writes every-checkpoint",
+            "chase pause-in-turn late-step-back late-writes every-checkpoint repeats",
         ),
         (plan.driver == "chaos", "Only the last release is built.", "old-level"),
         (plan.driver == "chaos", "It needs simulated sockets.", "slow-sockets narrow-link"),
@@ -254,8 +255,9 @@ def impossible(plan):
             "crowd queues subscribers leases census",
         ),
         (not plan.has("shards", "workers", "add-shard"), "It needs several shards.", "busy-key late-writes"),
+        ("log_keep_bytes" not in plan, "A log may grow until it has the bytes that are kept.", "repeats"),
         ("crowd" not in plan, "It needs the crowd.", " ".join(MANNERS)),
-        ("chase" in plan, "A chase has only short faults.", "long-faults"),
+        ("chase" in plan, "A chase has one storm, and only short faults.", "long-faults repeats"),
         ("redis.conf" not in plan or "workers" in plan or is_volatile, "It needs a dump.rdb.", "dump-file"),
         (
             "old-release" not in plan,

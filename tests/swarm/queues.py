@@ -17,6 +17,8 @@ from tests.swarm.replies import Error
 
 LEASE_SECONDS = 0.5
 """A leader knows within this time that a worker has gone, or that its node is silent."""
+SLEEP_SECONDS, CALM_SECONDS = 1.5, 3
+"""A worker may stay blocked beside a job for the first time, once the last fault is over for the second."""
 OUTAGES = ("CLUSTERDOWN", "TRYAGAIN", "LOADING")
 """Workers take these errors for fatal, so a pop has to wait or lose its connection instead."""
 DELAYS = ("slow-link", "lost-tail", "partition", "starve", "slow-disk", "hung-disk", "full-disk", "disconnect")
@@ -27,7 +29,7 @@ DELAYS += ("narrow-link", "lost-entries")
 class Job(NamedTuple):
     key: str
     sent: float
-    is_acknowledged: bool
+    acknowledged: float = inf
 
 
 class Queues:
@@ -38,6 +40,8 @@ class Queues:
         self.numbers, self.jobs, self.taken, self.moved = count(1), dict[int, Job](), list[int](), list[int]()
         self.lost_pops: list[tuple[float, list[str]]] = []
         """Each has the time up to which it may have taken a job, and its keys."""
+        self.blocked: dict[Connection, tuple[float, list[str]]] = {}
+        """Each worker that waits has the time of its pop, and its keys."""
         self.is_slack = rng.random() < 0.5
         """Then jobs are rare, and workers give up only the pops that they sent in a calm, which excuse little."""
 
@@ -55,10 +59,11 @@ class Queues:
         push = f"RPUSH {key} {number}"
         forms = [push], ["MULTI", push, f"LLEN {self.done}", "EXEC"]
         words = self.rng.choice((*forms, [f"EVAL return(redis.call('RPUSH',KEYS[1],{number})) 1 {key}"]))
-        self.jobs[number] = Job(key, sent, False)
+        self.jobs[number] = Job(key, sent)
         with closing(Connection(run.any_node(self.rng))) as connection:
             try:
-                self.jobs[number] = Job(key, sent, "Error(" not in repr(connection.ask(*words)))
+                if "Error(" not in repr(connection.ask(*words)):
+                    self.jobs[number] = Job(key, sent, run.driver.now())
             except Unavailable:
                 run.driver.sleep(0.03)
 
@@ -78,6 +83,7 @@ class Queues:
         pop = f"BLMOVE {keys[0]} {self.done} LEFT RIGHT" if is_move else f"BLPOP {' '.join(keys)}"
         is_calm, reply = not run.excuses.has_met((), sent), ...
         connection.send([f"{pop} {seconds}"])
+        self.blocked[connection] = sent, keys
         try:
             reply = connection.receive(0.1)
             is_calm &= not run.excuses.has_met((), sent) and not run.driver.has_elected_since(sent)
@@ -89,6 +95,9 @@ class Queues:
         except Unavailable as error:
             run.excuses.require("lost connection", connection.opened, error)
             is_calm = False
+        if isinstance(reply, (bytes, list)):
+            self._check_sleepers(self.jobs.get(int(reply if is_move else reply[1])))
+        del self.blocked[connection]
         if reply is ...:
             self.lost_pops += [(run.driver.now() + LEASE_SECONDS if is_calm else inf, keys)] * (not is_move)
             return False
@@ -101,6 +110,14 @@ class Queues:
             self.moved.append(int(reply)) if is_move else self.taken.append(int(reply[1]))
             run.succeeded["jobs"] += 1
         return True
+
+    def _check_sleepers(self, job: Job | None) -> None:
+        """Checks that no worker has slept beside a job that has just been taken. A later push or pop hides that."""
+        run = self.run
+        since = run.driver.now() - SLEEP_SECONDS * run.driver.stretch
+        is_calm = not (run.excuses.has_met((), since - CALM_SECONDS) or run.driver.has_elected_since(since - 1))
+        for connection, (sent, keys) in self.blocked.items() if job and job.acknowledged < since and is_calm else ():
+            assert sent > since or job.key not in keys, f"a worker has slept beside a job: at {connection}, {job}"
 
     def _await_last_job(self, connection: Connection, keys: list[str]) -> Any:
         """Returns the reply of a worker that is still blocked after the storm, or `...` if its queues are empty."""
@@ -116,7 +133,7 @@ class Queues:
         found = [*self.taken, *(number for values in final.values() for number in values)]
         assert len({*found}) == len(found) and {*found} <= {*self.jobs}, f"a job exists twice: {self.taken}, {final}"
         assert sorted(self.moved) == sorted({*self.moved} & {*final.get(self.done, ())}), f"a move is lost: {final}"
-        missing = [job for number, job in self.jobs.items() if job.is_acknowledged and number not in found]
+        missing = [job for number, job in self.jobs.items() if job.acknowledged < inf and number not in found]
         takers: dict[int, Job] = {}
         for job in missing:
             assert self._assign(job, takers, set()), f"a job is lost: {job}, beside the lost pops {self.lost_pops}"

@@ -1,10 +1,30 @@
-"""Checks that simulated nodes finish all that a run has begun. A restart would hide most of what is left over."""
+"""Checks that simulated nodes finish all that a run has begun. A restart would hide most of what is left over.
 
+With the row `repeats`, one storm runs again and again, and nothing that a node holds may keep growing.
+"""
+
+import gc
+from collections import Counter, deque
+from itertools import pairwise
 from math import inf
+from types import FrameType, FunctionType, ModuleType
 from typing import Any
 
 from makoredis.cluster.membership.members import notes_of
 from makoredis.storage.layout import key_shard
+from tests.swarm.connection import ask
+
+STORMS = 2
+"""This many storms lie between two counts."""
+QUIET_SECONDS = 65
+"""This outlasts what a node remembers for a time, such as the replies of its clients' requests."""
+BOUNDED = {
+    "Homes._counts": "homes.WINDOW_KEYS",
+    "Refusals.ended": "undecided.REFUSED_MAX",
+    "Refusals._started": "undecided.REFUSED_MAX",
+}
+"""These containers fill up to a limit that the storms do not reach. Each has the name of its limit."""
+_CONTAINERS = (list, dict, set, deque, bytearray)
 
 
 def await_no_remains(run: Any) -> None:
@@ -47,3 +67,56 @@ def _remains(own: Any, nodes: list[Any]) -> list[str]:
             ),
         }
     return [name for name, is_found in found.items() if is_found]
+
+
+def check_repeats(run: Any) -> None:
+    """Repeats one storm, deletes the data after every second one, and compares what the nodes hold then."""
+    counts: list[Counter[str]] = []
+    while len(counts) < 3 or ((rising := _rising(counts)) and len(counts) < 5):
+        for _ in range(STORMS):
+            run.driver.spent.clear()
+            run.repeat_storm()
+        run.clients.all[0].send_at_rest(0, [[b"FLUSHALL"]])
+        run.clients.all[0].disconnect()
+        for node in run.nodes():
+            run.insist(lambda node=node: ask(node, "BGREWRITEAOF"), "a checkpoint begins")
+        run.driver.sleep(QUIET_SECONDS)
+        counts.append(sum((holdings(node.process) for node in run.nodes()), Counter()))
+    assert not rising, f"something grows with every storm: {rising}"
+
+
+def _rising(counts: list[Counter[str]]) -> dict[str, list[int]]:
+    lengths = {name: [each[name] for each in counts] for name in counts[-1] if name not in BOUNDED}
+    return {name: each for name, each in lengths.items() if all(b - a >= STORMS for a, b in pairwise(each))}
+
+
+def holdings(process: Any) -> Counter[str]:
+    """Returns the lengths of all containers that a node can reach, its rows by kind, and the kilobytes of its files.
+
+    A container counts for the nearest field on the way to it.
+    """
+    found, seen, queue = Counter[str](), set[int](), deque([("Server", process.server)])
+    while queue:
+        name, value = queue.popleft()
+        if id(value) in seen or isinstance(value, (type, ModuleType, FrameType)) or _is_of_the_test(type(value)):
+            continue
+        seen.add(id(value))
+        if isinstance(value, _CONTAINERS) and getattr(value, "maxlen", None) is None:
+            found[name] += len(value)
+        parts = (value.__closure__ or ()) if isinstance(value, FunctionType) else gc.get_referents(value)
+        if type(value).__module__.startswith(("makoredis.", "tests.")):
+            name, own = type(value).__name__, getattr(value, "__dict__", {})
+            slots = [each for kind in type(value).__mro__ for each in getattr(kind, "__slots__", ())]
+            queue += [(f"{name}.{each}", getattr(value, each, None)) for each in (*own, *slots)]
+            seen.add(id(own)) if own else None
+        queue += [(name, each) for each in parts]
+    found.update(f"rows {key[:1]!r}" for key in process.rows.by_key)
+    found["kilobytes of rows"] = sum(map(len, process.rows.by_key.values())) // 1000
+    files = [each for each in process.folder.rglob("*") if each.is_file()]
+    found.update({"files": len(files), "kilobytes of files": sum(each.stat().st_size for each in files) // 1000})
+    return found + Counter(descriptors=len(process.files))
+
+
+def _is_of_the_test(kind: type) -> bool:
+    modules = [each.__module__ for each in kind.__mro__]
+    return modules[0].startswith(("tests.", "unittest.")) and not any(each.startswith("makoredis.") for each in modules)

@@ -33,13 +33,17 @@ from tests.swarm.placement import await_convergence
 from tests.swarm.plan import EVENTS
 from tests.swarm.queues import Queues
 from tests.swarm.recovery import RECOVERY
-from tests.swarm.remains import await_no_remains
+from tests.swarm.remains import await_no_remains, check_repeats
 from tests.swarm.subscribers import Subscribers
 
 PATIENCE_SECONDS = 50
 SERVICE_SECONDS = 20
-"""Beside one faulty node, a request through another one ends within this time."""
+"""Beside one faulty node, a request through another one ends within this time on a busy machine."""
+SIMULATED_SERVICE_SECONDS = dict.fromkeys(OF_ONE_NODE, 6) | dict.fromkeys(("kill", "stop", "pause", "partition"), 4)
+"""In the simulation it has the time of docs/guarantees.md, and three seconds for undecided transactions and retries."""
 SKEW_SECONDS = 0.125
+REPEATED = 9
+"""This is the number of the storm that is repeated."""
 EMPTY_BYTES_MAX = 10_000
 WORKLOADS = {"crowd": Crowd, "queues": Queues, "subscribers": Subscribers, "leases": Leases, "census": Census}
 """The clients of these rows share keys. Each class has `work` for a storm, and `settle` for the rest behind it."""
@@ -66,7 +70,7 @@ class Run:
         self.standby = None
         """It is the `Run` of a second cluster, which has no clients of its own."""
         self.is_last_rest = self.has_wrong_clocks = self.has_new_history = self.has_busy_key = False
-        self.long_victim, self.last_refusal, self.last_tool = None, "", None
+        self.long_victim, self.long_fault, self.last_refusal, self.last_tool = None, "", "", None
         self.at_rest, self.services, self.files = [], [], defaultdict(list)
         self._faults, self.aimed_at, self._followers = [], None, {}
         self._tasks, self._workloads = [], []
@@ -102,6 +106,8 @@ class Run:
                 break
         if self.plan.driver == "sim":
             await_no_remains(self)
+        if "repeats" in self.plan:
+            check_repeats(self)
         self._check_restart()
         self.insist(lambda: not ask(self.any_node(self.rng), "HELLO 3", "MAKO HEALTH")[b"slots_migrating"], "moves end")
         if "aging" in self.plan:
@@ -140,6 +146,11 @@ class Run:
             self.load.stir(rng)
         self.long_victim = None
 
+    def repeat_storm(self):
+        """Plays a storm with the same events each time, none of which changes the members, and the rest behind it."""
+        self.storm(REPEATED)
+        self._rest()
+
     @contextmanager
     def loaded(self, seconds, workloads):
         """Runs some workloads beside a block, and then waits for all clients and actions."""
@@ -156,8 +167,9 @@ class Run:
         """Plays the events at independent times, or else one long fault."""
         if long:
             self.driver.sleep(0.2 * ("queues" in self.plan))  # the workers block first
-            self.begin_event(rng.choice(long), self.plan.rng("long"), 0)
-        changes = self.rows(When.MEMBERS)
+            self.long_fault = rng.choice(long)
+            self.begin_event(self.long_fault, self.plan.rng("long"), 0)
+        changes = self.rows(When.MEMBERS) if number != REPEATED else []
         for name in [] if long else [*self.rows(When.STORM), *rng.sample(changes, min(1, len(changes)))]:
             for at in range(1 if name in changes else self.plan.rng(f"{name} {number}").choice((0, 1, 1, 2, 3))):
                 self.begin_event(name, self.plan.rng(f"{name} {number} {at}"), seconds)
@@ -255,7 +267,8 @@ class Run:
         """Checks that a sound majority serves its clients."""
         if self.long_victim not in (None, node) and len(self.voters()) >= 3 and "old-release" not in self.plan:
             seconds = self.driver.now() - transactions[0].sent
-            is_served = seconds < SERVICE_SECONDS * max(1, len(transactions) / 5)
+            limits = SIMULATED_SERVICE_SECONDS if self.plan.driver == "sim" else {}
+            is_served = seconds < limits.get(self.long_fault, SERVICE_SECONDS) * max(1, len(transactions) / 5)
             assert is_served, f"a sound majority does not serve: {seconds:.1f} s for {transactions}"
 
     def _check_diagnosis(self, rng):

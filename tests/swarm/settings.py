@@ -30,6 +30,7 @@ DEPLOYMENTS = {
     "slow-migrations": (0.7, (True,)),
     "slow-sockets": (0.15, (True,)),
     "every-checkpoint": (0.03, (True,)),
+    "repeats": (0.08, (True,)),
 }
 """A chase has its number of strikes, and a chance that gives it half of the CPU time.
 A long fault has its seconds: 45 outlast a request's timeout, a replica's staleness, and the memory of committed
@@ -37,7 +38,8 @@ transactions. A slow checkpoint has the milliseconds of its longest pause. With 
 LevelDB switch its logs and compact. A lone notifier is the only node whose file has `notify-keyspace-events`.
 An old level is that of a much older release, whose upgrade the operator finishes with the first storm.
 Slow sockets of clients often take and give only a few bytes.
-With `every-checkpoint`, the check of checkpoints skips none to save time."""
+With `every-checkpoint`, the check of checkpoints skips none to save time.
+With `repeats`, one storm runs at least six times, and `remains` compares the rests."""
 FILE_KEYS = {
     "shards": (0.6, (2, 2, 2, 3, 3, 4)),
     "first_shards": (0.05, (1,)),

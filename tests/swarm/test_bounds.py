@@ -1,0 +1,106 @@
+"""The bounds on work, waits, overload and remains. The default run has a sample, and the release check all of it."""
+
+import shutil
+from fnmatch import fnmatchcase
+
+import pytest
+
+from makoredis.data.values.list import List
+from makoredis.server.server import Server
+from tests.sim.cluster.system import System
+from tests.sim.cluster.waits import FAULTS, Group, Overload, Waits
+from tests.swarm import work
+from tests.swarm.hunt import play
+from tests.swarm.plan import draw
+from tests.swarm.weights import WEIGHTS
+
+SAMPLE = ["one node: zset, with holes", "one node: pending entries, with one old entry", "a follower: lex, new"]
+"""These scenes are in the default run, where only their counts are judged."""
+needs_redis = pytest.mark.skipif(not shutil.which("redis-server"), reason="redis-server decides what may grow")
+REPEATS = "lists,streams,crowd,crowd-caches,crowd-watches,crowd-vanishes,queues,subscribers"
+
+
+@pytest.fixture(autouse=True)
+def _end_the_simulation():
+    yield
+    System.shut_down()
+
+
+def scenes():
+    for site, weight in work.SCENES:
+        name = f"{site}-{weight}".replace(",", "").replace(" ", "_")
+        yield pytest.param(site, weight, True, id=name, marks=pytest.mark.release)
+        if f"{site}: {weight}" in SAMPLE:
+            yield pytest.param(site, weight, False, id=f"counted-{name}")
+
+
+@needs_redis
+@pytest.mark.parametrize(("site", "weight", "is_timed"), [*scenes()])
+def test_a_request_costs_what_it_touches(site, weight, is_timed):
+    work.Scene(1, scene=(site, weight), is_timed=is_timed).run()
+
+
+@needs_redis
+def test_a_copy_of_a_whole_value_is_noticed(monkeypatch, end=List.end):
+    monkeypatch.setattr(List, "end", lambda value, left: (list(value), end(value, left))[1])
+    with pytest.raises(AssertionError, match="a cost grows: steps"):
+        work.Scene(1, scene=("one node", "list, new"), only="^'RPOP ", is_timed=False).run()
+
+
+def test_every_sampled_scene_and_every_exception_exists():
+    names = [f"{site}: {weight}" for site in work.SITES for weight in WEIGHTS]
+    assert {*SAMPLE} <= {f"{site}: {weight}" for site, weight in work.SCENES}
+    for pattern in (each for row in work.exceptions() for each in row.scenes):
+        assert any(fnmatchcase(name, pattern) for name in names), pattern
+
+
+@pytest.mark.parametrize("seed", [pytest.param(seed, marks=pytest.mark.release) for seed in range(100)])
+def test_no_request_waits_too_long(seed):
+    Waits(seed).run()
+
+
+@pytest.mark.sample(1)
+@pytest.mark.parametrize("fault", FAULTS)
+def test_requests_beside_a_fault_have_the_times_of_the_guarantees(fault):
+    groups = [Group("block", 2), Group("queue", 2), Group("producer", 1), Group("write", 2, is_apart=True)]
+    Waits(1, 3, fault=fault, election_ms=500, groups=groups).run()
+
+
+def test_a_failover_that_takes_too_long_is_noticed():
+    run = Waits(1, 3, fault="hang", election_ms=5000, groups=[Group("write", 4)])
+    endure = run._endure
+    run._endure = lambda victim: (run.drawn.update(election_ms=500), endure(victim))
+    with pytest.raises(AssertionError, match="waits too long beside a fault"):
+        run.run()
+
+
+@pytest.mark.release
+@pytest.mark.parametrize(
+    ("shards", "kind", "keys"),
+    [(1, "block", 3000), *((3, kind, 3000) for kind in ("block", "watch", "script")), (3, "block", 1)],
+)
+def test_the_rate_does_not_collapse_and_returns(shards, kind, keys):
+    Overload(1, shards, groups=[Group(kind, Overload.FEW, keys=keys)]).run()
+
+
+@pytest.mark.parametrize(
+    "rows",
+    [
+        "strings",
+        pytest.param(f"{REPEATS},nodes=3,partition,backup,search", marks=pytest.mark.release),
+        pytest.param(f"{REPEATS},nodes=3,shards=3,pause,transfer,reshard", marks=pytest.mark.release),
+    ],
+)
+def test_a_repeated_storm_leaves_nothing_behind(rows):
+    result = play(draw(1, "sim", f"log_keep_bytes=4096,repeats,{rows}", is_exact=True))
+    assert not result.problem, result.problem
+
+
+@pytest.mark.release
+def test_a_container_that_grows_with_every_client_is_noticed(monkeypatch, new_session=Server.new_session):
+    def new_remembered_session(server, *arguments):
+        vars(server).setdefault("visitors", []).append(0)
+        return new_session(server, *arguments)
+
+    monkeypatch.setattr(Server, "new_session", new_remembered_session)
+    assert "Server.visitors" in play(draw(1, "sim", "log_keep_bytes=4096,repeats,strings", is_exact=True)).problem

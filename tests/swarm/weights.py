@@ -1,0 +1,193 @@
+"""The table of weights: what a request finds beside it, and does not touch. `work` adds little or much of one.
+
+Each type has two keys in different shards. The grammar's creators give both a few elements, and a weight of elements
+then grows the first. Its elements are apart from those that the grammar names.
+"""
+
+import re
+import shlex
+from collections.abc import Callable, Iterable, Iterator
+from functools import partial
+from itertools import chain
+from typing import NamedTuple
+
+from makobench import dead_weight
+from tests.swarm.commands import SECTIONS, STREAM_MS, TYPED, TYPES, types_in
+from tests.swarm.contents import ABSOLUTE_MS
+
+Words = list[bytes]
+LARGE, SMALL = "1:{a}", "1:{b}"
+"""These are the prefixes of the two keys."""
+LONG_BYTES = 900
+BATCH = 500
+GENERIC = ("deletions", "renames", "dumps", "deadlines")
+
+
+class Weight(NamedTuple):
+    much: int
+    """Little is a hundredth of this amount."""
+    sections: tuple[str, ...]
+    """The commands of these sections are measured."""
+    add: Callable[[int], Iterable[Words]] = lambda count: ()
+    """It returns the commands that add an amount."""
+    connect: Callable[[int], list[list[Words]]] = lambda count: []
+    """It returns what each further client sends."""
+    kind: str = ""
+    """The measured commands name the large key of this type."""
+    parts: tuple[str, ...] = ()
+    """It is the sum of these weights."""
+
+
+class Elements(NamedTuple):
+    """Commands that add and remove elements. The part in brackets repeats, with a number `#` and a name `@`."""
+
+    add: str
+    remove: str = ""
+    kind: str = ""
+    much: int = 20_000
+    first: str = ""
+    then: str = ""
+    """This runs after the elements are added."""
+    long_share: float = 1
+    """Long elements are this many times as numerous."""
+
+
+_ENTRY, _GROUP = f"{STREAM_MS}-#", "XGROUP DESTROY KEY g; XGROUP CREATE KEY g 0"
+_READ = "XREADGROUP GROUP g c STREAMS KEY >"
+ELEMENTS = {
+    "string": Elements("APPEND KEY " + "x" * 100, much=10_000),
+    "bits": Elements("BITFIELD KEY [SET i64 ##0 -1]", much=10_000),
+    "list": Elements("RPUSH KEY [@]", "LPOP KEY", long_share=2.5),
+    "hash": Elements("HSET KEY [f# @]", "HDEL KEY [f#]"),
+    "field deadlines": Elements(f"HSETEX KEY PXAT {ABSOLUTE_MS} FIELDS 1 f# @", "HDEL KEY [f#]", "hash", 10_000),
+    "set": Elements("SADD KEY [@]", "SREM KEY [@]"),
+    "zset": Elements("ZADD KEY [# @]", "ZREM KEY [@]"),
+    "lex": Elements("ZADD KEY [0 @]", "ZREM KEY [@]"),
+    "geo": Elements("GEOADD KEY [100.# 50.# @]", "ZREM KEY [@]", much=10_000),
+    "stream": Elements(f"XADD KEY {_ENTRY} f @", f"XDEL KEY [{_ENTRY}]", much=10_000, first=_GROUP),
+    "pending entries": Elements(f"XADD KEY {_ENTRY} f @", f"XACK KEY g [{_ENTRY}]", "stream", 10_000, _GROUP, _READ),
+    "hll": Elements("PFADD KEY [@]", much=100_000),
+    "json": Elements('JSON.SET KEY $.large.f# "@"', "JSON.DEL KEY $.large.f#", "", 10_000, "JSON.SET KEY $.large {}"),
+    "json array": Elements('JSON.ARRAPPEND KEY $.a ["@"]', kind="json", first="JSON.SET KEY $.a []"),
+    "series": Elements("TS.MADD [KEY # 1]", "TS.DEL KEY # #", much=10_000),
+    "vectors": Elements("VADD KEY VALUES 3 # 1 -# @", "VREM KEY @", much=2000),
+    "bloom": Elements("BF.MADD KEY [@]", first="DEL KEY; BF.RESERVE KEY 0.01 COUNT0"),
+    "cuckoo": Elements("CF.INSERT KEY ITEMS [@]", first="DEL KEY; CF.RESERVE KEY COUNT0"),
+    "sketch": Elements("CMS.INCRBY KEY [@ 1]", first="DEL KEY; CMS.INITBYDIM KEY COUNT 4"),
+    "top": Elements("TOPK.ADD KEY [@]", first="DEL KEY; TOPK.RESERVE KEY 10 COUNT 4 0.9"),
+    "digest": Elements("TDIGEST.ADD KEY [#]", much=100_000),
+    "words": Elements("FT.SUGADD KEY @ 1", "FT.SUGDEL KEY @", much=10_000),
+}
+"""A type without a row here grows by the grammar's creators."""
+LIVES: dict[str, Callable[[range], range]] = {
+    "trimmed": lambda numbers: numbers[: len(numbers) // 2],
+    "with holes": lambda numbers: numbers[::2],
+    "with one old entry": lambda numbers: numbers[1:-5],
+}
+"""Each life returns the elements that have been removed again."""
+_RELOAD = b"return redis.call('RESTORE', KEYS[1], 0, redis.call('DUMP', KEYS[1]), 'REPLACE')"
+_FIRST_NUMBER = 100_000
+
+
+def commands_of(text: str) -> list[Words]:
+    return [[word.encode() for word in shlex.split(each)] for each in text.split("; ") if each]
+
+
+def _repeated(line: str, numbers: range, length: int = 0) -> Iterator[Words]:
+    def fill(text: str, number: int) -> str:
+        return text.replace("##", "\0").replace("#", str(number)).replace("\0", "#").replace("@", name(number))
+
+    def name(number: int) -> str:
+        return f"z{number}".ljust(length, "z")
+
+    head, _, part = line.removesuffix("]").partition("[")
+    for at in range(0, len(numbers), BATCH if part else 1):
+        text = " ".join(fill(part, each) for each in numbers[at : at + BATCH]) if part else ""
+        yield (fill(head, numbers[at]) + text).encode().split()
+
+
+def _add_elements(row: Elements, key: str, life: str, length: int, count: int) -> Iterator[Words]:
+    add, remove, first, then = (each.replace("KEY", key) for each in (row.add, row.remove, row.first, row.then))
+    numbers = range(_FIRST_NUMBER, _FIRST_NUMBER + count)
+    yield from commands_of(first.replace("COUNT", str(count)))
+    yield from _repeated(add, numbers, length)
+    yield from commands_of(then)
+    if life in LIVES:
+        yield from _repeated(remove, LIVES[life](numbers), length)
+    elif life == "just loaded":
+        yield [b"EVAL", _RELOAD, b"1", key.encode()]
+
+
+def _of_elements() -> Iterator[tuple[str, Weight]]:
+    for name, row in ELEMENTS.items():
+        kind = row.kind or name
+        sections = [each for each in TYPED if re.search(f"<{kind}>|>{kind} ", " ".join(SECTIONS[each]))]
+        lives = {"new": 0, "just loaded": 0} | dict.fromkeys(LIVES if row.remove else (), 0)
+        for life, length in (lives | ({"long": LONG_BYTES} if row.remove and "@" in row.add else {})).items():
+            add = partial(_add_elements, row, LARGE + kind, life, length)
+            own = tuple(each for each in sections if each != "search")
+            much = int(row.much * (row.long_share if length else 1))
+            yield f"{name}, {life}", Weight(much, own + GENERIC * (kind != "lex"), add, kind=kind)
+    for kind in sorted({*TYPES.split()} - {*ELEMENTS, "number"}):
+        sections = tuple(each for each in TYPED if kind in types_in(SECTIONS[each]))
+        yield f"{kind}, created", Weight(10_000, sections + GENERIC, kind=kind)
+
+
+def _of_the_benchmark() -> Iterator[tuple[str, Weight]]:
+    """Yields the dead weights of `makobench`. Those that grow a key are beside the commands of its type."""
+
+    def each(text: str, count: int) -> list[list[Words]]:
+        return [commands_of(text.replace("#n", str(number))) for number in range(count)]
+
+    for name, row in dead_weight.WEIGHTS.items():
+        text = row.commands.replace("{a}s", f"{LARGE}stream").replace("{b}h", f"{LARGE}hash")
+        much = max(300, int(5000 * row.share))
+        if row.needs_client:
+            yield name, Weight(much, (*SECTIONS,), connect=partial(each, text))
+        elif name not in (*ELEMENTS, "fields with deadlines", "databases"):
+            kind = "stream" * (LARGE in text)
+            add = partial(lambda text, count: chain.from_iterable(each(text, count)), text)
+            yield name, Weight(much, ("streams",) if kind else (*SECTIONS,), add, kind=kind)
+
+
+def _numbered(line: str) -> Callable[[int], Iterable[Words]]:
+    return lambda count: _repeated(line, range(count))
+
+
+def _article(count: int) -> list[Words]:
+    return [[b"HSET", f"{LARGE}hash".encode(), b"text", b" ".join(b"word%d" % at for at in range(count))]]
+
+
+def _waiters(kind: str, section: str, pop: str) -> Weight:
+    empty, wait = commands_of(f"DEL {LARGE}{kind}"), commands_of(f"{pop} {LARGE}{kind} 0")
+    return Weight(1000, (section,), lambda _: empty, lambda count: [wait] * count, kind)
+
+
+WEIGHTS = {
+    **dict(_of_elements()),
+    **dict(_of_the_benchmark()),
+    "keys": Weight(20_000, (*SECTIONS,), _numbered("MSET [old# 1]")),
+    "keys in one slot": Weight(20_000, (*SECTIONS,), _numbered("MSET [{a}old# 1]")),
+    "documents": Weight(5000, ("search", "hashes", *GENERIC), _numbered("HSET old# text grey n -#9 tag old")),
+    "words of a document": Weight(10_000, ("search", "hashes", "field-deadlines", "deadlines"), _article, kind="hash"),
+    "other series": Weight(3000, ("time-series",), _numbered("TS.CREATE old# LABELS of others")),
+    "workers of a list": _waiters("list", "lists", "BLPOP"),
+    "workers of a sorted set": _waiters("zset", "sorted-sets", "BZPOPMIN"),
+}
+
+
+def _sum_of(names: tuple[str, ...]) -> Weight:
+    """Returns all of some weights together. Its amount is a percentage of theirs."""
+    rows = [WEIGHTS[name] for name in names]
+
+    def add(percent: int) -> Iterator[Words]:
+        return (words for row in rows for words in row.add(row.much * percent // 100))
+
+    def connect(percent: int) -> list[list[Words]]:
+        return [requests for row in rows for requests in row.connect(row.much * percent // 100)]
+
+    return Weight(100, (*SECTIONS,), add, connect, parts=names)
+
+
+WEIGHTS["waiting clients"] = _sum_of(tuple(name for name, row in dead_weight.WEIGHTS.items() if row.needs_client))
+WEIGHTS["definitions and deadlines"] = _sum_of(("indexes", "users", "scripts", "functions", "keys with deadlines"))

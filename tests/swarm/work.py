@@ -1,0 +1,419 @@
+"""Checks the bounds on work, traffic and attempts: a request costs what it touches.
+
+A *scene* is a deployment and a row of `weights`. Commands of the grammar run beside little of that weight, and beside
+a hundred times as much. A cost may grow `GROWTH_MAX` times as much as the command's time does in redis-server, or as
+its reply if Redis lacks the command. `growth.txt` has the exceptions.
+
+Each command runs in a fork of the simulation, so every call is a first call. Its *steps* are the lines that all nodes
+execute, and the memory that they allocate, which shows the copies that C code makes. Its CPU time shows C code's
+scans. That is the lower one of two further calls, and counts only if the scene is timed.
+"""
+
+import gc
+import os
+import pickle
+import re
+import sys
+import time
+import traceback
+import tracemalloc
+from collections import Counter
+from collections.abc import Callable, Iterable, Iterator
+from contextlib import ExitStack
+from fnmatch import fnmatchcase
+from functools import cache
+from itertools import islice, product
+from pathlib import Path
+from random import Random
+from typing import Any, NamedTuple
+from unittest.mock import patch
+
+import makoredis
+from makobench.servers import start_redis
+from makoredis.commands.table import TABLE
+from resp.encode import encode_command
+from tests.sim.cluster.sockets import ClientSocket, PeerSocket
+from tests.sim.cluster.system import System
+from tests.sim.cluster.world import MS, Connection, World
+from tests.sim.consensus.network import Clock
+from tests.sim.rows import Rows
+from tests.swarm.clients import SCRIPT
+from tests.swarm.commands import SECTIONS, TYPES, Commands, is_definition, names_in
+from tests.swarm.model import name_of
+from tests.swarm.plan import draw
+from tests.swarm.replies import Error, new_reader
+from tests.swarm.weights import GENERIC, LARGE, SMALL, WEIGHTS, Words, commands_of
+
+SITES = {"one node": (1, 1), "a follower": (3, 1), "shards": (3, 3)}
+"""Each deployment has its numbers of nodes and shards."""
+_PARTS = {part for row in WEIGHTS.values() for part in row.parts}
+SCENES = [
+    (site, name)
+    for name in WEIGHTS
+    for site in SITES
+    if name not in _PARTS and (site == "one node" or name.partition(", ")[2] in ("", "new", "created"))
+]
+"""A value's history costs the same in every deployment. The parts of a sum help to find which of them is costly."""
+GROWTH_MAX = 3
+ATTEMPTS_MAX = 3
+BYTES_PER_STEP = 64
+LINES_MAX = 500_000
+"""Counting is slow, so it ends here."""
+SLACK = {"steps": 0, "sent": 500, "logged": 500, "cpu": 150}
+"""Each measure has what is added to its value beside little, in steps, bytes or microseconds."""
+WINDOW_MS = 60
+"""A request's costs are counted for this long, so that those of the followers are among them."""
+IDLE_MS = 1100
+PROBLEMS_MAX = 12
+MANY = 100
+"""A command with a count is measured with a low one, and with this one."""
+OTHER_LINES_MAX = 50
+"""A weight that grows no key is measured with this many lines of the grammar."""
+GREETINGS = {"": "", "tracking": "HELLO 3; CLIENT TRACKING ON", "READONLY": "READONLY"}
+FORMS = ("alone", "pipeline", "MULTI", "WATCH", "script")
+"""Each form but the first also uses a key of another shard."""
+_OTHER_KEY = b"1:{c}other"
+_SOURCE = str(Path(makoredis.__file__).parent)
+
+
+class Case(NamedTuple):
+    words: Words
+    greeting: str = ""
+    form: str = "alone"
+
+    def __str__(self) -> str:
+        text = " ".join(word[:40].decode("latin-1") for word in self.words) or "nothing"
+        return f"{text!a} ({' '.join([self.greeting, self.form]).strip()})"
+
+    def is_read(self) -> bool:
+        return bool(self.words) and "readonly" in (row := TABLE[name_of(self.words)]).flags and row.name != "PFCOUNT"
+
+    def requests(self) -> list[Words]:
+        other = [b"TTL" if self.is_read() else b"INCR", _OTHER_KEY]
+        if self.form == "script":
+            keys = [*TABLE[name_of(self.words)].keys(self.words), _OTHER_KEY]
+            arguments = [word for each in (self.words, other) for word in (b"%d" % len(each), *each)]
+            return [[b"EVAL_RO" if self.is_read() else b"EVAL", SCRIPT, b"%d" % len(keys), *keys, *arguments]]
+        block = [[b"MULTI"], self.words, other, [b"EXEC"]]
+        forms = {"alone": [self.words], "pipeline": block[1:3], "MULTI": block, "WATCH": [[b"WATCH", other[1]], *block]}
+        return forms[self.form] if self.words else []
+
+
+class _Maker(Commands):
+    """Makes commands on the two keys of each type. A page is short, which the model of the random test cannot check."""
+
+    def __init__(self, seed: int, kind: str) -> None:
+        super().__init__(draw(seed, "sim", ",".join([*SECTIONS, "several-databases"]), is_exact=True))
+        self.types = [kind] if kind in TYPES.split() else ["string", "hash", "list"]
+        self.prefixes, self.spread, self.integer_share, self.has_many = [LARGE, SMALL], 6, 0, False
+
+    def _prefix(self) -> str:
+        return LARGE
+
+    def _key(self, kind: str) -> str:
+        return self.rng.choice(self.prefixes) + kind
+
+    def _choose(self, token: str) -> str:
+        if token in ("1000", "10000", "100000", "1000000"):
+            return "10"
+        counted = [each for each in token.split("|") if self.has_many and "<count>" in each]
+        return counted[0] if counted else super()._choose(token)
+
+    def _count(self) -> int:
+        return MANY if self.has_many else super()._count()
+
+    def _document(self) -> str:
+        while (document := super()._document())[0] != "{":
+            continue
+        return document
+
+    def create(self, lines: Iterable[str], prefix: str, count: int) -> list[Words]:
+        self.prefixes = [prefix]
+        made = [self.expand(line, 1) for _ in range(count) for line in lines]
+        self.prefixes = [LARGE, SMALL]
+        return made
+
+    def variants(self, line: str, key: bytes) -> Iterator[Words]:
+        """Yields each command that a line can become, if it can name a key."""
+        for name, self.has_many in product(names_in(line), {False, bool(re.search("<count>|<index>", line))}):
+            self._tastes = {}
+            tries = (self.expand(line.removeprefix("+ "), 1) for _ in range(200))
+            yield from islice((each for each in tries if name_of(each) == name and (not key or key in each)), 1)
+        self.has_many = False
+
+
+class _Client(Connection):
+    def __init__(self, process: Any) -> None:
+        super().__init__(ClientSocket(process, self._hear))
+        self._reader, self._arrived = new_reader(), list[bytes]()
+        self.due = self.heard_bytes = 0
+
+    def _hear(self, data: bytes) -> None:
+        self._arrived.append(data)
+        self.heard_bytes += len(data)
+
+    def send(self, requests: list[Words]) -> None:
+        self.due += len(requests)
+        if requests:
+            self.say(*requests)
+
+    def is_answered(self) -> bool:
+        while self._arrived:
+            self._reader.feed(self._arrived.pop(0))
+            while (reply := self._reader.gets()) is not ...:
+                self.due -= not (isinstance(reply, list) and reply[:1] == [b"invalidate"])
+        return not self.due
+
+    def ask(self, requests: list[Words]) -> None:
+        self.send(requests)
+        self.process.world.until(self.is_answered)
+
+
+def _batches(commands: Iterable[Words]) -> Iterator[list[Words]]:
+    batch, size = [], 0
+    for words in commands:
+        batch.append(words)
+        if (size := size + sum(map(len, words))) > 100_000:
+            yield batch
+            batch, size = [], 0
+    yield batch
+
+
+def _in_a_fork(function: Callable[[], Any]) -> Any:
+    reading, writing = os.pipe()
+    if not (child := os.fork()):
+        try:
+            gc.disable()
+            os.write(writing, pickle.dumps(function()))
+        except BaseException:  # noqa: BLE001 - the parent raises it
+            os.write(writing, pickle.dumps(AssertionError(traceback.format_exc(-6))))
+        finally:
+            os._exit(0)
+    os.close(writing)
+    with open(reading, "rb") as pipe:
+        result = pickle.load(pipe)
+    os.waitpid(child, 0)
+    if isinstance(result, AssertionError):
+        raise result
+    return result
+
+
+class _Site:
+    """A simulated deployment with its data. Clients use a node that does not lead the shard of the large keys."""
+
+    def __init__(self, name: str, data: list[Words], clients: list[list[Words]]) -> None:
+        size, shards = SITES[name]
+        self.world = world = World(1, size, shards=shards, spreads_leaders=True, quiesce_seconds=0)
+        world.until(lambda: world.is_led() and len({world.leader(at + 1) for at in range(shards)}) == shards)
+        shard_of = world.node(1).node.shards.slots.shard_of
+        self.process = world.leader(shard_of(SMALL.encode())) if size == shards else world.follower()
+        loader = _Client(self.process)
+        for batch in _batches(data):
+            loader.ask(batch)
+        for requests in clients:
+            _Client(self.process).send(requests)
+        world.run_until((world.clock.now // 10**6 + 2) * 10**6 + 330 * MS)  # periodic work has one phase in all sites
+
+    def measure(self, case: Case, is_timed: bool, window_ms: int = 0) -> Counter[str]:
+        return _in_a_fork(lambda: self._measure(case, is_timed, window_ms or (WINDOW_MS if case.words else IDLE_MS)))
+
+    def _measure(self, case: Case, is_timed: bool, window_ms: int) -> Counter[str]:
+        client, requests, costs = _Client(self.process), case.requests(), Counter[str]()
+        client.ask(commands_of(GREETINGS[case.greeting] or "PING"))
+        coordinators = [each.node.shards.coordinator for each in self.world.up()]
+        costs.subtract(reply=client.heard_bytes, attempts=sum(each.attempts for each in coordinators))
+        with ExitStack() as stack:
+            _count(stack, costs)
+            client.send(requests)
+            self.world.run(window_ms)
+        costs.update(reply=client.heard_bytes, attempts=sum(each.attempts for each in coordinators))
+        self.world.until(client.is_answered)
+        times = []
+        for _ in range(2 * is_timed):
+            began = time.clock_gettime(time.CLOCK_THREAD_CPUTIME_ID)
+            client.ask(requests)
+            times.append(time.clock_gettime(time.CLOCK_THREAD_CPUTIME_ID) - began)
+        costs["cpu"] = round(1e6 * min(times, default=0))
+        return costs
+
+
+def _count(stack: ExitStack, costs: Counter[str], send: Any = PeerSocket.send, write: Any = Rows.write) -> None:
+    """Adds the steps of all nodes, and the bytes that they send to each other and log, to `costs`."""
+    lines = 0
+
+    def on_line(frame: Any, event: str, argument: object) -> Any:
+        nonlocal lines
+        lines += 1
+        if lines == LINES_MAX:
+            end()
+        return on_line
+
+    def count_sent(socket: PeerSocket, data: bytes) -> int:
+        costs["sent"] += (taken := send(socket, data))
+        return taken
+
+    def count_logged(rows: Rows, ops: Any) -> None:
+        costs["logged"] += sum(len(key) + len(value or b"") for key, value in ops)
+        write(rows, ops)
+
+    def end() -> None:
+        sys.settrace(None)
+        costs["steps"] = costs["steps"] or lines + tracemalloc.get_traced_memory()[1] // BYTES_PER_STEP
+        tracemalloc.stop()
+
+    stack.enter_context(patch.object(PeerSocket, "send", count_sent))
+    stack.enter_context(patch.object(Rows, "write", count_logged))
+    stack.callback(end)
+    tracemalloc.start()
+    sys.settrace(lambda frame, *_: on_line if frame.f_code.co_filename.startswith(_SOURCE) else None)
+
+
+class _Redis:
+    """A redis-server with the same data, as far as it has the commands."""
+
+    def __init__(self, stack: ExitStack, data: list[Words], clients: list[list[Words]]) -> None:
+        target = stack.enter_context(start_redis("memory")).target
+        self._data, self._reader = data, new_reader()
+        self._socket, *others = (stack.enter_context(target.connect(target.addresses[0])) for _ in [0, *clients])
+        self._socket.setblocking(True)
+        self._load()
+        for other, requests in zip(others, clients):
+            other.sendall(b"".join(map(encode_command, requests)))
+
+    def _load(self) -> None:
+        for batch in _batches([[b"FLUSHALL"], *self._data]):
+            self._ask(*batch)
+
+    def _ask(self, *requests: Words) -> list[Any]:
+        self._socket.sendall(b"".join(map(encode_command, requests)))
+        replies = []
+        while len(replies) < len(requests):
+            if (reply := self._reader.gets()) is ...:
+                self._reader.feed(self._socket.recv(1 << 20))
+            else:
+                replies.append(reply)
+        return replies
+
+    def microseconds(self, words: Words) -> int:
+        """Returns the lowest time of some calls on the same data, or 0 if Redis lacks the command or its keys."""
+        words = [{b"UNLINK": b"DEL", b"ASYNC": b"SYNC"}.get(word, word) for word in words]  # we count jobs too
+        row, times = TABLE[name_of(words)], []
+        keys = row.keys(words)
+        dumps = self._ask(*([b"DUMP", key] for key in keys)) if row.is_write and keys else []
+        if keys and not self._ask([b"EXISTS", *keys])[0]:
+            return 0
+        for _ in range(3):
+            _, reply, statistics = self._ask([b"CONFIG", b"RESETSTAT"], words, [b"INFO", b"commandstats"])
+            if isinstance(reply, Error) and re.search("unknown|syntax|wrong number", reply.text):
+                return 0
+            times.append(2 + sum(map(int, re.findall(rb"cmdstat_(?!config)\S+?,usec=(\d+)", statistics))))
+            if row.is_write and not keys:
+                self._load()
+            for key, dump in zip(keys, dumps):
+                self._ask([b"DEL", key], *[[b"RESTORE", key, b"0", dump]] * bool(dump))
+            self._ask(*commands_of("SELECT 1; FLUSHDB; SELECT 0"))
+        return min(times)
+
+
+class Growth(NamedTuple):
+    """A row of `growth.txt`."""
+
+    scenes: list[str]
+    commands: list[str]
+    reason: str
+
+    def covers(self, scene: str, words: Words) -> bool:
+        text = b" ".join([*words, b""]).decode("latin-1")
+        is_its_scene = any(fnmatchcase(scene, each) for each in self.scenes)
+        return is_its_scene and any(fnmatchcase(text, f"{each} *") for each in self.commands)
+
+
+@cache
+def exceptions() -> list[Growth]:
+    rows = re.findall(r"(?m)^\[(.*)\] (.*)\n(.*)$", Path(__file__).with_name("growth.txt").read_text())
+    return [Growth(scenes.split("; "), commands.split("; "), reason) for scenes, commands, reason in rows]
+
+
+class Scene:
+    """One run. A seed chooses the commands' arguments and forms, and also the scene unless that is given."""
+
+    def __init__(
+        self, seed: int, shards: int | None = None, scene: tuple[str, ...] = (), only: str = "", is_timed: bool = True
+    ) -> None:
+        """`only` is a regular expression for the commands that are measured."""
+        scenes = [each for each in SCENES if not shards or (shards > 1) == (each[0] == "shards")]
+        self.site, self.name = scene or Random(seed // len(scenes)).sample(scenes, len(scenes))[seed % len(scenes)]
+        self.clock = Clock()
+        self.weight, self.is_timed, self.maker = WEIGHTS[self.name], is_timed, _Maker(seed, WEIGHTS[self.name].kind)
+        self.cases = [each for each in self._draw_cases() if re.search(only, str(each))]
+        lines = [line for name in self.weight.sections for line in SECTIONS[name]]
+        creators = [line[2:] for line in lines if line[0] == "+"]
+        creators = [line for line in creators if not line.startswith(("DEL", "PEXPIRE"))] + ["ZADD <prefix>lex 0,1"]
+        self._growers = [line for line in creators if f"<{self.weight.kind}>" in line]
+        self._first = [words for prefix in (LARGE, SMALL) for words in self.maker.create(creators, prefix, 6)]
+        self._first += commands_of(f"XGROUP CREATE {LARGE}stream g 0") + Case([b"GET", b"a"], "", "script").requests()
+
+    def story(self) -> str:
+        return f"{len(self.cases)} commands on {self.site}, beside {self.name}"
+
+    def _draw_cases(self) -> Iterator[Case]:
+        rng, kind = self.maker.rng, self.weight.kind
+        lines = [line for name in self.weight.sections for line in SECTIONS[name] if not (kind and name in GENERIC)]
+        generic = [line for name in self.weight.sections for line in SECTIONS[name] if kind and name in GENERIC]
+        lines = lines + rng.sample(generic, len(generic) // 3) if kind else rng.sample(lines, len(lines))
+        yield Case([])
+        for line in lines if kind else lines[:OTHER_LINES_MAX]:
+            variants = list(self.maker.variants(line, (LARGE + kind).encode() if kind else b""))
+            for words in variants if kind else rng.sample(variants, min(2, len(variants))):
+                name = name_of(words)
+                is_plain = is_definition(name) or "noscript" in TABLE[name].flags or self.site == "one node"
+                yield Case(words) if is_plain else Case(words, rng.choice(["", *GREETINGS]), rng.choice(FORMS))
+
+    def _contents(self, count: int) -> tuple[list[Words], list[list[Words]]]:
+        """Returns the commands that add an amount of the weight, and those of each further client."""
+        weight = self.weight
+        added = self.maker.create(self._growers, LARGE, count) if "created" in self.name else weight.add(count)
+        return [*self._first, *added], weight.connect(count)
+
+    def run(self) -> None:
+        """Raises: AssertionError."""
+        assert not (problems := self.problems()), "\n".join(problems)
+
+    def problems(self) -> list[str]:
+        contents = [self._contents(count) for count in (self.weight.much // 100, self.weight.much)]
+        with ExitStack() as stack:
+            stack.callback(System.shut_down)
+            self._redis = cache(lambda: [_Redis(stack, *each) for each in contents])
+            site = _Site(self.site, *contents[0])
+            self._idle = site.measure(Case([]), False, WINDOW_MS)
+            little = [site.measure(case, self.is_timed) for case in self.cases]
+            site = _Site(self.site, *contents[1])
+            found = ((case, each) for case, was in zip(self.cases, little) for each in self._judge(site, case, was))
+            place = f"on {self.site}, beside {self.name}"
+            return [f"{problem}: {case} {place}" for case, problem in islice(found, PROBLEMS_MAX)]
+
+    def _judge(self, site: _Site, case: Case, little: Counter[str]) -> Iterator[str]:
+        if little["attempts"] > ATTEMPTS_MAX:
+            yield f"a lone request takes many attempts: {little['attempts']}"
+        if case.is_read() and little["logged"] > self._idle["logged"]:
+            yield f"a read is logged: {little['logged']} bytes"
+        scenes = [f"{self.site}: {name}" for name in (self.name, *self.weight.parts)]
+        if any(each.covers(scene, case.words) for each in exceptions() for scene in scenes):
+            return
+        much = site.measure(case, self.is_timed)
+        idle = self._idle if case.words else Counter[str]()
+
+        def growth(name: str) -> float:
+            return (much[name] - idle[name]) / max(1, max(0, little[name] - idle[name]) + SLACK[name], idle[name] / 2)
+
+        allowed = GROWTH_MAX
+        if case.words and max(map(growth, SLACK)) > allowed:
+            few, many = (each.microseconds(case.words) for each in self._redis())
+            allowed *= max(1, many / few if few else 0, much["reply"] / little["reply"])
+        for _ in range(3):
+            if growth("cpu") > allowed:
+                much["cpu"] = min(much["cpu"], site.measure(case, is_timed=True)["cpu"])
+        name = max(SLACK, key=growth)
+        if growth(name) > allowed:
+            before, after = little[name] - idle[name], much[name] - idle[name]
+            yield f"a cost grows: {name} from {before} to {after}, over {allowed:.0f} times"
