@@ -178,7 +178,9 @@ class SearchEngine:
             kept.list_keys(None)
         if shows_progress and kept.is_building and kept.lacking > _SHOWN_MIN and not access.has_own_indexes():
             return kept
-        changed = {effect.key: None for effect in access.effects if effect.key is not None and effect.db == database.id}
+        # In a workspace a swap changes the ids, so an effect on any database may be on this one's keys.
+        is_any, id = access.has_own_indexes(), database.id
+        changed = {each.key: None for each in access.effects if each.key is not None and (is_any or each.db == id)}
         passing = [*changed, *database.due_keys(access.now_ms), *database.marked]
         if may_wait and (kept.unlisted is not None or kept.waiting > _AT_ONCE_MAX + len(passing)):
             kept.is_awaited = access.lacks_index = True
