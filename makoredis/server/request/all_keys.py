@@ -167,7 +167,10 @@ class AllKeys:
             reply([decode_looked(result.results[shard]) for shard in sorted(result.results)])
 
         again = partial(self._look, session, route, argv)
-        self.router.coordinate(session, dict.fromkeys(shards, part), finished, again, is_read_only=True)
+        if len(shards) == 1 and len(everything) > 1:  # a cluster client adds these up, so they have no common moment
+            self.router.requests.ask(session, shards[0], part, lambda one: reply([decode_looked(one.results)]), again)
+        else:
+            self.router.coordinate(session, dict.fromkeys(shards, part), finished, again, is_read_only=True)
 
     def client_of(self, session: Session) -> tuple[int, str, bytes] | None:
         """Returns `Look.client`."""

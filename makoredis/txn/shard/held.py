@@ -33,6 +33,11 @@ class Submission:
         self.rerun_count = 0
         """How often its program has met the lock of a key that it had not named."""
 
+    def is_look(self) -> bool:
+        """Returns whether it is an operation that only reads the shard as a whole."""
+        locks = self.part.locks
+        return self.program is None and len(locks) == 1 and locks[0].key is None and not locks[0].is_exclusive
+
 
 class Waiting:
     """A reply and what it shows."""

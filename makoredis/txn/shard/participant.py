@@ -12,7 +12,8 @@ ticket. Or the driver runs it on the keyspace itself (`in_place`), and lets the 
 Rules, each of which some test breaks on purpose:
 * A reply leaves only when every transaction whose effects it shows, its own included, is final.
 * `closed_ts` of an entry stays below the proposal of every prepared or queued transaction.
-* A transaction that shares a key with a place in the `order` gets a place too, and that place's timestamp.
+* A transaction that shares a key with a place in the `order` gets a place too, and that place's timestamp. Only a
+  look at this shard's keys, such as a step of SCAN, runs at once: its place would hold up every request behind it.
 * A prepared transaction's effects are not in the keyspace; it is run under its locks and taken back at once, and its
   effects are applied when it is committed. So `PendingList` knows nothing of undecided transactions.
 * Facts that voided something are in the next entry, before what was executed on the roll-back.
@@ -392,7 +393,11 @@ class Participant(ShardState):
 
     def _start(self, submission: Submission) -> None:
         is_brief = not self.is_synchronous
-        if self.locks.is_blocked(submission.part.locks, is_brief=is_brief):
+        if submission.is_look():
+            self._run_single(submission)
+            if self._is_done_with_locks(submission):
+                self.unlock(submission)
+        elif self.locks.is_blocked(submission.part.locks, is_brief=is_brief):
             self.wait_for_locks(submission, submission.part.locks, partial(self._go_on, submission), is_brief=is_brief)
         elif self._go_on(submission):
             self.unlock(submission)
