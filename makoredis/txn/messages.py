@@ -134,7 +134,7 @@ class Proposed(Wire, tag=10):
     """0: it has no place yet, because a transaction without one holds a key. Another `Proposed` follows."""
     is_read_only: bool
     is_contended: bool = False
-    """Whether other places have one of its keys. Not said of a wide transaction."""
+    """Whether other places have one of its keys; for a read, whether one is being written. Not said of a wide one."""
     vector: WireVector = field(default_factory=list)
     """What the pending transactions on its keys depend on."""
     origins: list[tuple[int, int]] = field(default_factory=list)

@@ -1,11 +1,9 @@
-"""How long both sides of a two-phase commit wait for long messages, and loans for places."""
+"""How long both sides of a two-phase commit wait for long messages."""
 
 from typing import Final
 
 MEBIBYTE_US: Final = 200_000
 """So long each of a message's mebibytes may take to arrive, on a busy machine or a slow network."""
-PLACES_PATIENCE_US = 20_000
-"""So long a loan waits for keys that independent transactions keep queued for. Then joining their order is quicker."""
 LONG_BYTES = 1 << 20
 """Results from this length on are logged only if their coordinator does not confirm them in time."""
 LOGGED_EXCESS_BYTES = 1024

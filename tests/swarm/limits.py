@@ -49,10 +49,10 @@ LIMITS: dict[str, tuple[float, ...]] = {
     "slot_migration.SCAN_KEYS": (1, 3),
     "timing.LOGGED_EXCESS_BYTES": (-1000, -50),
     "timing.LONG_BYTES": (10, 60),
-    "timing.PLACES_PATIENCE_US": (0,),
     "undecided.REFUSED_MAX": (2, 10),
     "values.ELEMENTS_PER_CHANGE": (0,),
     "values.WEIGHT_MIN": (0, 2),
+    "window.IN_FLIGHT_MAX": (2, 8),
     "write_times.WRITES_MAX": (2, 20),
 }
 """By module and name, what may be much lower in a run, so that it is reached."""

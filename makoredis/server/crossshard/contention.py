@@ -1,8 +1,9 @@
 """Which of a node's requests over several shards share a group commit, and which wait where.
 
-    ready ──▶ the next round ──▶ its groups: reads and writes, executed at the shards or fetched
-      ▲                              │ failed, or a shard is silent
-      └───────── the rest ── a line per key, of which few run alone
+    ready ──▶ the next round ──┬──▶ the queue (`window`) ──▶ groups: reads and writes, run at the shards or fetched
+      │ ▲                      │                                  │ failed
+      └─┼─▶ a line per key ────┘                                  │
+        └─────────┴───────────────────────────────────────────────┘
 
 Conflicts are not settled here: all shards take transactions in one order, so a hot key costs what a cold one does.
 
@@ -12,13 +13,12 @@ Conflicts are not settled here: all shards take transactions in one order, so a 
   So do all clients of a node that leads every shard: they need no other node.
 * Where leaders are far away, a round takes too long to wait for. Only groups that queue for locks have rounds there,
   and these end with the votes.
-* A round has about as many requests as there is time to run, oldest first, so the work per request does not grow with
-  the queue.
-* Of the requests whose group failed or met a long-held lock, or that need a shard without a leader, one per key runs
-  alone. The coordinator retries it until the fault is over, and then the rest of its line returns to the rounds
-  (docs/adr/0084).
+* A round has a fixed size at most, and takes the oldest requests, so the work per request does not grow with the queue.
+* A group that fails because of a shard is formed again, so a fault makes its requests no dearer. Requests that need a
+  stalled shard wait in the queue, and the first of them probes it.
+* Of the requests whose group met a long-held lock or failed because of its keys, one per key runs alone. The rest of
+  its line returns to the rounds when it has ended (docs/adr/0084).
 * Requests that cannot share a transaction, such as those with WATCH, run a few per key at a time, in order of arrival.
-* Overload: a request whose deadline passes while it waits here fails, and has had no effect.
 """
 
 from collections import deque
@@ -28,12 +28,9 @@ from makoredis.base.ids import ShardId
 from makoredis.cluster.node import Node
 from makoredis.server.crossshard.member import SETBACKS_MAX, Group, Line, Member
 from makoredis.server.crossshard.rounds import Rounds
+from makoredis.server.crossshard.window import Entry, Window
 from makoredis.server.lookup.keys import Name
 
-ROUND_SIZE_FIRST: Final = 1000
-"""The limit on a round's requests at the start. It doubles with each round that reaches it, and falls when a group
-runs out of time or fails."""
-ROUND_SIZE_MIN: Final = 100
 RUNNING_MAX: Final = 8
 """Requests of one line that cannot share a transaction and run at a time. One holds its locks for only a part of its
 time, so with a single one the key would be idle during replication."""
@@ -55,10 +52,11 @@ class _Waiting:
 
 
 class Contention:
-    """Takes requests, and hands out the groups that may begin."""
+    """Takes requests, queues them for admission, and forms the groups of what is admitted."""
 
-    def __init__(self, node: Node) -> None:
+    def __init__(self, node: Node, window: Window) -> None:
         self._node = node
+        self._window = window
         self._shards = node.shards
         self._coordinator = node.shards.coordinator
         self._ready: list[Member] = []
@@ -67,13 +65,11 @@ class Contention:
         use."""
         self._exposed: dict[Name, float] = {}
         """Until when, in ascending order; monotonic seconds."""
-        self._round_size = ROUND_SIZE_FIRST
         self._has_changed = False
         """Whether a round may have become due."""
         self._is_far = False
         self._has_failover = False
         """Whether a shard outlives its leader's node, or there is no other node."""
-        self._due: list[Group] = []
         self._lines: dict[Line, _Waiting] = {}
 
     def add(self, member: Member) -> None:
@@ -98,8 +94,8 @@ class Contention:
         return len(exposed) > 0 and all(any(name in exposed for name in each.names) for each in group.members)
 
     def has_work(self) -> bool:
-        """Whether `take` has something to do."""
-        return len(self._ready) > 0 or len(self._due) > 0 or self._has_changed
+        """Whether `queue_rounds` has something to do."""
+        return len(self._ready) > 0 or self._has_changed
 
     def tick(self) -> None:
         self._rounds = {nodes: each for nodes, each in self._rounds.items() if not nodes or not each.is_idle()}
@@ -115,24 +111,42 @@ class Contention:
 
     # -- rounds
 
-    def take(self) -> list[Group]:
-        """The groups that begin now."""
+    def queue_rounds(self) -> None:
+        """Assigns the new requests to their rounds, and queues the rounds that are due."""
         shards, coordinator, now = self._shards, self._coordinator, self._node.now()
         self._is_far = any(replica.knows_early for replica in shards.replicas.values())
-        is_prompt = coordinator.liveness.is_prompt() and coordinator.liveness.hears(shards.slots.shards)
-        may_mix, coordinator.are_shards_near = is_prompt and self._has_failover and not self._is_far, not self._is_far
+        coordinator.are_shards_near = not self._is_far
         ready, self._ready, self._has_changed = self._ready, [], False
-        self._assign(ready, may_mix=may_mix)
-        is_delayed = False
-        for nodes, rounds in list(self._rounds.items()):
-            if len(rounds.waiting) > 0 and rounds.is_due(now, coordinator.timeouts.resend_after_us / 1e6):
-                self._begin_round(rounds, now, is_mixed=not nodes, may_mix=may_mix)
+        self._assign(ready, may_mix=self._may_mix())
+        is_delayed, patience_min = False, coordinator.timeouts.resend_after_us / 1e6
+        for rounds in self._rounds.values():
+            if len(rounds.waiting) > 0 and not rounds.is_queued and rounds.is_due(now, patience_min):
+                rounds.is_queued = True
+                self._window.add(rounds)
             is_delayed = is_delayed or rounds.is_delayed()
         shards.is_round_delayed = is_delayed
-        due, self._due = self._due, []
-        for group in due:
-            group.began = shards.turn_began
-        return due
+
+    def _may_mix(self) -> bool:
+        is_prompt = len(self._coordinator.liveness.stalled_among(self._shards.slots.shards)) == 0
+        return is_prompt and self._has_failover and not self._is_far
+
+    def groups_of(self, entry: Entry) -> list[Group]:
+        """Returns the groups that begin because an entry is admitted."""
+        if isinstance(entry, Rounds):
+            return self._begin_round(entry)
+        if isinstance(entry, Member) and self._is_stalled(entry):
+            return [_alone(entry, [])] if entry.is_live() else []
+        if isinstance(entry, Member):
+            self.add(entry)
+            return []
+        assert isinstance(entry, Group)
+        if entry.members[0].is_live():
+            return [entry]
+        self.ended(entry, is_answered=False)
+        return []
+
+    def _is_stalled(self, member: Member) -> bool:
+        return len(self._coordinator.liveness.stalled_among(member.divided)) > 0
 
     def _assign(self, members: list[Member], *, may_mix: bool) -> None:
         """Has requests wait for a round."""
@@ -142,10 +156,10 @@ class Contention:
         for member in members:
             member.is_roaming = member.session.used_shards.note(member.divided) >= shard_count or leads_all
             if member.is_roaming and may_mix:
-                mixed.waiting.append(member)
+                mixed.add(member)
                 continue
-            if not self._coordinator.liveness.hears(member.divided):
-                self._add_alone(member)
+            if self._is_stalled(member):
+                self._window.add(member)
                 continue
             nodes: set[object] = {shards.node, *[shards.leaders.of(ShardId(shard))[0] for shard in member.divided]}
             # Its keys may show pending work of the other shards that its client uses, and a group would inherit that.
@@ -157,25 +171,25 @@ class Contention:
                 nodes.update([name for name in member.names if name in self._exposed][:1])
             needs = frozenset(nodes)
             rounds = self._rounds.get(needs) or self._rounds.setdefault(needs, Rounds())
-            rounds.waiting.append(member)
+            rounds.add(member)
 
-    def _begin_round(self, rounds: Rounds, now: float, *, is_mixed: bool, may_mix: bool) -> None:
-        if is_mixed and not may_mix:  # that has changed while they waited
-            self._ready, rounds.waiting = rounds.waiting + self._ready, []
-            return
-        members, rounds.waiting = rounds.waiting[: self._round_size], rounds.waiting[self._round_size :]
-        if len(rounds.waiting) > 0:
-            self._round_size *= 2
-            self._has_changed = True
+    def _begin_round(self, rounds: Rounds) -> list[Group]:
+        members, is_mixed = rounds.take(), rounds is self._rounds[_ALL_NODES]
+        if is_mixed and not self._may_mix():  # that has changed while they waited
+            self._ready, rounds.waiting = members + rounds.waiting + self._ready, []
+            return []
+        self._has_changed = self._has_changed or len(rounds.waiting) > 0
         kinds: list[list[Member]] = [[], [], [], []]
         for member in members:
-            if member.is_live():
+            if not is_mixed and self._is_stalled(member):
+                self._window.add(member)
+            elif member.is_live():
                 kinds[int(member.request.is_write) + 2 * int(member.needs is not None)].append(member)
-        groups = [group for kind in kinds if kind for group in _filled(kind, is_mixed=is_mixed)]
-        self._due += groups
+        awaited = groups = [group for kind in kinds if kind for group in _filled(kind, is_mixed=is_mixed)]
         if self._is_far:
-            groups = [group for group in groups if group.is_fetched and self._coordinator.ways.is_contended]
-        rounds.begin(groups, now)
+            awaited = [group for group in groups if group.is_fetched and self._coordinator.ways.is_contended]
+        rounds.begin(awaited, self._node.now())
+        return groups
 
     def has_votes(self, group: Group) -> None:
         """A group's commit or abort reaches the leaders ahead of whatever begins now."""
@@ -188,26 +202,21 @@ class Contention:
             rounds.leave(group, self._node.now(), is_answered=is_answered, has_failed=has_failed)
             self._has_changed = self._has_changed or len(rounds.waiting) > 0
 
-    def ran_out_of_time(self, group: Group, count: int, rest: list[Member]) -> None:
-        """A group had time for only so many of its requests. The rest are older than those that wait."""
-        rounds = group.rounds
-        if rounds is None or rounds not in self._rounds.values():  # it may have outlasted them
-            self._ready[:0] = rest
-        else:
-            rounds.waiting[:0] = rest
-        self._has_changed, self._round_size = True, max(ROUND_SIZE_MIN, 2 * count)
+    def ran_out_of_time(self, rest: list[Member]) -> None:
+        """A group had no time for these requests. They keep their turn."""
+        self._ready[:0] = rest
 
     def declined(self, group: Group, members: list[Member], blocked: set[Name]) -> None:
         """A group came to nothing, perhaps because others hold these keys for long. Its requests go again."""
+        stalled = self._coordinator.liveness.stalled_among(set(group.owners.values()))
+        is_fault = len(stalled) > 0 or group.leaders_version != self._shards.leaders.version()
         for member in members:
-            member.setbacks += 1
+            member.setbacks += not is_fault
             member.blocked = [name for name in member.names if name in blocked] if blocked else []
-            if member.blocked:
-                self._add_alone(member)
-            elif group.may_repeat and member.may_join and member.setbacks < SETBACKS_MAX:
+            may_repeat = is_fault or (group.may_repeat and member.setbacks < SETBACKS_MAX)
+            if may_repeat and member.may_join and not member.blocked:
                 self._ready.append(member)
             else:
-                self._round_size = ROUND_SIZE_MIN  # long turns may be why it has failed
                 self._add_alone(member)
 
     # -- requests that run alone
@@ -229,10 +238,7 @@ class Contention:
             if line is None:
                 line = self._lines[name] = _Waiting()
             line.running += 1
-        group = Group(member, is_shared=False)
-        group.add(member)
-        group.lines = lines
-        self._due.append(group)
+        self._window.add(_alone(member, lines))
 
     def ended(self, group: Group, *, is_answered: bool) -> None:
         """A transaction has its verdict. Its round, or the lines that it kept busy, move on."""
@@ -249,6 +255,14 @@ class Contention:
                     self._start(member, [name])
             if not line.running:
                 del self._lines[name]
+
+
+def _alone(member: Member, lines: list[Line]) -> Group:
+    """Returns a request's own group, which keeps these lines busy."""
+    group = Group(member, is_shared=False)
+    group.add(member)
+    group.lines = lines
+    return group
 
 
 def _filled(members: list[Member], *, is_mixed: bool) -> list[Group]:

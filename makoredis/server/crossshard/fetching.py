@@ -47,6 +47,8 @@ FEW_NAMES: Final = 1000
 """So many fit into the time that any transaction has."""
 RUNS_MAX = 32
 """How often a command is repeated because it touched keys that it had not named; then it locks whole shards."""
+WHOLE_RUNS_MAX: Final = 2
+"""The limit is lower for runs that lock whole shards anyway, because new keys may arrive between any two."""
 RUN_NAMES: Final = 50
 """A run costs about as much as fetching so many keys, beside those that it locks."""
 
@@ -103,7 +105,8 @@ class Fetching:
         """Has a request's next run get what the last one has lacked."""
         needs = member.own_needs()
         needs.missing, member.names = None, [*member.names, *missing.names]
-        if len(member.names) > NAMES_MAX:
+        needs.whole_runs += needs.walks is not None and len(missing.names) > 0
+        if len(member.names) > NAMES_MAX or needs.whole_runs >= WHOLE_RUNS_MAX:
             needs.is_escalated, needs.walks = True, needs.walks or set()
         if missing.needs_all_shards():
             needs.ranges.update(missing.ranges)
@@ -156,11 +159,12 @@ class Fetching:
 
     @staticmethod
     def runs_unlocked(member: Member) -> bool:
-        """Whether a request that is alone runs when its locks are gone, so that it may take as long as it likes.
+        """Whether a request that is alone runs when its locks are gone: it only reads, but they cover whole shards.
 
         An escalated one reads the local replicas, so it has to run under its locks even if it only reads. It commits
         through the logs then, too: the lease that would confirm a read does not outlast a long run."""
-        return not member.request.is_write and not member.own_needs().is_escalated
+        needs = member.own_needs()
+        return not member.request.is_write and needs.walks is not None and not needs.is_escalated
 
     def expected_us(self, member: Member) -> int:
         """About how long a request holds its locks."""
@@ -191,8 +195,7 @@ class Fetching:
         """What each shard has to fetch. Members of a group differ only in their keys, as far as shards know."""
         first, parts = group.members[0], dict[int, Part]()
         needs, writes, after_ts = first.own_needs(), first.request.is_write, group.after_ts()
-        runs_locked = group.is_shared or not group.is_read_only
-        may_borrow = runs_locked and all(each.own_needs().may_borrow for each in group.members)
+        may_borrow = not group.runs_unlocked and all(each.own_needs().may_borrow for each in group.members)
         no_touch = first.request.caller.no_touch
         walks = None if needs.walks is None else sorted(needs.walks)
         whole = [] if walks is None else lock_on_all(is_exclusive=writes)

@@ -26,9 +26,7 @@ from makoredis.server.execute.leader import Leader
 from makoredis.server.sessions.request import NO_NANOS
 from makoredis.txn.coordinator.attempt import Finished, Verdict
 from makoredis.txn.messages import Commit, Prepared, TransactionId
-from makoredis.txn.shard.commit.undecided import meets_independent
 from makoredis.txn.shard.slot_routing import decode_moved
-from makoredis.txn.timing import PLACES_PATIENCE_US
 
 LOANS_MAX = 10
 """A guest that has been in so many is declined."""
@@ -65,7 +63,7 @@ class HomeLast:
         """Begins the loans that need not wait."""
         arrived, self.leader.guests = self.leader.guests, []
         for participant, batch in arrived:
-            self._queue(Guest(participant, batch, self.shards.turn_began))
+            self._queue(Guest(participant, batch))
         self._has_changed = False
         for kind in [each for each in self._waiting if each not in self._in_flight]:
             ready = self._ready_of(kind)
@@ -90,27 +88,28 @@ class HomeLast:
                 self.shards.turn_away(guest.batch.ticket(guest.request))
             elif not guest.is_wanted():
                 continue
-            elif is_possible and guest.is_free() and name_count < NAMES_MAX:
+            elif not is_possible:
+                self._decline(guest)
+            elif name_count >= NAMES_MAX:
+                later.append(guest)
+            elif guest.is_free():
                 ready.append(guest)
                 name_count += len(guest.names)
-            elif is_possible and not self._is_overdue(guest):
-                later.append(guest)
-            else:
+            elif self._is_overdue(guest):
                 self._decline(guest)
+            else:
+                later.append(guest)
         if later:
             self._waiting[kind] = later
         return ready
 
     def _is_overdue(self, guest: Guest) -> bool:
         """Whether a guest had better not wait any longer. Its keys may have moved away, too."""
-        seconds = self.shards.turn_began - guest.since
-        has_rivals = self.shards.turn_began < self.rivals_until
-        if seconds * 1e6 <= PLACES_PATIENCE_US or has_rivals:
-            return has_rivals
-        participant = guest.participant
-        is_there = participant.in_place.may_queue(guest.own, is_exclusive=True)
-        is_there = is_there or len(participant.in_place.locked(guest.own, is_exclusive=True)) > 0
-        return seconds > PATIENCE_SECONDS or not is_there or meets_independent(participant.order, guest.own)
+        now, in_place = self.shards.turn_began, guest.participant.in_place
+        guest.blocked_at = guest.blocked_at or now
+        if now < self.rivals_until or now - guest.blocked_at > PATIENCE_SECONDS or guest.passes.are_too_many(guest.own):
+            return True
+        return len(in_place.locked(guest.own, is_exclusive=True)) == 0
 
     def _lend(self, loan: Loan) -> None:
         for guest in loan.guests:

@@ -10,6 +10,7 @@ from makoredis.server.execute.operations import Fetch
 from makoredis.server.lookup.keys import Name, locks_on
 from makoredis.server.lookup.reach import SCRIPT
 from makoredis.txn.messages import Part
+from makoredis.txn.shard.order import Passes
 from makoredis.txn.shard.participant import Participant
 
 Kind = tuple[int, tuple[int, ...], bool, frozenset[int] | None]
@@ -21,13 +22,14 @@ NO_ID: Final = (0, 0)
 class Guest:
     """One attempt of a request, from its arrival at its home to its result."""
 
-    def __init__(self, participant: Participant, batch: Batch, since: float) -> None:
+    def __init__(self, participant: Participant, batch: Batch) -> None:
         self.participant = participant
         self.batch = batch
         """Has the request alone."""
         self.request = batch.requests[0]
-        self.since = since
-        """When it arrived; monotonic seconds."""
+        self.blocked_at = 0.0
+        """Its own keys were first found to be taken at this monotonic time; 0: never."""
+        self.passes = Passes(participant.order)
         self.names = self.request.names()
         """With those that a run has lacked."""
         self.has_lacked = False

@@ -1,9 +1,11 @@
 """A request at the scheduler, and a group commit of several."""
 
+from collections.abc import Collection
 from typing import TYPE_CHECKING, Any, Final
 
 from makoredis.data.slot_table import SlotTable
 from makoredis.server.crossshard.parts import Missing
+from makoredis.server.crossshard.window import Entry
 from makoredis.server.lookup.keys import Name, Wanted
 from makoredis.server.sessions.request import Request
 from makoredis.server.sessions.session import Session, State
@@ -37,6 +39,8 @@ class Needs:
         self.missing: Missing | None = None
         """What its last run has lacked."""
         self.runs = 0
+        self.whole_runs = 0
+        """This many runs have locked whole shards, and still lacked keys."""
         self.seconds = 0.0
         """How long the last run took."""
         self.is_escalated = False
@@ -49,7 +53,7 @@ class Needs:
         """Whether large values may be those of this node's replicas (`delta_fetch`)."""
 
 
-class Member:
+class Member(Entry):
     """One request, from its arrival at the scheduler to its verdict."""
 
     def __init__(self, session: Session) -> None:
@@ -77,12 +81,17 @@ class Member:
         """How many of its groups came to nothing."""
         self.since_us = 0
         """When it began to wait, on the coordinator's clock."""
+        self.is_overdue = False
+        """Whether its deadline has passed while it was in a group. Then it joins no further one."""
         self.verdict = Verdict.DONE
         self.ts = 0
 
     def is_live(self) -> bool:
         """Whether its client still waits for it."""
         return self.session.state is State.SCHEDULED and self.session.sequence == self.request.sequence
+
+    def shards(self) -> Collection[int]:
+        return self.divided if self.is_live() else ()
 
     def own_needs(self) -> Needs:
         """`needs`, where it is known to fetch."""
@@ -110,7 +119,7 @@ class Member:
         return [watch for watch in self.request.watches if (watch.db, watch.key) in among]
 
 
-class Group:
+class Group(Entry):
     """The requests of one transaction, which are all in one mode. It is its own ticket at the coordinator."""
 
     def __init__(self, first: Member, *, is_shared: bool = True) -> None:
@@ -118,6 +127,8 @@ class Group:
         self.is_read_only = not first.request.is_write
         self.is_shared = is_shared
         """False: it is one request's own, and the coordinator retries it."""
+        self.runs_unlocked = False
+        """Whether its one request runs after the transaction (`Fetching.runs_unlocked`)."""
         self.is_mixed = False
         """Whether some members need nodes that others do not."""
         self.members: list[Member] = []
@@ -131,12 +142,16 @@ class Group:
         """Those that a request of its own keeps busy."""
         self.growths = 0
         """How many groups have passed their locks on to this one."""
-        self.began = 0.0
-        """When the first of them asked for its locks, in monotonic seconds."""
+        self.leaders_version = 0
+        """`Leaders.version` had this value when the group began."""
         self.rounds: Rounds | None = None
         """Those of which it is part."""
         self.may_repeat = False
         """Whether it was given up for a reason that the next attempt will not have."""
+
+    def shards(self) -> Collection[int]:
+        """Only a request's own group waits in the queue."""
+        return self.members[0].shards()
 
     def has_room(self, member: Member) -> bool:
         """Requests that were placed before and after a key moved are kept apart: only one shard would lock it."""

@@ -8,19 +8,26 @@ Both waits are measured in the time that rounds take, so they follow the network
 from typing import Final
 
 from makoredis.cluster.group.commit_delay import Gathering
-from makoredis.server.crossshard.member import Group, Member
+from makoredis.server.crossshard.member import NAMES_MAX, Group, Member
+from makoredis.server.crossshard.window import Entry
 from makoredis.server.sessions.session import Session
 
 PATIENCE: Final = 4
 """A round that takes so many times as long as usual no longer keeps the next one waiting."""
 AVERAGED_ROUNDS: Final = 8
+BYTES_PER_NAME: Final = 4096
+"""A round has about `NAMES_MAX` keys, and this many bytes of arguments count as one more."""
 
 
-class Rounds:
+class Rounds(Entry):
     """The successive rounds of requests that may share their fate. Times are monotonic seconds."""
 
     def __init__(self) -> None:
         self.waiting: list[Member] = []
+        self.is_queued = False
+        """Whether the next round is due, and waits for its admission. It takes its requests only then."""
+        self._is_sorted = True
+        """Whether `waiting` is in order of arrival. Requests that return from a group are older than the last."""
         self._groups: set[Group] = set()
         """Of the round in flight."""
         self._began = 0.0
@@ -31,6 +38,23 @@ class Rounds:
         self._expected = 0
         """They and those that were waiting when it ended."""
         self._delay = Gathering()
+
+    def add(self, member: Member) -> None:
+        if len(self.waiting) > 0 and member.since_us < self.waiting[-1].since_us:
+            self._is_sorted = False
+        self.waiting.append(member)
+
+    def take(self) -> list[Member]:
+        """Removes and returns the oldest requests, as many as one round has room for."""
+        waiting, count, weight = self.waiting, 0, 0
+        if not self._is_sorted:
+            waiting.sort(key=_since)
+        self.is_queued, self._is_sorted = False, True
+        while count < len(waiting) and weight < NAMES_MAX:
+            weight += max(1, len(waiting[count].names)) + waiting[count].size // BYTES_PER_NAME
+            count += 1
+        self.waiting = waiting[count:]
+        return waiting[:count]
 
     def begin(self, groups: list[Group], now: float) -> None:
         self._groups, self._began, self._answered = set(groups), now, []
@@ -61,11 +85,11 @@ class Rounds:
             self._delay.answered(self._expected, 0)
 
     def is_idle(self) -> bool:
-        return len(self.waiting) == 0 and not self._groups
+        return len(self.waiting) == 0 and not self._groups and not self.is_queued
 
     def is_delayed(self) -> bool:
         """Whether requests wait for something that no event may end."""
-        return len(self.waiting) > 0 and self._delay.is_on
+        return len(self.waiting) > 0 and self._delay.is_on and not self.is_queued
 
     def is_due(self, now: float, patience_min: float) -> bool:
         """Whether the waiting requests begin now."""
@@ -75,6 +99,10 @@ class Rounds:
             self._answered = [each for each in self._answered if _is_away(each[0], each[1])]
             self._delay.look(self._expected - len(self._answered), now)
         return len(self.waiting) > 0 and not self._delay.is_on
+
+
+def _since(member: Member) -> int:
+    return member.since_us
 
 
 def _is_away(session: Session, sequence: int) -> bool:

@@ -1,7 +1,7 @@
 """The one scheduler of transactions over several shards: it begins each at the coordinator, and takes its verdict.
 
 A request executes at the shards if it can (`at_shards`), and otherwise fetches its values (`fetching`). Either way it
-is a member of a group commit, as `contention` decides.
+is a member of a group commit, as `contention` decides, and begins when `window` has room.
 
 * A shared group has a single attempt. If that fails, nothing has happened and its members go again.
 * A shard's vote of no, for a full disk for example, sends the members to the other mode, which has the exact replies.
@@ -9,7 +9,7 @@ is a member of a group commit, as `contention` decides.
   too, takes over its locks. So what the names were made of, a counter for example, is still the same in the next run.
 """
 
-from collections.abc import Callable, Hashable, Mapping
+from collections.abc import Callable, Collection, Hashable, Mapping
 from functools import partial
 from typing import Final
 
@@ -22,6 +22,7 @@ from makoredis.server.crossshard.fetching import Fetching
 from makoredis.server.crossshard.home_last import HomeLast
 from makoredis.server.crossshard.member import NAMES_MAX, Group, Member
 from makoredis.server.crossshard.parts import Missing
+from makoredis.server.crossshard.window import Entry, Window
 from makoredis.server.crossshard.workspace import Scratch
 from makoredis.server.execute.leader import Leader
 from makoredis.server.sessions.clients import ClientTable
@@ -33,11 +34,8 @@ from makoredis.txn.shard.slot_routing import decode_moved
 from resp.encode import encode
 from resp.replies import NULL_ARRAY
 
-SECONDS_MAX = 0.02
+SECONDS_MAX = 0.04
 """After running for so long, a group that fetches leaves its other members to the next one."""
-STRETCH_MAX: Final = 5
-"""It may run for as long as it has waited for its locks, up to so many times that. Otherwise the longer the turns of
-busy leaders, the smaller would be the share of time for requests over several shards."""
 GROWTHS_MAX: Final = 3
 """So often in a row a group passes its locks on, while others wait for them."""
 PIPELINE_NAMES_MAX: Final = 2000
@@ -47,6 +45,23 @@ NAMES_PER_TURN: Final = 500
 
 Effects = dict[int, list[Effect]] | None
 """See `Combine`."""
+
+
+class Operation(Entry):
+    """A transaction of operations on whole shards waits for its admission as this."""
+
+    def __init__(self, ticket: Hashable, parts: Mapping[int, Part], session: Session, is_read_only: bool) -> None:
+        self.ticket = ticket
+        self.parts = parts
+        self.session = session
+        self.sequence = session.sequence
+        self.is_read_only = is_read_only
+
+    def is_live(self) -> bool:
+        return self.session.state is State.SCHEDULED and self.session.sequence == self.sequence
+
+    def shards(self) -> Collection[int]:
+        return self.parts if self.is_live() else ()
 
 
 class Scheduler:
@@ -59,7 +74,8 @@ class Scheduler:
         self.fetching = fetching
         self.shards = node.shards
         self.coordinator = node.shards.coordinator
-        self.contention = Contention(node)
+        self.window = Window(self.coordinator)
+        self.contention = Contention(node, self.window)
         self.home_last = HomeLast(leader, fetching)
         self.ended: list[Member] = []
         """Each has its verdict, and with DONE its result. The router takes them."""
@@ -70,6 +86,8 @@ class Scheduler:
         self._behind_fences: list[Member] = []
         self._begun: dict[Group, None] = {}
         """The groups that the coordinator has, until their verdicts are taken."""
+        self._operations: set[Operation] = set()
+        """The operations that wait for their admission."""
 
     # -- arriving
 
@@ -87,8 +105,16 @@ class Scheduler:
 
     def coordinate(self, ticket: Hashable, parts: Mapping[int, Part], session: Session, *, is_read_only: bool) -> None:
         """Begins a transaction of operations on whole shards. It shares nothing, and its sender takes the verdict."""
-        since_us = self._as_us(session.since)
-        self.coordinator.begin(ticket, parts, is_read_only=is_read_only, author=session.id, since_us=since_us)
+        operation = Operation(ticket, parts, session, is_read_only)
+        self._operations.add(operation)
+        self.window.add(operation)
+
+    def _begin_operation(self, operation: Operation) -> None:
+        self._operations.remove(operation)
+        if operation.is_live():
+            ticket, parts, session = operation.ticket, operation.parts, operation.session
+            is_read_only, since_us = operation.is_read_only, self._as_us(session.since)
+            self.coordinator.begin(ticket, parts, is_read_only=is_read_only, author=session.id, since_us=since_us)
 
     def _as_us(self, at: float) -> int:
         """Returns a past time of the node's clock on the coordinator's."""
@@ -111,7 +137,8 @@ class Scheduler:
         self.contention.add(member)
 
     def has_work(self) -> bool:
-        return len(self.ended) > 0 or self.contention.has_work() or self.home_last.has_work()
+        is_waiting = self.contention.has_work() or self.window.has_work()
+        return len(self.ended) > 0 or is_waiting or self.home_last.has_work()
 
     def tick(self) -> None:
         self.contention.tick()
@@ -137,14 +164,17 @@ class Scheduler:
         """
         if not overdue:
             return
-        groups = {member.session: group for group in self._begun for member in group.members if member.is_live()}
+        begun = {each.session: (each, group) for group in self._begun for each in group.members if each.is_live()}
         decided = self.coordinator.decided_tickets()
+        queued = {each.session for each in self._operations if each.is_live()}
         for session in overdue:
-            group = groups.get(session)
-            if group is None and session.errand is None:
+            if session in begun:
+                member, group = begun[session]
+                member.is_overdue = True
+                if group.is_shared and (group.is_read_only or group in decided):
+                    end(session, not group.is_read_only)
+            elif session.errand is None or session in queued:
                 end(session, False)
-            elif group is not None and group.is_shared and (group.is_read_only or group in decided):
-                end(session, not group.is_read_only)
 
     # -- one group
 
@@ -153,28 +183,30 @@ class Scheduler:
         if self.home_last.has_work() or self.home_last.has_guests():
             self.home_last.begin()
         if self.contention.has_work() or self.shards.is_round_delayed:
-            for group in self.contention.take():
-                if group.is_shared or group.members[0].is_live():
-                    self._prepare(group, None)
-                else:
-                    self.contention.ended(group, is_answered=False)
+            self.contention.queue_rounds()
+        while (entry := self.window.take()) is not None:
+            if isinstance(entry, Operation):
+                self._begin_operation(entry)
+                continue
+            for group in self.contention.groups_of(entry):
+                self._prepare(group, None)
 
     def _prepare(self, group: Group, replaces: TransactionId | None) -> None:
         first, is_alone, is_independent = group.members[0], not group.is_shared, False
         if group.is_fetched:
-            group.is_read_only = self.fetching.runs_unlocked(first) if is_alone else group.is_read_only
-            parts, has_combine = self.fetching.parts(group), not (is_alone and group.is_read_only)
+            group.is_read_only = group.is_read_only and not first.own_needs().is_escalated
+            group.runs_unlocked = self.fetching.runs_unlocked(first)
+            parts = self.fetching.parts(group)
         else:
             division = self._divisions[group] = Division(group, is_notifying=self._is_notifying())
             is_independent = self.coordinator.ways.agrees_on_order and is_independent_request(first.request)
             parts = division.parts(self.scripting, self.scripting.clock.now_ms, is_independent=is_independent)
-            has_combine = True
-        self._begun[group] = None
+        self._begun[group], group.leaders_version = None, self.shards.leaders.version()
         self.coordinator.begin(
             group,
             parts,
             is_read_only=group.is_read_only,
-            combine=partial(self._combine, group) if has_combine else None,
+            combine=None if group.runs_unlocked else partial(self._combine, group),
             is_tentative=group.is_shared,
             is_independent=is_independent,
             is_mixed=group.is_mixed,
@@ -222,14 +254,14 @@ class Scheduler:
     def _run(self, group: Group, scratch: Scratch) -> None:
         """Runs the members that there is time for. The others leave."""
         now, missing, members = self.node.now, scratch.missing, group.members
-        latest = now() + min(max(SECONDS_MAX, now() - group.began), STRETCH_MAX * SECONDS_MAX)
+        latest = now() + SECONDS_MAX
         for count, member in enumerate(members, 1):
             self.fetching.run(member, scratch)
             if count > 1 and member.request.stop == Stop.DECLINED and not member.request.count and not missing:
                 count -= 1  # those before it have used up an excerpt
-                self.contention.ran_out_of_time(group, count, members[count:])
+                self.contention.ran_out_of_time(members[count:])
             elif count < len(members) and now() > latest:
-                self.contention.ran_out_of_time(group, count, members[count:])
+                self.contention.ran_out_of_time(members[count:])
             elif missing.needs_all_shards():
                 for each in members[count:]:
                     self.contention.add(each)
@@ -250,7 +282,6 @@ class Scheduler:
         heir = Group(group.members[0])
         heir.members, group.members = group.members, []
         heir.owners, heir.growths, heir.is_mixed = group.owners | more, group.growths + 1, group.is_mixed
-        heir.began = group.began
         if group.rounds is not None:
             group.rounds.join(heir)
         self._prepare(heir, self.coordinator.combined)
@@ -285,7 +316,7 @@ class Scheduler:
                 self._end(member, Verdict.DONE)
             elif verdict is Verdict.DONE and member.needs is not None:
                 member.needs.missing = None  # its group may have grown by that
-                if not group.is_shared and group.is_read_only:
+                if group.runs_unlocked:
                     self.fetching.combine(group, result.results, result.ts, partial(self.fetching.run, member))
                 self._ran(member)
             else:
@@ -297,6 +328,8 @@ class Scheduler:
         for member in group.members:
             if member.needs is not None and member.needs.missing is not None:
                 self._ran(member)
+            elif member.is_overdue:
+                self._end(member, Verdict.NOT_DONE)
             elif not group.is_shared:
                 self._start(member)
             else:
@@ -312,7 +345,7 @@ class Scheduler:
             return
         self.fetching.widen(member, missing)
         if member.is_live():
-            member.session.since = self.node.now()  # to find more keys is progress
+            member.session.since, member.is_overdue = self.node.now(), False  # to find more keys is progress
         if len(member.names) > PIPELINE_NAMES_MAX and request.step_end(0) < len(request.routes):
             self._split(member)
         elif len(member.names) > NAMES_PER_TURN or missing.is_building:

@@ -5,7 +5,7 @@ The requests fall into transactions so that none waits on another's account:
 * Reads of keys on which nothing is pending are answered at once.
 * The other reads, and the writes, are one transaction each for every set of shards whose pending work they see.
 * Requests on the fast path that depend on nothing pending are one transaction, ahead of the others.
-* Requests on keys of queued cross-shard transactions get one place behind them, and run together at its place.
+* Requests behind the same queued cross-shard transactions get one place, and run together there.
 * A request that borrows keys of other shards becomes a *guest* (`crossshard.home_last`).
 * A request that has to wait, for a lock or a lease, or that cannot share a transaction, goes to the participant's
   queue. The same loop runs it from there (`performing`).
@@ -229,18 +229,18 @@ class Leader:
             if len(order.places) > 0:  # they may have taken places on the others' keys
                 shared, writes = writes + shared, []
         groups: dict[tuple[bool, frozenset[int], int], list[Request]] = {(True, NO_SHARDS, 0): writes} if writes else {}
-        later: list[Request] = []
+        later: dict[tuple[int, ...], list[Request]] = {}
         for request in shared:
             if order.covers(request.names()):
-                later.append(request)
+                later.setdefault(tuple(order.numbers_on(request.names())), []).append(request)
             else:
                 awaited = in_place.awaited_shards(request.names(), is_write=request.is_write)
                 author = request.id if request.mode == SIGNED and request.is_write else 0
                 groups.setdefault((request.is_write, NO_SHARDS.union(*awaited.values()), author), []).append(request)
         for key in sorted(groups, key=_order):
             self._run_group(participant, batch.of(groups[key]), is_write=key[0], awaited=key[1])
-        if later:
-            self._defer(participant, batch, later)
+        for requests in later.values():
+            self._defer(participant, batch, requests)
 
     def _defer(self, participant: Participant, batch: Batch, requests: list[Request]) -> None:
         """Gives requests one place in the shard's order, except those that need a transaction of their own."""

@@ -88,8 +88,11 @@ class Homes:
         return home_last.rivals_until > 0
 
     def _may_leave(self, session: Session) -> bool:
-        """Whether a request needs neither its client's node nor locks, and has not been declined."""
-        if session.mode not in (SHARED, HOME) or session.kinds & _NEVER:
+        """Whether a request needs neither its client's node nor locks, and has not been declined.
+
+        A read has no home, because a loan is logged.
+        """
+        if session.mode not in (SHARED, HOME) or session.kinds & _NEVER or not session.is_write:
             return False
         if session.before is not None or session.no_touch or len(session.unfenced) > 0:
             return False

@@ -116,6 +116,8 @@ class Attempt:
         """Shards that were silent or late when it began: nobody else is asked before they have answered."""
         self.phase = Phase.PAUSING
         self.phase_ends_us = 0
+        self.phase_us = 0
+        """The phase ends when a shard that it waits for has been silent for this long."""
         self.resend_us = 0
         self.proposals: dict[int, Proposed] = {}
         self.withheld: dict[int, list[tuple[int, bytes]]] = {}
@@ -140,9 +142,9 @@ class Attempt:
         self.may_be_partial = False
         """Whether a recovery from a lost majority may keep its effects on some shards only."""
 
-    def enter(self, phase: Phase, ends_us: int) -> None:
-        """The only place where the phase changes. At `ends_us` the attempt is given up."""
-        self.phase, self.phase_ends_us = phase, ends_us
+    def enter(self, phase: Phase, now_us: int, phase_us: int) -> None:
+        """The only place where the phase changes."""
+        self.phase, self.phase_us, self.phase_ends_us = phase, phase_us, now_us + phase_us
 
     def is_undecided(self) -> bool:
         """Whether it may be aborted."""
@@ -151,6 +153,13 @@ class Attempt:
     def may_wait_at(self, shard: int) -> bool:
         """Whether a lender may wait for its keys: only while the loan holds nothing, so there is no deadlock."""
         return self.way is Way.LEND and len(self.votes) == 0 and self.asked_first == {shard}
+
+    def asks(self, shard: int) -> bool:
+        """Returns whether it repeats a prepare until a shard responds."""
+        if self.phase is Phase.PAUSING:
+            return shard in self.plan.parts
+        is_first = len(self.asked_first) == 0 or shard in self.asked_first
+        return self.phase is Phase.PREPARING and is_first and shard in self.plan.parts and not self.has_answered(shard)
 
     def may_have_written(self) -> bool:
         return self.phase >= Phase.COMMITTING and not self.plan.is_read_only

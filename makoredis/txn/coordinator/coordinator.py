@@ -112,6 +112,9 @@ class Coordinator:
     def __len__(self) -> int:
         return len(self._by_id)
 
+    def in_flight(self) -> Collection[Attempt]:
+        return self._by_id.values()
+
     # -- inputs and outputs
 
     def begin(
@@ -304,9 +307,9 @@ class Coordinator:
         attempt.asked_first = self.liveness.first_to_ask(plan.parts, blocked)
         attempt.epochs = [(shard, self._epoch_of(shard)) for shard in sorted(plan.parts)]
         has_all_shards = len(plan.parts) >= len(self.knowledge.shards)
-        attempt.is_wide = plan.is_independent and has_all_shards and self.are_shards_near
+        attempt.is_wide = plan.session > 0 and has_all_shards and self.are_shards_near
         is_queued = level2.waits_in_shard_order(attempt) or len(blocked) > 0
-        attempt.enter(Phase.PREPARING, self.now_us + self.timeouts.phase_us(plan, is_queued=is_queued))
+        attempt.enter(Phase.PREPARING, self.now_us, self.timeouts.phase_us(plan, is_queued=is_queued))
         self._send_prepares(attempt)
 
     def _epoch_of(self, shard: int) -> int:
@@ -326,7 +329,7 @@ class Coordinator:
 
     def _pause(self, attempt: Attempt) -> None:
         """The same a little later."""
-        attempt.enter(Phase.PAUSING, self.now_us + RETRY_AFTER_US)
+        attempt.enter(Phase.PAUSING, self.now_us, RETRY_AFTER_US)
 
     def _abort(self, attempt: Attempt) -> None:
         """Only of an attempt that was not committed anywhere, only reads, or is void."""
@@ -459,6 +462,8 @@ class Coordinator:
         elif refusal.reason == Refusal.CONFLICT:
             self._on_conflict(attempt, refusal.shard)
         else:
+            if refusal.reason == Refusal.OVER:
+                self.timeouts.note_given_up(attempt, self.now_us)
             self._pause(attempt)
 
     def _on_conflict(self, attempt: Attempt, shard: int) -> None:
@@ -486,16 +491,12 @@ class Coordinator:
         self._on_committed(attempt, message)
 
     def _on_aborted(self, attempt: Attempt, message: CoordinatorMessage) -> None:
-        plan = attempt.plan
         if attempt.may_be_partial and not self.knowledge.is_broken(attempt.vector):
             self._finish(attempt, Verdict.UNKNOWN)
             return
         if attempt.phase is Phase.RUNNING:
             self._abort(attempt)
-        elif plan.combine is not None:
-            # To combine may take seconds, a script for example. As long they have to wait the next time.
-            took_us = self.now_us - attempt.started_ts
-            plan.patience_us = max(plan.patience_us, min(2 * took_us, PATIENCE_MAX_US))
+        self.timeouts.note_given_up(attempt, self.now_us)
         # Not at once: why it was aborted, the lack of a lease for example, may last for the rest of the turn.
         self._pause(attempt)
 
@@ -531,11 +532,12 @@ class Coordinator:
         # With a dependency that it cannot name it would wait at its place, and hold back the watermark for everybody.
         # While one shard withheld its proposal, others may have passed it that the first proposals do not know of.
         may_lack = len(attempt.withheld) > 0 or not all(self._may_name(origin[0], origin[1]) for origin in further)
-        must_lock = must_lock or may_lack
+        # A read that runs without locks is logged. That is cheaper only for keys that are being written anyway.
+        must_lock = must_lock or may_lack or (plan.is_read_only and not is_contended)
         if must_lock or plan.is_read_only:
             self.ways.is_contended = is_contended
         if must_lock:
-            attempt.enter(Phase.LOCKING, self.now_us + self.timeouts.phase_us(plan, is_queued=True))
+            attempt.enter(Phase.LOCKING, self.now_us, self.timeouts.phase_us(plan, is_queued=True))
             self._send_locks(attempt)
         else:
             self._run(attempt, further)
@@ -666,11 +668,11 @@ class Coordinator:
         if not plan.is_read_only:
             assert all(vector.get(each) == attempt.ts for each in attempt.epochs), "a write depends on each participant"
             assert max(vector.values()) == attempt.ts, "all that it has seen has a lower timestamp"
-        ends_us = NEVER_US
+        phase_us = NEVER_US
         if plan.is_read_only and phase is not Phase.RUNNING:
             # It has no effect; that no participant can say any more whether its locks were good, is no reason to wait.
-            ends_us = self.now_us + self.timeouts.phase_us(plan, is_queued=False)
-        attempt.enter(phase, ends_us)
+            phase_us = self.timeouts.phase_us(plan, is_queued=False)
+        attempt.enter(phase, self.now_us, phase_us)
         attempt.vector, attempt.dependencies, attempt.facts_seen = vector, to_wire(vector), -1
         attempt.awaited, attempt.effects = list(attempt.dependencies), []
 
@@ -724,11 +726,9 @@ class Coordinator:
         now_us, plan = self.now_us, attempt.plan
         if now_us >= plan.give_up_us:
             self._give_up(attempt)
-        elif now_us >= attempt.phase_ends_us:
+        elif self.liveness.is_over(attempt, now_us):
             if attempt.phase is not Phase.PAUSING:
                 self._abort(attempt)
-                if self.liveness.hears(plan.parts):
-                    self.timeouts.wait_longer(plan)
             self._retry_or_decline(attempt)
         elif self.liveness.is_held_up(attempt, now_us, self.timeouts.resend_after_us):
             self._on_held_up(attempt)

@@ -54,9 +54,37 @@ class Liveness:
         """Whether the leaders of all these are likely to answer."""
         return not self.silent or self.silent.isdisjoint(shards)
 
-    def is_prompt(self) -> bool:
-        """Whether every shard whose response was late has answered since."""
-        return len(self.late) == 0
+    def has_stalled(self) -> bool:
+        return len(self.silent) > 0 or len(self.late) > 0
+
+    def is_stalled(self, shard: int) -> bool:
+        return shard in self.silent or shard in self.late
+
+    def stalled_among(self, shards: Iterable[int]) -> list[int]:
+        """Returns the shards that are silent or late."""
+        return [shard for shard in shards if self.is_stalled(shard)] if self.has_stalled() else []
+
+    def is_over(self, attempt: Attempt, now_us: int) -> bool:
+        """Returns whether an attempt's phase has timed out."""
+        return now_us >= attempt.phase_ends_us and now_us >= self._last_heard_us(attempt, now_us) + attempt.phase_us
+
+    def _last_heard_us(self, attempt: Attempt, now_us: int) -> int:
+        """Returns when the quietest shard that an attempt waits for was last heard; 0 if that does not extend the wait.
+
+        A shard that responds to other transactions is busy, and a retry would only queue again. A group that waits for
+        a lock is given up all the same, because some of its clients do not need that lock.
+        """
+        phase, plan = attempt.phase, attempt.plan
+        if phase is Phase.AWAITING:
+            return 0 if self.stalled_among([row[0] for row in attempt.awaited]) else now_us
+        is_queued = phase is Phase.LOCKING or len(attempt.withheld) > 0 or plan.conflict_count > 0
+        if phase is Phase.PAUSING or (plan.is_tentative and is_queued):
+            return 0
+        missing = attempt.missing()
+        if phase is Phase.COMMITTING:
+            missing = [shard for shard in plan.parts if shard not in attempt.committed]
+        asked = [shard for shard in missing if shard in attempt.asked_first] or missing
+        return min([self._heard_us.get(shard, 0) for shard in asked], default=0)
 
     def first_to_ask(self, shards: Iterable[int], blocked: Iterable[int]) -> frozenset[int]:
         """Those of a transaction's shards for which the others must not wait. `blocked` ones will wait for a lock."""

@@ -9,7 +9,7 @@ from makoredis.txn.timing import sending_us
 RESEND_AFTER_US: Final = 50_000
 """An unanswered message goes out again after this."""
 PREPARE_TIMEOUT_US: Final = 250_000
-"""An attempt that is not prepared everywhere by then is given up and started again."""
+"""An attempt is given up and started again when a shard that it waits for has been silent for this long."""
 QUEUED_PATIENCE: Final = 8
 """So many times as long if it waits in queues: what it waits for moves on, and its place would be lost."""
 GIVE_UP_AFTER_US: Final = 2_000_000
@@ -22,8 +22,6 @@ that are usual: fetching and sending many values takes time, and a retry would t
 FEW_KEYS: Final = 100
 PATIENCE_MAX_US: Final = 10_000_000
 """But no longer: the locks of a coordinator that has died are held for as long, too."""
-SLOW_PATIENCE_MAX_US: Final = 2_000_000
-"""So much longer they wait at most because earlier attempts took too long."""
 ABORTS_MAX: Final = 64
 """So many aborts are repeated, the last ones."""
 LOAN_CONFLICTS_MAX: Final = 8
@@ -61,11 +59,10 @@ class Timeouts:
         """How long a message may go unanswered. What is long takes long to be answered, and to be heard."""
         return self.resend_after_us + plan.patience_us // 4
 
-    def wait_longer(self, plan: Plan) -> None:
-        """All leaders are there, but slow, as on machines with too much to do: the next attempt has more time, or it
-        would end as this one, again and again."""
-        longer_us = min(2 * plan.patience_us + self.prepare_timeout_us, SLOW_PATIENCE_MAX_US)
-        plan.patience_us = max(plan.patience_us, longer_us)
+    def note_given_up(self, attempt: Attempt, now_us: int) -> None:
+        """A shard has given up an attempt, perhaps because this node was slow. The next one asks for twice its time."""
+        plan = attempt.plan
+        plan.patience_us = max(plan.patience_us, min(2 * (now_us - attempt.started_ts), PATIENCE_MAX_US))
 
     def note_abort(self, attempt: Attempt, now_us: int) -> None:
         """A participant that misses the abort of a patient attempt would keep its locks for all of that patience."""

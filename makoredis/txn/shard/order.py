@@ -26,6 +26,8 @@ from makoredis.txn.shard.locks import LockTable, Name
 STRIDE_MAX: Final = 256
 """A proposal moves the clock on by up to a stride of microseconds. With more, it would run ahead of real time."""
 AVERAGED_PLACES: Final = 16
+PASSES_MAX = 16
+"""Work without a place lets this many later places take its keys. Then it has to join the order."""
 NO_ORIGINS: Final[list[tuple[int, int]]] = []
 
 
@@ -51,6 +53,8 @@ class Place:
         self.owner = owner
         self.ts = 0
         """Its timestamp is no lower."""
+        self.number = 0
+        """Places are numbered in order of arrival."""
         self.added_us = 0
         self.is_fixed = False
         self.keeps_locks = False
@@ -95,6 +99,7 @@ class Order:
         self.stride = STRIDE_MAX
         """Kept by the driver (`stride_for`)."""
         self.places: dict[Place, None] = {}
+        self.arrival_count = 0
         self.unfixed_count = 0
         self.agreement_us = 0
         """How long a place waits to be fixed, as a moving average."""
@@ -182,7 +187,8 @@ class Order:
         return True
 
     def _enter(self, place: Place) -> None:
-        self.places[place] = None
+        self.arrival_count += 1
+        self.places[place], place.number = None, self.arrival_count
         self._areas += place.areas
         if self._named is not None:
             self._named |= place.keys()
@@ -271,6 +277,10 @@ class Order:
     def overlapping(self, newcomer: Place) -> list[Place]:
         return [place for place in self.places if place.overlaps(newcomer)]
 
+    def numbers_on(self, names: Sequence[Name]) -> list[int]:
+        """Returns the numbers of the places that touch one of these keys, in ascending order."""
+        return [place.number for place in self.places if place.covers(names)]
+
     def taken(self, names: Sequence[Name]) -> list[Name]:
         """Those of some keys that the transaction which is running, or would run now, must not touch."""
         due = self.due
@@ -298,6 +308,23 @@ class Order:
             stand_in = Place(names, locks, _nothing)
             stand_in.ts = ts
             used.append(stand_in)
+
+
+class Passes:
+    """Counts the places that pass a loan or a guest, which waits for a moment at which no place has its keys."""
+
+    def __init__(self, order: Order) -> None:
+        self._order = order
+        self._last_number = order.arrival_count
+        self._count = 0
+
+    def are_too_many(self, names: Sequence[Name]) -> bool:
+        """Counts the new places on these keys. Returns whether the wait has to end."""
+        order = self._order
+        if order.arrival_count > self._last_number:
+            self._count += sum([number > self._last_number for number in order.numbers_on(names)])
+            self._last_number = order.arrival_count
+        return self._count > PASSES_MAX
 
 
 def key_names(locks: Sequence[KeyLock]) -> list[Name]:

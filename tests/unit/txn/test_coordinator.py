@@ -12,7 +12,6 @@ from makoredis.txn.coordinator.timeouts import (
     PATIENCE_MAX_US,
     PATIENCE_PER_KEY_US,
     RETRY_AFTER_US,
-    SLOW_PATIENCE_MAX_US,
 )
 from makoredis.txn.entries import ClosedEpochs
 from makoredis.txn.messages import (
@@ -118,12 +117,27 @@ def patience_of_attempts(coordinator: Coordinator) -> list[int]:
     return found
 
 
-def test_leaders_that_are_slow_get_more_time_with_each_attempt() -> None:
-    """Nodes that need 100 ms and more for each turn never came to an end: each attempt was given up after 250 ms."""
-    coordinator = Coordinator(1, 7, in_first_epoch([1, 2]), give_up_after_us=10_000_000)
-    coordinator.begin("ticket", PARTS, is_read_only=True)
-    slow = patience_of_attempts(coordinator)
-    assert slow[:4] == [0, 250_000, 750_000, 1_750_000] and set(slow[4:]) == {SLOW_PATIENCE_MAX_US}
+@pytest.mark.parametrize("is_tentative", [False, True])
+def test_a_leader_that_responds_to_others_is_waited_for(is_tentative) -> None:
+    """It is busy, and a retry would only add to its queue. The attempt is given up when it falls silent."""
+    coordinator = Coordinator(1, 7, in_first_epoch([1, 2]), give_up_after_us=30_000_000)
+    coordinator.begin("ticket", PARTS, is_read_only=False, is_tentative=is_tentative)
+    for now_us in range(100_000, 5_000_000, 100_000):
+        for shard in PARTS:
+            coordinator.step(Aborted((7, 999), shard))
+        coordinator.tick(now_us)
+        assert Abort not in [kind for _, kind in sent(coordinator)]
+    coordinator.tick(now_us + coordinator.timeouts.prepare_timeout_us)
+    assert (1, Abort) in sent(coordinator)
+
+
+def test_a_coordinator_that_was_too_slow_for_a_shard_asks_for_more_time() -> None:
+    coordinator = begun(is_read_only=False)
+    coordinator.now_us += 400_000
+    coordinator.step(Refused(next(iter(coordinator._by_id)), 1, 1, Refusal.OVER))
+    coordinator.take_output()
+    coordinator.tick(coordinator.now_us + RETRY_AFTER_US)
+    assert [message.patience_us for _, message in coordinator.take_output()[0][:2]] == [800_000] * 2
 
 
 def test_who_is_silent_is_not_waited_for_longer() -> None:

@@ -3,7 +3,7 @@
 import pytest
 
 from makoredis.txn.messages import KeyLock, Part, Prepare, Proposed, Refused, Way
-from makoredis.txn.timing import PLACES_PATIENCE_US
+from makoredis.txn.shard.order import PASSES_MAX
 from tests.unit.txn.test_replica import follower, leader
 
 COUNT = 400
@@ -29,7 +29,11 @@ def test_loans_that_wait_for_a_place_are_refused_one_after_the_other():
     participant.step(Prepare((2, 0), 1, epochs, 1, queued, False, False, way=Way.QUEUE, is_independent=True))
     for number in range(COUNT):
         participant.step(Prepare((1, number), 1, epochs, 1, Part(b"", lent), False, True, way=Way.LEND))
+    for number in range(1, PASSES_MAX + 2):
+        participant.tick(participant.now_us)
+        assert len(participant.postponed) == COUNT
+        participant.step(Prepare((2, number), 1, epochs, 1, queued, False, False, way=Way.QUEUE, is_independent=True))
     participant.take_output()
-    participant.tick(participant.now_us + PLACES_PATIENCE_US + 1)
+    participant.tick(participant.now_us)
     sent = [(type(message), message.id) for _, message in participant.take_output().to_nodes]
     assert sent == [(Refused, (1, number)) for number in range(COUNT)] and not participant.postponed

@@ -1,17 +1,18 @@
 """A shard lends keys to another shard's leader, which runs a transaction on them (`home`; docs/protocol.md).
 
 A lender votes without a place, because the timestamp is unknown until the home has run. So it waits for the places on
-its keys to end, and holds nothing meanwhile: those may wait for proposals that another loan keeps back.
+its keys to end, and holds nothing meanwhile: those may wait for proposals that another loan keeps back. Later places
+can pass it, but only `PASSES_MAX` of them. Then it is refused, and its requests take places themselves.
 """
 
 from functools import partial
 
 from makoredis.base.marks import rare_branch
 from makoredis.txn.messages import Refusal
-from makoredis.txn.shard.commit.undecided import Undecided, meets_independent
+from makoredis.txn.shard.commit.undecided import Undecided
 from makoredis.txn.shard.commit.voting import Voting
+from makoredis.txn.shard.order import Passes
 from makoredis.txn.shard.state import ShardState
-from makoredis.txn.timing import PLACES_PATIENCE_US
 
 
 class Lending:
@@ -48,14 +49,16 @@ class Lending:
 
     def _postpone(self, transaction: Undecided) -> None:
         rare_branch("loan: a lender waits for places")
-        self.state.postponed[transaction] = partial(self._check, transaction, self.state.now_us + PLACES_PATIENCE_US)
+        passes = transaction.passes = transaction.passes or Passes(self.state.order)
+        self.state.postponed[transaction] = partial(self._check, transaction, passes)
 
-    def _check(self, transaction: Undecided, until_us: int) -> None:
+    def _check(self, transaction: Undecided, passes: Passes) -> None:
         state = self.state
         if not self.meets_places(transaction):
             del state.postponed[transaction]
             self.lend(transaction)
-        elif state.now_us > until_us and meets_independent(state.order, transaction.names()):
+        elif passes.are_too_many(transaction.names()):
+            rare_branch("loan: later places keep passing a lender")
             state.give_up(transaction, Refusal.CONFLICT)
 
     def _vote(self, transaction: Undecided) -> None:

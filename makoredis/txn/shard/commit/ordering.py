@@ -16,7 +16,7 @@ from makoredis.base.marks import rare_branch
 from makoredis.txn.entries import CrossShard, TransactionRecord
 from makoredis.txn.messages import Aborted, Answer, Commit, Proposed, Refusal
 from makoredis.txn.shard.commit.results import ResultSender
-from makoredis.txn.shard.commit.undecided import INQUIRIES_MAX, Stage, Undecided
+from makoredis.txn.shard.commit.undecided import INQUIRIES_MAX, Stage, Undecided, only_reads
 from makoredis.txn.shard.commit.voting import Voting
 from makoredis.txn.shard.order import Place, key_names
 from makoredis.txn.shard.pending import PendingTransaction, vector_of
@@ -112,7 +112,10 @@ class Ordering:
             if prepare.is_independent:
                 vector = to_wire(vector_of(self._seen(transaction), state.knowledge))
                 origins = {origin for other in others for origin in other.origins}
-        ts, is_contended = 0 if place is None else place.ts, len(others) > 0
+        ts = 0 if place is None else place.ts
+        is_contended = any(not (prepare.is_read_only and only_reads(other)) for other in others)
+        if prepare.is_read_only and prepare.is_independent and place is not None:
+            is_contended = is_contended or state.pending.shows_on(place.names)
         blocked = key_names(state.locks.blocked(transaction.locks, is_brief=True)) if place is None else []
         proposal = Proposed(
             prepare.id, state.shard, state.epoch, ts, prepare.is_read_only, is_contended, vector, sorted(origins),

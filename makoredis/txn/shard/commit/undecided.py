@@ -9,7 +9,7 @@ from makoredis.data.effects import Effect
 from makoredis.data.slot_table import SLOT_TABLE_DB
 from makoredis.txn.messages import Committed, KeyLock, Prepare, TransactionId, Way
 from makoredis.txn.shard.locks import Name
-from makoredis.txn.shard.order import Order, Place, key_names
+from makoredis.txn.shard.order import Passes, Place, key_names
 from makoredis.txn.timing import is_long
 from makoredis.txn.watermark.vectors import Vector, WireVector
 
@@ -53,6 +53,8 @@ class Undecided:
         """None: it is waiting, or has voted without a place."""
         self.future_place: Place | None = None
         """Of a slot migration that is postponed."""
+        self.passes: Passes | None = None
+        """A loan has these once it has waited for places."""
         self.exposed: list[Name] = []
         """For its vote (`Prepare.wants_exposed`)."""
         self.is_waiting = False
@@ -120,13 +122,10 @@ class Undecided:
         return self.stage >= Stage.DECIDED
 
 
-def meets_independent(order: Order, names: list[Name]) -> bool:
-    """Whether an independent transaction has a place on one of these keys."""
-    for place in order.places:
-        owner = place.owner
-        if isinstance(owner, Undecided) and owner.prepare.is_independent and place.covers(names):
-            return True
-    return False
+def only_reads(place: Place) -> bool:
+    """Returns whether a place belongs to a read over several shards."""
+    owner = place.owner
+    return isinstance(owner, Undecided) and owner.prepare.is_read_only
 
 
 class Results:

@@ -10,7 +10,7 @@ from makoredis.data.access import first_deadline
 from makoredis.data.slot_table import SLOT_TABLE_DB
 from makoredis.txn.entries import CrossShard, TransactionRecord
 from makoredis.txn.messages import Answer, Commit, Committed, Prepare, Prepared, Refusal, TransactionId
-from makoredis.txn.shard.commit.undecided import Stage, Undecided
+from makoredis.txn.shard.commit.undecided import Stage, Undecided, only_reads
 from makoredis.txn.shard.locks import Name
 from makoredis.txn.shard.order import Place
 from makoredis.txn.shard.pending import PendingTransaction, has_bound, latest_ts, vector_of
@@ -58,8 +58,7 @@ class Voting:
     def _has_writer(self, names: list[Name]) -> bool:
         """Whether one of these keys waits for a write. Snapshots may show it before writes that have replies."""
         for place in self.state.order.places:
-            owner = place.owner
-            if not (isinstance(owner, Undecided) and owner.prepare.is_read_only) and place.covers(names):
+            if not only_reads(place) and place.covers(names):
                 return True
         locks = self.state.locks
         return not locks.is_empty() and len(locks.blocked_keys(names, is_exclusive=False, is_brief=True)) > 0

@@ -11,7 +11,7 @@ import pytest
 
 from makoredis.base.ids import ShardId
 from makoredis.server.crossshard import contention, scheduler
-from makoredis.server.crossshard.member import Group
+from makoredis.server.crossshard.member import NAMES_MAX, Group
 from makoredis.txn.messages import KeyLock
 from tests.sim.cluster.node import Process
 from tests.sim.cluster.spread import SpreadWorld
@@ -138,19 +138,18 @@ def test_the_rate_on_hot_keys_returns(world: SpreadWorld, fault: Callable[[Sprea
 
 
 def test_the_work_per_job_does_not_grow_with_the_backlog(world: SpreadWorld, monkeypatch: pytest.MonkeyPatch) -> None:
-    """A bundle has time for 50 jobs. The others leave it, and were packed and sent for nothing."""
+    """A group has time for 50 requests. The others leave it, and were sent for nothing: one round at most."""
     node, combining = world.node(1).node, world.node(1).server.scheduler.fetching
     now, run, add = node.now, combining.run, Group.add
     ran, packed = [], []
     monkeypatch.setattr(scheduler, "SECONDS_MAX", 49.5e-6)
-    monkeypatch.setattr(scheduler, "STRETCH_MAX", 1)
     monkeypatch.setattr(node, "now", lambda: now() + 1e-6 * len(ran))
     monkeypatch.setattr(combining, "run", lambda job, scratch: (ran.append(job), run(job, scratch)))
     monkeypatch.setattr(Group, "add", lambda bundle, member: (packed.append(member), add(bundle, member)))
     clients = [world.send(1, ["EVAL", COUNT_ALL, "3", "a", "b", "c"]) for _ in range(1500)]
     world.run(6000)
     assert sorted(last_replies(clients)) == [[count] * 3 for count in range(1, 1501)]
-    assert len(packed) <= 4 * len(clients)
+    assert len(packed) <= (NAMES_MAX / 3 / 50) * len(clients)
 
 
 def test_jobs_that_cannot_share_a_transaction_wait_at_their_node(world: SpreadWorld) -> None:

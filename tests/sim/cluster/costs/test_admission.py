@@ -1,0 +1,206 @@
+"""A node begins a bounded number of transactions over several shards, and no request starves or repeats its work."""
+
+from itertools import pairwise
+
+import pytest
+
+from makoredis.server.crossshard import window
+from makoredis.txn.messages import KeyLock
+from tests.sim.cluster.spread import SpreadWorld
+from tests.sim.cluster.world import MS, Client, replies, requests
+from tests.sim.marks import reaches
+
+WINDOW = 8
+LONE = "CLIENT NO-TOUCH ON"
+"""Such a client's requests share no transaction."""
+KINDS = {
+    "lone": lambda number: [LONE, f"MSET {{a}}{number} 1 {{b}}{number} 1"],
+    "watch": lambda number: [f"WATCH {{a}}{number}", "MULTI", f"MSET {{a}}{number} 1 {{b}}{number} 1", "EXEC"],
+    "all keys": lambda number: ["DBSIZE"],
+}
+
+
+@pytest.fixture
+def world(monkeypatch):
+    monkeypatch.setattr(window, "IN_FLIGHT_MAX", WINDOW)
+    return SpreadWorld()
+
+
+def coordinator(world, node=1):
+    return world.node(node).node.shards.coordinator
+
+
+def entry_count(world):
+    return sum(world.node(shard).group(shard).core.state.log.last_index for shard in (1, 2, 3))
+
+
+@pytest.mark.parametrize("kind", KINDS)
+def test_the_rest_wait_in_order_and_take_one_attempt_each(world, kind):
+    """Together they take ten times as long as an attempt may."""
+    world.message_us = 20 * MS
+    clients = [world.send(1, *KINDS[kind](number)) for number in range(300)]
+    while len(replies(clients[-1])) < len(KINDS[kind](0)):
+        world.run(10)
+        assert len(coordinator(world)) <= WINDOW
+    world.run(200)
+    waits = [client.waited_ms() for client in clients]
+    assert all(b"-" not in client.replies for client in clients) and waits[-1] > 2500
+    assert all(earlier < later + 100 for earlier, later in pairwise(waits))
+    assert coordinator(world).attempts == len(clients)
+
+
+@pytest.mark.parametrize("kind", KINDS)
+def test_requests_for_a_hung_shard_leave_the_window_to_the_others(world, kind):
+    world.ask(1, "MSET a 1 b 1 c 1")
+    clients = [world.send(1, *KINDS[kind](number)) for number in range(100)]
+    world.until(lambda: len(coordinator(world)) == WINDOW)
+    world.node(3).pause()
+    world.run(110)
+    other = world.send(1, LONE, "MGET {b}x {c}x")
+    world.run(20)
+    assert replies(other) == ["OK", [None, None]]
+    assert len(coordinator(world)) <= 2 * WINDOW
+    world.until(lambda: all(len(replies(each)) == len(KINDS[kind](0)) for each in clients), 3000)
+
+
+@pytest.mark.parametrize("fault", ["crash", "pause", "transfer"])
+def test_a_fault_makes_a_group_no_dearer(world, fault):
+    """No two of the requests have a common key."""
+    world.message_us = 5 * MS
+    clients = [world.send(1, f"MSET {{a}}{number} 1 {{b}}{number} 1") for number in range(400)]
+    world.until(lambda: len(coordinator(world)))
+    world.transfer(world.node(2), 3) if fault == "transfer" else getattr(world.node(3), fault)()
+    world.until(lambda: replies(clients[-1]))
+    world.run(200)
+    assert [replies(client) for client in clients] == [["OK"]] * 400
+    assert coordinator(world).attempts < 20
+
+
+def test_a_request_that_times_out_in_the_queue_never_runs(world):
+    world.ask(1, "CONFIG SET request-timeout-ms 1000")
+    world.message_us = 20 * MS
+    clients = [world.send(1, *KINDS["lone"](number)) for number in range(300)]
+    world.run(5000)
+    refused = [number for number, each in enumerate(clients) if "was not executed" in str(replies(each)[-1])]
+    assert len(refused) > 100 and all(len(replies(each)) == 2 for each in clients)
+    assert world.ask(1, ["EXISTS", *[f"{{a}}{number}" for number in refused]]) == 0
+
+
+class Mover(Client):
+    """Moves an element between lists of two shards, again and again."""
+
+    def __init__(self, process):
+        super().__init__(process, requests("CLIENT TRACKING ON"))
+
+    def _note(self, data):
+        self.process.world.clock.after(100, lambda: self.say(*requests("LMOVE c a LEFT RIGHT")))
+
+
+def run_a_script_beside_movers(hot):
+    world = SpreadWorld()
+    world.ask(1, *[["EVAL", "return 1", "1", hot]] * 50)
+    world.message_us = MS
+    for number in range(18):
+        Mover(world.node(1 + number % 3))
+    world.run(100)
+    text = "redis.call('INCR', KEYS[1]) return redis.call('LLEN', KEYS[2])"
+    client = world.send(1, ["EVAL", text, "3", hot, "c", "{b}cold"])
+    world.run(300)
+    assert replies(client) == [0]
+
+
+@reaches("loan: later places keep passing a lender")
+def test_a_loan_is_not_passed_for_ever():
+    run_a_script_beside_movers("b")
+
+
+def test_a_guest_is_not_passed_for_ever():
+    run_a_script_beside_movers("{c}hot")
+
+
+@pytest.mark.parametrize("look", ["SCAN 0", "DBSIZE", "KEYS *"])
+def test_a_look_at_a_shard_holds_up_nobody_beside_a_hung_transaction(look):
+    """For a cluster client, the last two are about one shard too."""
+    world = SpreadWorld(redirects=look != "SCAN 0")
+    world.message_us = 2 * MS
+    world.send(3, "MSET a 1 b 1")
+    world.until(lambda: world.participant(1).prepared)
+    world.node(3).pause()
+    world.send(1, look)
+    world.run(20)
+    other = world.send(1, "GET {b}other", "SET {b}other 1")
+    world.run(20)
+    assert replies(other) == [None, "OK"]
+
+
+def test_a_locked_key_delays_only_its_own_clients():
+    """Both requests arrive in one batch, and each is behind another transaction."""
+    world = SpreadWorld()
+    world.slow.update({(1, 3): 40 * MS, (2, 3): 2 * MS})
+    coordinator(world, 1).ways.is_contended = True
+    world.send(1, LONE, "MSETNX {a}slow 1 b 1")
+    world.until(lambda: any(each.has_voted() for each in world.participant(3).prepared.values()))
+    world.send(2, "MSET {a}quick 1 c 1")
+    world.until(lambda: len(world.participant(3).order.places) == 2)
+    slow, quick = world.send(3, "INCR {a}slow"), world.send(3, "INCR {a}quick")
+    world.run(20)
+    assert not replies(slow) and world.participant(3).space.databases[0].get(b"{a}quick") == b"2"
+    world.run(200)
+    assert replies(slow) == replies(quick) == [2]
+
+
+READS = {
+    "time": "GET a / TTL c",
+    "script": "EVAL_RO return{redis.call('GET',KEYS[1]),redis.call('GET',KEYS[2])} 2 a c",
+    "watch": "WATCH a c / MULTI / GET a / GET c / EXEC",
+    "values": "MGET a c / SUNION {a}s {c}s / DBSIZE",
+}
+
+
+@pytest.mark.parametrize(("count", "pause_ms"), [(1, 0), (20, 0), (1, 3000)], ids=["one", "many", "quiesced"])
+@pytest.mark.parametrize("kind", READS)
+def test_reads_of_settled_keys_log_nothing(kind, count, pause_ms):
+    world, sent = SpreadWorld(), requests(READS[kind])
+    world.ask(1, "MSET a 1 c 2")
+    world.run(3000)
+    clients, before = [Client(world.node(1 + number % 3)) for number in range(count)], entry_count(world)
+    for done in range(len(sent), 7 * len(sent), len(sent)):
+        for client in clients:
+            client.say(*sent)
+        world.until(lambda done=done: all(len(replies(each)) == done for each in clients))
+        world.run(pause_ms)
+    world.run(1500)
+    assert entry_count(world) == before and b"-ERR" not in clients[0].replies
+
+
+@pytest.mark.parametrize("before", [["CLIENT TRACKING ON"], ["WATCH c", "MULTI"], [LONE]])
+def test_a_lone_read_borrows_a_large_value(before):
+    world = SpreadWorld()
+    world.ask(3, ["SADD", "a", *map(str, range(2000))], "SADD c 5 x")
+    world.run(2500)
+    reply = world.ask(1, *before, "SINTER a c", *["EXEC"] * ("MULTI" in before))
+    assert reply in (["5"], [["5"]]) and world.info(1, "large_values_copied") == 0
+
+
+def test_a_script_that_deletes_arriving_keys_locks_all_shards_three_times():
+    world = SpreadWorld()
+    world.message_us = MS
+    client, whole = None, set()
+    text = "for _, key in ipairs(redis.call('KEYS', 'cache:*')) do redis.call('DEL', key) end return 1"
+    for number in range(10_000):
+        world.send(2, f"SET cache:{number} 1")
+        world.run(1)
+        client = client or (number > 20 and world.send(1, ["EVAL", text, "0"]))
+        whole.update(id for id, each in world.participant(3).prepared.items() if KeyLock(0, None, True) in each.locks)
+        if client and replies(client):
+            break
+    assert replies(client) == [1] and len(whole) <= 3
+
+
+def test_a_search_finds_what_its_block_has_written_between_two_swaps():
+    world = SpreadWorld()
+    world.ask(1, "FT.CREATE i SCHEMA t TEXT", "HSET a t red")
+    search = "FT.SEARCH i red NOCONTENT"
+    block = ["MULTI", search, "SWAPDB 0 1", "HSET b t red", "SWAPDB 0 1", search, "EXEC"]
+    before, *_, after = world.ask(1, "SELECT 1", *block)
+    assert (before, after[0], sorted(after[1:])) == ([1, "a"], 2, ["a", "b"])
