@@ -60,9 +60,8 @@ HOT = {
     "identity/levels net/inbound net/inbox net/outbox net/transport net/long_values net/long_work "
     "state/definitions watermark/announcer",
     "makoredis/server": "server turn/agenda turn/clock turn/timer lookup/routes lookup/keys state/conditions "
-    "state/monitors state/oversize stats/counters stats/lookups sessions/clients sessions/request sessions/session "
-    "stats/slow_commands sessions/used_shards net/reactor notify/feed notify/source notify/stream scripts/scripting "
-    "sessions/backlog sessions/caller "
+    "state/monitors state/oversize stats/counters stats/lookups sessions/* -sessions/caching "
+    "stats/slow_commands net/acceptor net/reactor notify/feed notify/source notify/stream scripts/scripting "
     "acl/control settings/admission commands/transactions lookup/reach state/topology memory/victims",
     "makoredis/server/execute": "bounds definitions handlers leader loop performing snapshot_reads values waiters "
     "watching wire",

@@ -62,19 +62,14 @@ FILE_LINES_MAX = 800
 FUNCTION_LINES_MAX = 70
 LONG_FUNCTIONS = {
     "makoredis/consensus/state.py:__init__": "declares every field of a replica's state, each with what it means",
-    "makoredis/server/sessions/session.py:__init__": "declares every field of a connection's state, likewise",
 }
 """Functions that may be longer, each with its reason."""
 
 SET_LATER = {
-    "then": "the continuation of one request",
-    "before": "a step of one MULTI block",
     "bounds": "the bounds of one run",
     "handler": "a decorator of the FUNCTION commands",
-    "batch": "the batch that one request is in",
     "rounds": "the rounds that one group commit is in",
     "on_event": "the handler of one socket",
-    "on_reply": "the audit line of one command",
     "hold": "set only while values may be on disk, so that other requests pay one test for None",
     "throttle": "set only while there are search indexes, for the same reason",
 }

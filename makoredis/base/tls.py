@@ -324,6 +324,27 @@ class _Greeting:
     on_failure: Callable[[str], None]
 
 
+class Handshakes:
+    """Keeps handshakes within their share of the time (`STORM_SHARE`)."""
+
+    def __init__(self, now: Callable[[], float]) -> None:
+        self._now = now
+        self._period_ends = 0.0
+        self._left_seconds = 0.0
+
+    def shake(self, sock: TlsSocket) -> int | None:
+        """Calls `TlsSocket.shake`. Returns None if the share is used up; the socket is still ready in the next turn."""
+        began = self._now()
+        if began >= self._period_ends:
+            self._period_ends, self._left_seconds = began + STORM_SECONDS, STORM_SECONDS * STORM_SHARE
+        if self._left_seconds <= 0:
+            return None
+        try:
+            return sock.shake()
+        finally:
+            self._left_seconds -= self._now() - began
+
+
 class Greetings:
     """Connections whose handshake is under way. While they are here, nobody else watches them."""
 
@@ -336,9 +357,7 @@ class Greetings:
         self._now = now
         self._greetings: dict[int, _Greeting] = {}
         """By file descriptor, the oldest first."""
-        self._period_ends = 0.0
-        self._left_seconds = 0.0
-        """For handshakes in this period."""
+        self._handshakes = Handshakes(now)
 
     def __len__(self) -> int:
         return len(self._greetings)
@@ -383,20 +402,15 @@ class Greetings:
             greeting.sock.close()
 
     def _go_on(self, fd: int) -> None:
-        began = self._now()
-        if began >= self._period_ends:
-            self._period_ends, self._left_seconds = began + STORM_SECONDS, STORM_SECONDS * STORM_SHARE
-        if self._left_seconds <= 0:
-            return  # it is still ready in the next turn
         greeting = self._greetings[fd]
         try:
-            wanted = greeting.sock.shake()
+            wanted = self._handshakes.shake(greeting.sock)
         except OSError as error:
             self.forget(fd)
             greeting.on_failure(reason(error))
             return
-        finally:
-            self._left_seconds -= self._now() - began
+        if wanted is None:
+            return
         if wanted:
             self._poller.watch(fd, wanted, lambda event: self._go_on(fd))
         else:

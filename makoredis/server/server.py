@@ -100,8 +100,12 @@ from makoredis.server.request.transactions import Transactions
 from makoredis.server.request.waiting import Waiting
 from makoredis.server.request.waits import Waits
 from makoredis.server.scripts.scripting import Scripting
+from makoredis.server.sessions.client import Client
 from makoredis.server.sessions.clients import ClientTable
-from makoredis.server.sessions.session import Session, Wait
+from makoredis.server.sessions.connection import OPEN, Connection, Phase
+from makoredis.server.sessions.modes import Login
+from makoredis.server.sessions.session import Session
+from makoredis.server.sessions.wait import Wait
 from makoredis.server.settings.admission import Admission
 from makoredis.server.settings.local import LocalSettings, apply_stored_parameters
 from makoredis.server.settings.replication import SharedSettings
@@ -161,7 +165,6 @@ class Server(Stages):
         self.keys_loaded = sum(space.key_count() for space in node.spaces())
         self.stop_event = trio.Event()
         self.saves_at_stop = True
-        self.checkpoint_waiters: list[Session] = []
         self.migrations: set[ClientThread] = set()
         """Under way."""
         self.copies = FullCopies()
@@ -183,7 +186,7 @@ class Server(Stages):
         self.rates = Rates()
         self.slowlog = SlowLog()
         self.latency = LatencyMonitor(self.clock)
-        self.clients = ClientTable(self._close_session, node.now)
+        self.clients = ClientTable(self.clock, node.now, self.timer.wake_at, self._session_ended)
         self.by_id = self.clients.by_id
         self.monitors = Monitors()
         self.leases = PeerLeases(node)
@@ -220,12 +223,12 @@ class Server(Stages):
         self.router = router = Router(
             node, clients, conditions, tracking, accounts, leader, snapshot, scheduler, requests, metadata, long_replies
         )
-        self.waiting = Waiting(clock, timer, conditions, router)
+        self.waiting = Waiting(clock, conditions, router)
         self.transactions = Transactions(acl, handlers, settings, self.waiting)
-        self.client_info = ClientInfo(clock, routes, self.waiting, self.transactions)
+        self.client_info = ClientInfo(clock, routes, self.transactions)
         self.pause = Pause(clock, timer, clients, conditions, scripting)
         self.drain = Drain(self.pause, self.waiting)
-        self.waits = Waits(node, agenda, clock, timer, stats, clients)
+        self.waits = Waits(node, agenda, clock, stats, clients)
         self.long_requests = LongRequests(node, agenda, routes, clients)
         self.recovery = Recovery(node, clients)
         self.deadlines = Deadlines(router)
@@ -351,14 +354,12 @@ class Server(Stages):
         """Returns how many databases a client may select."""
         return min(self.config.databases, self.config.data.databases)
 
-    def _close_session(self, session: Session, reason: str) -> None:
-        self.reactor.close(session, reason)
-
     def _serve_others(self, running: Session | None) -> None:
         self.reactor.serve_while_busy(running)
 
-    def _describe(self, session: Session) -> str:
-        return self.client_info.line(session)
+    def _describe(self, client: Client) -> str:
+        session = self.by_id.get(client.id)
+        return "" if session is None else self.client_info.line(session)
 
     def _user_changed(self, user: User) -> None:
         self.waiting.refuse_forbidden(user, self.acl)
@@ -467,9 +468,9 @@ class Server(Stages):
         if agenda.take(FEED):
             self.feed.end_turn()
             agenda.keep(FEED, self.feed.is_used())
-        if agenda.take(WAITS) and self.waits.waiting:
+        if agenda.take(WAITS) and self.waits.queues:
             self.waits.end_turn()
-            agenda.keep(WAITS, len(self.waits.waiting) > 0)
+            agenda.keep(WAITS, len(self.waits.queues) > 0)
         if agenda.take(LONG_VALUES) and self.long_requests.sessions:
             self.long_requests.end_turn()
             agenda.keep(LONG_VALUES, len(self.long_requests.sessions) > 0)
@@ -490,6 +491,7 @@ class Server(Stages):
             self.node.keepers.wake()
         if self.node.transport is not None:
             self.node.transport.send_due()
+        self.clients.waits.ring(self.clock.steady_ms)
         self.waiting.tick()
         self.pause.end_if_over()
         self.reactor.run_resumed()
@@ -539,11 +541,12 @@ class Server(Stages):
 
     def is_idle(self) -> bool:
         """Whether nothing waits for time to pass, but deadlines."""
-        if self.checkpoint_waiters or self.waits.waiting or self.reclaimer.is_running or not self.node.is_quiesced():
+        waits = self.clients.waits
+        if waits.count(Wait.SAVE) or self.waits.queues or self.reclaimer.is_running or not self.node.is_quiesced():
             return False
         if self.router.is_waiting() or self.settings.is_waiting() or self.node.jobs.ready:
             return False
-        if self.backups.is_waiting() or self.conditions.is_paused() or len(self.clients.parked) > 0:
+        if self.backups.is_waiting() or self.conditions.is_paused() or waits.has_held_commands():
             return False
         due_ms = self.expiry.next_due_ms()
         return due_ms is None or due_ms > self.clock.now_ms + 1000 * IDLE_TICK_SECONDS
@@ -553,35 +556,41 @@ class Server(Stages):
         wait_us = self.node.shards.roster.take_over_us - self.node.shards.time_us
         deadlines = [
             self.clock.steady_ms + wait_us // 1000 + 1 if wait_us > 0 else None,
-            self.waiting.next_deadline_ms(),
-            self.waits.next_deadline_ms(),
+            self.clients.waits.next_alarm_ms(),
             self.eviction.next_deadline_ms(),
         ]
         return min((each for each in deadlines if each is not None), default=None)
 
     # -- sessions
 
-    def new_session(self, sock: socket.socket, address: str, laddress: str) -> Session:
+    def new_session(self, sock: socket.socket, address: str, laddress: str, phase: Phase = OPEN) -> Session:
         self._last_session_id += 1
-        self.stats.connections_received += 1
-        session = Session(self._last_session_id, sock, address, laddress, self.clock.steady, self.config.request_limits)
-        session.is_cluster_client, session.is_at_replica_port = self.listeners.kind_of(laddress)
-        self.acl.log_out(session)
+        connection = Connection(sock, phase, self.clock.steady, self.config.request_limits, self.reactor.flush_queue)
+        session = Session(self._last_session_id, connection, address, laddress, self.listeners.kind_of(laddress))
         self.by_id[session.id] = session
-        if isinstance(sock, TlsSocket):
-            self.acl.log_in_by_certificate(session, common_name(sock.getpeercert()))
+        if phase is OPEN:
+            self.open_session(session)
+        else:
+            session.log_in(self.acl.default, Login.NONE)
         return session
 
-    def session_closed(self, session: Session) -> None:
-        """Forgets a session that is gone."""
-        self.by_id.pop(session.id, None)
+    def open_session(self, session: Session) -> None:
+        """Gives a connection that can take commands its first login."""
+        self.stats.connections_received += 1
+        self.acl.log_out(session)
+        if isinstance(sock := session.connection.sock, TlsSocket):
+            self.acl.log_in_by_certificate(session, common_name(sock.getpeercert()))
+
+    def _session_ended(self, session: Session) -> None:
+        """Has the stages forget a session."""
         session.show_reply(b"")
         self.archives.forget_reader(session)
         self.waiting.forget(session)
-        self.requests.session_closed(session)
+        self.node.shards.sessions.close(session.id)
         self.pubsub.forget(session)
         self.feed.forget(session)
         self.admission.forget(session)
+        self.transactions.recalls.pop(session.id, None)
         self.backups.close(session)
         self.copies.forget(session)
         self.tracking.disable(session)
@@ -597,18 +606,15 @@ class Server(Stages):
         One that is under way already may not hold all of it, so another follows.
         """
         self.saves.request(has_dump=has_dump)
-        self.checkpoint_waiters.append(session)
-        session.block(Wait.SAVE)
+        self.clients.waits.enter(session, Wait.SAVE)
 
     def answer_saves(self) -> None:
         """Lets those go on who wait for a checkpoint that is on the disk now."""
         self.saves.tick()
-        if self.checkpoint_waiters and (not self.saves.is_busy() or self.saves.lacks_room()):
-            waiters, self.checkpoint_waiters = self.checkpoint_waiters, []
-            for session in waiters:
-                if session.closed_reason is None:
-                    session.answer_late(self.saves.outcome())
-                    self.clients.release(session)
+        if self.clients.waits.count(Wait.SAVE) and (not self.saves.is_busy() or self.saves.lacks_room()):
+            for session in self.clients.waits.row(Wait.SAVE):
+                session.answer_late(self.saves.outcome())
+                self.clients.release(session)
 
     def reset_statistics(self) -> None:
         """CONFIG RESETSTAT."""

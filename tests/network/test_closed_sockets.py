@@ -8,7 +8,7 @@ from makoredis.admin.start.loading import Loading
 from makoredis.server.config.config import Config
 from makoredis.server.config.places import Places
 from makoredis.server.net.listeners import Listeners
-from makoredis.server.sessions.session import is_local
+from makoredis.server.sessions.connection import is_local
 from tests.cluster.commands import Commands
 
 

@@ -112,8 +112,8 @@ class Handshake:
         """Runs the accepted commands without sending their replies. Returns whether those were as predicted."""
         for argv in self._accepted:
             reactor.dispatcher.process(session, argv)
-            reply = b"".join(session.out)
-            session.out.clear()
+            reply = b"".join(session.connection.out)
+            session.connection.out.clear()
             if reply != OK.encoded and _MODE_AND_ROLE not in reply:
                 return False
         return True
@@ -183,7 +183,7 @@ class Loading:
             if session is None:
                 continue
             if not client.handshake.repeat(doors.reactor, session):
-                doors.reactor.close(session, "its handshake during loading is not valid")
+                doors.reactor.clients.close(session, "its handshake during loading is not valid")
             elif client.waiting:
                 doors.reactor.take_over(session, bytes(client.waiting))
 

@@ -30,7 +30,7 @@ class Stopping:
     def begin(self) -> None:
         """May be called between turns."""
         self._server.drain.begin()
-        if not self._node.shards.peers() and self._server.drain.is_over():
+        if not self._node.shards.peers() and self._server.drain.is_over() and self._server.reactor.close_clients():
             self._stop()
             return
         self._node.balancer.is_stopping = True
@@ -44,8 +44,8 @@ class Stopping:
         is_transferring = now < self._transfers_until and [shard for shard in groups if self._transfer(shard)]
         if not server.drain.has_answered_clients() or is_transferring:
             return False
-        server.reactor.close_all()  # they need not wait for the rest
-        if not server.drain.is_over():
+        are_closed = server.reactor.close_clients()  # they need not wait for the rest
+        if not (server.drain.is_over() and are_closed):
             return False
         if transferred := [shard for shard in self._tried if shard in groups and not groups[shard].is_leader]:
             console.log("info", f"leaderships transferred: {len(transferred)}")

@@ -136,7 +136,7 @@ def _admit(server: Server, client: socket.socket, certificate_name: bytes | None
         raise CommandError(refusal.decode().removeprefix("-").rstrip())
     own, other = socket.socketpair()
     other.setblocking(False)
-    session = server.new_session(other, *addresses)
+    session = server.new_session(other, addresses[0], addresses[1])
     server.acl.log_in_by_certificate(session, certificate_name)
     server.reactor.begin(session)
     return own, user_name(session)

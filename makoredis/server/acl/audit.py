@@ -21,7 +21,9 @@ from makoredis.server.config.parameters import ALIASES, PARAMETERS
 from makoredis.server.config.search_names import SEARCH_PARAMETERS
 from makoredis.server.lookup.routes import Route
 from makoredis.server.sessions.caller import ALL_RIGHTS
-from makoredis.server.sessions.session import Session, Wait
+from makoredis.server.sessions.client import Client
+from makoredis.server.sessions.session import Session
+from makoredis.server.sessions.wait import Wait
 from makoredis.server.stats.redaction import HIDDEN
 from makoredis.server.users.user import DEFAULT, User
 from resp.decode import split_array
@@ -105,7 +107,7 @@ class Audit:
         if self._file is not None:
             self._file.report_gap(_now())
 
-    def _write(self, session: Session, user: User, event: str, command: str, outcome: str, more: Fields) -> None:
+    def _write(self, session: Client, user: User, event: str, command: str, outcome: str, more: Fields) -> None:
         if self._file is None:
             return
         name = None if user is ALL_RIGHTS else _text(user.name)
@@ -127,7 +129,7 @@ class Audit:
     def login(self, session: Session, name: bytes, command: str, *, has_succeeded: bool) -> None:
         self._write(session, session.user, "login", command, "ok" if has_succeeded else "failed", {"user": _text(name)})
 
-    def denied(self, session: Session, row: CommandRow, reason: str, context: str) -> None:
+    def denied(self, session: Client, row: CommandRow, reason: str, context: str) -> None:
         self._write(session, session.user, "denied", _name(row), "denied", {"reason": reason, "context": context})
 
     def consumer(self, session: Session, kind: str, name: str) -> None:
@@ -152,17 +154,17 @@ class Audit:
     def begin(self, session: Session, route: Route, argv: list[bytes]) -> None:
         """A command is about to run. `settle` has to follow."""
         if route.name == "EXEC":
-            if any(event_of(*each) for each in session.multi or ()):
-                session.on_reply = partial(self._block, session, session.user, session.database, session.multi or [])
+            if any(event_of(*each) for each in session.queued()):
+                session.watch_reply(partial(self._block, session, session.user, session.database, session.queued()))
         elif route.name == "HELLO" and not session.authenticated:
-            session.on_reply = partial(self._hello, session, route.row)
+            session.watch_reply(partial(self._hello, session, route.row))
         elif event_of(route, argv):
             state = (session, session.user, session.database)
-            session.on_reply = partial(self._command, *state, "toplevel", (route, argv))
+            session.watch_reply(partial(self._command, *state, "toplevel", (route, argv)))
 
     def settle(self, session: Session) -> None:
         """Its handler has returned. A command without a reply now or in flight, such as SAVE, has begun."""
-        if session.blocked is not Wait.REPLY:
+        if session.wait.reason is not Wait.REPLY:
             session.show_reply(_STARTED)
 
     def _hello(self, session: Session, row: CommandRow, reply: bytes) -> None:

@@ -20,7 +20,9 @@ from makoredis.server.acl import unnamed as acl_unnamed
 from makoredis.server.acl.audit import Audit
 from makoredis.server.acl.log import AclLog
 from makoredis.server.config.config import Config
+from makoredis.server.sessions.client import Client
 from makoredis.server.sessions.clients import ClientTable
+from makoredis.server.sessions.modes import Login
 from makoredis.server.sessions.session import Session
 from makoredis.server.stats.redaction import HIDDEN
 from makoredis.server.users.selector import BadRule, has_spaces
@@ -120,19 +122,18 @@ class AccessControl:
     def _refresh_sessions(self, user: User) -> None:
         for session in self.clients.by_id.values():
             if session.user is user:
-                if user is self.default and self.is_open():
-                    session.authenticated = session.parser.authenticated = True
-                session.refresh_special()
+                is_tolerated = user is self.default and self.is_open()
+                otherwise = Login.TOLERATED if is_tolerated else Login.NONE
+                session.log_in(user, Login.DONE if session.login is Login.DONE else otherwise)
         self.on_change(user)
 
     def _close_connections(self, present: Session | None, user: User) -> None:
         for session in list(self.clients.by_id.values()):
             if session.user is user:
-                session.authenticated = session.parser.authenticated = False
-                if session is present:  # the others keep their user, for a request that is still on its way
-                    session.user = self.default
-                    session.close_after_reply = True
-                    session.refresh_special()
+                # The others keep their user, for a request that is still on its way.
+                session.log_in(self.default if session is present else user, Login.NONE)
+                if session is present:
+                    self.clients.hang_up(session, "its user was deleted")
                 else:
                     self.clients.close(session, "its user was deleted")
 
@@ -172,7 +173,7 @@ class AccessControl:
 
     # -- refusing
 
-    def refusal(self, session: Session, row: CommandRow, argv: list[bytes]) -> ClientError | None:
+    def refusal(self, session: Client, row: CommandRow, argv: list[bytes]) -> ClientError | None:
         """Why a client may not run this request; it is noted in the log."""
         if not session.is_restricted():
             return None
@@ -181,7 +182,7 @@ class AccessControl:
             return ClientError("NOPERM " + self.text_of(session.user, row, denied))
         return self.unnamed_refusal(session, row, argv) if session.multi is None else None
 
-    def queued_refusal(self, session: Session, row: CommandRow, argv: list[bytes]) -> ClientError | None:
+    def queued_refusal(self, session: Client, row: CommandRow, argv: list[bytes]) -> ClientError | None:
         """The same at EXEC for a queued command: permissions may have changed since."""
         if not session.is_restricted():
             return None
@@ -199,7 +200,7 @@ class AccessControl:
         return user.check(row, argv) is None and acl_unnamed.refusal(user, row, argv, catalog) is None
 
     def unnamed_refusal(
-        self, session: Session, row: CommandRow, argv: list[bytes], context: str = "toplevel"
+        self, session: Client, row: CommandRow, argv: list[bytes], context: str = "toplevel"
     ) -> ClientError | None:
         """Why a client may not run a request that names no forbidden key. It is looked at when the command runs."""
         refusal = acl_unnamed.refusal(session.user, row, argv, self.node.definitions().catalog)
@@ -211,7 +212,7 @@ class AccessControl:
         """What a client is told of why it may not."""
         return REFUSALS[denied].format(user=printable(user.name), command=row.name.lower())
 
-    def check(self, session: Session, row: CommandRow, argv: list[bytes], context: str) -> Denied | None:
+    def check(self, session: Client, row: CommandRow, argv: list[bytes], context: str) -> Denied | None:
         """The same as a reason. `context`: toplevel, multi or lua."""
         user = session.user
         found = user.check(row, argv)
@@ -223,7 +224,7 @@ class AccessControl:
         return found[0]
 
     def note_denial(
-        self, session: Session, user: User, row: CommandRow, argv: list[bytes], found: tuple[Denied, int], context: str
+        self, session: Client, user: User, row: CommandRow, argv: list[bytes], found: tuple[Denied, int], context: str
     ) -> None:
         """Writes what `User.check` has found to the ACL log and the audit log."""
         reason, at = found
@@ -231,13 +232,13 @@ class AccessControl:
         self.log.add(session, reason.name.lower(), context, shown, user.name)
         self.audit.denied(session, row, reason.name.lower(), context)
 
-    def log_in(self, session: Session, name: bytes, password: bytes) -> None:
+    def log_in(self, session: Client, name: bytes, password: bytes) -> None:
         """Makes a session that user's. Raises: ClientError WRONGPASS, which is noted in the log."""
         user = self.users.get(name)
         if (repairing := repair_login.user_of(self.node, name, password)) is not None:
             user = repairing
         elif user is None or not user.accepts(password):
-            if session.sock is not None:  # else it is foreseen, not tried
+            if isinstance(session, Session):  # else it is foreseen, not tried
                 context = "toplevel" if session.multi is None else "multi"
                 word = session.last_command[0] if session.last_command else b"AUTH"
                 self.log.add(session, "auth", context, word, name)
@@ -266,11 +267,9 @@ class AccessControl:
             self.log.add(session, "tls-cert", "toplevel", b"", name)
             self.audit.login(session, name, "certificate", has_succeeded=False)
 
-    def _become(self, session: Session, user: User, command: str) -> None:
-        session.user = user
-        session.authenticated = session.parser.authenticated = True
-        session.refresh_special()
-        if self.is_audited and session.sock is not None:
+    def _become(self, session: Client, user: User, command: str) -> None:
+        session.log_in(user, Login.DONE)
+        if self.is_audited and isinstance(session, Session):
             self.audit.login(session, user.name, command, has_succeeded=True)
 
     def log_out(self, session: Session) -> None:
@@ -279,9 +278,7 @@ class AccessControl:
             self.early_logins.pop(session.id, None)
         if self._early_certificates:
             self._early_certificates.pop(session.id, None)
-        session.user = self.default
-        session.authenticated = session.parser.authenticated = self.is_open()
-        session.refresh_special()
+        session.log_in(self.default, Login.DONE if self.is_open() else Login.NONE)
 
     def check_early_logins(self) -> None:
         """The users are current now. Logs out the sessions that only outdated ones have admitted."""
@@ -295,7 +292,7 @@ class AccessControl:
         self.early_logins = None
         self._early_certificates.clear()
 
-    def has_early_password(self, session: Session) -> bool:
+    def has_early_password(self, session: Client) -> bool:
         """Whether a session has logged in, before the users were current, with credentials that are valid here now."""
         user = session.user
         if not user.is_enabled:
@@ -426,7 +423,7 @@ def _apply_line(user: User, rules: list[bytes], place: str, config: Config) -> l
     return errors
 
 
-def user_name(session: Session) -> bytes:
+def user_name(session: Client) -> bytes:
     """The user that a session is logged in as."""
     return session.user.name
 
@@ -436,6 +433,7 @@ def _default_user() -> User:
 
 
 def _may_listen(user: User, session: Session) -> bool:
-    wanted = [(name, False) for name in (*session.channels, *session.shard_channels)]
-    wanted += [(name, True) for name in session.patterns]
+    own = session.subscriptions
+    wanted = [(name, False) for name in (*own.channels, *own.shard_channels)]
+    wanted += [(name, True) for name in own.patterns]
     return all(any(each.allows_channel(name, is_pattern=kind) for each in user.selectors) for name, kind in wanted)

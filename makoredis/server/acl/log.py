@@ -5,7 +5,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 
 from makoredis.server.config.config import Config
-from makoredis.server.sessions.session import Session
+from makoredis.server.sessions.client import Client
 from makoredis.server.stats.counters import Stats
 from makoredis.server.turn.clock import TurnClock
 
@@ -33,7 +33,7 @@ class LogEntry:
 class AclLog:
     """The latest refusals, newest first, up to `acllog-max-len`."""
 
-    def __init__(self, config: Config, clock: TurnClock, stats: Stats, describe: Callable[[Session], str]) -> None:
+    def __init__(self, config: Config, clock: TurnClock, stats: Stats, describe: Callable[[Client], str]) -> None:
         """
         Args:
             describe: gives the line that CLIENT LIST has for a session.
@@ -46,7 +46,7 @@ class AclLog:
         self._next_id = 0
         """Counts entries, also past ACL LOG RESET, so that no two that a client sees have the same id."""
 
-    def add(self, session: Session, reason: str, context: str, object: bytes, user: bytes) -> None:
+    def add(self, session: Client, reason: str, context: str, object: bytes, user: bytes) -> None:
         denied = self.stats.denied
         denied[reason] = denied.get(reason, 0) + 1
         client = self.describe(session).encode("utf-8", "surrogateescape")

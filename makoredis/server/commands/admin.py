@@ -13,7 +13,9 @@ from makoredis.server.info.cluster import role_reply
 from makoredis.server.info.sections import info_text
 from makoredis.server.lookup.routes import NO_REPLY, session_command
 from makoredis.server.memory.meter import STARTUP_BYTES, resident_bytes
-from makoredis.server.sessions.session import Session, Wait
+from makoredis.server.sessions.client import Client
+from makoredis.server.sessions.session import Session
+from makoredis.server.sessions.wait import Wait
 from makoredis.storage.disk import Durability
 from makoredis.version import VERSION
 from resp.replies import OK, Double, Error, Map, Reply, Simple, Verbatim
@@ -23,20 +25,20 @@ if TYPE_CHECKING:
 
 
 @session_command("INFO", "Returns information and statistics about the server.")
-def info(server: "Server", session: Session, *sections: bytes) -> Reply:
+def info(server: "Server", session: Client, *sections: bytes) -> Reply:
     names = [section.decode("latin-1").lower() for section in sections]
     return Verbatim(b"txt", info_text(server, names, session).encode())
 
 
 @session_command("TIME", "Returns the server time.")
-def time_(server: "Server", session: Session) -> Reply:
+def time_(server: "Server", session: Client) -> Reply:
     now_us = server.scripting.time_us() if server.scripting.answers_within(session) else time.time_ns() // 1000
     seconds, microseconds = divmod(now_us, 1_000_000)
     return [b"%d" % seconds, b"%d" % microseconds]
 
 
 @session_command("LASTSAVE", "Returns the Unix timestamp of the last successful save to disk.")
-def lastsave(server: "Server", session: Session) -> Reply:
+def lastsave(server: "Server", session: Client) -> Reply:
     return server.saves.last_save()
 
 
@@ -82,7 +84,7 @@ def shutdown(server: "Server", session: Session, *options: bytes) -> Reply:
         return NO_REPLY
     if not _must_save(server):  # nothing can refuse this stop
         server.drain.stop_siblings()
-    session.block(Wait.SAVE)
+    server.clients.waits.enter(session, Wait.SHUTDOWN)
     server.drain.begin()
     server.polls.add(partial(save_and_stop, server, session, words))
     return NO_REPLY
@@ -100,7 +102,7 @@ def save_and_stop(server: "Server", session: Session | None, words: list[bytes])
     if b"NOW" not in words and not server.drain.is_over():
         return False
     if not _must_save(server):
-        server.stop_event.set()
+        _stop(server, words)
         return True
     try:
         if server.node.durability is Durability.MEMORY:
@@ -114,19 +116,29 @@ def save_and_stop(server: "Server", session: Session | None, words: list[bytes])
                 session.answer_late(Error("ERR Errors trying to SHUTDOWN. Check logs."))
                 server.clients.release(session)
             return True
-    server.reactor.close_all()  # no later write may be acknowledged
     server.saves_at_stop = False
-    server.stop_event.set()
+    _stop(server, words)
     return True
+
+
+def _stop(server: "Server", words: list[bytes]) -> None:
+    """Closes the clients, so that no later write is acknowledged, and stops when they have their replies."""
+
+    def stop_if_closed() -> bool:
+        if server.reactor.close_clients() or b"NOW" in words:
+            server.stop_event.set()
+        return server.stop_event.is_set()
+
+    if not stop_if_closed():
+        server.polls.add(stop_if_closed)
 
 
 @session_command("MONITOR", "Listens for all requests received by the server in real-time.")
 def monitor(server: "Server", session: Session) -> Reply:
     if session.in_exec:
         raise ClientError("ERR MONITOR isn't allowed for DENY BLOCKING client")
-    session.is_monitor = True
+    session.begin_monitoring()
     server.monitors.sessions[session.id] = session
-    session.refresh_special()
     server.conditions.refresh()
     return OK
 
@@ -137,7 +149,7 @@ def role(server: "Server", session: Session) -> Reply:
 
 
 @session_command("LOLWUT", "Displays computer art and the Redis version.")
-def lolwut(server: "Server", session: Session, *options: bytes) -> Reply:
+def lolwut(server: "Server", session: Client, *options: bytes) -> Reply:
     if len(options) > 1 and options[0].upper() == b"VERSION":
         int64(options[1])
     rng = random.Random(server.clock.wall_us)
@@ -149,7 +161,7 @@ def lolwut(server: "Server", session: Session, *options: bytes) -> Reply:
 
 
 @session_command("SLOWLOG|GET", "Returns the slow log's entries.")
-def slowlog_get(server: "Server", session: Session, *count: bytes) -> Reply:
+def slowlog_get(server: "Server", session: Client, *count: bytes) -> Reply:
     if len(count) > 1:
         raise SubcommandError("SLOWLOG", "GET")
     error = ClientError("ERR count should be greater than or equal to -1")
@@ -160,12 +172,12 @@ def slowlog_get(server: "Server", session: Session, *count: bytes) -> Reply:
 
 
 @session_command("SLOWLOG|LEN", "Returns the number of entries in the slow log.")
-def slowlog_len(server: "Server", session: Session) -> Reply:
+def slowlog_len(server: "Server", session: Client) -> Reply:
     return len(server.slowlog.entries)
 
 
 @session_command("SLOWLOG|RESET", "Clears all entries from the slow log.")
-def slowlog_reset(server: "Server", session: Session) -> Reply:
+def slowlog_reset(server: "Server", session: Client) -> Reply:
     server.slowlog.entries.clear()
     return OK
 
@@ -221,7 +233,7 @@ _MUCH_MEMORY_BYTES = 5 << 20
 
 
 @session_command("MEMORY|DOCTOR", "Outputs a memory problems report.")
-def memory_doctor(server: "Server", session: Session) -> Reply:
+def memory_doctor(server: "Server", session: Client) -> Reply:
     limit, used = server.config.maxmemory_bytes, server.eviction.data_bytes()[0]
     if limit and used > limit:
         text = f"{used} bytes are used, maxmemory allows {limit}: writes are refused until keys are deleted."
@@ -239,7 +251,7 @@ def memory_doctor(server: "Server", session: Session) -> Reply:
 
 
 @session_command("MEMORY|STATS", "Returns details about memory usage.")
-def memory_stats(server: "Server", session: Session) -> Reply:
+def memory_stats(server: "Server", session: Client) -> Reply:
     used, resident = server.census.measure_used_bytes(), resident_bytes()
     spaces = server.node.spaces()
     keys = sum(space.key_count() for space in spaces)
@@ -259,7 +271,7 @@ def memory_stats(server: "Server", session: Session) -> Reply:
             (b"startup.allocated", STARTUP_BYTES),
             (b"replication.backlog", 0),
             (b"clients.slaves", 0),
-            (b"clients.normal", sum(each.output_bytes() for each in server.by_id.values())),
+            (b"clients.normal", sum(each.connection.unsent.size for each in server.by_id.values())),
             (b"cluster.links", 0),
             (b"aof.buffer", server.node.disk.queued_bytes),
             (b"lua.caches", 0),
@@ -287,13 +299,13 @@ def memory_stats(server: "Server", session: Session) -> Reply:
 
 
 @session_command("MEMORY|PURGE", "Asks the allocator to release memory.")
-def memory_purge(server: "Server", session: Session) -> Reply:
+def memory_purge(server: "Server", session: Client) -> Reply:
     server.reclaimer.request()
     return OK
 
 
 @session_command("MEMORY|MALLOC-STATS", "Returns the allocator statistics.")
-def memory_malloc_stats(server: "Server", session: Session) -> Reply:
+def memory_malloc_stats(server: "Server", session: Client) -> Reply:
     return Verbatim(b"txt", b"Stats not supported for the current allocator")
 
 

@@ -10,6 +10,8 @@ from makoredis.server.acl.control import user_name
 from makoredis.server.commands.connection import checked_name
 from makoredis.server.info.client_info import client_type
 from makoredis.server.lookup.routes import NO_REPLY, session_command
+from makoredis.server.sessions.client_request import State
+from makoredis.server.sessions.modes import ReplyMode
 from makoredis.server.sessions.session import Session
 from resp.encode import encode
 from resp.replies import OK, Reply, Verbatim
@@ -17,6 +19,7 @@ from resp.replies import OK, Reply, Verbatim
 if TYPE_CHECKING:
     from makoredis.server.server import Server
 
+_KILLED = "killed by CLIENT KILL"
 _TYPES = {b"normal": "normal", b"master": "master", b"replica": "replica", b"slave": "replica", b"pubsub": "pubsub"}
 
 
@@ -32,7 +35,7 @@ def client_getname(server: "Server", session: Session) -> Reply:
 
 @session_command("CLIENT|SETNAME", "Sets the connection name.")
 def client_setname(server: "Server", session: Session, name: bytes) -> Reply:
-    session.name = checked_name(name)
+    session.set_name(checked_name(name))
     return OK
 
 
@@ -44,9 +47,9 @@ def client_setinfo(server: "Server", session: Session, attribute: bytes, value: 
     if any(byte < 33 or byte > 126 for byte in value):
         raise ClientError(f"ERR {attribute.decode()} cannot contain spaces, newlines or special characters.")
     if word == b"lib-name":
-        session.library_name = value
+        session.set_library(value, session.library_version)
     else:
-        session.library_version = value
+        session.set_library(session.library_name, value)
     return OK
 
 
@@ -90,14 +93,13 @@ def client_kill(server: "Server", session: Session, *options: bytes) -> Reply:
         pairs = zip(map(bytes.upper, options[::2]), options[1::2])
         filters = {name: _kill_filter(server, session, name, value) for name, value in [(b"SKIPME", b"yes"), *pairs]}
         victims = [each for each in server.by_id.values() if all(passes(each) for passes in filters.values())]
-    for victim in victims:
-        if victim.id in server.waiting.waiters:
-            server.clients.hang_up(victim)
-            server.waiting.withdraw(victim)
-        elif victim is not session:
-            _kill(server, session, [victim])
+    others = [each for each in victims if each is not session]
+    for victim in others:
+        server.clients.close(victim, _KILLED)
+    if session in victims:  # a client that kills itself still gets its reply
+        server.clients.hang_up(session, _KILLED)
     reply = OK if len(options) == 1 else len(victims)
-    return _after_recall(server, session, victims, reply, partial(_kill, server, session, victims))
+    return _after_recall(server, session, others, reply, partial(_give_up, server, others))
 
 
 def _after_recall(
@@ -109,22 +111,21 @@ def _after_recall(
         then()
         server.clients.reply(session, encode(reply, session.protocol))
 
-    if session.in_exec and any(each.id in server.waiting.waiters for each in targets):
-        session.recalls.append((targets, then))
+    if session.in_exec:
+        server.transactions.recalls.setdefault(session.id, []).append((targets, then))
         return reply
     if server.waiting.after_end(targets, answer):
-        server.clients.hold(session)
+        server.clients.waits.hold(session)
         return NO_REPLY
     then()
     return reply
 
 
-def _kill(server: "Server", session: Session, victims: list[Session]) -> None:
+def _give_up(server: "Server", victims: list[Session]) -> None:
+    """Ends the victims that still wait, unless their leaders are only slow. Those keep the deadline of their close."""
     for victim in victims:
-        if victim is session:  # a client that kills itself still gets its reply
-            server.clients.hang_up(session)
-        else:
-            server.reactor.close(victim, "killed by CLIENT KILL")
+        if victim.request.state is State.IDLE or not server.requests.is_led(victim.request.names()):
+            server.clients.close_now(victim, _KILLED)
 
 
 def _kill_filter(server: "Server", session: Session, name: bytes, value: bytes) -> Callable[[Session], bool]:
@@ -145,7 +146,7 @@ def _kill_filter(server: "Server", session: Session, name: bytes, value: bytes) 
         age = int64(value, ClientError("ERR maxage is not an integer or out of range"))
         if age <= 0:
             raise ClientError("ERR maxage should be greater than 0")
-        return lambda each: server.clock.steady - each.connected_at >= age
+        return lambda each: server.clock.steady - each.connection.connected_at >= age
     if name == b"SKIPME" and value.lower() in (b"yes", b"no"):
         return lambda each: each is not session or value.lower() == b"no"
     raise SYNTAX_ERROR
@@ -153,14 +154,13 @@ def _kill_filter(server: "Server", session: Session, name: bytes, value: bytes) 
 
 @session_command("CLIENT|NO-EVICT", "Sets the client eviction mode of the connection.")
 def client_no_evict(server: "Server", session: Session, mode: bytes) -> Reply:
-    session.no_evict = _on_off(mode)
+    session.set_no_evict(_on_off(mode))
     return OK
 
 
 @session_command("CLIENT|NO-TOUCH", "Controls whether commands sent by the client affect the LRU/LFU of accessed keys.")
 def client_no_touch(server: "Server", session: Session, mode: bytes) -> Reply:
-    session.no_touch = _on_off(mode)
-    session.refresh_special()
+    session.set_no_touch(_on_off(mode))
     return OK
 
 
@@ -173,11 +173,10 @@ def _on_off(raw: bytes) -> bool:
 @session_command("CLIENT|REPLY", "Instructs the server whether to reply to commands.")
 def client_reply(server: "Server", session: Session, mode: bytes) -> Reply:
     if mode.lower() != b"skip":
-        session.reply_mode = "" if _on_off(mode) else "off"
-    elif session.reply_mode != "off":
-        session.reply_mode = "skip_next"
-    session.refresh_special()
-    return NO_REPLY if session.reply_mode else OK
+        session.set_reply_mode(ReplyMode.ON if _on_off(mode) else ReplyMode.OFF)
+    elif session.reply_mode is not ReplyMode.OFF:
+        session.set_reply_mode(ReplyMode.SKIP_NEXT)
+    return OK if session.reply_mode is ReplyMode.ON else NO_REPLY
 
 
 @session_command("CLIENT|PAUSE", "Suspends commands processing.")

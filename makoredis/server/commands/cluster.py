@@ -10,6 +10,7 @@ from makoredis.cluster.directory.slots import count_slots
 from makoredis.commands.arguments import int64
 from makoredis.data.slots import slot_of
 from makoredis.server.lookup.routes import NO_REPLY, session_command
+from makoredis.server.sessions.client import Client
 from makoredis.server.sessions.session import Session
 from makoredis.server.state.topology import (
     alive_nodes,
@@ -47,17 +48,17 @@ def node_name(server: "Server", node: int, suffix: str = "") -> bytes:
     return sha1(text.encode(), usedforsecurity=False).hexdigest().encode()
 
 
-def _forwards(server: "Server", session: Session, slot: int, *words: bytes) -> bool:
+def _forwards(server: "Server", session: Client, slot: int, *words: bytes) -> bool:
     """Has the leader of a slot run a CLUSTER subcommand, unless this node holds the slot. Raises: ClientError."""
     shard = shard_of_slot(server.node, slot).id
     if session.is_server or server.node.shards.holds(shard):
         return False
-    if server.scripting.answers_within(session):
+    if not isinstance(session, Session) or server.scripting.answers_within(session):
         raise ClientError(f"ERR this node does not hold slot {slot}; send the command outside MULTI and scripts")
     command = session.last_command
 
     def again() -> None:
-        session.backlog.appendleft(command)
+        session.connection.backlog.appendleft(command)
         server.clients.reply(session, b"")
 
     server.metadata.administer(session, shard, [b"CLUSTER", *words], is_change=False, again=again)
@@ -84,7 +85,7 @@ def _need_followers(server: "Server") -> None:
         raise _DISABLED
 
 
-def _nodes(server: "Server", session: Session, masters: Mapping[ShardId, NodeId]) -> list[Listed]:
+def _nodes(server: "Server", session: Client, masters: Mapping[ShardId, NodeId]) -> list[Listed]:
     """All nodes for clients like this one, by id, and then the masters' replica ports. Of log witnesses only the one
     that is asked: clients would subscribe there."""
     clients, settings = server.node.cluster_client_addresses(has_tls=session.has_tls), server.node.settings
@@ -100,7 +101,7 @@ def _nodes(server: "Server", session: Session, masters: Mapping[ShardId, NodeId]
     ]
 
 
-def _own_name(server: "Server", session: Session) -> bytes:
+def _own_name(server: "Server", session: Client) -> bytes:
     me = server.node.settings.id
     is_second = session.is_at_replica_port and me in shown_masters(server.node).values()
     return node_name(server, me, "/replica" if is_second else "")
@@ -120,7 +121,7 @@ def _shares(masters: Mapping[ShardId, NodeId]) -> dict[NodeId, list[ShardId]]:
     return shares
 
 
-def _is_of_another_master(server: "Server", session: Session, slot: int) -> bool:
+def _is_of_another_master(server: "Server", session: Client, slot: int) -> bool:
     """Whether this node has none of a slot's keys for a cluster client, which may ask every master."""
     shard = shard_of_slot(server.node, slot).id
     return session.is_cluster_client and shard not in covered_shards(server.node, session, is_scan=True)
@@ -133,42 +134,40 @@ def _zone(server: "Server", node: NodeId) -> list[tuple[bytes, bytes]]:
 
 
 @session_command("READONLY", "Enables read-only queries for a connection to a Redis Cluster replica node.")
-def readonly(server: "Server", session: Session) -> Reply:
+def readonly(server: "Server", session: Client) -> Reply:
     _need_followers(server)
     server.node.shards.freshness.note_reader(server.node.now())
-    session.reads_here = True
-    session.refresh_special()
+    session.set_reads_here(True)
     return OK
 
 
 @session_command("READWRITE", "Enables read-write queries for a connection to a Redis Cluster replica node.")
-def readwrite(server: "Server", session: Session) -> Reply:
+def readwrite(server: "Server", session: Client) -> Reply:
     _need_followers(server)
-    session.reads_here = False
-    session.refresh_special()
+    session.set_reads_here(False)
     return OK
 
 
 @session_command("ASKING", "Signals that a cluster client is following an -ASK redirect.")
-def asking(server: "Server", session: Session) -> Reply:
+def asking(server: "Server", session: Client) -> Reply:
     _need_cluster(server)
     return OK
 
 
 @session_command("CLUSTER|MYID", "Returns the ID of a node.")
-def cluster_myid(server: "Server", session: Session) -> Reply:
+def cluster_myid(server: "Server", session: Client) -> Reply:
     _need_cluster(server)
     return _own_name(server, session)
 
 
 @session_command("CLUSTER|KEYSLOT", "Returns the hash slot for a key.")
-def cluster_keyslot(server: "Server", session: Session, key: bytes) -> Reply:
+def cluster_keyslot(server: "Server", session: Client, key: bytes) -> Reply:
     _need_cluster(server)
     return slot_of(key)
 
 
 @session_command("CLUSTER|COUNTKEYSINSLOT", "Returns the number of keys in a hash slot.")
-def cluster_countkeysinslot(server: "Server", session: Session, slot: bytes) -> Reply:
+def cluster_countkeysinslot(server: "Server", session: Client, slot: bytes) -> Reply:
     _need_cluster(server)
     number = _slot(slot)
     if _is_of_another_master(server, session, number):
@@ -179,7 +178,7 @@ def cluster_countkeysinslot(server: "Server", session: Session, slot: bytes) -> 
 
 
 @session_command("CLUSTER|GETKEYSINSLOT", "Returns the key names in a hash slot.")
-def cluster_getkeysinslot(server: "Server", session: Session, slot: bytes, count: bytes) -> Reply:
+def cluster_getkeysinslot(server: "Server", session: Client, slot: bytes, count: bytes) -> Reply:
     _need_cluster(server)
     limit = int64(count)
     if limit < 0:
@@ -200,7 +199,7 @@ def _slot(raw: bytes) -> int:
 
 
 @session_command("CLUSTER|INFO", "Returns information about the state of a node.")
-def cluster_info(server: "Server", session: Session) -> Reply:
+def cluster_info(server: "Server", session: Client) -> Reply:
     _need_cluster(server)
     shards = shown_shards(server.node)
     slots_ok = count_slots(run for shard in shards if shard.leader is not None for run in shard.slots)
@@ -224,7 +223,7 @@ def cluster_info(server: "Server", session: Session) -> Reply:
 
 
 @session_command("CLUSTER|SLOTS", "Returns the mapping of cluster slots to nodes.")
-def cluster_slots(server: "Server", session: Session) -> Reply:
+def cluster_slots(server: "Server", session: Client) -> Reply:
     """Nodes that are down are left out. Before a node has joined, no slot is covered."""
     _need_cluster(server)
     alive, shards, masters = alive_nodes(server.node), shown_shards(server.node), shown_masters(server.node)
@@ -242,7 +241,7 @@ def cluster_slots(server: "Server", session: Session) -> Reply:
 
 
 @session_command("CLUSTER|SHARDS", "Returns the mapping of cluster slots to shards.")
-def cluster_shards(server: "Server", session: Session) -> Reply:
+def cluster_shards(server: "Server", session: Client) -> Reply:
     """To Redis's clients a shard is a master with its replicas, so the shards of one leader are shown as one."""
     _need_cluster(server)
     masters, alive = shown_masters(server.node), alive_nodes(server.node)
@@ -276,14 +275,14 @@ def _shard_node(server: "Server", listed: Listed, offset: int, *, is_up: bool) -
 
 
 @session_command("CLUSTER|NODES", "Returns the cluster configuration for a node.")
-def cluster_nodes(server: "Server", session: Session) -> Reply:
+def cluster_nodes(server: "Server", session: Client) -> Reply:
     _need_cluster(server)
     return Verbatim(b"txt", b"".join(line + b"\n" for line, _, _ in _node_lines(server, session)))
 
 
 @session_command("CLUSTER|SLAVES", "Lists the replica nodes of a master node.")
 @session_command("CLUSTER|REPLICAS", "Lists the replica nodes of a master node.")
-def cluster_replicas(server: "Server", session: Session, master: bytes) -> Reply:
+def cluster_replicas(server: "Server", session: Client, master: bytes) -> Reply:
     _need_cluster(server)
     lines = _node_lines(server, session)
     masters = {node: of for _, node, of in lines}
@@ -294,7 +293,7 @@ def cluster_replicas(server: "Server", session: Session, master: bytes) -> Reply
     return [line for line, _, of in lines if of == master]
 
 
-def _node_lines(server: "Server", session: Session) -> list[tuple[bytes, bytes, bytes | None]]:
+def _node_lines(server: "Server", session: Client) -> list[tuple[bytes, bytes, bytes | None]]:
     """For each node the line that describes it, its name, and that of its master.
 
     A node that leads some shard is shown as a master (None) with its slots, any other as a slave (`shown_shard`).

@@ -9,6 +9,8 @@ from makoredis.server.commands.modules import built_in
 from makoredis.server.config.config import Config
 from makoredis.server.info.cluster import is_slave
 from makoredis.server.lookup.routes import session_command
+from makoredis.server.sessions.client import Client
+from makoredis.server.sessions.modes import Tool
 from makoredis.server.sessions.session import Session
 from makoredis.server.state.topology import shows_cluster
 from makoredis.storage.disk import Durability
@@ -23,36 +25,27 @@ _BAD_CLIENT_NAME = ClientError("ERR Client names cannot contain spaces, newlines
 
 
 @session_command("SELECT", "Changes the selected database.")
-def select(server: "Server", session: Session, number: bytes) -> Reply:
-    session.database = database_number(number, server.usable_databases())
+def select(server: "Server", session: Client, number: bytes) -> Reply:
+    session.select(database_number(number, server.usable_databases()))
     return OK
 
 
 @session_command("QUIT", "Closes the connection.")
 def quit_(server: "Server", session: Session, *ignored: bytes) -> Reply:
-    session.close_after_reply = True
-    session.refresh_special()
+    server.clients.hang_up(session)
     return OK
 
 
 @session_command("RESET", "Resets the connection.")
 def reset(server: "Server", session: Session) -> Reply:
-    session.leave_transaction()
     server.pubsub.forget(session)
     if session.is_monitor:
-        session.is_monitor = False
         server.monitors.sessions.pop(session.id, None)
         server.conditions.refresh()
-    session.database = 0
-    session.protocol = 2
-    session.name = b""
-    session.reply_mode = ""
-    session.no_evict = session.no_touch = session.reads_here = False
-    session.is_tool = session.is_restoring = session.ignores_maxmemory = False
-    session.parser.set_limits(server.config.request_limits)
+    session.reset()
+    session.connection.parser.set_limits(server.config.request_limits)
     server.tracking.disable(session)
     server.acl.log_out(session)
-    session.refresh_special()
     return Simple(b"RESET")
 
 
@@ -61,10 +54,9 @@ def mako_restore(server: "Server", session: Session, *options: bytes) -> Reply:
     """For the tools that load data (docs/adr/0126). The user's rights still apply to every command."""
     if options and (len(options) > 1 or options[0].upper() != b"OVERCOMMIT"):
         raise SYNTAX_ERROR
-    session.is_restoring, session.ignores_maxmemory = True, bool(options)
-    session.is_tool = True
+    session.set_tool(Tool.OVERCOMMIT if options else Tool.RESTORE)
     size_max = server.node.metadata.core.entry_bytes_max
-    session.parser.set_limits(RequestLimits(size_max, size_max))
+    session.connection.parser.set_limits(RequestLimits(size_max, size_max))
     reserve = server.node.settings.disk_free_bytes_min
     may_get = server.acl.permits(session.user, TABLE["CONFIG|GET"], [b"CONFIG", b"GET", b"*"])
     facts = {b"is_restricted": session.is_restricted(), b"disk_free_bytes_min": reserve, b"may_get_parameters": may_get}
@@ -76,7 +68,7 @@ def mako_restore(server: "Server", session: Session, *options: bytes) -> Reply:
 
 
 @session_command("HELLO", "Handshakes with the server.")
-def hello(server: "Server", session: Session, *arguments: bytes) -> Reply:
+def hello(server: "Server", session: Client, *arguments: bytes) -> Reply:
     protocol = int64(arguments[0], _BAD_PROTOCOL) if arguments else session.protocol
     if protocol not in (2, 3):
         raise ClientError("NOPROTO unsupported protocol version")
@@ -96,9 +88,8 @@ def hello(server: "Server", session: Session, *arguments: bytes) -> Reply:
             "same time"
         )
     if name is not None:
-        session.name = name
-    session.protocol = protocol
-    session.refresh_special()
+        session.set_name(name)
+    session.set_protocol(protocol)
     zone = server.node.zone_of(server.node.settings.id).encode()
     mode = b"cluster" if shows_cluster(server.node) else b"standalone"
     role = b"replica" if is_slave(server, session) else b"master"
@@ -135,7 +126,7 @@ def checked_name(name: bytes) -> bytes:
 
 
 @session_command("AUTH", "Authenticates the connection.")
-def auth(server: "Server", session: Session, *arguments: bytes) -> Reply:
+def auth(server: "Server", session: Client, *arguments: bytes) -> Reply:
     if len(arguments) > 2:
         raise SYNTAX_ERROR
     if len(arguments) == 1 and not server.acl.has_passwords():

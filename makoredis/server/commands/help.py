@@ -4,7 +4,7 @@ from functools import partial
 
 from makoredis.commands.help import help_reply
 from makoredis.server.lookup.routes import session_command
-from makoredis.server.sessions.session import Session
+from makoredis.server.sessions.client import Client
 from resp.replies import Reply
 
 _TEXTS = {
@@ -278,7 +278,7 @@ _TEXTS = {
 }
 
 
-def _help(container: str, server: object, session: Session) -> Reply:
+def _help(container: str, server: object, session: Client) -> Reply:
     return help_reply(container, *_TEXTS[container])
 
 

@@ -8,7 +8,7 @@ from makoredis.commands.arguments import SYNTAX_ERROR
 from makoredis.commands.glob import matches
 from makoredis.commands.table import TABLE, CommandRow, KeyPositions, KeySpec, documents
 from makoredis.server.lookup.routes import session_command
-from makoredis.server.sessions.session import Session
+from makoredis.server.sessions.client import Client
 from makoredis.server.users.categories import ALL_CATEGORIES, categories_of
 from resp.replies import Map, Reply, SetReply, Simple
 
@@ -17,30 +17,30 @@ if TYPE_CHECKING:
 
 
 @session_command("COMMAND", "Returns detailed information about all commands.")
-def command(server: "Server", session: Session, *ignored: bytes) -> Reply:
+def command(server: "Server", session: Client, *ignored: bytes) -> Reply:
     return [_info(server, name) for name in _top_level(server)]
 
 
 @session_command("COMMAND|COUNT", "Returns a count of commands.")
-def command_count(server: "Server", session: Session) -> Reply:
+def command_count(server: "Server", session: Client) -> Reply:
     return len(_top_level(server))
 
 
 @session_command("COMMAND|INFO", "Returns information about one, multiple or all commands.")
-def command_info(server: "Server", session: Session, *names: bytes) -> Reply:
+def command_info(server: "Server", session: Client, *names: bytes) -> Reply:
     if not names:
         return command(server, session)
     return [_info(server, _table_name(name)) for name in names]
 
 
 @session_command("COMMAND|DOCS", "Returns documentary information about one, multiple or all commands.")
-def command_docs(server: "Server", session: Session, *names: bytes) -> Reply:
+def command_docs(server: "Server", session: Client, *names: bytes) -> Reply:
     wanted = [_table_name(name) for name in names] if names else _top_level(server)
     return Map([(name.lower().encode(), _docs(server, name)) for name in wanted if _exists(server, name)])
 
 
 @session_command("COMMAND|LIST", "Returns a list of command names.")
-def command_list(server: "Server", session: Session, *options: bytes) -> Reply:
+def command_list(server: "Server", session: Client, *options: bytes) -> Reply:
     names = [name.lower().encode() for name in sorted({*server.routes.by_name, *server.routes.containers})]
     if not options:
         return names
@@ -58,12 +58,12 @@ def command_list(server: "Server", session: Session, *options: bytes) -> Reply:
 
 
 @session_command("COMMAND|GETKEYS", "Extracts the key names from an arbitrary command.")
-def command_getkeys(server: "Server", session: Session, *argv: bytes) -> Reply:
+def command_getkeys(server: "Server", session: Client, *argv: bytes) -> Reply:
     return [argv[at] for at, _ in _key_positions(server, argv)]
 
 
 @session_command("COMMAND|GETKEYSANDFLAGS", "Extracts the key names and access flags for an arbitrary command.")
-def command_getkeysandflags(server: "Server", session: Session, *argv: bytes) -> Reply:
+def command_getkeysandflags(server: "Server", session: Client, *argv: bytes) -> Reply:
     return [[argv[at], _key_flags(spec, _USES)] for at, spec in _key_positions(server, argv)]
 
 

@@ -47,6 +47,8 @@ from makoredis.server.info.placement import PlacementView, leavers
 from makoredis.server.info.shards import member_status, shards_status
 from makoredis.server.info.versions import Versions
 from makoredis.server.lookup.routes import NO_REPLY, session_command
+from makoredis.server.sessions.client import Client
+from makoredis.server.sessions.modes import Tool
 from makoredis.server.sessions.session import Session
 from makoredis.server.state.takeovers import takeovers_of
 from makoredis.storage.disk import Durability
@@ -61,13 +63,13 @@ _PROGRESS = b"PROGRESS"
 
 
 @session_command("MAKO|STATUS", "Returns the members of the cluster, their roles and their replication lag.")
-def mako_status(server: "Server", session: Session, *options: bytes) -> Reply:
+def mako_status(server: "Server", session: Client, *options: bytes) -> Reply:
     if len(options) == 1 and options[0].upper() == b"USERS":
         return users_to_compare(server, session)
     if options and (len(options) > 1 or options[0].upper() != b"LOCAL"):
         raise SYNTAX_ERROR
     main = server.node.main_group()
-    if not options and not session.is_server and reaches(server, main.leader):
+    if not options and isinstance(session, Session) and reaches(server, main.leader):
         server.metadata.administer(session, main.shard, [b"MAKO", b"STATUS"], is_change=False)
         return NO_REPLY
     return local_status(server)
@@ -117,7 +119,7 @@ def local_status(server: "Server") -> Map:
 def mako_health(server: "Server", session: Session) -> Reply:
     if server.reporter is None:
         raise ClientError("ERR this node keeps no reports on the cluster")
-    server.clients.hold(session)
+    server.clients.waits.hold(session)
     may_read = session.user is None or session.user.reads_every_key()
     server.reporter.judge_health(
         lambda verdict: server.clients.reply(session, encode(verdict, session.protocol)),
@@ -181,7 +183,7 @@ def _node_status(
 
 
 @session_command("MAKO|ADD", "Adds a node to the cluster, or corrects the address of a member.")
-def mako_add(server: "Server", session: Session, id: bytes, address: bytes) -> Reply:
+def mako_add(server: "Server", session: Client, id: bytes, address: bytes) -> Reply:
     node, at = _node_id(id), _address(address)
 
     def target_of(current: Configuration) -> Configuration:
@@ -214,13 +216,13 @@ def _answering(server: "Server") -> set[NodeId]:
 
 
 @session_command("MAKO|REMOVE", "Removes a node from the cluster, and replies when it is no member any more.")
-def mako_remove(server: "Server", session: Session, id: bytes, *options: bytes) -> Reply:
+def mako_remove(server: "Server", session: Client, id: bytes, *options: bytes) -> Reply:
     node, argv, option = _node_id(id), [b"MAKO", b"REMOVE", id], b" ".join(options).upper()
-    if session.is_server and option == _PROGRESS:
+    if not isinstance(session, Session) and option == _PROGRESS:
         return _removal_progress(server.node.metadata.core.status(), node)
     if options and option != b"NOWAIT":
         raise SYNTAX_ERROR
-    if options or session.is_server:
+    if options or not isinstance(session, Session):
         return _change(server, session, argv, lambda current: _without(server, current, node))
     _need_cluster(server)
 
@@ -228,8 +230,8 @@ def mako_remove(server: "Server", session: Session, id: bytes, *options: bytes) 
         if session.closed_reason is None:
             is_done = encode(OK, session.protocol).__eq__
             administer(session, METADATA, [*argv, _PROGRESS], is_change=False, then=ask_later, is_final=is_done)
-            if session.errand is not None:
-                session.errand.follows_commit = True  # a timeout must not say that nothing was executed
+            if session.request.errand is not None:
+                session.request.errand.follows_commit = True  # a timeout must not say that nothing was executed
         return True
 
     administer, ask_later = server.metadata.administer, partial(server.polls.add, ask_for_progress)
@@ -273,7 +275,7 @@ def _check_majority(server: "Server", current: Configuration, node: NodeId) -> N
 
 
 @session_command("MAKO|REPLACE", "Replaces voters of the cluster by other nodes, in one change.")
-def mako_replace(server: "Server", session: Session, *words: bytes) -> Reply:
+def mako_replace(server: "Server", session: Client, *words: bytes) -> Reply:
     old, new = _split_replacement(words)
     argv = [b"MAKO", b"REPLACE", *words]
     return _change(server, session, argv, lambda current: _with_others(current, old, new))
@@ -299,7 +301,7 @@ def _split_replacement(words: Sequence[bytes]) -> tuple[list[NodeId], dict[NodeI
 
 
 @session_command("MAKO|TRANSFER", "Transfers leadership to a node.")
-def mako_transfer(server: "Server", session: Session, id: bytes, *shard: bytes) -> Reply:
+def mako_transfer(server: "Server", session: Client, id: bytes, *shard: bytes) -> Reply:
     _need_cluster(server)
     node = _node_id(id)
     argv = [b"MAKO", b"TRANSFER", id, *shard]
@@ -308,7 +310,7 @@ def mako_transfer(server: "Server", session: Session, id: bytes, *shard: bytes) 
     if shard or main in notes_of(members).pinned or _has_preference(server):
         shards = _shard_numbers(server, shard) if shard else [main]
         return _change(server, session, argv, lambda current: _led_by(current, node, shards))
-    if not session.is_server:
+    if isinstance(session, Session):
         server.metadata.administer(session, main, argv, is_change=True)
         return NO_REPLY
     group = server.node.main_group()
@@ -355,7 +357,7 @@ def _shard_numbers(server: "Server", words: Sequence[bytes]) -> list[ShardId]:
 
 
 @session_command("MAKO|SPREAD", "Spreads the shard leaders evenly over the nodes.")
-def mako_spread(server: "Server", session: Session) -> Reply:
+def mako_spread(server: "Server", session: Client) -> Reply:
     balancer, shards = server.node.balancer, server.node.shards.slots.set.replicated()
 
     def target_of(current: Configuration) -> Configuration:
@@ -369,11 +371,11 @@ def mako_spread(server: "Server", session: Session) -> Reply:
 
 
 @session_command("MAKO|PLAN", "Returns the replica moves in progress and the steps that the planner would take.")
-def mako_plan(server: "Server", session: Session, *options: bytes) -> Reply:
+def mako_plan(server: "Server", session: Client, *options: bytes) -> Reply:
     if options and (len(options) > 1 or options[0].upper() != b"NEXT"):
         raise SYNTAX_ERROR
     _need_cluster(server)
-    if not session.is_server:
+    if isinstance(session, Session):
         server.metadata.administer(session, METADATA, [b"MAKO", b"PLAN", *options], is_change=False)
         return NO_REPLY
     view = PlacementView(server)
@@ -385,7 +387,7 @@ def mako_plan(server: "Server", session: Session, *options: bytes) -> Reply:
 
 
 @session_command("MAKO|BALANCER", "Starts or stops the automatic balancing and healing of replicas.")
-def mako_balancer(server: "Server", session: Session, state: bytes) -> Reply:
+def mako_balancer(server: "Server", session: Client, state: bytes) -> Reply:
     if state.upper() not in (b"ON", b"OFF"):
         raise ClientError("ERR syntax error, MAKO BALANCER ON|OFF")
 
@@ -396,7 +398,7 @@ def mako_balancer(server: "Server", session: Session, state: bytes) -> Reply:
 
 
 @session_command("MAKO|SET", "Changes the replication factor, or another key of the placement, in the running cluster.")
-def mako_set(server: "Server", session: Session, name: bytes, text: bytes) -> Reply:
+def mako_set(server: "Server", session: Client, name: bytes, text: bytes) -> Reply:
     key = _settable(name)
     value = _setting(key, text)
 
@@ -409,7 +411,7 @@ def mako_set(server: "Server", session: Session, name: bytes, text: bytes) -> Re
 
 
 @session_command("MAKO|UNSET", "Returns a key that MAKO SET has changed to the value in the nodes' files.")
-def mako_unset(server: "Server", session: Session, name: bytes) -> Reply:
+def mako_unset(server: "Server", session: Client, name: bytes) -> Reply:
     key = _settable(name)
 
     def target_of(current: Configuration) -> Configuration:
@@ -462,7 +464,7 @@ def _overridden(server: "Server", current: Configuration, overrides: dict[str, i
 
 
 @session_command("MAKO|PROMOTE", "Makes an observer a voter.")
-def mako_promote(server: "Server", session: Session, id: bytes) -> Reply:
+def mako_promote(server: "Server", session: Client, id: bytes) -> Reply:
     node, balancer = _node_id(id), server.node.balancer
 
     def target_of(current: Configuration) -> Configuration:
@@ -502,7 +504,7 @@ def mako_removeshard(server: "Server", session: Session, word: bytes) -> Reply:
 
 
 def _change_shards(
-    server: "Server", session: Session, argv: list[bytes], target_of: Callable[[ShardSet, Configuration, int], ShardSet]
+    server: "Server", session: Client, argv: list[bytes], target_of: Callable[[ShardSet, Configuration, int], ShardSet]
 ) -> Reply:
     """Begins a change of the shard set, for the shard that the last word names. `cluster.directory.resizing` finishes
     it."""
@@ -521,7 +523,7 @@ def _change_shards(
 
 
 @session_command("MAKO|DRAIN", "Moves all leadership off a node until it is undrained.")
-def mako_drain(server: "Server", session: Session, *ids: bytes) -> Reply:
+def mako_drain(server: "Server", session: Client, *ids: bytes) -> Reply:
     node = _this_or(server, ids)
     argv = [b"MAKO", b"DRAIN", b"%d" % node]
 
@@ -536,14 +538,14 @@ def mako_drain(server: "Server", session: Session, *ids: bytes) -> Reply:
 
 
 @session_command("MAKO|UNDRAIN", "Lets a drained node lead again.")
-def mako_undrain(server: "Server", session: Session, *ids: bytes) -> Reply:
+def mako_undrain(server: "Server", session: Client, *ids: bytes) -> Reply:
     node = _this_or(server, ids)
     argv = [b"MAKO", b"UNDRAIN", b"%d" % node]
     return _change(server, session, argv, lambda current: drained(current, node, is_drained=False))
 
 
 @session_command("MAKO|FINALIZE", "Ends a rolling upgrade by raising the cluster's feature level.")
-def mako_finalize(server: "Server", session: Session) -> Reply:
+def mako_finalize(server: "Server", session: Client) -> Reply:
     if server.node.levels.active < LEVEL_MAX and (outdated := server.archives.outdated(LEVEL_MAX)):
         raise ClientError(
             f"ERR cannot raise the feature level to {LEVEL_MAX}: {'; '.join(outdated)}. Restart these tools with the "
@@ -565,7 +567,8 @@ def mako_backup(server: "Server", session: Session, action: bytes) -> Reply:
     A backup belongs to the connection that began it and ends with it. The node that is asked reads the shards that it
     holds from its own disk, so that a follower can spare the leader the work.
     """
-    word, session.is_tool = action.upper(), True
+    word = action.upper()
+    session.set_tool(max(session.tool, Tool.COPY))
     if word == b"END":
         server.backups.end(session)
         return OK
@@ -585,7 +588,7 @@ def mako_backup(server: "Server", session: Session, action: bytes) -> Reply:
 
 @session_command("MAKO|ARCHIVE", "Keeps and returns this node's log for `makoctl archive`, or forgets an archive.")
 def mako_archive(server: "Server", session: Session, action: bytes, argument: bytes) -> Reply:
-    session.is_tool = True
+    session.set_tool(max(session.tool, Tool.COPY))
     return server.archives.command(session, action.upper(), argument)
 
 
@@ -593,7 +596,7 @@ def mako_archive(server: "Server", session: Session, action: bytes, argument: by
 
 
 def _change(
-    server: "Server", session: Session, argv: list[bytes], target_of: Callable[[Configuration], Configuration]
+    server: "Server", session: Client, argv: list[bytes], target_of: Callable[[Configuration], Configuration]
 ) -> Reply:
     """Changes the members or the leaders."""
     _need_cluster(server)
@@ -601,10 +604,10 @@ def _change(
 
 
 def _propose(
-    server: "Server", session: Session, argv: list[bytes], target_of: Callable[[Configuration], Configuration]
+    server: "Server", session: Client, argv: list[bytes], target_of: Callable[[Configuration], Configuration]
 ) -> Reply:
     """Has the metadata leader change the configuration. The handler runs again there, without a client."""
-    if not session.is_server:
+    if isinstance(session, Session):
         server.metadata.administer(session, METADATA, argv, is_change=True)
         return NO_REPLY
     target = target_of(server.node.metadata.core.status().configuration)

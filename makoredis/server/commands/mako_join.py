@@ -33,6 +33,7 @@ from makoredis.consensus.core import ChangeRefused
 from makoredis.consensus.types import Configuration
 from makoredis.placement.model import Labels
 from makoredis.server.lookup.routes import NO_REPLY, session_command
+from makoredis.server.sessions.client import Client
 from makoredis.server.sessions.session import Session
 from makoredis.storage.disk import Durability
 from makoredis.storage.layout import FORMAT_VERSION
@@ -45,7 +46,7 @@ T = TypeVar("T")
 
 
 @session_command("MAKO|JOIN", "Lets a new node join the cluster; `makoredis --join` sends it.")
-def mako_join(server: "Server", session: Session, step: bytes, *words: bytes) -> Reply:
+def mako_join(server: "Server", session: Client, step: bytes, *words: bytes) -> Reply:
     step = step.upper()
     if (step, len(words)) not in ((b"OFFER", 2), (b"ROSTER", 0), (b"ADD", 2), (b"FIND", 1)):
         raise ClientError("ERR syntax error")
@@ -54,7 +55,7 @@ def mako_join(server: "Server", session: Session, step: bytes, *words: bytes) ->
         node.identity.searched(_read(words[0], Search))
         server.conditions.refresh()
         return msgspec.json.encode(Found(node.identity.cluster_id, node.settings.id, node.settings.peer_address))
-    if session.is_server:  # on the metadata leader
+    if not isinstance(session, Session):  # on the metadata leader
         return msgspec.json.encode(_add(server.node, _decoded(words[0])) if words else _committed_roster(server.node))
     if words:
         request = _decoded(words[0])

@@ -5,7 +5,9 @@ from typing import TYPE_CHECKING
 from makoredis.base.errors import ClientError
 from makoredis.commands.arguments import each_option, int64, unsigned
 from makoredis.server.lookup.routes import NO_REPLY, session_command
-from makoredis.server.sessions.session import Session, Wait
+from makoredis.server.sessions.client import Client
+from makoredis.server.sessions.session import Session
+from makoredis.server.sessions.wait import Wait
 from makoredis.server.transfer.migration import Migration, Order
 from resp.replies import Reply
 
@@ -23,14 +25,14 @@ _NEEDS_EMPTY_KEY = ClientError("ERR When using MIGRATE KEYS option, the key argu
 
 
 @session_command("MIGRATE", "Atomically transfers a key from one Redis instance to another.")
-def migrate(server: "Server", session: Session, *words: bytes) -> Reply:
+def migrate(server: "Server", session: Client, *words: bytes) -> Reply:
     order = _order(words)
-    if session.multi is not None or server.scripting.answers_within(session):
+    if not isinstance(session, Session) or session.multi is not None or server.scripting.answers_within(session):
         raise ClientError("ERR MIGRATE cannot be part of a transaction")
     if len(server.migrations) >= MIGRATIONS_MAX:
         raise ClientError(f"TRYAGAIN {MIGRATIONS_MAX} migrations are in progress")
     Migration(order, server.node.is_replicated).start(session, server.reactor, server.migrations)
-    session.block(Wait.MIGRATE)
+    server.clients.waits.enter(session, Wait.MIGRATE)
     return NO_REPLY
 
 

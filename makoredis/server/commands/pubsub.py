@@ -11,6 +11,7 @@ from makoredis.commands.glob import matcher
 from makoredis.server.lookup.routes import NO_REPLY, session_command
 from makoredis.server.notify.interests import CHANNEL, PATTERN, SHARD_CHANNEL
 from makoredis.server.notify.pubsub import subscriptions
+from makoredis.server.sessions.client import Client
 from makoredis.server.sessions.session import Session
 from resp.encode import encode
 from resp.replies import Push, Raw, Reply
@@ -39,28 +40,28 @@ def _unsubscribe(kind: int, server: "Server", session: Session, *names: bytes) -
 
 
 def _line(session: Session, kind: int, verb: bytes, name: bytes | None) -> tuple[Any, ...]:
+    own = session.subscriptions
     if kind == SHARD_CHANNEL:
-        return b"s" + verb, name, len(session.shard_channels)
-    return b"p" + verb if kind == PATTERN else verb, name, session.channel_count()
+        return b"s" + verb, name, len(own.shard_channels)
+    return b"p" + verb if kind == PATTERN else verb, name, len(own.channels) + len(own.patterns)
 
 
 def _confirm(session: Session, lines: list[tuple[Any, ...]]) -> Reply:
     """Sends one message per channel. Within EXEC they stand in the array, as in Redis, even if they are several."""
-    session.refresh_special()
     data = b"".join(encode(Push(line), session.protocol) for line in lines)
     if session.in_exec:
         return Raw(data)
-    session.out.append(data)
+    session.connection.send(data)
     return NO_REPLY
 
 
-def _channels(kind: int, server: "Server", session: Session, *pattern: bytes) -> Reply:
+def _channels(kind: int, server: "Server", session: Client, *pattern: bytes) -> Reply:
     if len(pattern) > 1:
         raise SubcommandError("PUBSUB", "CHANNELS" if kind == CHANNEL else "SHARDCHANNELS")
     return list(filter(matcher(pattern[0] if pattern else b"*"), server.pubsub.interests.names(kind, session)))
 
 
-def _counts(kind: int, server: "Server", session: Session, *channels: bytes) -> Reply:
+def _counts(kind: int, server: "Server", session: Client, *channels: bytes) -> Reply:
     interests = server.pubsub.interests
     return [item for channel in channels for item in (channel, interests.subscribers(kind, channel, session))]
 
@@ -87,5 +88,5 @@ for _name, _handler, _kind, _summary in _COMMANDS:
 
 
 @session_command("PUBSUB|NUMPAT", "Returns a count of unique pattern subscriptions.")
-def pubsub_numpat(server: "Server", session: Session) -> Reply:
+def pubsub_numpat(server: "Server", session: Client) -> Reply:
     return len(server.pubsub.interests.names(PATTERN, session))

@@ -6,7 +6,7 @@ import msgspec
 
 from makoredis.base.errors import ClientError, printable
 from makoredis.base.ids import DATABASES_MAX, ShardId
-from makoredis.base.levels import MARKS, READ_FLOOR, SWITCHOVER, TAKEOVER, VERIFY
+from makoredis.base.levels import MARKS, SWITCHOVER, TAKEOVER, VERIFY
 from makoredis.base.levels import STANDBY as STANDBY_LEVEL
 from makoredis.base.record import changed, wire_encode
 from makoredis.cluster.net.verify_messages import Name
@@ -20,7 +20,9 @@ from makoredis.server.acl.control import user_name
 from makoredis.server.info.cluster import is_slave
 from makoredis.server.lookup.routes import NO_REPLY, session_command
 from makoredis.server.request.waits import Waiting
-from makoredis.server.sessions.session import Session, Wait
+from makoredis.server.sessions.client import Client
+from makoredis.server.sessions.session import Session
+from makoredis.server.sessions.wait import Wait
 from makoredis.server.state.standby import NOT_PROMOTED, STANDBY
 from makoredis.server.state.takeovers import TAKEOVERS, takeovers_of
 from makoredis.server.transfer.full_copy import COPIES_MAX, FullCopies, FullCopy
@@ -39,31 +41,27 @@ NAME_BYTES_MAX = 64
 
 
 @session_command("WAIT", "Blocks until the asynchronous replication of all preceding write commands is completed.")
-def wait(server: "Server", session: Session, replicas: bytes, timeout: bytes) -> Reply:
+def wait(server: "Server", session: Client, replicas: bytes, timeout: bytes) -> Reply:
     return _wait(server, session, int64(replicas), timeout, disks=None)
 
 
 @session_command("WAITAOF", "Blocks until all of the preceding write commands are written to disk.")
-def waitaof(server: "Server", session: Session, local: bytes, replicas: bytes, timeout: bytes) -> Reply:
+def waitaof(server: "Server", session: Client, local: bytes, replicas: bytes, timeout: bytes) -> Reply:
     disks, count = ranged(local, 0, 1), ranged(replicas, 0, INT64_MAX, NOT_POSITIVE)
     if disks and server.node.durability is Durability.MEMORY:
         raise ClientError("ERR WAITAOF cannot be used when numlocal is set but appendonly is disabled.")
     return _wait(server, session, count, timeout, disks=disks)
 
 
-def _wait(server: "Server", session: Session, replicas: int, timeout: bytes, *, disks: int | None) -> Reply:
+def _wait(server: "Server", session: Client, replicas: int, timeout: bytes, *, disks: int | None) -> Reply:
     milliseconds = timeout_in_ms(timeout)
     is_within = server.scripting.answers_within(session)
     deadline = server.clock.steady_ms + milliseconds if milliseconds else 0
-    needs_sync = server.waits.needs_sync(disks)
-    waiting = Waiting(session, replicas, deadline, disks, needs_sync)
-    # What a client has been told is on the disks of a majority.
-    waiting.known = server.waits.majority(needs_sync=needs_sync)
-    if disks is None and replicas > 0 and server.node.levels.active >= READ_FLOOR:
-        waiting.read_ts = session.seen_ts
-    awaits_disk = bool(disks) and (needs_sync or not server.waits.is_on_disk(waiting))
+    waiting = Waiting(server.waits, replicas, deadline, disks, session.seen_ts)
+    awaits_disk = bool(disks) and (waiting.needs_sync or not server.waits.is_on_disk(waiting))
     if is_within or (replicas <= waiting.known and not awaits_disk and not waiting.read_ts):
         return server.waits.reply(waiting, waiting.known)
+    assert isinstance(session, Session), "only scripts have callers without a connection"
     server.waits.park(session, waiting)
     return NO_REPLY
 
@@ -102,7 +100,7 @@ def sync(server: "Server", session: Session) -> Reply:
     functions_only = session.id in copies.functions_only
     copy = FullCopy(server.config.directory, version, functions_only)
     copy.start(session, server.reactor, copies.under_way)
-    session.block(Wait.FULL_COPY)
+    server.clients.waits.enter(session, Wait.FULL_COPY)
     return NO_REPLY
 
 
@@ -197,7 +195,7 @@ def _compare_and_set(server: "Server", session: Session, key: bytes, present: by
     return server.settings.replicate(session, edits, OK)
 
 
-def users_to_compare(server: "Server", session: Session) -> Reply:
+def users_to_compare(server: "Server", session: Client) -> Reply:
     """MAKO STATUS USERS returns the caller's name, whether password hashes are shown, and each user's name and rules.
 
     Only the metadata leader replies, because another node may still have a deleted user. The hashes need the right to
@@ -222,7 +220,7 @@ def users_to_compare(server: "Server", session: Session) -> Reply:
 
 
 @session_command("MAKO|VERIFY", "Starts a comparison of a shard's replicas, or returns how far it is.")
-def mako_verify(server: "Server", session: Session, word: bytes, name: bytes, *options: bytes) -> Reply:
+def mako_verify(server: "Server", session: Client, word: bytes, name: bytes, *options: bytes) -> Reply:
     words = [option.upper() for option in options]
     is_stored = words[:1] == [b"STORED"]
     rest = words[is_stored:]
@@ -236,7 +234,7 @@ def mako_verify(server: "Server", session: Session, word: bytes, name: bytes, *o
     shard = ShardId(unsigned(word))
     if word != b"0" and shard not in server.node.shards.slots.set.replicated():
         raise ClientError(f"ERR there is no shard '{printable(word[:64])}'; MAKO STATUS lists the shards")
-    if not session.is_server:
+    if isinstance(session, Session):
         server.node.levels.require(MARKS if rest or not shard else VERIFY, "MAKO VERIFY")
         server.metadata.administer(session, shard, [b"MAKO", b"VERIFY", word, name, *options], is_change=False)
         return NO_REPLY

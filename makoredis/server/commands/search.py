@@ -8,7 +8,7 @@ from makoredis.commands.search.words import MISSING, NOT_CONVERTIBLE, OUT_OF_BOU
 from makoredis.server.config.parameters import PARAMETERS
 from makoredis.server.config.search_names import SEARCH_PARAMETERS
 from makoredis.server.lookup.routes import session_command
-from makoredis.server.sessions.session import Session
+from makoredis.server.sessions.client import Client
 from resp.numbers import parse_integer
 from resp.replies import Map, Reply, Simple
 
@@ -20,7 +20,7 @@ _UNLIMITED: Final = 2**31
 
 
 @session_command("FT.CONFIG", "Returns, explains or sets parameters of search.")
-def ft_config(server: "Server", session: Session, *words: bytes) -> Reply:
+def ft_config(server: "Server", session: Client, *words: bytes) -> Reply:
     if len(words) < 2:
         raise wrong_arity("FT.CONFIG")
     action, name, *values = words

@@ -10,6 +10,7 @@ from makoredis.commands.arguments import wrong_arity
 from makoredis.commands.guards import aborted
 from makoredis.commands.table import condition_positions
 from makoredis.server.lookup.routes import NO_REPLY, session_command
+from makoredis.server.sessions.modes import Tool
 from makoredis.server.sessions.session import Session
 from makoredis.server.state.oversize import TOO_LARGE
 from resp.replies import OK, Reply
@@ -22,9 +23,7 @@ if TYPE_CHECKING:
 def multi(server: "Server", session: Session) -> Reply:
     if session.multi is not None:
         raise ClientError("ERR MULTI calls can not be nested")
-    session.multi = []
-    session.multi_failed = False
-    session.refresh_special()
+    session.begin_transaction()
     return OK
 
 
@@ -38,14 +37,15 @@ def discard(server: "Server", session: Session) -> Reply:
 
 @session_command("EXEC", "Executes all commands in a transaction, if its conditions hold.")
 def exec_(server: "Server", session: Session, *conditions: bytes) -> Reply:
-    queued = session.multi
+    block = session.multi
     is_malformed = condition_positions([b"EXEC", *conditions]) is None
-    if queued is None and is_malformed:  # as Redis, which has no conditions
+    if block is None and is_malformed:  # as Redis, which has no conditions
         session.leave_transaction()
         raise aborted(wrong_arity("EXEC").text)
-    if queued is None:
+    if block is None:
         raise ClientError("ERR EXEC without MULTI")
-    if session.multi_failed:
+    queued = block.queued
+    if block.has_failed:
         session.leave_transaction()
         raise ClientError("EXECABORT Transaction discarded because of previous errors.")
     if is_malformed:
@@ -56,8 +56,8 @@ def exec_(server: "Server", session: Session, *conditions: bytes) -> Reply:
         server.conditions.standby_refusal(session, route) or server.conditions.write_refusal(route, argv)
         for route, argv in writing
     )
-    waived = server.conditions.out_of_memory_error if session.ignores_maxmemory else None
-    refused = session.multi_refusal or next((each for each in refusals if each not in (None, waived)), None)
+    waived = server.conditions.out_of_memory_error if session.tool is Tool.OVERCOMMIT else None
+    refused = block.refusal or next((each for each in refusals if each not in (None, waived)), None)
     if refused is not None:
         server.transactions.refuse(session, queued, refused)
         return NO_REPLY
@@ -91,5 +91,5 @@ def watch(server: "Server", session: Session, *keys: bytes) -> Reply:
 
 @session_command("UNWATCH", "Forgets about watched keys of a transaction.")
 def unwatch(server: "Server", session: Session) -> Reply:
-    session.watch_marks.clear()
+    session.unwatch()
     return OK

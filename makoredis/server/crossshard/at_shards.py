@@ -117,7 +117,8 @@ class _Share:
     def add(self, route: Route, argv: list[bytes], database: int, protocol: int) -> None:
         if database != self.database or protocol != self.protocol:
             self.database, self.protocol = database, protocol
-            switches = self.request.switches = self.request.switches or {}
+            switches = self.request.switches or {}
+            self.request.set_switches(switches)
             switches[len(self.routes)] = (database, protocol)
         self.routes.append(route)
         self.commands.append(argv)
@@ -239,6 +240,7 @@ class Division:
         request, nanos, steps, elements = member.request, list[int](), list[bytes](), list[bytes]()
         request.set_result(b"", 0, nanos, NO_STOP)
         is_in_block = is_cut = False
+        count = 0
         for at, shard in enumerate(member.places):
             if shard == _NOWHERE:
                 reply, is_in_block = b"" if not is_in_block else exec_replies(elements), not is_in_block
@@ -256,12 +258,12 @@ class Division:
                 elements.append(reply)
             elif not is_cut:
                 steps.append(reply)
-                request.count = at + 1
+                count = at + 1
         if self._awaited and not self._awaited.isdisjoint(member.names):
             request.own_notes().awaited.extend(self._awaited.intersection(member.names))
-        request.replies = steps[0] if len(steps) == 1 else b"".join(steps)
-        if member.session.then is not None:
-            request.sizes = [len(each) for each in elements]
+        request.set_replies(steps[0] if len(steps) == 1 else b"".join(steps), count)
+        if member.session.request.then is not None:
+            request.set_sizes([len(each) for each in elements])
 
     @staticmethod
     def _take(share: _Share, nanos: list[int]) -> bytes:

@@ -226,7 +226,8 @@ class Fetching:
         if refusal is not None:
             group.dissolve()
             if not group.is_shared:
-                first.own_needs().refusal, first.request.is_write = refusal, False
+                first.own_needs().refusal = refusal
+            first.request.set_write(False)
             return None
         values = self.borrowing.values(surveys, group.owners)
         if values is None:

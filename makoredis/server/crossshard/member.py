@@ -7,8 +7,9 @@ from makoredis.data.slot_table import SlotTable
 from makoredis.server.crossshard.parts import Missing
 from makoredis.server.crossshard.window import Entry
 from makoredis.server.lookup.keys import Name, Wanted
+from makoredis.server.sessions.client_request import State
 from makoredis.server.sessions.request import Request
-from makoredis.server.sessions.session import Session, State
+from makoredis.server.sessions.session import Session
 from makoredis.txn.coordinator.attempt import Verdict
 from makoredis.txn.messages import WatchedKey
 
@@ -58,11 +59,11 @@ class Member(Entry):
 
     def __init__(self, session: Session) -> None:
         self.session = session
-        self.request: Request = session.copy()
+        self.request: Request = session.request.copy()
         """The session may give up and go on, while a transaction that has this request is still under way."""
-        self.names = session.names()
+        self.names = session.request.names()
         """With those that a run has lacked."""
-        self.size = session.size()
+        self.size = session.request.size()
         self.divided: dict[int, list[Name]] = {}
         """The keys that are locked one by one, by shard."""
         self.table: SlotTable | None = None
@@ -88,7 +89,7 @@ class Member(Entry):
 
     def is_live(self) -> bool:
         """Whether its client still waits for it."""
-        return self.session.state is State.SCHEDULED and self.session.sequence == self.request.sequence
+        return self.session.request.state is State.SCHEDULED and self.session.request.sequence == self.request.sequence
 
     def shards(self) -> Collection[int]:
         return self.divided if self.is_live() else ()

@@ -107,4 +107,4 @@ def _since(member: Member) -> int:
 
 def _is_away(session: Session, sequence: int) -> bool:
     """Whether a client has sent nothing since its request with this number, and still may."""
-    return session.sequence == sequence and session.closed_reason is None
+    return session.request.sequence == sequence and session.closed_reason is None

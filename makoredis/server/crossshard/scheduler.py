@@ -25,9 +25,10 @@ from makoredis.server.crossshard.parts import Missing
 from makoredis.server.crossshard.window import Entry, Window
 from makoredis.server.crossshard.workspace import Scratch
 from makoredis.server.execute.leader import Leader
+from makoredis.server.sessions.client_request import State
 from makoredis.server.sessions.clients import ClientTable
 from makoredis.server.sessions.request import NO_NANOS
-from makoredis.server.sessions.session import Session, State
+from makoredis.server.sessions.session import Session
 from makoredis.txn.coordinator.attempt import Finished, Plan, Verdict
 from makoredis.txn.messages import Part, TransactionId
 from makoredis.txn.shard.slot_routing import decode_moved
@@ -54,11 +55,11 @@ class Operation(Entry):
         self.ticket = ticket
         self.parts = parts
         self.session = session
-        self.sequence = session.sequence
+        self.sequence = session.request.sequence
         self.is_read_only = is_read_only
 
     def is_live(self) -> bool:
-        return self.session.state is State.SCHEDULED and self.session.sequence == self.sequence
+        return self.session.request.state is State.SCHEDULED and self.session.request.sequence == self.sequence
 
     def shards(self) -> Collection[int]:
         return self.parts if self.is_live() else ()
@@ -98,8 +99,8 @@ class Scheduler:
             self.fetching.survey(member)
         elif not place(member, self.shards.slots.table):
             return False
-        session.state = State.SCHEDULED
-        member.since_us = self._as_us(session.since)
+        session.request.schedule()
+        member.since_us = self._as_us(session.wait.since)
         self._start(member)
         return True
 
@@ -113,7 +114,7 @@ class Scheduler:
         self._operations.remove(operation)
         if operation.is_live():
             ticket, parts, session = operation.ticket, operation.parts, operation.session
-            is_read_only, since_us = operation.is_read_only, self._as_us(session.since)
+            is_read_only, since_us = operation.is_read_only, self._as_us(session.wait.since)
             self.coordinator.begin(ticket, parts, is_read_only=is_read_only, author=session.id, since_us=since_us)
 
     def _as_us(self, at: float) -> int:
@@ -173,7 +174,7 @@ class Scheduler:
                 member.is_overdue = True
                 if group.is_shared and (group.is_read_only or group in decided):
                     end(session, not group.is_read_only)
-            elif session.errand is None or session in queued:
+            elif session.request.errand is None or session in queued:
                 end(session, False)
 
     # -- one group
@@ -212,7 +213,7 @@ class Scheduler:
             is_mixed=group.is_mixed,
             replaces=replaces,
             combine_us=self.fetching.expected_us(first) if is_alone and group.is_fetched else 0,
-            since_us=self._as_us(first.session.since) if is_alone else 0,
+            since_us=self._as_us(first.session.wait.since) if is_alone else 0,
             author=first.session.id if is_alone else 0,
             blocked=first.blocked_shards() if is_alone else (),
             uses_time=not group.is_fetched and (group.is_read_only or not is_independent) and uses_time(group),
@@ -345,7 +346,8 @@ class Scheduler:
             return
         self.fetching.widen(member, missing)
         if member.is_live():
-            member.session.since, member.is_overdue = self.node.now(), False  # to find more keys is progress
+            member.session.wait.restart(self.node.now())  # to find more keys is progress
+            member.is_overdue = False
         if len(member.names) > PIPELINE_NAMES_MAX and request.step_end(0) < len(request.routes):
             self._split(member)
         elif len(member.names) > NAMES_PER_TURN or missing.is_building:

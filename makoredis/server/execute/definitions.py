@@ -64,7 +64,7 @@ def note_changes(node: Node, request: Request, changes: list[Effect]) -> None:
         notes = request.own_notes()
         changes = notes.definitions + changes
         seen = seen_dictionaries(node, [change.name for change in changes if isinstance(change, DeleteDefinition)])
-        request.notes = changed(notes, definitions=changes, definitions_ts=seen_version(node), dictionaries=seen)
+        request.set_notes(changed(notes, definitions=changes, definitions_ts=seen_version(node), dictionaries=seen))
 
 
 def apply_changes(

@@ -12,8 +12,8 @@ from makoredis.server.lookup.reach import SCRIPT
 from makoredis.server.lookup.routes import Route, Routes
 from makoredis.server.scripts.scripting import Scripting
 from makoredis.server.sessions.caller import Caller
+from makoredis.server.sessions.client import Client
 from makoredis.server.sessions.request import Request
-from makoredis.server.sessions.session import Session
 from makoredis.server.state.conditions import Conditions
 from makoredis.server.stats.counters import Stats
 from makoredis.server.stats.lookups import unpack
@@ -43,7 +43,7 @@ class Handlers:
         self.conditions = conditions
         self.scripting = scripting
 
-    def call_here(self, session: Session, route: Route, argv: list[bytes]) -> Any:
+    def call_here(self, session: Client, route: Route, argv: list[bytes]) -> Any:
         """The reply to a command on the connection, the server, or this node's replica of the definitions."""
         if _is_from_subscriber(session, route):
             return _pong_to_subscriber(argv)
@@ -53,7 +53,7 @@ class Handlers:
             route.failed += 1
             return self.stats.error_reply(as_sent(error, argv))
 
-    def run_here(self, session: Session, route: Route, argv: list[bytes]) -> Any:
+    def run_here(self, session: Client, route: Route, argv: list[bytes]) -> Any:
         """The same, but an error is raised and not counted."""
         if not route.is_data:
             return route.run(session, argv)
@@ -61,7 +61,7 @@ class Handlers:
         access.protocol = session.protocol
         return self.run(access, route, argv, session.caller)
 
-    def call_own(self, session: Session, route: Route, argv: list[bytes]) -> Any:
+    def call_own(self, session: Client, route: Route, argv: list[bytes]) -> Any:
         """`call_here` for a part of a transaction: what one command runs into must not end the rest."""
         try:
             return self.call_here(session, route, argv)
@@ -120,7 +120,7 @@ def as_sent(error: ClientError, argv: list[bytes]) -> ClientError:
     return error.as_sent(argv[1]) if isinstance(error, SubcommandError) else error
 
 
-def _is_from_subscriber(session: Session, route: Route) -> bool:
+def _is_from_subscriber(session: Client, route: Route) -> bool:
     """Whether it is a PING that is answered like a message."""
     return route.name == "PING" and session.protocol == 2 and session.subscription_count() > 0
 

@@ -1,8 +1,8 @@
 """Requests that a leader keeps back for a while, before they have run."""
 
 from makoredis.server.execute.leader import Batch, Leader
+from makoredis.server.sessions.client_request import ClientRequest, State
 from makoredis.server.sessions.request import Request
-from makoredis.server.sessions.session import Session, State
 
 
 class Held:
@@ -15,10 +15,10 @@ class Held:
         self.attempt = (request.sequence, request.attempt)
 
     def is_wanted(self) -> bool:
-        """A session of this node is its own request, and may have gone on to another attempt. The leader recognises a
+        """The request of a session here is reused, and may have gone on to another attempt. The leader recognises a
         late copy from another node, as one that the network has delayed."""
         request = self.request
-        if not isinstance(request, Session):
+        if not isinstance(request, ClientRequest):
             return True
         return request.state is State.SENT and (request.sequence, request.attempt) == self.attempt
 

@@ -77,7 +77,7 @@ class Batch(AtGate):
         self.ts = ts
         if self.node == self.leader.shards.node:
             for request in self.requests:
-                request.batch = self
+                request.set_batch(self)
         if gate is None or gate.is_open:
             self.release()
         else:
@@ -513,7 +513,7 @@ class Leader:
         if blocked.timeout_ms:
             waiter.deadline = self.shards.turn_began + blocked.timeout_ms / 1000
         self._waiters_of(participant).add(waiter)
-        request.stop = Stop.PARKED
+        request.stop_with(Stop.PARKED)
 
     def _await_tries(self, shard: int, ticket: Ticket, part: Part) -> None:
         waiters, answer = self.waiters.get(shard), EmptyReply(self.shards, ticket)

@@ -165,12 +165,12 @@ class Execution:
             if size > self._bytes_max or self._clock > self._deadline:
                 break
         if not end:
-            request.stop = Stop.DECLINED
+            request.stop_with(Stop.DECLINED)
         if request.forwarded is not None and self._clock - began >= self.handlers.slow.nanos_min:
             self.handlers.note_forwarded(request, None)
         self.refusal = refusal
         self._reply_bytes += size
-        request.replies, request.count = replies if others is None else b"".join(others), at
+        request.set_replies(replies if others is None else b"".join(others), at)
         if size > LOGGED_BYTES_MAX and not self.is_write and self.handlers.conditions.reply_limit.bytes_max:
             self.handlers.conditions.reply_limit.note(request)
 
@@ -241,13 +241,12 @@ class Execution:
         if block is None:
             is_elsewhere = self.is_shared and self._bounds is not None and self._bounds.is_elsewhere
             may_say = is_elsewhere and self.handlers.scripting.node.levels.active >= HOME_LAST
-            request.stop = Stop.ELSEWHERE if may_say else Stop.DECLINED
+            request.stop_with(Stop.ELSEWHERE if may_say else Stop.DECLINED)
         elif not at:
             on_timeout = encode(block.on_timeout, request.protocol)
             started, self._clock = self._clock, _nanoseconds()
             nanos.append(self._clock - started)
-            request.stop = Stop.BLOCKED
-            request.blocked_on = Blocked(list(block.keys), block.timeout_ms, on_timeout, block.argv, block.again_ms)
+            request.block_on(Blocked(list(block.keys), block.timeout_ms, on_timeout, block.argv, block.again_ms))
 
     def _step(self, request: Request, at: int, nanos: list[int], *, may_wait: bool) -> bytes | None:
         """The replies of the step that begins at a command; None if it blocks or cannot run here.
@@ -445,7 +444,7 @@ class Execution:
             guards.finish(self.access, found)
         if not self.is_shared:
             self._call_before(request, end)
-            request.sizes = [len(each) for each in found]
+            request.set_sizes([len(each) for each in found])
         return exec_replies(found)
 
     def _block_calls(self, request: Request, first: int, end: int, nanos: list[int]) -> list[bytes] | None:
@@ -530,7 +529,7 @@ class Execution:
         if reply is None:
             block, self._block = self._block, None
             return Stop.DECLINED if block is None or block.again_ms else Stop.BLOCKED
-        request.replies, request.count = reply, 1
+        request.set_replies(reply, 1)
         if self.served is None:
             self.served = []
         self.served.append(waiter)

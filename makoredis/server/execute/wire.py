@@ -13,8 +13,8 @@ from makoredis.server.lookup.reach import BETWEEN, OPEN, OTHER, SCRIPT
 from makoredis.server.lookup.routes import Route
 from makoredis.server.scripts.scripting import Scripting
 from makoredis.server.sessions.caller import ADMITTED, ALL_RIGHTS, Caller
+from makoredis.server.sessions.client_request import ClientRequest
 from makoredis.server.sessions.request import ALONE, NO_COMMANDS, SHARED, WHOLE, Request
-from makoredis.server.sessions.session import Session
 from makoredis.server.users.user import User, user_from
 
 _CHECKED: Final = SCRIPT | OPEN | OTHER
@@ -44,8 +44,8 @@ def message_of(
                 each.watches, each.switches, each.mode, caller.no_touch, each.is_recorded, each.part, rules
             )
         address, name = "", b""
-        if names_clients and isinstance(each, Session):
-            address, name = each.address, each.name
+        if names_clients and isinstance(each, ClientRequest) and each.session is not None:
+            address, name = each.session.address, each.session.name
         sent.append(
             BatchedRequest(
                 each.id, each.sequence, each.attempt, each.database, each.protocol, commands, options, address, name
@@ -60,15 +60,13 @@ def message_of(
 def requests_in(scripting: Scripting, message: Submit) -> list[Request]:
     """The inverse of `message_of`. A request has no routes, and is declined, if this node does not know all of its
     commands or its caller, or if it calls functions and the libraries differ."""
-    table, scripts = scripting.routes, message.scripts
+    table = scripting.routes
     is_outdated = message.libraries is not None and message.libraries != _library_digests(scripting)
     is_forwarded = message.incarnation != scripting.node.incarnation
     requests: list[Request] = []
     for sent in message.requests:
         request = Request(sent.session, sent.database, sent.protocol, ADMITTED)
         options, commands = sent.options, sent.commands
-        request.sequence, request.attempt, request.scripts = sent.sequence, sent.attempt, scripts
-        request.forwarded, request.incarnation = sent if is_forwarded else None, message.incarnation
         try:
             routes = [table.direct.get(argv[0]) or table.find_admitted(argv) for argv in commands]
         except ClientError:
@@ -77,11 +75,9 @@ def requests_in(scripting: Scripting, message: Submit) -> list[Request]:
         if is_outdated and _calls_functions(request):
             request.set_commands([], commands)
         if request.kinds & _CHECKED:
-            request.caller = _UNRESTRICTED
+            request.set_caller(_UNRESTRICTED)
+        request.receive(sent, message, is_forwarded)
         if options is not None:
-            request.watches, request.switches, request.mode = options.watches, options.switches, options.mode
-            request.is_recorded, request.part = options.is_recorded, options.part
-            request.is_write = request.is_write or request.is_recorded
             _take_caller(request, options)
         requests.append(request)
     return requests
@@ -103,12 +99,12 @@ def _must_state_rights(request: Request) -> bool:
 
 def _take_caller(request: Request, options: RequestOptions) -> None:
     if options.permissions:
-        request.caller = Caller(_user_with(options.permissions), 0, options.no_touch)
+        request.set_caller(Caller(_user_with(options.permissions), 0, options.no_touch))
     elif _must_state_rights(request):
-        request.caller = ADMITTED
+        request.set_caller(ADMITTED)
         request.set_commands([], request.commands)
     elif options.no_touch:
-        request.caller = Caller(request.caller.user, 0, True)
+        request.set_caller(Caller(request.caller.user, 0, True))
 
 
 def _with_script(scripting: Scripting, texts: dict[bytes, bytes], route: Route, argv: list[bytes]) -> list[bytes]:

@@ -158,8 +158,8 @@ class Census:
     def _count_clients(self) -> Iterator[None]:
         figures = ClientFigures(blocking_keys=self._waiting.key_counts())
         for session in list(self._sessions.values()):
-            figures.input_max = max(figures.input_max, session.parser.held_bytes)
-            figures.output_max = max(figures.output_max, session.output_bytes())
+            figures.input_max = max(figures.input_max, session.connection.parser.held_bytes)
+            figures.output_max = max(figures.output_max, session.connection.unsent.size)
             figures.memory += session_bytes(session)
             yield
         self._clients = figures

@@ -6,7 +6,8 @@ from makoredis.server.acl.control import user_name
 from makoredis.server.lookup.routes import Routes
 from makoredis.server.memory.clients import multi_bytes, session_bytes
 from makoredis.server.request.transactions import Transactions
-from makoredis.server.request.waiting import Waiting
+from makoredis.server.request.waiting import waiter_of
+from makoredis.server.sessions.connection import WRITABLE, Phase
 from makoredis.server.sessions.session import Session
 from makoredis.server.turn.clock import TurnClock
 
@@ -24,10 +25,9 @@ def request_bytes(argv: list[bytes]) -> int:
 class ClientInfo:
     """Describes sessions."""
 
-    def __init__(self, clock: TurnClock, routes: Routes, waiting: Waiting, transactions: Transactions) -> None:
+    def __init__(self, clock: TurnClock, routes: Routes, transactions: Transactions) -> None:
         self.clock = clock
         self.routes = routes
-        self.waiting = waiting
         self.transactions = transactions
 
     def line(self, session: Session, asks: Session | None = None) -> str:
@@ -36,34 +36,34 @@ class ClientInfo:
         Args:
             asks: whose request this answers; in Redis its query buffer still holds that request.
         """
-        queued = (session.in_exec or -1) if session.multi is None else len(session.multi)
+        queued = (session.in_exec or -1) if session.multi is None else len(session.multi.queued)
         own = request_bytes(session.last_command) if session is asks else 0
-        waiting = session.output_bytes()
+        waiting = session.connection.unsent.size
         fields = {
             "id": session.id,
             "addr": session.address,
             "laddr": session.laddress,
-            "fd": session.fd,
+            "fd": session.connection.fd,
             "name": session.name.decode("latin-1"),
-            "age": int(self.clock.steady - session.connected_at),
-            "idle": int(self.clock.steady - session.last_active),
+            "age": int(self.clock.steady - session.connection.connected_at),
+            "idle": int(self.clock.steady - session.connection.last_active),
             "flags": self._flags(session),
             "db": session.database,
-            "sub": len(session.channels),
-            "psub": len(session.patterns),
-            "ssub": len(session.shard_channels),
+            "sub": len(session.subscriptions.channels),
+            "psub": len(session.subscriptions.patterns),
+            "ssub": len(session.subscriptions.shard_channels),
             "multi": queued,
-            "qbuf": session.parser.held_bytes + own,
+            "qbuf": session.connection.parser.held_bytes + own,
             "qbuf-free": 0,
-            "argv-mem": sum(len(word) for argv in session.commands for word in argv),
+            "argv-mem": sum(len(word) for argv in session.request.commands for word in argv),
             "multi-mem": multi_bytes(session),
             "rbs": 0,
             "rbp": 0,
             "obl": 0,
-            "oll": len(session.unsent),
+            "oll": len(session.connection.unsent.chunks),
             "omem": waiting,
             "tot-mem": session_bytes(session) + own,
-            "events": "rw" if session.writable_wanted else "r",
+            "events": "rw" if session.connection.events & WRITABLE else "r",
             "cmd": self.routes.display_name(session.last_command),
             "user": user_name(session).decode("latin-1"),
             "redir": session.redirect(),
@@ -80,15 +80,15 @@ class ClientInfo:
             "O": session.is_monitor,
             "P": session.subscription_count(),
             "x": session.multi is not None or session.in_exec,
-            "b": session.id in self.waiting.waiters,
+            "b": waiter_of(session) is not None,
             "t": tracking is not None,
             "R": tracking is not None and tracking.is_broken,
             "B": tracking is not None and tracking.is_broadcast,
             "d": session.watch_marks and self.transactions.has_dirty_watch(session),
-            "c": session.close_after_reply,
-            "U": session.sock is not None and session.sock.family == socket.AF_UNIX,
+            "c": session.connection.phase is Phase.DRAINING,
+            "U": session.connection.sock.family == socket.AF_UNIX,
             "r": session.reads_here,
             "e": session.no_evict,
-            "T": session.no_touch,
+            "T": session.caller.no_touch,
         }
         return "".join(letter for letter, is_set in flags.items() if is_set) or "N"

@@ -12,7 +12,7 @@ from makoredis.consensus.core import PeerStatus
 from makoredis.consensus.raft import Raft
 from makoredis.consensus.reads import has_recent_quorum
 from makoredis.server.info.shards import Lines, shards
-from makoredis.server.sessions.session import Session
+from makoredis.server.sessions.client import Client
 from makoredis.server.state.topology import alive_nodes, applied_index, shown_leader, shown_shard, shows_cluster
 from makoredis.storage.layout import table_range
 from resp.replies import Reply
@@ -24,7 +24,7 @@ _LINK_STATES = {"probe": "wait_bgsave", "replicate": "online", "snapshot": "send
 """What Redis calls the states of a leader's link to a follower."""
 
 
-def replication(server: "Server", session: Session | None = None) -> Lines:
+def replication(server: "Server", session: Client | None = None) -> Lines:
     """Roles as Redis shows them; offsets are log indexes. Role and ports depend on who asks."""
     has_tls = session is not None and session.has_tls
     shard, leader = shown_shard(server.node, server.node.settings.id)
@@ -57,19 +57,19 @@ def warnings(server: "Server") -> list[str]:
     ]
 
 
-def is_slave(server: "Server", session: Session | None) -> bool:
+def is_slave(server: "Server", session: Client | None) -> bool:
     """Whether this node calls itself one. At its replica port, a master is its own slave."""
     is_replica = session is not None and session.is_at_replica_port
     is_follower = shows_cluster(server.node) and (is_replica or shown_leader(server.node) != server.node.settings.id)
     return is_follower or _shows_source(server, session)
 
 
-def _shows_source(server: "Server", session: Session | None) -> bool:
+def _shows_source(server: "Server", session: Client | None) -> bool:
     """A standby's nodes are slaves of its source, except for cluster clients, which compare with CLUSTER NODES."""
     return server.standby.mark is not None and not (session is not None and session.is_cluster_client)
 
 
-def _link(server: "Server", session: Session | None, leader: NodeId | None) -> tuple[str, int, bool]:
+def _link(server: "Server", session: Client | None, leader: NodeId | None) -> tuple[str, int, bool]:
     """Returns the host and port of a slave's master, and whether the link is up."""
     if _shows_source(server, session):
         return server.standby.link()
@@ -106,7 +106,7 @@ def _shown_peers(server: "Server", shard: ShardId) -> dict[NodeId, PeerStatus]:
     return replica.core.status().peers if replica is not None and shows_cluster(server.node) else {}
 
 
-def _follower(server: "Server", session: Session | None, offset: int, leader: NodeId | None) -> Lines:
+def _follower(server: "Server", session: Client | None, offset: int, leader: NodeId | None) -> Lines:
     node = server.node
     host, port, is_up = _link(server, session, leader)
     return {
@@ -246,7 +246,7 @@ def _may_serve(core: Raft) -> bool:
     return core.state.is_leader and core.state.has_committed_in_term and has_recent_quorum(core.state)
 
 
-def role_reply(server: "Server", session: Session) -> Reply:
+def role_reply(server: "Server", session: Client) -> Reply:
     """ROLE's reply."""
     has_tls = session.has_tls
     shard, leader = shown_shard(server.node, server.node.settings.id)

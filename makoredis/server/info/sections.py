@@ -18,7 +18,8 @@ from makoredis.search.catalog import definitions
 from makoredis.server.info.cluster import mako, raft, replication
 from makoredis.server.info.shards import Lines
 from makoredis.server.memory.meter import STARTUP_BYTES, resident_bytes
-from makoredis.server.sessions.session import Session
+from makoredis.server.sessions.client import Client
+from makoredis.server.sessions.wait import Wait
 from makoredis.server.state.topology import covered_shards, shows_cluster
 from makoredis.version import MODULES, VERSION, build_kind
 
@@ -85,7 +86,7 @@ def _clients(server: "Server") -> Lines:
         "blocked_clients": waiting.blocked_count()
         + server.leader.remote_waiter_count()
         + server.pause.count()
-        + len(server.waits.waiting),
+        + server.clients.waits.count(Wait.REPLICAS),
         "tracking_clients": len(server.tracking.sessions),
         "clients_in_timeout_table": 0,
         "total_blocking_keys": blocking_keys,
@@ -411,7 +412,7 @@ def section(server: "Server", name: str) -> Lines:
     return _SECTIONS[name][1](server)
 
 
-def info_text(server: "Server", names: list[str], session: Session) -> str:
+def info_text(server: "Server", names: list[str], session: Client) -> str:
     """The text of INFO for these sections; none = the default ones. Unknown sections are left out."""
     wanted = {section for name in names or ["default"] for section in _GROUPS.get(name, [name])}
     parts = []

@@ -40,48 +40,48 @@ def commands_bytes(commands: list[list[bytes]]) -> int:
 
 
 def multi_bytes(session: Session) -> int:
-    return commands_bytes([argv for _, argv in session.multi]) if session.multi else 0
+    return commands_bytes([argv for _, argv in session.queued()])
 
 
 def output_bytes(session: Session) -> int:
     """A reply that is partly sent is in memory whole."""
-    unsent, size = session.unsent, len(session.replies)
+    unsent, size = session.connection.unsent.chunks, len(session.request.replies)
     if unsent:
-        size += session.unsent_bytes + ARGUMENT_OVERHEAD_BYTES * len(unsent)
+        size += session.connection.unsent.size + ARGUMENT_OVERHEAD_BYTES * len(unsent)
         if isinstance(first := unsent[0], memoryview):
             size += memoryview(first.obj).nbytes - len(first)
-    if session.out or session.late_pushes:
-        size += sum(map(len, chain(session.out, session.late_pushes or ())))
+    if session.connection.out or session.late_pushes:
+        size += sum(map(len, chain(session.connection.out, session.late_pushes or ())))
     return size
 
 
 def session_bytes(session: Session) -> int:
     """CLIENT LIST's `tot-mem`."""
-    size = _bytes_beside_commands(session) + session.backlog.unparsed_bytes
-    if session.commands or session.backlog or session.multi:
-        size += commands_bytes([*session.commands, *session.backlog]) + multi_bytes(session)
+    size = _bytes_beside_commands(session) + session.connection.backlog.unparsed_bytes
+    if session.request.commands or session.connection.backlog or session.multi:
+        size += commands_bytes([*session.request.commands, *session.connection.backlog]) + multi_bytes(session)
     return size
 
 
 def _bytes_beside_commands(session: Session) -> int:
-    size = SESSION_BYTES + session.parser.held_bytes + output_bytes(session)
+    size = SESSION_BYTES + session.connection.parser.held_bytes + output_bytes(session)
     if session.subscription_count() or session.watch_marks or session.tracking is not None:
         prefixes = () if session.tracking is None else session.tracking.prefixes
         watched = map(itemgetter(1), session.watch_marks)
-        names = [*session.channels, *session.patterns, *session.shard_channels, *watched, *prefixes]
+        names = [*chain(*session.subscriptions.by_kind), *watched, *prefixes]
         size += NAME_BYTES * len(names) + sum(map(len, names))
     return size + (TLS_BYTES if session.has_tls else 0)
 
 
 def charged_bytes(session: Session) -> int:
     """What a client counts against `maxmemory-clients`."""
-    if not (session.multi or session.backlog):
+    if not (session.multi or session.connection.backlog):
         return _bytes_beside_commands(session)
-    queued = [argv for _, argv in session.multi or ()]
+    queued = [argv for _, argv in session.queued()]
     size = _bytes_beside_commands(session)
     if session.is_stalled():
-        size += session.backlog.unparsed_bytes
-        queued += session.backlog
+        size += session.connection.backlog.unparsed_bytes
+        queued += session.connection.backlog
     words = [*chain.from_iterable(queued)]
     return size + 32 * len(queued) + 8 * len(words) + sum(map(len, words))
 
@@ -91,8 +91,8 @@ def held_bytes(sessions: Iterable[Session]) -> int:
     size, shared = 0, dict[int, int]()
     for session in sessions:
         size += session_bytes(session)
-        if session.unsent:
-            last, own = id(session.unsent[-1]), session.unsent_bytes
+        if session.connection.unsent.chunks:
+            last, own = id(session.connection.unsent.chunks[-1]), session.connection.unsent.size
             size -= min(own, shared.get(last, 0))
             shared[last] = max(own, shared.get(last, 0))
     return size
@@ -138,7 +138,7 @@ class ClientLimit:
             return
         for size, session in sizes:
             if self._exceeds_output_limit(session):  # it is closed anyway, so nobody has to make room for it
-                self._clients.close(session, "output buffer limit")
+                self._clients.close_unread(session, "output buffer limit")
                 total -= size
         for size, session in sorted(sizes, key=itemgetter(0), reverse=True):
             if total >= self.limit and not session.no_evict and session.closed_reason is None:
@@ -147,14 +147,15 @@ class ClientLimit:
 
     def _exceeds_output_limit(self, session: Session) -> bool:
         hard = self._config.output_limits["pubsub" if session.subscription_count() else "normal"][0]
-        return 0 < hard < len(session.replies) + sum(map(len, session.out)) + session.unsent_bytes
+        return 0 < hard < len(session.request.replies) + session.connection.pending_bytes()
 
     def _close_freed(self) -> None:
         while self._replies.freed:
             self._close(*self._replies.freed.pop())
 
     def _close(self, size: int, session: Session) -> None:
-        if session.closed_reason is None:
+        if session.closed_reason is None and (session.closing_reason is None or output_bytes(session)):
             console.log("info", f"closing client {session.address}, which holds {size:,} bytes: maxmemory-clients")
-            self._clients.close(session, "maxmemory-clients")
+            close = self._clients.close_unread if output_bytes(session) else self._clients.close
+            close(session, "maxmemory-clients")
             self.evicted_count += 1

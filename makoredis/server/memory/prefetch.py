@@ -187,11 +187,12 @@ class Prefetch:
 
     def _hold_read(self, session: Session) -> bool:
         """Returns whether a READONLY session's request has to wait."""
+        request = session.request
         shards = self._node.shards
         spaces = {shard: each.space for shard, each in shards.snapshot.local.items() if self._needs_threads(each.space)}
-        found = ((spaces.get(shards.slots.shard_of(key)), number, key) for number, key in _names_read(session))
+        found = ((spaces.get(shards.slots.shard_of(key)), number, key) for number, key in _names_read(request))
         places = ((space.databases[number], key) for space, number, key in found if space is not None)
-        return bool(spaces) and self._read_ahead(places, partial(self._router.resume, session, session.sequence))
+        return bool(spaces) and self._read_ahead(places, partial(self._router.resume, session, request.sequence))
 
     def _hold_prepare(self, participant: Participant, message: Prepare) -> bool:
         """Returns whether it has to wait."""

@@ -9,11 +9,13 @@ from typing import TYPE_CHECKING
 
 from makoredis.base import console
 from makoredis.base.addresses import address_text
-from makoredis.base.tls import Greetings
+from makoredis.base.tls import HANDSHAKE_SECONDS, Handshakes, TlsSocket, reason
 from makoredis.server.acl.control import AccessControl
 from makoredis.server.config.config import Config
 from makoredis.server.net.admission import refuse_connection
+from makoredis.server.sessions.connection import OPEN, READABLE, Phase
 from makoredis.server.sessions.session import Session
+from makoredis.server.sessions.wait import Job, Wait
 from makoredis.server.stats.counters import Stats
 
 if TYPE_CHECKING:
@@ -24,6 +26,19 @@ KEEPALIVE_SECONDS_MAX = 32_767
 """What Linux takes."""
 LINE_SECONDS = 1.0
 """Between two lines on clients that did not get in."""
+
+
+class _Handshake(Job):
+    def __init__(self, doors: "Doors", session: Session, deadline_ms: int) -> None:
+        self._doors = doors
+        self._session = session
+        self.deadline_ms = deadline_ms
+
+    def has_alarm(self, when_ms: int) -> bool:
+        return when_ms == self.deadline_ms
+
+    def on_alarm(self, when_ms: int) -> None:
+        self._doors.fail(self._session, f"no handshake within {HANDSHAKE_SECONDS:.0f} seconds")
 
 
 class Doors:
@@ -37,7 +52,7 @@ class Doors:
         self._listeners: dict[int, socket.socket] = {}
         """By file descriptor."""
         self._with_tls: set[int] = set()
-        self.greetings = Greetings(reactor, self.reactor.node.now)
+        self._handshakes = Handshakes(reactor.node.now)
         self._said_at = 0.0
 
     def add(self, listener: socket.socket, *, has_tls: bool) -> None:
@@ -61,11 +76,10 @@ class Doors:
         """Stops listening altogether."""
         for listener in list(self._listeners.values()):
             self.remove(listener)
-        self.greetings.close()
 
     def __contains__(self, fd: int) -> bool:
-        """Whether somebody is getting in there."""
-        return fd in self._listeners or fd in self.greetings
+        """Whether a descriptor is a listener."""
+        return fd in self._listeners
 
     def _accept(self, listener: socket.socket) -> None:
         for _ in range(ACCEPTS_PER_TURN):
@@ -80,31 +94,57 @@ class Doors:
             sock.setblocking(False)
             tune(sock, self.config.keepalive_seconds)
             if listener.fileno() in self._with_tls:
-                self._greet(sock, address)
+                self._begin_greeting(sock, address)
             else:
                 self.admit(sock, address)
 
-    def _greet(self, sock: socket.socket, address: object) -> None:
-        """A client begins to speak TLS. Until it has done so it can't be told why it is refused."""
-        if len(self.reactor.sessions) + len(self.greetings) >= self.config.maxclients:
+    def _begin_greeting(self, sock: socket.socket, address: object) -> None:
+        """A client begins to speak TLS. It has a session from now on, but cannot be told why it is refused."""
+        reactor = self.reactor
+        if len(reactor.sessions) >= self.config.maxclients:
             self.stats.rejected_connections += 1
             sock.close()
             return
         try:
+            own = _address_text(sock.family, sock.getsockname())
             client = self.config.tls.of_client(sock)
         except OSError:
             sock.close()  # it has gone
             return
+        session = reactor.stages.new_session(client, _address_text(client.family, address), own, Phase.GREETING)
+        reactor.begin(session)
+        handshake = _Handshake(self, session, reactor.clock.steady_ms + int(1000 * HANDSHAKE_SECONDS))
+        reactor.clients.waits.enter(session, Wait.HANDSHAKE, handshake)
+        reactor.clients.waits.set_alarm(session, handshake.deadline_ms)
 
-        def failed(why: str) -> None:
-            client.close()
-            if why:  # else it only wanted to know whether somebody is here
-                self._say("info", f"TLS handshake failed with client {_address_text(client.family, address)}: {why}")
+    def greet(self, session: Session) -> None:
+        """Goes on with a handshake whose socket is ready."""
+        reactor, connection = self.reactor, session.connection
+        assert isinstance(connection.sock, TlsSocket)
+        try:
+            wanted = self._handshakes.shake(connection.sock)
+        except OSError as error:
+            self.fail(session, reason(error))
+            return
+        if wanted is None:
+            return
+        reactor.update_events(connection, wanted or READABLE)
+        if wanted:
+            return
+        connection.enter(OPEN)
+        reactor.clients.waits.leave(session)
+        refusal = refuse_connection(self.config, self.stats, self.acl, connection.sock, len(reactor.sessions) - 1)
+        if refusal is None:
+            reactor.stages.open_session(session)
+        else:
+            connection.send(refusal)
+            reactor.clients.close(session, "refused")
 
-        def done() -> None:
-            self.admit(client, address)
-
-        self.greetings.begin(client, done, failed)
+    def fail(self, session: Session, why: str) -> None:
+        """Ends a handshake. Without a reason, the client only wanted to know whether somebody is here."""
+        if why:
+            self._say("info", f"TLS handshake failed with client {session.address}: {why}")
+        self.reactor.clients.close(session, "TLS handshake failed")
 
     def _say(self, level: str, text: str) -> None:
         now = self.reactor.node.now()

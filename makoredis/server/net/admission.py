@@ -5,7 +5,7 @@ import socket
 
 from makoredis.server.acl.control import AccessControl
 from makoredis.server.config.config import Config
-from makoredis.server.sessions.session import is_local
+from makoredis.server.sessions.connection import is_local
 from makoredis.server.stats.counters import Stats
 
 OTHER_FILES = 512

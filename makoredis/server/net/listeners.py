@@ -12,6 +12,7 @@ from typing import Protocol
 from makoredis.base import console
 from makoredis.base.addresses import family_of, locate
 from makoredis.server.config.places import Places
+from makoredis.server.sessions.modes import Port
 
 
 class Acceptor(Protocol):
@@ -131,11 +132,13 @@ class Listeners:
     def _is_replica_port(self, port: int) -> bool:
         return port > 0 and port in (self.places.cluster_replica_port, self.places.cluster_replica_tls_port)
 
-    def kind_of(self, local_address: str) -> tuple[bool, bool]:
-        """Whether a local `host:port` is one for cluster clients, and whether the node is a replica there."""
+    def kind_of(self, local_address: str) -> Port:
+        """Returns the kind of a local `host:port`."""
         text = local_address.rpartition(":")[2]
         port = int(text) if text.isdigit() else 0
-        return self._is_cluster_port(port), self._is_replica_port(port)
+        if self._is_replica_port(port):
+            return Port.REPLICA
+        return Port.CLUSTER if self._is_cluster_port(port) else Port.PLAIN
 
     def bound_port(self, *, has_tls: bool = False) -> int:
         """The port that clients connect to (of use when 0 was asked for); 0 if there is none."""

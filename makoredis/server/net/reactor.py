@@ -20,7 +20,6 @@ import trio
 from makoredis.base import console
 from makoredis.base.errors import Fatal
 from makoredis.base.latencies import Histogram
-from makoredis.base.sockets import receive
 from makoredis.base.uptime import monotonic
 from makoredis.cluster.net.chunked_stream import AHEAD_BYTES
 from makoredis.cluster.net.outbox import SLOW_SECONDS
@@ -35,12 +34,18 @@ from makoredis.server.request.in_flight import PATIENCE_SECONDS
 from makoredis.server.request.waits import Waits
 from makoredis.server.sessions.backlog import WINDOW_BYTES
 from makoredis.server.sessions.caller import ALL_RIGHTS
+from makoredis.server.sessions.client import INTERNAL
+from makoredis.server.sessions.client_request import State
 from makoredis.server.sessions.clients import ClientTable
-from makoredis.server.sessions.session import INTERNAL, Session, State, Wait
+from makoredis.server.sessions.connection import OPEN, READABLE, SENDING, WRITABLE, Connection, Input, Peer, Phase
+from makoredis.server.sessions.modes import Login, Tool
+from makoredis.server.sessions.session import Session
+from makoredis.server.sessions.wait import RULES, Wait
 from makoredis.server.state.outage import timeout_error
 from makoredis.server.stats.counters import Stats
 from makoredis.server.turn.clock import TurnClock
 from makoredis.server.turn.timer import Timer
+from resp.encode import encode
 from resp.replies import Error
 
 READ_BYTES: Final = 64 * 1024
@@ -62,6 +67,8 @@ OUTPUT_BYTES_PAUSE: Final = 256 * 1024 * 1024
 `client-query-buffer-limit`, because many clients send all of a pipeline before they read."""
 STALL_SECONDS: Final = 2.0
 """A client at both limits that takes no replies for this long gets an error in place of its waiting requests."""
+CLOSE_SECONDS: Final = 5.0
+"""A client that the server closes has so long to get its last reply, and as long again whenever it has read some."""
 UNAUTHENTICATED_BYTES_MAX: Final = 1024 * 1024
 """Before a login, this replaces both limits."""
 REPLY_BYTES_MAX: Final = 8 * 1024 * 1024
@@ -72,8 +79,6 @@ _PIPELINE_TOO_LONG: Final = Error(
     b"ERR the pipeline exceeds client-query-buffer-limit while its replies are not read; "
     b"this command and those after it were not executed"
 )
-_WRITABLE: Final[int] = select.EPOLLOUT
-_HALF_CLOSED: Final[int] = select.EPOLLRDHUP
 
 
 def _output_bytes_max(session: Session) -> int:
@@ -87,10 +92,10 @@ class Stages:
 
     def end_turn(self) -> None: ...
 
-    def new_session(self, sock: socket.socket, address: str, laddress: str) -> Session:
+    def new_session(self, sock: socket.socket, address: str, laddress: str, phase: Phase = OPEN) -> Session:
         raise TypeError("only the server makes sessions")
 
-    def session_closed(self, session: Session) -> None: ...
+    def open_session(self, session: Session) -> None: ...
 
 
 class Reactor:
@@ -122,8 +127,8 @@ class Reactor:
         self.epoll = select.epoll()
         self._poll = self.epoll.poll
         self.sessions: dict[int, Session] = {}
-        """By file descriptor."""
-        self.flush_queue: list[Session] = []
+        """By file descriptor, all whose sockets are open."""
+        self.flush_queue: list[Connection] = []
         self.visit_seconds: float = VISIT_SECONDS
         """0: every wait goes through trio."""
         self._jobs = node.jobs
@@ -136,7 +141,7 @@ class Reactor:
         """How long each turn with input took, without the slice behind it."""
         self._watched: dict[int, Callable[[int], None]] = {}
         self._of_peers: set[int] = set()
-        """Those of them that are known to be no listener or handshake of a client."""
+        """Those of them that are known to be no listener for clients."""
         self.doors = Doors(self, config, stats, dispatcher.acl)
 
     def watch(self, fd: int, events: int, on_event: Callable[[int], None]) -> None:
@@ -239,10 +244,10 @@ class Reactor:
             if session is None:
                 self._other_event(fd, event)
                 continue
-            if event & ~_WRITABLE and not is_congested:
+            if event & ~WRITABLE and not is_congested:
                 self._readable(session)
-            if event & _WRITABLE:
-                session.want_flush()
+            if event & WRITABLE:
+                session.connection.want_flush()
         if clients.resumed:
             self.run_resumed()
         if clients.deferred:
@@ -274,13 +279,14 @@ class Reactor:
                 if fd in self.doors:
                     self._other_event(fd, event)
             elif session is not running:
-                if event & ~_WRITABLE:
+                if event & ~WRITABLE:
                     self._readable(session)
-                if event & _WRITABLE:
-                    session.want_flush()
-        queue = [session for session in self.flush_queue if session is not running]
-        self.flush_queue[:] = [session for session in self.flush_queue if session is running]
-        self._flush_sessions(queue)
+                if event & WRITABLE:
+                    session.connection.want_flush()
+        own = None if running is None else running.connection
+        queue = [connection for connection in self.flush_queue if connection is not own]
+        self.flush_queue[:] = [connection for connection in self.flush_queue if connection is own]
+        self._flush_connections(queue)
 
     def _other_event(self, fd: int, event: int) -> None:
         on_event = self._watched.get(fd)
@@ -297,7 +303,6 @@ class Reactor:
                 raise
             except Exception:  # noqa: BLE001 - the connection has no session yet, and is closed with its last reference
                 console.log("error", f"accepting a client failed:\n{traceback.format_exc()}")
-                self.doors.greetings.forget(fd)
 
     # -- reading
 
@@ -311,10 +316,12 @@ class Reactor:
             self._broken(session)
 
     def _read(self, session: Session) -> None:
-        sock = session.sock
-        assert sock is not None
+        connection = session.connection
+        if connection.phase is not OPEN and connection.phase is Phase.GREETING:
+            self.doors.greet(session)
+            return
         try:
-            data = receive(sock, session.bare_fd, READ_BYTES)
+            data = connection.receive(READ_BYTES, self.clock.steady)
         except BlockingIOError:
             return
         except OSError as error:
@@ -324,39 +331,38 @@ class Reactor:
             self._reach_eof(session)
             return
         self.stats.input_bytes += len(data)
-        if session.close_after_reply or session.has_ended:
-            session.is_discarding = True
+        if connection.phase is not OPEN:
+            connection.set_input(Input.DISCARDED)
             return
-        session.last_active = self.clock.steady
-        parser, backlog = session.parser, session.backlog
-        if session.blocked is not None or backlog or not parser.at_boundary or session.unsent_bytes > 0:
+        parser, backlog = connection.parser, connection.backlog
+        if session.wait.reason is not None or backlog or not parser.at_boundary or connection.unsent.size > 0:
             backlog.receive(data)
         else:
             commands = parser.parse(data)
             if 0 < len(commands) <= REQUESTS_PER_LOOK and not parser.broken:
                 self.dispatcher.take(session, commands)
-                if len(session.out) > 0 or session.close_after_reply:
-                    session.want_flush()
                 return
             backlog.add_parsed(commands)
         self._advance(session)
 
     def _advance(self, session: Session) -> None:
         """Runs a session's backlog as far as it can run now. Then it decides whether the socket is read."""
-        while session.backlog and session.blocked is None:
-            if session.is_full or session.close_after_reply or session.closed_reason is not None:
+        connection = session.connection
+        while connection.backlog and session.wait.reason is None:
+            if connection.is_full or connection.phase is not OPEN or not self._run_portion(session):
                 break
-            if not self._run_portion(session):
-                break
-        if session.has_ended and not session.close_after_reply:
+        if connection.phase is not OPEN:
+            connection.want_flush()
+        elif connection.peer is not SENDING:
             self._input_ended(session)
-        if session.backlog.unparsed_bytes > 0 or session.is_ahead:
+        elif connection.backlog.unparsed_bytes > 0 or connection.input is Input.PAUSED:
             self._apply_back_pressure(session)
 
     def _run_portion(self, session: Session) -> bool:
         """Hands the next commands to the dispatcher. Returns False if none can run in this turn."""
-        backlog = session.backlog
-        if session.pending_bytes() > _output_bytes_max(session):
+        connection = session.connection
+        backlog = connection.backlog
+        if connection.pending_bytes() > _output_bytes_max(session):
             self._hold_up(session)
             return False
         # Each portion may be a transaction that waits for the disks of its shards.
@@ -364,41 +370,39 @@ class Reactor:
         while backlog.should_parse(count, self._turn_number):
             self._parse_chunk(session)
         if len(backlog) == 0:
-            if session.parser.broken:
-                self._end_with(session, session.parser.error)
-            elif backlog and not session.is_deferred:
-                session.is_deferred = True
+            if connection.parser.broken:
+                self._end_with(session, connection.parser.error)
+            elif backlog and not connection.is_deferred:
+                connection.set_deferred(True)
                 self.clients.defer(partial(self._resume_deferred, session))
             return False
         if self.long_requests.has(session):
             count = min(count, self.long_requests.hold_back(session, list(backlog)))
         if count > 0:
-            session.want_flush()
             self.dispatcher.take(session, backlog.take(count))
         return count > 0
 
     def _parse_chunk(self, session: Session) -> None:
-        backlog, held_bytes = session.backlog, session.parser.held_bytes
+        backlog, held_bytes = session.connection.backlog, session.connection.parser.held_bytes
         count = len(backlog)
         if overdue := backlog.parse(self._turn_number):
-            session.overdue += overdue
-            session.refresh_special()
+            session.set_overdue(session.overdue + overdue)
         if held_bytes > AHEAD_BYTES and len(backlog) > count:
             self.long_requests.expect(session)
 
     def _resume_deferred(self, session: Session) -> None:
-        session.is_deferred = False
+        session.connection.set_deferred(False)
         self.clients.resume(session)
 
     def _apply_back_pressure(self, session: Session) -> None:
         """Stops or resumes reading. A blocked client is closed at its limit instead, as in Redis."""
-        is_ahead = session.backlog.unparsed_bytes > self._input_bytes_max(session) and not session.close_after_reply
-        if is_ahead and session.authenticated and session.is_stalled() and not session.is_full:
-            self.close(session, "query buffer limit")
-        elif is_ahead != session.is_ahead:
-            session.is_ahead = is_ahead
-            session.is_discarding = session.close_after_reply and not session.is_at_eof
-            self._update_events(session)
+        connection = session.connection
+        is_ahead = connection.backlog.unparsed_bytes > self._input_bytes_max(session)
+        if is_ahead and session.authenticated and session.is_stalled() and not connection.is_full:
+            self.clients.close(session, "query buffer limit")
+        else:
+            connection.set_input(Input.PAUSED if is_ahead else Input.READ)
+            self.update_events(connection)
 
     def _input_bytes_max(self, session: Session) -> int:
         if not session.authenticated:
@@ -409,73 +413,71 @@ class Reactor:
 
     def take_over(self, session: Session, data: bytes) -> None:
         """Gives a new session the input that was read before it began."""
-        session.backlog.receive(data)
+        session.connection.backlog.receive(data)
         self.clients.resume(session)
 
     def _reach_eof(self, session: Session) -> None:
-        is_ending = not session.is_at_eof and (session.close_after_reply or session.has_ended)
-        session.is_at_eof = True
-        if is_ending:
-            session.is_discarding = False
-            session.want_flush()
-            self._update_events(session)
-        else:
+        connection = session.connection
+        is_first = connection.peer is SENDING
+        connection.reach_end()
+        if connection.phase is OPEN:
             self._input_ended(session)
+        elif is_first:
+            connection.want_flush()
+        else:  # an event without interest in reading means that both directions are shut down
+            self.close(session, None)
 
     def _input_ended(self, session: Session) -> None:
         """A client that has shut down its side may still read (`socat`, `nc -N`): it gets what waits for the log.
 
         Who waits for keys must not get an element that it may never see.
         """
-        if not session.close_after_reply and session.has_more():
-            session.has_ended = True
-            self._update_events(session)
-            return
-        if not (session.out or session.unsent) or session.close_after_reply or session.blocked is not None:
+        connection = session.connection
+        if session.has_more():
+            self.update_events(connection)
+        elif session.wait.reason is not None or not connection.pending_bytes():
             self.close(session, None)
-            return
-        session.close_after_reply = True
-        session.refresh_special()
-        session.want_flush()
-        self._update_events(session)
+        else:
+            self.clients.hang_up(session)
 
     def _lose(self, session: Session, reason: str) -> None:
         """The connection is gone. A client that has sent a pipeline and closed expects all of it to run,
         unless it has let so many replies pile up that its socket was full."""
-        if session.close_after_reply or session.unsent or not session.has_more():
+        connection = session.connection
+        if connection.phase is not OPEN or connection.unsent.size > 0 or not session.has_more():
             self.close(session, reason)
-        elif not session.is_lost:
-            session.is_lost = session.has_ended = True
-            self.epoll.unregister(session.fd)
+        elif connection.peer is not Peer.GONE:
+            connection.lose()
+            self.epoll.unregister(connection.fd)
             self.clients.resume(session)
 
     def _hold_up(self, session: Session) -> None:
         """Its requests wait until enough of its replies have been sent."""
-        session.is_full = True
-        session.want_flush()
+        session.connection.set_full(True)
+        session.connection.want_flush()
 
     def _broken(self, session: Session) -> None:
         """A command failed in a way that it should not: says so, and ends the session."""
         console.log("error", f"a command of client {session.address} failed:\n{traceback.format_exc()}")
         self._end_with(session, INTERNAL_ERROR)
+        if session.request.state is State.IDLE:  # nothing would end its wait
+            self.clients.end(session, "internal error")
 
     def _end_with(self, session: Session, error: Error | None) -> None:
         """Answers an error in place of a session's waiting commands, and closes it when that is sent."""
-        session.drop_input()
         if error is not None:
-            session.send_reply(error)
-        session.close_after_reply = True
-        session.refresh_special()
-        session.want_flush()
+            session.connection.send(encode(error, session.protocol))
+        self.clients.hang_up(session)
+        if session.wait.reason is not None and not RULES[session.wait.reason].owes_reply:
+            self.clients.release(session)
 
     def run_resumed(self) -> None:
         while self.clients.resumed:
             resumed, self.clients.resumed = self.clients.resumed, []
             for session in resumed:
-                if session.closed_reason is not None or session.is_full:
-                    continue  # it goes on, if at all, when that is over
                 try:
-                    self._advance(session)
+                    if not session.connection.is_full or session.connection.phase is not OPEN:
+                        self._advance(session)
                 except Fatal:
                     raise
                 except Exception:  # noqa: BLE001 - as in `_readable`
@@ -485,111 +487,113 @@ class Reactor:
 
     def flush(self) -> None:
         """Sends what this turn has made ready."""
-        if self.flush_queue:
+        while self.flush_queue:
             queue = self.flush_queue[:]
             self.flush_queue.clear()
-            self._flush_sessions(queue)
-        if self.waits.waiting:
+            self._flush_connections(queue)
+        if self.waits.queues:
             self.node.outbox.hurry()  # they count all replicas
         else:
             self.node.outbox.end_turn()
 
-    def _flush_sessions(self, queue: list[Session]) -> None:
-        bytes_free = self.config.output_bytes_free
+    def _flush_connections(self, queue: list[Connection]) -> None:
+        bytes_free, now = self.config.output_bytes_free, self.clock.steady
         sent_bytes = 0
-        for session in queue:
-            session.flush_queue = self.flush_queue
-            if session.closed_reason is not None:
+        for connection in queue:
+            is_open = connection.phase is OPEN
+            if not is_open and connection.phase is Phase.CLOSED:
                 continue
             try:
-                self._send(session, bytes_free)
+                try:
+                    sent_bytes += connection.flush(bytes_free, now)
+                except OSError as error:
+                    self._lose(self.sessions[connection.fd], error.strerror or "error")
+                    continue
+                if not is_open or connection.unsent.size > 0 or connection.events != READABLE or connection.is_full:
+                    self._follow_flush(self.sessions[connection.fd])
             except Fatal:
                 raise
             except Exception:  # noqa: BLE001 - sending touches nothing but this connection
-                self.abort(session)
-            if session.sent_bytes:
-                sent_bytes += session.sent_bytes
-                session.sent_bytes, session.last_active = 0, self.clock.steady
+                console.log("error", f"serving a client failed:\n{traceback.format_exc()}")
+                if connection.fd in self.sessions:  # its output may be incomplete
+                    self.close(self.sessions[connection.fd], "internal error")
         self.stats.output_bytes += sent_bytes
 
-    def _send(self, session: Session, bytes_free: int) -> None:
-        """Sends what is final, as far as the socket takes it, and enforces the limits on the rest."""
-        if session.is_lost:
-            session.out.clear()
-        try:
-            done = session.flush(bytes_free)
-        except OSError as error:
-            self._lose(session, error.strerror or "error")
+    def _follow_flush(self, session: Session) -> None:
+        """Goes on with a handshake or a close, and enforces the limits on the replies that the socket has not taken."""
+        connection = session.connection
+        if connection.phase is Phase.GREETING:
+            self.doors.greet(session)
             return
-        if session.close_after_reply and session.is_ahead:
-            self._apply_back_pressure(session)  # unread input would reset the connection
-        if done and session.close_after_reply and session.state is State.IDLE and not session.is_discarding:
-            self.close(session, None)
+        if connection.phase is Phase.DRAINING and self._drain(session):
             return
-        if session.writable_wanted == done:
-            self._want_writable(session, not done)
-        if not done:
-            self.check_output_limit(session)
-        if session.is_full and session.closed_reason is None:
+        self.update_events(connection)
+        self.check_output_limit(session)
+        if connection.is_full and connection.phase is OPEN:
             self._go_on(session)
+
+    def _drain(self, session: Session) -> bool:
+        """Takes the next steps of a close (`ClientTable.close`). Returns whether the socket is closed."""
+        connection = session.connection
+        if connection.input is Input.PAUSED:
+            connection.set_input(Input.DISCARDED)
+        if session.wait.reason is not None:
+            return False
+        if session.closing_reason is not None:
+            self.clients.end(session, session.closing_reason)
+        if connection.unsent.size > 0 or connection.input is Input.DISCARDED:
+            return False
+        self.close(session, None)
+        return True
 
     def check_output_limit(self, session: Session) -> None:
         """Closes a client that does not read what it is sent."""
-        kind = "pubsub" if session.subscription_count() else "normal"
-        hard, soft, soft_seconds = self.config.output_limits[kind]
-        size = session.output_bytes()
-        if hard and size > hard:
-            self.close(session, "output buffer limit")
-        elif soft and size > soft:
-            if not session.soft_limit_since:
-                session.soft_limit_since = self.node.now()
-            elif self.node.now() - session.soft_limit_since > soft_seconds:
-                self.close(session, "output buffer limit")
-        else:
-            session.soft_limit_since = 0.0
+        limits = self.config.output_limits["pubsub" if session.subscription_count() else "normal"]
+        if session.connection.unsent.exceeds(limits, self.node.now()):
+            self.clients.close_unread(session, "output buffer limit")
 
     def check_clients(self) -> None:
         """Once a second: closes the clients that are idle for too long, or do not read."""
         timeout = self.config.timeout_seconds
-        for session in list(self.clients.by_id.values()):
-            session.last_command = session.last_command[:2]  # its name: values are long
-            if session.is_ahead:  # its wait or its limit may have changed
+        for session in list(self.sessions.values()):
+            connection, reason = session.connection, session.wait.reason
+            session.note_command(session.last_command[:2])  # its name: values are long
+            is_paused, quiet_seconds = connection.input is Input.PAUSED, self.clock.steady - connection.last_active
+            if is_paused:  # its wait or its limit may have changed
                 self.clients.resume(session)
-            waits = session.blocked is not None or session.subscription_count() or session.is_monitor
-            if timeout and not (waits or session.is_internal) and self.clock.steady - session.last_active > timeout:
-                self.close(session, "idle")
-            elif session.has_ended and session.blocked in (Wait.SETTINGS, Wait.DEFINITIONS):
+            is_waiting = reason is not None and reason is not Wait.HANDSHAKE
+            may_idle = is_waiting or session.subscription_count() or session.is_monitor or session.is_internal
+            if session.closing_reason is not None and quiet_seconds > CLOSE_SECONDS:
+                self.close(session, None)
+            elif session.closing_reason is None and not may_idle and 0 < timeout < quiet_seconds:
+                self.clients.close(session, "idle")
+            elif connection.peer is not SENDING and reason in (Wait.SETTINGS, Wait.DEFINITIONS):
                 self._drop_if_abandoned(session)
-            elif session.is_full and session.is_ahead and self.clock.steady - session.last_active > STALL_SECONDS:
+            elif connection.is_full and is_paused and quiet_seconds > STALL_SECONDS:
                 self._end_with(session, _PIPELINE_TOO_LONG)
-            elif session.unsent_bytes:
-                self.check_output_limit(session)
-            elif session.is_discarding and self.clock.steady - session.last_active > STALL_SECONDS:
-                session.is_discarding = False
-                session.want_flush()
+            elif connection.unsent.size > 0:
+                connection.want_flush()  # a slow reader has made room long before its socket counts as writable
+            elif connection.input is Input.DISCARDED and quiet_seconds > STALL_SECONDS:
+                connection.set_input(Input.READ)
+                connection.want_flush()
 
     def _drop_if_abandoned(self, session: Session) -> None:
         """A closed client's commands wait for the metadata leader, and it may have sent them again (`in_flight`)."""
-        if self.clock.steady - session.last_active > PATIENCE_SECONDS:
+        if self.clock.steady - session.connection.last_active > PATIENCE_SECONDS:
             self._end_with(session, timeout_error(may_have_effect=False))
 
     def _go_on(self, session: Session) -> None:
         """Ends `_hold_up` if there is room again."""
-        if session.output_bytes() <= _output_bytes_max(session) // 2:
-            session.is_full = False
+        if session.connection.unsent.size <= _output_bytes_max(session) // 2:
+            session.connection.set_full(False)
             self.clients.resume(session)
 
-    def _want_writable(self, session: Session, wanted: bool) -> None:
-        session.writable_wanted = wanted
-        self._update_events(session)
-
-    def _update_events(self, session: Session) -> None:
-        """Tells the inner epoll what this session waits for."""
-        if session.closed_reason is not None or session.is_lost:
+    def update_events(self, connection: Connection, events: int = -1) -> None:
+        """Tells the inner epoll what a connection waits for (`Connection.update_events`)."""
+        if connection.phase is Phase.CLOSED or connection.peer is Peer.GONE:
             return  # its descriptor may be another connection's by now
-        # Once a client has shut down its side, the rest fits in the socket's buffer, and is read to find the end.
-        reading = 0 if session.is_at_eof else _HALF_CLOSED if session.is_ahead else select.EPOLLIN
-        self.epoll.modify(session.fd, reading | (_WRITABLE if session.writable_wanted else 0))
+        if connection.update_events(events):
+            self.epoll.modify(connection.fd, connection.events)
 
     # -- connections
 
@@ -597,42 +601,42 @@ class Reactor:
         """Begins a session of this server's own, which may do everything; somebody else has the other end."""
         sock.setblocking(False)
         session = self.stages.new_session(sock, INTERNAL, INTERNAL)
-        session.user = ALL_RIGHTS
-        session.authenticated = session.parser.authenticated = True
-        session.ignores_maxmemory = ignores_maxmemory
-        session.database = database
-        session.refresh_special()
+        session.log_in(ALL_RIGHTS, Login.DONE)
+        session.set_tool(Tool.OVERCOMMIT if ignores_maxmemory else Tool.NONE)
+        session.select(database)
         self.begin(session)
 
     def begin(self, session: Session) -> None:
         """Serves a new session."""
-        session.flush_queue = self.flush_queue
-        self.sessions[session.fd] = session
-        self.epoll.register(session.fd, select.EPOLLIN)
+        self.sessions[session.connection.fd] = session
+        self.epoll.register(session.connection.fd, READABLE)
 
     def close(self, session: Session, reason: str | None) -> None:
-        """Ends a connection; what it waited for is forgotten."""
-        if session.closed_reason is not None:
+        """Closes a socket: its client is gone, or `ClientTable.close` has come to its end or to its deadline."""
+        connection = session.connection
+        if connection.phase is Phase.CLOSED:
             return
-        session.closed_reason = reason or "closed"
-        self.sessions.pop(session.fd, None)
+        connection.enter(Phase.CLOSED)
+        connection.lose()
+        self.sessions.pop(connection.fd, None)
         try:
-            self.epoll.unregister(session.fd)
+            self.epoll.unregister(connection.fd)
         except OSError as error:
             if error.errno not in (errno.ENOENT, errno.EBADF):
                 raise
-        if session.sock is not None:
-            session.sock.close()
-        self.stages.session_closed(session)
-        session.blocked = None
+        connection.sock.close()
+        self.clients.end(session, reason or "closed")
 
-    def abort(self, session: Session) -> None:
-        """Logs the exception being handled and closes the connection at once, because its output may be incomplete."""
-        console.log("error", f"serving client {session.address} failed:\n{traceback.format_exc()}")
-        self.close(session, "internal error")
+    def close_clients(self) -> bool:
+        """Closes the listeners and all clients of a node that has drained. Returns whether all sockets are closed."""
+        self.doors.close()
+        for session in list(self.clients.by_id.values()):
+            self.clients.close_now(session, "shutdown")
+        self.flush()
+        return len(self.sessions) == 0
 
     def close_all(self) -> None:
-        """Ends everything that concerns clients, listeners first."""
+        """Closes the listeners and all sockets at once, because the process ends."""
         self.doors.close()
         for session in list(self.sessions.values()):
             self.close(session, "shutdown")

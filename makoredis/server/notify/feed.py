@@ -37,7 +37,9 @@ from makoredis.server.notify.source import ChangeSource
 from makoredis.server.notify.stream import Barrier, ChangeStream
 from makoredis.server.notify.tracking import TrackingTable
 from makoredis.server.sessions.clients import ClientTable
-from makoredis.server.sessions.session import Session, Wait
+from makoredis.server.sessions.connection import OPEN
+from makoredis.server.sessions.session import Session
+from makoredis.server.sessions.wait import Wait
 from makoredis.server.state.outage import SUBSCRIBES
 from makoredis.server.turn.agenda import FEED, Agenda
 
@@ -72,8 +74,6 @@ class Feed:
         self.stream = ChangeStream(node.shards, self._send, tracking.concerns)
         self._expected: dict[Session, int] = {}
         """Sessions that are about to listen, and what they will want of the stream."""
-        self._waiting: dict[Session, None] = {}
-        """These sessions wait for a barrier."""
         self._barrier: Barrier | None = None
         self._barrier_count = 0
         self._covered: dict[Session, list[list[bytes]]] = {}
@@ -124,7 +124,7 @@ class Feed:
         if self._admitted.get(session, {}).pop(id(argv), None) is not None:
             return False
         wants, is_broadcast = 0, False
-        for each, words in (session.multi or []) if route.name == "EXEC" else [(route, argv)]:
+        for each, words in (session.queued()) if route.name == "EXEC" else [(route, argv)]:
             wants |= NOTICES if each.name in _UNSUBSCRIBES and _subscribes(session) else _wants_of(each, words)
             is_broadcast |= each.name == "CLIENT|TRACKING" and b"BCAST" in [word.upper() for word in words]
         if wants or route.name != "EXEC":
@@ -137,9 +137,8 @@ class Feed:
         needs_barrier = wants & NOTICES or self.stream.cursors or (is_broadcast and self.stream.waiting)
         if not (needs_barrier and self._may_lag()):
             return False
-        self.clients.park(session, Wait.BARRIER)
-        session.backlog.appendleft(argv)
-        self._waiting[session] = None
+        self.clients.waits.enter(session, Wait.BARRIER)
+        session.connection.backlog.appendleft(argv)
         return True
 
     def _may_lag(self) -> bool:
@@ -156,7 +155,6 @@ class Feed:
     def forget(self, session: Session) -> None:
         """A session is closed, or has run the requests by which it listens."""
         self._expected.pop(session, None)
-        self._waiting.pop(session, None)
         self._covered.pop(session, None)
         self._admitted.pop(session, None)
 
@@ -167,12 +165,12 @@ class Feed:
             wants |= NOTICES
         for session in list(self._expected) if self._expected else ():
             wants |= self._expected[session]
-            if session.blocked is None and not session.backlog:
+            if session.wait.reason is None and not session.connection.backlog:
                 self.forget(session)
         if wants != self.stream.wants or self.stream.cursors:
             self.stream.begin_turn(wants)
         self.source.confirm()
-        if not self._waiting:
+        if not self.clients.waits.count(Wait.BARRIER):
             return
         if not self._covered:
             self._begin_barrier()
@@ -180,8 +178,8 @@ class Feed:
             self._barrier.ask(self.node.now())
 
     def _begin_barrier(self) -> None:
-        for session in self._waiting:
-            first, *rest = session.backlog
+        for session in self.clients.waits.row(Wait.BARRIER):
+            first, *rest = session.connection.backlog
             self._covered[session] = [first, *takewhile(lambda argv: self._command(argv) in _SHARE_BARRIER, rest)]
             if len(self._covered[session]) > 1:
                 self._expected[session] |= NOTICES
@@ -194,19 +192,12 @@ class Feed:
         covered, self._covered, self._barrier = self._covered, {}, None
         for session, requests in covered.items():
             self._admitted[session] = {id(argv): argv for argv in requests}
-            self._release(session)
-            self.clients.resume(session)
-
-    def _release(self, session: Session) -> None:
-        del self._waiting[session]
-        self._covered.pop(session, None)
-        session.unblock()
+            self.clients.release(session)
 
     def _give_up(self) -> None:
         """Closes the waiting clients of a node that is no member. Libraries subscribe again after a lost connection."""
-        for session in list(self._waiting):
-            self._release(session)
-            self.clients.hang_up(session)
+        for session in self.clients.waits.row(Wait.BARRIER):
+            self.clients.close(session, "this node is not a member")
 
     # -- delivering
 
@@ -269,7 +260,7 @@ class Feed:
         self.stream.poll()
         if self.stream.wants:
             node.shards.freshness.note_listener(now)
-        if self._waiting and not node.is_member():
+        if self.clients.waits.count(Wait.BARRIER) and not node.is_member():
             self._give_up()
         if not (self.stream.wants and node.is_replicated):
             self._listening_since = now
@@ -294,9 +285,9 @@ class Feed:
         self.clients.close_listeners(reason, self._listens)
 
     def _listens(self, session: Session) -> bool:
-        if session.close_after_reply:
+        if session.connection.phase is not OPEN:
             return False  # it may still have to get its last replies
-        is_admitted = session in self._expected and session not in self._waiting
+        is_admitted = session in self._expected and session.wait.reason is not Wait.BARRIER
         return is_admitted or session.tracking is not None or _subscribes(session)
 
 
@@ -309,5 +300,5 @@ def _wants_of(route: Route, argv: list[bytes]) -> int:
 
 def _subscribes(session: Session) -> bool:
     """Whether a session listens to anything that comes from a log."""
-    names = chain(session.channels, session.patterns, session.shard_channels)
+    names = chain(*session.subscriptions.by_kind)
     return not all(map(_SENTINEL_EVENT.fullmatch, names))

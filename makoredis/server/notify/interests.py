@@ -22,6 +22,7 @@ from makoredis.commands.glob import Matcher, matcher
 from makoredis.data import events
 from makoredis.data.tables import delete
 from makoredis.server.config.config import Config
+from makoredis.server.sessions.client import Client
 from makoredis.server.sessions.clients import ClientTable
 from makoredis.server.sessions.session import Session
 from makoredis.server.state.conditions import Conditions
@@ -85,7 +86,7 @@ class Interests:
     def _present(self) -> list[dict[Interest, int]]:
         return [known for peer, known in self._elsewhere.items() if known and self._leases.is_present(peer)]
 
-    def names(self, kind: int, asker: Session) -> list[bytes]:
+    def names(self, kind: int, asker: Client) -> list[bytes]:
         """All channels or patterns that somebody listens to."""
         if asker.is_at_replica_port:  # the node is also listed with its other port, and counts there
             return []
@@ -94,13 +95,13 @@ class Interests:
             names.update(dict.fromkeys(name for each, name in known if each == kind))
         return list(names)
 
-    def subscribers(self, kind: int, name: bytes, asker: Session) -> int:
+    def subscribers(self, kind: int, name: bytes, asker: Client) -> int:
         """How many clients listen to one."""
         if asker.is_at_replica_port:
             return 0
         return self._own((kind, name)) + sum(known.get((kind, name), 0) for known in self._spoken_for(asker))
 
-    def _spoken_for(self, asker: Session) -> Iterable[dict[Interest, int]]:
+    def _spoken_for(self, asker: Client) -> Iterable[dict[Interest, int]]:
         """The other nodes' clients, unless whoever asks takes the nodes for a Redis Cluster, and sums up over them."""
         return () if is_cluster_client(self.node, asker) else self._present()
 
@@ -181,8 +182,8 @@ class Interests:
         self.conditions.refresh()
 
 
-def _gets_notifications(session: Session) -> bool:
-    return any(map(_may_be_of_keys, chain(session.channels, session.patterns)))
+def _gets_notifications(session: Client) -> bool:
+    return any(map(_may_be_of_keys, chain(session.subscriptions.channels, session.subscriptions.patterns)))
 
 
 def _may_be_of_keys(name: bytes) -> bool:

@@ -52,7 +52,7 @@ class PubSub:
         """Adds a session to a channel, or to all whose name matches a pattern; again is the same as once."""
         if kind == PATTERN and name not in self._matchers:
             self._matchers[name] = matcher(name)  # first: if it fails, no table has changed
-        subscriptions(session, kind)[name] = None
+        session.subscribe(kind, name)
         if is_cluster_client(self.node, session):
             self._cluster_clients.add(session.id)
         self.interests.changed.add((kind, name))
@@ -63,7 +63,7 @@ class PubSub:
         own, table = subscriptions(session, kind), self._tables[kind]
         if name in own:
             self.interests.changed.add((kind, name))
-            del own[name]
+            session.unsubscribe(kind, name)
             delete(table[name], session.id)
             if not table[name]:
                 delete(table, name)
@@ -123,7 +123,7 @@ class PubSub:
 
 def subscriptions(session: Session, kind: int) -> dict[bytes, None]:
     """What a session listens to of one kind."""
-    return (session.channels, session.patterns, session.shard_channels)[kind]
+    return session.subscriptions.by_kind[kind]
 
 
 def _as_messages(notices: Notices, wanted: int) -> Iterator[tuple[bytes | None, Message]]:
@@ -149,5 +149,5 @@ def _push(ts: int, subscribers: Subscribers, items: tuple[bytes, ...]) -> None:
     plain = encode(items, 2)
     push = b">" + plain[1:]
     for session in subscribers.values():
-        if not 0 < ts <= session.hears_after_ts:
+        if not 0 < ts <= session.subscriptions.hears_after_ts:
             session.push(plain if session.protocol == 2 else push)

@@ -84,9 +84,8 @@ class TrackingTable:
                 self.prefixes[prefix] = Prefix()
                 self._prefix_lengths[len(prefix)] += 1
             self.prefixes[prefix].sessions[session.id] = session
-        session.tracking = wanted
+        session.set_tracking(wanted)
         self.sessions[session.id] = session
-        session.refresh_special()
 
     def disable(self, session: Session) -> None:
         """Ends a session's tracking. As in Redis, its entries stay while it is open."""
@@ -103,9 +102,8 @@ class TrackingTable:
             if not entry.sessions:
                 delete(self.prefixes, prefix)
                 self._prefix_lengths -= Counter([len(prefix)])
-        session.tracking = None
+        session.set_tracking(None)
         del self.sessions[session.id]
-        session.refresh_special()
         if not self.sessions:
             # Nobody hears of changes from now on, so nothing in the table would be current.
             self.keys.clear()
@@ -131,13 +129,14 @@ class TrackingTable:
 
     def asks_request(self, session: Session) -> None:
         """`asks` for a session's request, in which each step may have its own CLIENT CACHING."""
-        tracking, routes, asides = _wishes(session), session.routes, session.asides or {}
+        request = session.request
+        tracking, routes, asides = _wishes(session), request.routes, request.asides or {}
         cached: list[bool] = []
         while (at := len(cached)) < len(routes):
             words = [argv[2] for route, argv in asides.get(at, ()) if route.name == "CLIENT|CACHING"]
-            cached += [tracking.caches(words)] * (session.step_end(at) - at)
+            cached += [tracking.caches(words)] * (request.step_end(at) - at)
         on_keys = [at for at, route in enumerate(routes) if route.is_on_keys()]
-        self.asks(session, [(routes[at], session.commands[at]) for at in on_keys], [cached[at] for at in on_keys])
+        self.asks(session, [(routes[at], request.commands[at]) for at in on_keys], [cached[at] for at in on_keys])
 
     def asks(
         self,
@@ -200,7 +199,7 @@ class TrackingTable:
     def answered(self, session: Session, ts: int) -> None:
         """What the session asked for is as of this timestamp."""
         tracking = _wishes(session)
-        if session.blocked is not None and self._may_hold_written(session):
+        if session.wait.reason is not None and self._may_hold_written(session):
             tracking.awaited_ts = max(tracking.awaited_ts, ts)
         elif not tracking.awaited_ts:
             tracking.written = []

@@ -71,7 +71,7 @@ class Accounts:
 
     def count_request(self, session: Session, first: int, end: int) -> None:
         """Some commands of a session's request are answered."""
-        nanos, routes = session.nanos, session.routes
+        nanos, routes = session.request.nanos, session.request.routes
         for at in range(first, end):
             route, took = routes[at], nanos[at] if at < len(nanos) else 0
             if took < 0 or took >= PACKED:
@@ -80,15 +80,15 @@ class Accounts:
                 self.stats.hits += 1
             route.ran(took)
             if took >= self.slow.nanos_min:
-                self.note_slow(session, route, session.commands[at], took // 1000)
-        if session.notes is not None:
+                self.note_slow(session, route, session.request.commands[at], took // 1000)
+        if session.request.notes is not None:
             self.count_errors(session)
 
     def count_errors(self, session: Session) -> None:
         """Counts the errors in the result of a session's request."""
-        notes = session.notes
+        notes = session.request.notes
         if notes is not None:
             for text in notes.errors:
                 self.stats.count_error(text)
             for at in notes.failed:
-                session.routes[at].failed += 1
+                session.request.routes[at].failed += 1

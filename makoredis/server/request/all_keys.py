@@ -184,7 +184,7 @@ class AllKeys:
 
     def _reply(self, session: Session, route: Route, argv: list[bytes], operation: Look, parts: list[Looked]) -> None:
         if any(part.error.startswith(BEHIND) for part in parts):
-            session.since = 0.0  # the index is being built, which is progress
+            session.wait.restart()  # the index is being built, which is progress
             self.router.requests.begin(session)
             self.router.retry_later(session, partial(self._look, session, route, argv))
             return

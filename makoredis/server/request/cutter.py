@@ -2,7 +2,7 @@
 
 A request takes as many whole steps as its limits allow, whichever shards they are for, so a pipeline waits for the disk
 once. It begins and ends with a step on keys: this node answers the others at once. CLIENT REPLY and CLIENT CACHING
-before a step are set aside, and run when the request is answered (`Session.asides`).
+before a step are set aside, and run when the request is answered (`ClientRequest.asides`).
 """
 
 from typing import Final
@@ -29,7 +29,9 @@ from makoredis.server.lookup.reach import (
 )
 from makoredis.server.lookup.routes import Route, Routes
 from makoredis.server.request.pause import adds_data
-from makoredis.server.sessions.session import Asides, Session
+from makoredis.server.sessions.client_request import Asides
+from makoredis.server.sessions.modes import Tool
+from makoredis.server.sessions.session import Session
 from makoredis.server.state.conditions import Conditions
 from makoredis.txn.messages import WatchedKey
 
@@ -66,8 +68,8 @@ class Cutter:
             taken, used = commands if count == len(commands) else commands[first : first + count], count
         else:
             taken, used = _set_aside(session, asides, commands, first, count)
-        session.set_commands(routes, taken)
-        if session.kinds & (SELECT | EXEC):
+        session.request.set_commands(routes, taken)
+        if session.request.kinds & (SELECT | EXEC):
             _note_context(session)
         return used
 
@@ -150,7 +152,7 @@ class Cutter:
         if self.conditions.standby_refusal(session, route) is not None:
             return True
         refusal = self.conditions.write_refusal(route, argv)
-        if session.ignores_maxmemory:
+        if session.tool is Tool.OVERCOMMIT:
             return refusal is not None and refusal is not self.conditions.out_of_memory_error
         if is_in_block and route.kind != EXEC and self.conditions.lacks_memory(route.row, argv):
             return True
@@ -184,7 +186,7 @@ def _set_aside(
     session: Session, asides: Asides, commands: list[list[bytes]], first: int, count: int
 ) -> tuple[list[list[bytes]], int]:
     """Gives a request its asides. Returns its other commands, and how many there are of both."""
-    session.asides = {at: each for at, each in asides.items() if at < count}
+    session.request.set_asides({at: each for at, each in asides.items() if at < count})
     taken, position = list[list[bytes]](), first
     for at in range(count):
         position += len(asides.get(at, []))
@@ -195,16 +197,17 @@ def _set_aside(
 
 def _note_context(session: Session) -> None:
     """Tells a request what its SELECTs select, and what its first EXEC depends on."""
-    if session.kinds & SELECT:
-        session.switches = {
-            at + 1: (_database_of(route, session.commands[at]), session.protocol)
-            for at, route in enumerate(session.routes)
+    if session.request.kinds & SELECT:
+        switches = {
+            at + 1: (_database_of(route, session.request.commands[at]), session.protocol)
+            for at, route in enumerate(session.request.routes)
             if route.kind == SELECT
         }
-    if session.kinds & EXEC and len(session.watch_marks) > 0:
-        first = next(route for route in session.routes if route.kind & (EXEC | UNWATCH))
+        session.request.set_switches(switches)
+    if session.request.kinds & EXEC and len(session.watch_marks) > 0:
+        first = next(route for route in session.request.routes if route.kind & (EXEC | UNWATCH))
         if first.kind == EXEC:
-            session.watches = watches_of(session)
+            session.request.set_watches(watches_of(session))
 
 
 def _database_of(route: Route, argv: list[bytes]) -> int:

@@ -1,6 +1,6 @@
 """Ends every request at its one deadline, whatever it waits for (docs/adr/0207).
 
-The deadline is `request-timeout-ms` after `Session.since`. Nothing here asks why a request is stuck. Only progress
+The deadline is `request-timeout-ms` after `WaitEntry.since`. Nothing here asks why a request is stuck. Only progress
 moves the deadline:
 
 * The time starts again when a step of the request has its result, or a leader reports that an index is being built.
@@ -16,7 +16,10 @@ from typing import Final
 from makoredis.base.ids import ShardId
 from makoredis.server.lookup.keys import shards_for
 from makoredis.server.request.router import Router
-from makoredis.server.sessions.session import ENDINGS, Ending, Session, State, Wait
+from makoredis.server.request.waiting import waiter_of
+from makoredis.server.sessions.client_request import State
+from makoredis.server.sessions.session import Session
+from makoredis.server.sessions.wait import RULES, Ending, Wait
 
 LONG_SHARE: Final = 0.1
 
@@ -31,6 +34,7 @@ class Deadlines:
         self._scheduler = router.scheduler
         self._ticked_at = router.node.now()
         self._write_count = 0
+        self._leaderless: set[ShardId] = set()
 
     def note_progress(self) -> None:
         """Moves the deadlines. It precedes the node's tick, in which the coordinator looks at its own."""
@@ -39,13 +43,15 @@ class Deadlines:
         long_seconds = LONG_SHARE * self._requests.config.request_timeout_seconds
         blocked_seconds = max(0.0, elapsed - max(long_seconds, 2 * node.settings.tick_seconds))
         working = node.inbox.long_work.busy_peers(now, long_seconds)
+        leaders = node.shards.leaders
+        self._leaderless = {shard for shard in node.shards.slots.shards if not leaders.reachable(shard)[0]}
         delays_us: dict[int, int] = {}
         for session in self._sessions():
             excused = elapsed if self._progresses(session, working) else blocked_seconds
-            before = session.since or now
-            session.since = min(now, before + excused)
-            if session.state is State.SCHEDULED and session.since > before:
-                delays_us[session.id] = int(1e6 * (session.since - before))
+            before = session.wait.since or now
+            session.wait.restart(min(now, before + excused))
+            if session.request.state is State.SCHEDULED and session.wait.since > before:
+                delays_us[session.id] = int(1e6 * (session.wait.since - before))
         self._write_count = node.disk.write_count
         if delays_us:
             self._scheduler.postpone(delays_us)
@@ -53,35 +59,41 @@ class Deadlines:
     def tick(self) -> None:
         """Ends the requests that were overdue at `note_progress`."""
         overdue = [each for each in self._sessions() if self._requests.is_overdue(each, self._ticked_at)]
-        self._scheduler.give_up([each for each in overdue if each.state is State.SCHEDULED], self._requests.time_out)
+        scheduled = [each for each in overdue if each.request.state is State.SCHEDULED]
+        self._scheduler.give_up(scheduled, self._requests.time_out)
         for session in overdue:
             self._end(session)
 
     def _sessions(self) -> list[Session]:
-        clients = self._clients
-        clients.parked = {session: wait for session, wait in clients.parked.items() if session.blocked is wait}
-        return [*clients.parked, *self._requests.in_flight()]
+        """Leaves out the sessions whose reply a stage of this node prepares, under a timeout of its own."""
+        waiting = self._clients.waits.with_deadline()
+        return [each for each in waiting if each.request.state is not State.IDLE or each.wait.reason is not Wait.REPLY]
 
     def _progresses(self, session: Session, working: set[int]) -> bool:
-        if session.state is State.PARKED:  # it waits for keys, as its client has asked
-            return self._node.shards.leaders.is_there(session.leader)
-        if session.state is State.SENT:
-            return session.leader in working
-        if session.state is State.SCHEDULED and len(working) > 0:
-            leaders, needed = self._node.shards.leaders, shards_for(self._node.shards.slots, session.names())
+        if session.request.state is State.PARKED:  # it waits for keys, as its client has asked
+            return self._node.shards.leaders.is_there(session.request.leader)
+        if session.request.state is State.SENT:
+            return session.request.leader in working
+        if session.request.state is State.SCHEDULED and len(working) > 0:
+            leaders, needed = self._node.shards.leaders, shards_for(self._node.shards.slots, session.request.names())
             others = [shard for shard in needed if leaders.of(shard)[0] not in working]
             return len(others) < len(needed) and all(leaders.answers(shard) for shard in others)
-        if session.blocked is Wait.MEMORY:
+        if session.wait.reason is Wait.KEYS and session.request.state is State.IDLE:  # it is registered with leaders
+            waiter = waiter_of(session) if len(self._leaderless) > 0 else None
+            return waiter is None or self._leaderless.isdisjoint(shards_for(self._node.shards.slots, waiter.names()))
+        if session.wait.reason is Wait.MEMORY:
             return self._node.disk.write_count != self._write_count
-        return session.blocked is Wait.LONG_VALUE and len(working) > 0
+        return session.wait.reason is Wait.LONG_VALUE and len(working) > 0
 
     def _end(self, session: Session) -> None:
-        wait = self._clients.parked.get(session)
+        wait = session.wait.reason
         if wait is None:
-            if session.state is not State.SCHEDULED:
+            return
+        if wait is Wait.REPLY or session.request.state is not State.IDLE:
+            if session.request.state is not State.SCHEDULED:
                 self._requests.give_up(session)
-        elif ENDINGS[wait] is Ending.CLOSED_AT_DEADLINE:
-            self._clients.close(session, "no leader answered in time")
+        elif RULES[wait].ending is Ending.CLOSED_AT_DEADLINE:
+            self._clients.close_now(session, "no leader answered in time")
         else:
             session.note_timeout(self._stalled_by(wait))
             self._clients.release(session)

@@ -24,7 +24,9 @@ from makoredis.server.request.pause import Pause
 from makoredis.server.request.router import Router
 from makoredis.server.request.transactions import look_for_record
 from makoredis.server.request.waiting import Waiting
-from makoredis.server.sessions.session import Session, is_local
+from makoredis.server.sessions.connection import OPEN, is_local
+from makoredis.server.sessions.modes import Tool
+from makoredis.server.sessions.session import Session
 from makoredis.server.settings.admission import Admission
 from makoredis.server.state.conditions import OUT_OF_MEMORY, Conditions
 from makoredis.server.state.outage import OVERDUE, ends_by_close
@@ -79,7 +81,7 @@ class Dispatcher:
 
     def take(self, session: Session, commands: list[list[bytes]]) -> None:
         """Takes a session's commands, up to one that has to wait. The rest goes to its backlog."""
-        session.last_command = commands[-1]
+        session.note_command(commands[-1])
         if not self._has_started:
             self._has_started = self.admission.is_confirmed and not self.recovery.is_on()
         at = 0
@@ -90,9 +92,9 @@ class Dispatcher:
             if not count:
                 self.process(session, commands[at])
             at += count or 1
-            if count or session.blocked is not None or session.close_after_reply:
+            if count or session.wait.reason is not None or session.connection.phase is not OPEN:
                 if at < len(commands):
-                    session.backlog.extend(commands[at:])
+                    session.connection.backlog.extend(commands[at:])
                 if count:
                     self.router.start(session)
                 return
@@ -104,17 +106,16 @@ class Dispatcher:
 
     def process(self, session: Session, argv: list[bytes]) -> None:
         """Everything that a request can be refused for, in Redis's order, then `call`."""
-        session.last_command = argv
+        session.note_command(argv)
         is_overdue = session.overdue > 0
         if is_overdue:
-            session.overdue -= 1
-            session.refresh_special()
+            session.set_overdue(session.overdue - 1)
         try:
             route = self.routes.find(argv)
             refusal = self._refusal(session, route, argv)
             if refusal is None and is_overdue and self._would_wait_again(session, route, argv):
                 if session.multi is None and ends_by_close(route.row, argv):
-                    self.router.clients.hang_up(session)
+                    self.router.clients.close(session, "no leader answered in time")
                     return
                 refusal = OVERDUE
         except ClientError as error:
@@ -130,7 +131,7 @@ class Dispatcher:
                 if self.acl.is_audited:
                     self.acl.audit.refused(session, route, argv, refusal)
             if session.multi is not None:
-                session.multi_failed = True
+                session.multi.fail()
             if self.routes.meant_name(argv[0]) == "EXEC":
                 reason = refusal.text.removeprefix("ERR ")
                 refusal = ClientError(f"EXECABORT Transaction discarded because of: {reason}")
@@ -153,7 +154,6 @@ class Dispatcher:
             return
         if self.feed.holds(session, route, argv):
             return
-        session.reply_mode_waiting = session.reply_mode
         if self.acl.is_audited:
             self.acl.audit.begin(session, route, argv)
         self.call(session, route, argv)
@@ -163,24 +163,24 @@ class Dispatcher:
 
     def _may_be_repeat(self, session: Session, route: Route, argv: list[bytes], refusal: ClientError) -> bool:
         """Takes over a refused command of a block that the record of its MAKO ONCE may answer."""
-        if session.multi is None or session.multi_failed:
+        if session.multi is None or session.multi.has_failed:
             return False
-        if session.multi_refusal is not None and refusal.text.startswith(NO_ROOM):
+        if session.multi.refusal is not None and refusal.text.startswith(NO_ROOM):
             self._queue(session, route, argv)
             return True
         then = partial(self._queue_if_repeat, session, route, argv, refusal)
-        return look_for_record(self.router, session, [*session.multi, (route, argv)], refusal, then)
+        return look_for_record(self.router, session, [*session.multi.queued, (route, argv)], refusal, then)
 
     def _queue_if_repeat(
         self, session: Session, route: Route, argv: list[bytes], refusal: ClientError, is_repeat: bool
     ) -> None:
         if is_repeat and session.multi is not None:
-            session.multi_refusal = refusal
-            session.multi.append((route, argv))
+            session.multi.add(route, argv, refusal)
             self.router.clients.reply(session, QUEUED.encoded)
         else:
             route.rejected += 1
-            session.multi_failed = True
+            if session.multi is not None:
+                session.multi.fail()
             self.router.clients.reply(session, encode(self.stats.error_reply(refusal), session.protocol))
 
     def _hang_up(self, session: Session) -> None:
@@ -189,9 +189,7 @@ class Dispatcher:
             "warning",
             f"possible attack: {session.address} sends HTTP, maybe a cross protocol scripting attempt; closed",
         )
-        session.close_after_reply = True
-        session.refresh_special()
-        session.want_flush()
+        self.router.clients.close(session, "it sends HTTP")
 
     def _refusal(self, session: Session, route: Route, argv: list[bytes]) -> ClientError | None:
         if "protected" in route.row.flags and not self._allows_protected(session, route):
@@ -206,11 +204,11 @@ class Dispatcher:
             return denied
         if route.is_write or "denyoom" in route.row.flags:
             refused: ClientError | None = self.conditions.write_refusal(route, argv)
-            is_waived = session.ignores_maxmemory and refused is self.conditions.out_of_memory_error
+            is_waived = session.tool is Tool.OVERCOMMIT and refused is self.conditions.out_of_memory_error
             if refused is not None and not is_waived:
                 return refused
         is_queued = session.multi is not None and route.name not in _NOT_QUEUED
-        if is_queued and not session.ignores_maxmemory and self.conditions.lacks_memory(route.row, argv):
+        if is_queued and session.tool is not Tool.OVERCOMMIT and self.conditions.lacks_memory(route.row, argv):
             return OUT_OF_MEMORY  # a queue takes memory, whatever is in it
         if self.conditions.is_busy and "allow_busy" not in route.row.flags:
             return self.handlers.scripting.busy_error()
@@ -224,7 +222,7 @@ class Dispatcher:
     def _allows_protected(self, session: Session, route: Route) -> bool:
         """Whether `enable-debug-command` or `enable-module-command` lets this client have such a command."""
         allowed = self.config.table[f"enable-{route.name.split('|')[0].lower()}-command"]
-        return allowed == "yes" or (allowed == "local" and session.sock is not None and is_local(session.sock))
+        return allowed == "yes" or (allowed == "local" and is_local(session.connection.sock))
 
     def _would_wait_again(self, session: Session, route: Route, argv: list[bytes]) -> bool:
         """Returns whether an overdue command needs what the request before it has waited for, or a silent leader."""
@@ -240,8 +238,8 @@ class Dispatcher:
 
     def _queue(self, session: Session, route: Route, argv: list[bytes]) -> None:
         assert session.multi is not None
-        session.multi.append((route, argv))
-        session.since = 0.0  # a long value has waited, which does not count for EXEC
+        session.multi.add(route, argv)
+        session.wait.restart()  # a long value has waited, which does not count for EXEC
         session.answer(QUEUED)
 
     def call(self, session: Session, route: Route, argv: list[bytes]) -> None:
@@ -277,8 +275,8 @@ class Dispatcher:
 def _end_command(session: Session, route: Route | None) -> None:
     """CLIENT CACHING is about the next command or block, even a refused one, unless that is a CLIENT command."""
     session.end_command()
-    if session.blocked is None:
-        session.since = 0.0
+    if session.wait.reason is None:
+        session.wait.restart()
     is_client = route is not None and route.name.startswith("CLIENT|")
     if session.tracking is not None and session.multi is None and not is_client:
         session.tracking.is_caching = False

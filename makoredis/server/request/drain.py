@@ -12,7 +12,6 @@ from typing import Final
 from makoredis.cluster.group.log_owner import nothing
 from makoredis.server.request.pause import Pause
 from makoredis.server.request.waiting import Waiting
-from makoredis.server.sessions.session import Wait
 
 STEP_ELECTIONS: Final = 2
 """The time for each step, in election timeouts."""
@@ -44,8 +43,8 @@ class Drain:
         self._began = self._led_at = self._node.now()
         self._note_activity()
         self._pause.start_for_stop()
-        for waiter in list(self._waiting.waiters.values()):
-            self._waiting.withdraw(waiter.session)
+        for waiter in self._waiting.waiters():
+            waiter.recall()
         self._router.clients.defer(nothing)
 
     def cancel(self) -> None:
@@ -60,12 +59,12 @@ class Drain:
         self._note_activity()
         if not shards.leaders.silent():
             self._led_at = now
-        asking = [each for each in sessions if each.blocked is Wait.REPLY or each.blocked is Wait.KEYS]
+        asking = self._router.clients.waits.requesting()
         if now < self._began + STEP_ELECTIONS * self._election_seconds:
             is_busy = len(asking) > 0 or self._router.is_waiting() or len(shards.coordinator) > 0
-            return not is_busy and not any(each.pending_bytes() for each in sessions)
+            return not is_busy and not any(each.connection.pending_bytes() for each in sessions)
         is_late = now >= min(self._began + WRITES_SECONDS_MAX, self._led_at + self._election_seconds)
-        return is_late or not any(each.is_write for each in asking)
+        return is_late or not any(each.request.is_write for each in asking)
 
     def is_over(self) -> bool:
         """Returns whether both steps are over."""

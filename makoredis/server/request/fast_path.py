@@ -10,9 +10,10 @@ from makoredis.cluster.membership.members import wanted_group
 from makoredis.cluster.net.batch_messages import BatchRecorded, RecordBatch, Result
 from makoredis.cluster.node import Node
 from makoredis.fastpath.adaptive import Adaptive
-from makoredis.fastpath.quorum import VOTERS_MIN, Tally, fast_quorum
+from makoredis.fastpath.quorum import VOTERS_MIN, fast_quorum
 from makoredis.server.execute.limits import REQUEST_BYTES_MAX
 from makoredis.server.execute.replayable import is_eligible, record_of
+from makoredis.server.sessions.client_request import ClientRequest
 from makoredis.server.sessions.request import Request
 from makoredis.server.sessions.session import Session
 from makoredis.server.state.conditions import Conditions
@@ -24,7 +25,7 @@ class _Choice:
     def __init__(self, term: int) -> None:
         self.term = term
         self.policy = Adaptive()
-        self.timed: Session | None = None
+        self.timed: ClientRequest | None = None
         self.sequence = 0
         """Of the request that is being timed."""
 
@@ -60,8 +61,8 @@ class FastPath:
         size = 0
         for request in eligible:
             size += request.size()
-            if size <= REQUEST_BYTES_MAX and isinstance(request, Session):
-                request.is_recorded, request.tally = True, Tally()
+            if size <= REQUEST_BYTES_MAX and isinstance(request, ClientRequest):
+                request.record()
                 chosen.append(request)
         self.attempt_count += len(chosen)
         return chosen
@@ -86,9 +87,10 @@ class FastPath:
             choice = self._choices[shard] = _Choice(term)
         timed = choice.timed
         if timed is None or timed.observe is None or timed.sequence != choice.sequence:
-            timed = choice.timed = next((each for each in eligible if isinstance(each, Session)), None)
+            timed = choice.timed = next((each for each in eligible if isinstance(each, ClientRequest)), None)
             if timed is not None:
-                choice.sequence, timed.observe = timed.sequence, choice.policy.observe
+                choice.sequence = timed.sequence
+                timed.time(choice.policy.observe)
         return choice.policy.is_on
 
     def record(self, shard: ShardId, requests: list[Request], leader: int, term: int, after_ts: int) -> int:
@@ -102,10 +104,10 @@ class FastPath:
 
     def count(self, session: Session, sender: NodeId, vote: BatchRecorded, at: int) -> tuple[Result, int] | None:
         """Counts one position of a vote. Returns the result and its timestamp if a fast quorum has accepted it."""
-        if session.tally is None or not session.is_recorded:
+        if session.request.tally is None or not session.request.is_recorded:
             return None
         if vote.results:
-            session.tally.lead(vote.voters, (vote.results[at], vote.ts))
-        outcome = session.tally.accept(sender)
+            session.request.tally.lead(vote.voters, (vote.results[at], vote.ts))
+        outcome = session.request.tally.accept(sender)
         self.success_count += outcome is not None
         return outcome

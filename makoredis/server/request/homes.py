@@ -58,11 +58,11 @@ class Homes:
 
     def choose(self, session: Session) -> int:
         """The home of a request that has keys in several shards, named or not; 0: it has none."""
-        if not (session.kinds & SCRIPT or session.watches) or not self._may_leave(session):
+        if not (session.request.kinds & SCRIPT or session.request.watches) or not self._may_leave(session):
             return 0
-        table, names = self._shards.slots.table, session.names()
+        table, names = self._shards.slots.table, session.request.names()
         counts = [self._counts.get(hash(name[1]), 0) for name in names]
-        most, is_bound = max(counts, default=-1), session.mode == HOME
+        most, is_bound = max(counts, default=-1), session.request.mode == HOME
         if most < (0 if is_bound else HOT_COUNT):
             return 0
         shards = [table.shard_of(name[1]) for name in names]
@@ -92,9 +92,9 @@ class Homes:
 
         A read has no home, because a loan is logged.
         """
-        if session.mode not in (SHARED, HOME) or session.kinds & _NEVER or not session.is_write:
+        if session.request.mode not in (SHARED, HOME) or session.request.kinds & _NEVER or not session.request.is_write:
             return False
-        if session.before is not None or session.no_touch or len(session.unfenced) > 0:
+        if session.request.before is not None or session.caller.no_touch or len(session.unfenced) > 0:
             return False
         if session.tracking is not None:  # a home's record does not name the client, and no reads are noted for it
             return False

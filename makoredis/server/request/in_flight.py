@@ -25,9 +25,12 @@ from makoredis.server.request.delays.fences import Fences
 from makoredis.server.request.delays.stalls import StallLog
 from makoredis.server.request.fast_path import FastPath
 from makoredis.server.request.locality import needs_connection
+from makoredis.server.sessions.client_request import Errand, State
 from makoredis.server.sessions.clients import ClientTable
+from makoredis.server.sessions.connection import SENDING
 from makoredis.server.sessions.request import Request
-from makoredis.server.sessions.session import Errand, Session, State, Wait
+from makoredis.server.sessions.session import Session
+from makoredis.server.sessions.wait import Wait
 from makoredis.server.state.outage import ends_by_close, timeout_error
 from makoredis.txn.messages import Part
 from resp.encode import encode
@@ -38,12 +41,13 @@ PATIENCE_SECONDS: Final = 0.25
 
 
 class Requests:
-    """Everything that clients of this node wait for."""
+    """Sends and retries the requests of this node's clients."""
 
     def __init__(self, node: Node, config: Config, clients: ClientTable, leader: Leader, fast_path: FastPath) -> None:
         self.node = node
         self.config = config
         self.clients = clients
+        self.waits = clients.waits
         self.leader = leader
         self.fast_path = fast_path
         self.shards = node.shards
@@ -55,8 +59,6 @@ class Requests:
         self.fences = Fences(leader.handlers.scripting)
         self.stalls = StallLog(node.shards)
         self._leaders_version = -1
-        self._may_wait = False
-        """False: no request has begun since the last tick, which found none."""
         self._remote_count = 0
         self.configure()
 
@@ -65,13 +67,11 @@ class Requests:
         self.shards.coordinator.timeouts.give_up_after_us = int(self.config.request_timeout_seconds * 1e6)
 
     def in_flight(self) -> list[Session]:
-        if not self._may_wait:
-            return []
-        return [session for session in self.clients.by_id.values() if session.state is not State.IDLE]
+        return [session for session in self.waits.requesting() if session.request.state is not State.IDLE]
 
     def is_asking(self) -> bool:
         """Whether a client waits for an answer, other than for keys."""
-        return len(self.fences.open) > 0 or any(session.state is not State.PARKED for session in self.in_flight())
+        return len(self.fences.open) > 0 or any(each.request.state is not State.PARKED for each in self.in_flight())
 
     def remote_count(self) -> int:
         """How many requests wait for another node, or for a leader, as of the last tick."""
@@ -81,18 +81,15 @@ class Requests:
 
     def begin(self, session: Session) -> None:
         """Numbers a session's request, and has the session wait for it."""
-        now = self.shards.turn_began
-        session.sequence += 1
-        session.attempt, session.since, session.batch = 0, session.since or now, None
-        self._may_wait = True
-        self.clients.hold(session, now)
+        session.request.begin()
+        self.waits.hold(session, self.shards.turn_began)
 
     def queue(self, session: Session, shard: int) -> None:
         """Has a request leave with this turn's batch for a shard."""
-        session.shard = shard
-        if session.state is not State.QUEUED:
-            session.state, session.batch = State.QUEUED, None
+        request = session.request
+        if request.state is not State.QUEUED:
             self.queued.append(session)
+        request.queue(shard)
 
     def ask(
         self,
@@ -106,13 +103,13 @@ class Requests:
     ) -> None:
         """Has one shard, or the metadata group, run an operation. For the other arguments see `Errand`."""
         self.begin(session)
-        session.part, session.errand = part, Errand(then, again, follows_commit=follows_commit)
+        session.request.set_errand(part, Errand(then, again, follows_commit=follows_commit))
         self.queue(session, shard)
 
     def end(self, session: Session) -> None:
         """A session's request has its result, and is finished before the turn ends."""
-        if session.closed_reason is None and session.state is not State.ENDED:
-            session.state, session.batch = State.ENDED, None
+        if session.closed_reason is None and session.request.state is not State.ENDED:
+            session.request.end()
             self.ended.append(session)
 
     # -- sending
@@ -121,10 +118,10 @@ class Requests:
         """Sends this turn's batches."""
         queued, self.queued = self.queued, []
         while queued:
-            shard, members, others = queued[0].shard, list[Session](), list[Session]()
+            shard, members, others = queued[0].request.shard, list[Session](), list[Session]()
             for session in queued:
-                if session.state is State.QUEUED:
-                    (members if session.shard == shard else others).append(session)
+                if session.request.state is State.QUEUED:
+                    (members if session.request.shard == shard else others).append(session)
             self._send(ShardId(shard), members)
             queued = others
 
@@ -133,13 +130,13 @@ class Requests:
         shards, requests, after_ts = self.shards, list[Request](), 0
         leader, term = shards.leaders.reachable(shard)
         for session in members:
+            request = session.request
             if not leader or (len(session.unfenced) > 0 and session.awaits_fence([shard])):
-                session.state = State.UNSENT
-            elif session.state is State.QUEUED:
-                session.state, session.leader, session.term = State.SENT, leader, term
-                session.attempt += 1
+                request.stall()
+            elif request.state is State.QUEUED:
+                request.send(leader, term)
                 after_ts = max(after_ts, session.seen_ts)
-                requests.append(session if leader == shards.node else self._to_forward(session))
+                requests.append(request if leader == shards.node else self._to_forward(session))
         if not requests:
             return
         if leader == shards.node:
@@ -160,10 +157,10 @@ class Requests:
     def _to_forward(self, session: Session) -> Request:
         """Returns what another node is sent for a request. If the request has to run here, its leader has moved since
         it was routed. The new one then only reports the result of an earlier attempt, or has it routed again."""
-        if session.part is not None or not needs_connection(self.leader.conditions, session):
-            return session
-        inquiry = session.copy()
-        inquiry.part = WAS_IT_EXECUTED
+        if session.request.part is not None or not needs_connection(self.leader.conditions, session):
+            return session.request
+        inquiry = session.request.copy()
+        inquiry.set_part(WAS_IT_EXECUTED)
         return inquiry
 
     def _forward(self, leader: NodeId, shard: int, term: int, requests: list[Request], ts: int, now_ms: int) -> None:
@@ -173,52 +170,56 @@ class Requests:
     def find(self, incarnation: int, id: int, sequence: int, attempt: int) -> Session | None:
         """The session that waits for the result of this attempt."""
         session = self.clients.by_id.get(id)
-        if session is None or session.sequence != sequence or incarnation != self.shards.incarnation:
+        if session is None or incarnation != self.shards.incarnation:
             return None
-        if session.state is State.IDLE or session.state is State.ENDED:
+        request = session.request
+        if request.sequence != sequence or request.state is State.IDLE or request.state is State.ENDED:
             return None
-        is_logged = attempt == ANY_ATTEMPT and session.state is not State.SCHEDULED
-        return session if is_logged or session.attempt == attempt else None
+        is_logged = attempt == ANY_ATTEMPT and request.state is not State.SCHEDULED
+        return session if is_logged or request.attempt == attempt else None
 
     # -- failing
 
     def is_overdue(self, session: Session, now: float) -> bool:
         """Returns whether a request's deadline has passed."""
-        return 0 < session.since <= now - self.config.request_timeout_seconds
+        return 0 < session.wait.since <= now - self.config.request_timeout_seconds
 
     def time_out(self, session: Session, may_have_effect: bool) -> None:
         self.fail(session, timeout_error(may_have_effect=may_have_effect))
 
     def give_up(self, session: Session) -> None:
         """Stops waiting for a session's request, and answers with an error."""
-        if session.state is not State.IDLE and session.state is not State.ENDED:
+        if session.request.state is not State.IDLE and session.request.state is not State.ENDED:
             self.time_out(session, _may_have_effect(session))
 
     def fail(self, session: Session, error: Error) -> None:
         """Ends a request with an error. The commands behind it do not wait for a missing leader again."""
-        if session.state is not State.SCHEDULED and session.attempt > 0 and _may_have_effect(session):
+        request = session.request
+        if request.state is not State.SCHEDULED and request.attempt > 0 and _may_have_effect(session):
             self.fences.add(session)
-        at = _first_closing_step(session)
+        at = _first_closing_step(request)
         if at == 0:
-            self.clients.close(session, "no leader answered in time")
+            self.clients.close_now(session, "no leader answered in time")
             return
         if at is not None:
             session.hand_back(at)
-            self.clients.hang_up(session)
-        is_on_keys = session.part is None or session.shard != METADATA
-        needed = shards_for(self.shards.slots, session.names()) if is_on_keys else []
+            self.clients.hang_up(session, "no leader answered in time")
+        is_on_keys = request.part is None or request.shard != METADATA
+        needed = shards_for(self.shards.slots, request.names()) if is_on_keys else []
         session.note_timeout([shard for shard in needed if not self.shards.leaders.answers(shard)] or needed)
-        session.part = session.errand = None
-        session.fail(encode(error, session.protocol))
+        request.set_errand(None, None)
+        request.fail(encode(error, session.protocol))
         self.end(session)
 
     def _drop_if_abandoned(self, session: Session) -> bool:
         """Ends the request of a client that has shut down its side, with all behind it, if it has waited too long."""
-        if self.node.now() - session.waits_since <= PATIENCE_SECONDS or session.blocked is not Wait.REPLY:
+        if session.connection.peer is SENDING or session.wait.reason is not Wait.REPLY:
             return False
-        if session.errand is not None and session.errand.follows_commit:
+        if self.node.now() - session.wait.began <= PATIENCE_SECONDS:
             return False
-        session.drop_input()
+        if session.request.errand is not None and session.request.errand.follows_commit:
+            return False
+        session.connection.backlog.clear()
         self.give_up(session)
         return True
 
@@ -231,9 +232,9 @@ class Requests:
             return
         self._leaders_version = leaders.version()
         for session in self.in_flight():
-            if session.state is not State.SCHEDULED:
+            if session.request.state is not State.SCHEDULED:
                 self._retry_if_moved(session)
-            elif session.has_ended and not self.is_led(session.names()):
+            elif session.connection.peer is not SENDING and not self.is_led(session.request.names()):
                 self._drop_if_abandoned(session)
 
     def is_led(self, names: list[Name]) -> bool:
@@ -243,14 +244,17 @@ class Requests:
     def _is_cut_off(self, session: Session) -> bool:
         """Whether a request needs a leader that cannot be reached. One that is only silent may be running a script."""
         slots, leaders = self.shards.slots, self.shards.leaders
-        return not all(leaders.reachable(shard)[0] for shard in shards_for(slots, session.names()))
+        return not all(leaders.reachable(shard)[0] for shard in shards_for(slots, session.request.names()))
 
     def _retry_if_moved(self, session: Session) -> None:
-        state = session.state
+        request = session.request
+        state = request.state
         is_asked = state is State.SENT or state is State.PARKED
-        has_moved = is_asked and (session.leader, session.term) != self.shards.leaders.of(ShardId(session.shard))
-        if (has_moved or state is State.UNSENT) and not (session.has_ended and self._drop_if_abandoned(session)):
-            self.queue(session, session.shard)
+        has_moved = is_asked and (request.leader, request.term) != self.shards.leaders.of(ShardId(request.shard))
+        if (has_moved or state is State.UNSENT) and not self._drop_if_abandoned(session):
+            if session.closing_reason is not None and request.part is None:
+                request.set_part(WAS_IT_EXECUTED)  # its client may count on having been closed
+            self.queue(session, request.shard)
 
     def tick(self) -> list[Session]:
         """Retries what was turned away.
@@ -259,30 +263,30 @@ class Requests:
         """
         now, shards, strays = self.node.now(), self.shards, list[Session]()
         sessions = self.in_flight()
-        self._may_wait = bool(sessions)
         self.stalls.look(sessions, now)
         leaderships = {int(shard): shards.leaders.of(shard) for shard in shards.slots.shards if sessions}
         steady = {shard: each for shard, each in leaderships.items() if shards.leaders.is_there(each[0])}
         self._remote_count = 0
         for session in sessions:
-            state = session.state
-            if session.leader != shards.node or (state is not State.PARKED and state is not State.SENT):
+            request = session.request
+            state = request.state
+            if request.leader != shards.node or (state is not State.PARKED and state is not State.SENT):
                 self._remote_count += 1
-            if state is State.PARKED and steady.get(session.shard) == (session.leader, session.term):
+            if state is State.PARKED and steady.get(request.shard) == (request.leader, request.term):
                 continue  # thousands of blocked clients are usual
             if state is State.SCHEDULED:
-                if session.has_ended and self._is_cut_off(session):
+                if session.connection.peer is not SENDING and self._is_cut_off(session):
                     self._drop_if_abandoned(session)
             elif state is State.QUEUED or state is State.ENDED:
                 continue
-            elif session.shard != METADATA and shards.slots.set.is_removed(session.shard):
+            elif request.shard != METADATA and shards.slots.set.is_removed(request.shard):
                 if _may_have_effect(session):  # the deduplication table that could tell is gone
                     self.give_up(session)
                 else:
                     strays.append(session)
             else:
-                is_taken = state is not State.UNSENT and shards.leaders.is_there(session.leader)
-                if is_taken or not (session.has_ended and self._drop_if_abandoned(session)):
+                is_taken = state is not State.UNSENT and shards.leaders.is_there(session.request.leader)
+                if is_taken or not self._drop_if_abandoned(session):
                     self._retry_if_moved(session)
         self.fences.tick()
         return strays
@@ -291,13 +295,8 @@ class Requests:
         """What was said to a node, or by it, may be lost."""
         self.fences.peer_connected(node)
         for session in self.in_flight():
-            if session.state in (State.SENT, State.PARKED) and session.leader == node:
-                session.state = State.UNSENT
-
-    def session_closed(self, session: Session) -> None:
-        session.state, session.batch = State.IDLE, None
-        session.then = session.errand = None
-        self.shards.sessions.close(session.id)
+            if session.request.state in (State.SENT, State.PARKED) and session.request.leader == node:
+                session.request.stall()
 
 
 def _first_closing_step(request: Request) -> int | None:
@@ -312,13 +311,14 @@ def _first_closing_step(request: Request) -> int | None:
 
 def _may_have_effect(session: Session) -> bool:
     """Whether a request may have changed something."""
-    if session.errand is not None and session.errand.follows_commit:
+    request = session.request
+    if request.errand is not None and request.errand.follows_commit:
         return True
-    if session.state is State.SCHEDULED:
-        return session.is_write or session.errand is not None
-    part = session.part
-    is_write = session.is_write or (part is not None and any(lock.is_exclusive for lock in part.locks))
-    return is_write and session.attempt > 0
+    if request.state is State.SCHEDULED:
+        return request.is_write or request.errand is not None
+    part = request.part
+    is_write = request.is_write or (part is not None and any(lock.is_exclusive for lock in part.locks))
+    return is_write and request.attempt > 0
 
 
 def _portions(requests: list[Request]) -> list[list[Request]]:

@@ -9,14 +9,14 @@ from makoredis.server.state.conditions import Conditions
 
 def needs_connection(conditions: Conditions, session: Session) -> bool:
     """Returns whether a session's request needs more than the caller that travels with it."""
-    if session.is_interleaved:
+    if session.request.is_interleaved:
         return True
-    if not session.kinds & (SCRIPT | OPEN):
+    if not session.request.kinds & (SCRIPT | OPEN):
         return False
     if session.tracking is not None or len(conditions.monitors.sessions) > 0:
         return True
     if not session.is_restricted():
         return False
     # A declined script has often met a denial, which its own node logs. Leaders before 0.8.0 check only in these modes.
-    is_bounded = session.mode in (SHARED, HOME) and not session.kinds & (OPEN | CENSUS | OTHER)
+    is_bounded = session.request.mode in (SHARED, HOME) and not session.request.kinds & (OPEN | CENSUS | OTHER)
     return not is_bounded or conditions.node.levels.active < HOME_LAST

@@ -15,6 +15,7 @@ from makoredis.commands import long_ranges
 from makoredis.commands.long_ranges import Cursor
 from makoredis.server.execute.range_views import RangeViews
 from makoredis.server.sessions.clients import ClientTable
+from makoredis.server.sessions.connection import Peer
 from makoredis.server.sessions.session import Session
 from makoredis.server.turn.agenda import LONG_REPLIES, Agenda
 
@@ -53,9 +54,8 @@ class LongReplies:
 
     def begin(self, session: Session, data: bytes, ranges: list[tuple[int, bytes]]) -> None:
         """In place of `ClientTable.reply`. CLIENT REPLY may have hidden some of the ranges."""
-        if session.late_pushes is None:
-            session.late_pushes = []
-        shown = [each for each in ranges if not session.is_silent and each[1] in data]
+        session.hold_pushes()
+        shown = [each for each in ranges if not session.wait.is_silent and each[1] in data]
         self._release([each for each in ranges if each not in shown])
         self.replies.append(_Reply(session, data, shown, self._node.now()))
         self._agenda.announce(LONG_REPLIES)
@@ -65,13 +65,13 @@ class LongReplies:
             session = reply.session
             if reply.ranges and self._node.is_connected(NodeId(reply.ranges[0][0])):
                 reply.connected_at = self._node.now()
-            if not reply.ranges or session.closed_reason is not None or session.is_lost:
+            if not reply.ranges or session.closed_reason is not None or session.connection.peer is Peer.GONE:
                 self.replies.remove(reply)
                 self._release(list(reply.ranges))
                 self._clients.reply(session, b"" if reply.ranges else reply.data)
-            elif session.pending_bytes() < long_ranges.PIECE_BYTES:
+            elif session.connection.pending_bytes() < long_ranges.PIECE_BYTES:
                 self._ask(reply)
-            elif session.flush_queue is None:  # its socket may take everything, and then has no event
+            elif session.connection.is_flush_due:  # its socket may take everything, and then has no event
                 self._clients.defer(nothing)
 
     def _ask(self, reply: _Reply) -> None:
@@ -98,13 +98,14 @@ class LongReplies:
         if piece.cursor is None and not is_first:
             reason = loss.format(reply.ranges[0][0])
             console.log("warning", f"closed client {session.address} in the middle of a long reply: {reason}")
-            self._clients.close(session, "the rest of a long reply is lost")
+            self._clients.hang_up(session, "the rest of a long reply is lost")
+            self._clients.end(session, "the rest of a long reply is lost")
         elif is_first:
             before, _, reply.data = reply.data.partition(piece.placeholder)
-            session.out.append(before + (piece.placeholder if piece.cursor is None else b"*%d\r\n" % piece.count))
+            head = piece.placeholder if piece.cursor is None else b"*%d\r\n" % piece.count
+            session.connection.send(before + head)
         if piece.data:
-            session.out.append(piece.data)
-        session.want_flush()
+            session.connection.send(piece.data)
         reply.asked_at = reply.resend_at = 0.0
         reply.connected_at = self._node.now()
         if piece.cursor is not None and piece.cursor[0] < piece.count:

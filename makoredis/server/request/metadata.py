@@ -33,18 +33,18 @@ class Metadata:
         """Runs a request that is about nothing but definitions. It ends when all nodes have its changes."""
 
         def answered(reply: Reply) -> None:
-            session.take_encoded(reply.results)
+            session.request.take_encoded(reply.results)
             self._await_propagation(session, partial(self.requests.end, session), reply)
 
         role = self.scripting.conditions.standby
         token = role.token if session.id in role.writers and self.node.levels.active >= FENCED_DEFINITIONS else b""
-        operation = RunOnDefinitions(message_of(self.scripting, [session]), self.node.shards.node, token)
+        operation = RunOnDefinitions(message_of(self.scripting, [session.request]), self.node.shards.node, token)
         part = Part(wire_encode(operation), lock_on_all(is_exclusive=True))
         self.requests.ask(session, METADATA, part, answered, nothing)
 
     def follows_up(self, session: Session) -> bool:
         """Logs what a request's own transaction could not. Returns whether there is anything; it ends again then."""
-        notes, end = session.own_notes(), partial(self.requests.end, session)
+        notes, end = session.request.own_notes(), partial(self.requests.end, session)
         if notes.notices:
             locks = locks_on([(0, MESSAGE_KEY)], is_exclusive=True)
             part = Part(wire_encode(Log([], notes.notices)), locks, after_ts=session.seen_ts)
@@ -76,7 +76,7 @@ class Metadata:
 
         def logged(reply: Reply) -> None:
             if reply.results:
-                session.fail(reply.results)
+                session.request.fail(reply.results)
                 self.requests.end(session)
             else:
                 self._await_propagation(session, then, reply)

@@ -60,10 +60,11 @@ class Paths:
         self._snapshot = snapshot
 
     def choose(self, session: Session) -> Path:
-        """The first path whose condition holds. `Session.mode` is the least that an earlier attempt has asked for."""
+        """The first path whose condition holds. `Request.mode` is the least that an earlier attempt has asked for."""
+        request = session.request
         if self._is_for_metadata(session):
             return Path.METADATA
-        if session.then is None and self.refusal(session, session.routes[0], session.commands[0]) is not None:
+        if request.then is None and self.refusal(session, request.routes[0], request.commands[0]) is not None:
             return Path.REFUSAL
         if self.is_redirected_pipeline(session):
             return Path.FIRST_SHARD
@@ -72,18 +73,18 @@ class Paths:
         if self._begins_with_snapshot_read(session) and _is_pipeline(session):
             return Path.FIRST_STEP
         shard, is_local = self.shard_of(session), needs_connection(self._conditions, session)
-        if session.mode == FETCHED or self._is_in_snapshot(session) or (is_local and not self._is_here(session)):
+        if request.mode == FETCHED or self._is_in_snapshot(session) or (is_local and not self._is_here(session)):
             return Path.FETCH
-        if not shard or session.mode == HOME:
+        if not shard or request.mode == HOME:
             return Path.AT_SHARDS
-        if session.mode >= ALONE or is_local or session.kinds & ANYWHERE:
-            return Path.WHOLE if self._slots.table.sole_shard and session.kinds & _UNNAMED else Path.ALONE
-        return Path.SIGNED if session.mode == SIGNED or session.tracking is not None else Path.BATCH
+        if request.mode >= ALONE or is_local or request.kinds & ANYWHERE:
+            return Path.WHOLE if self._slots.table.sole_shard and request.kinds & _UNNAMED else Path.ALONE
+        return Path.SIGNED if request.mode == SIGNED or session.tracking is not None else Path.BATCH
 
     def shard_of(self, session: Session) -> int:
         """The one shard that has all that a request may touch; 0 if there is none."""
         table = self._slots.table
-        return table.sole_shard or (0 if session.kinds & ANYWHERE else session.shard_in(table))
+        return table.sole_shard or (0 if session.request.kinds & ANYWHERE else session.request.shard_in(table))
 
     def refusal(self, session: Session, route: Route, argv: list[bytes]) -> ClientError | None:
         """Why a command is not run here: MOVED for a client that follows redirections, STALE for a READONLY one."""
@@ -107,7 +108,7 @@ class Paths:
         snapshot, shard, count = self._snapshot, 0, 0
         if not _may_use_snapshot(session):
             return 0, 0
-        for route, argv in zip(session.routes, session.commands):
+        for route, argv in zip(session.request.routes, session.request.commands):
             keys = route.keys(argv)
             own = 0 if route.kind or route.may_change else self._slots.table.shard_of_all(keys)
             if not own or (shard and own != shard):
@@ -121,32 +122,33 @@ class Paths:
     def _begins_with_snapshot_read(session: Session) -> bool:
         if not _may_use_snapshot(session):
             return False
-        first = session.routes[: session.step_end(0)]
+        first = session.request.routes[: session.request.step_end(0)]
         return not any(route.may_change or route.kind & (WATCH | BLOCKING) for route in first)
 
     def _is_in_snapshot(self, session: Session) -> bool:
         """Whether a workspace can be filled from the snapshot for a request of one step."""
+        request = session.request
         snapshot = self._snapshot
-        return self._begins_with_snapshot_read(session) and snapshot.may_read(session) and snapshot.has(session.names())
+        return self._begins_with_snapshot_read(session) and snapshot.may_read(session) and snapshot.has(request.names())
 
     @staticmethod
     def _is_for_metadata(session: Session) -> bool:
         """Whether a request is about nothing but function libraries and index definitions."""
-        if session.kinds & (OTHER | GUARD) != OTHER or session.watches:
+        if session.request.kinds & (OTHER | GUARD) != OTHER or session.request.watches:
             return False
-        return all(route.reach is Reach.DEFINITIONS or route.kind & (MULTI | EXEC) for route in session.routes)
+        return all(route.reach is Reach.DEFINITIONS or route.kind & (MULTI | EXEC) for route in session.request.routes)
 
     def is_redirected_pipeline(self, session: Session) -> bool:
         """Whether a client that follows redirections has sent several steps that are not all for shards led here."""
         if not self._conditions.redirects(session) or session.reads_here or session.is_internal:
             return False
         table = self._slots.table
-        shards = {table.shard_of(key) for _, key in session.names()} or {table.sole_shard}
+        shards = {table.shard_of(key) for _, key in session.request.names()} or {table.sole_shard}
         return _is_pipeline(session) and not all(self._leads(shard) for shard in shards)
 
     def _is_here(self, session: Session) -> bool:
         """Whether this node leads all that a request may touch."""
-        is_bounded = self._slots.table.sole_shard != 0 or not session.kinds & _UNNAMED
+        is_bounded = self._slots.table.sole_shard != 0 or not session.request.kinds & _UNNAMED
         return is_bounded and self._leads(self.shard_of(session))
 
     def _leads(self, shard: int) -> bool:
@@ -154,8 +156,8 @@ class Paths:
 
 
 def _is_pipeline(session: Session) -> bool:
-    return session.step_end(0) < len(session.routes)
+    return session.request.step_end(0) < len(session.request.routes)
 
 
 def _may_use_snapshot(session: Session) -> bool:
-    return session.reads_here and not session.watches and not session.is_interleaved
+    return session.reads_here and not session.request.watches and not session.request.is_interleaved

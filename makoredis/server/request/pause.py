@@ -9,7 +9,8 @@ from makoredis.commands.lua.scripts import Script
 from makoredis.server.lookup.routes import Route
 from makoredis.server.scripts.scripting import Scripting
 from makoredis.server.sessions.clients import ClientTable
-from makoredis.server.sessions.session import Session, Wait
+from makoredis.server.sessions.session import Session
+from makoredis.server.sessions.wait import Wait
 from makoredis.server.state.conditions import Conditions
 from makoredis.server.turn.clock import TurnClock
 from makoredis.server.turn.timer import Timer
@@ -17,7 +18,6 @@ from makoredis.server.turn.timer import Timer
 _MAY_WRITE = frozenset(("PUBLISH", "SPUBLISH", "PFCOUNT"))
 """PFCOUNT keeps its result in the key; messages are replicated."""
 _EXEMPT = frozenset(("CLIENT|UNPAUSE", "CLIENT|PAUSE"))
-_WAITS = (Wait.PAUSE, Wait.MEMORY)
 _STOP_MS = 3_600_000
 """No stop takes so long."""
 
@@ -36,7 +36,6 @@ class Pause:
         self.writes_only = False
         self.is_for_stop = False
         self._before_stop: tuple[int, bool] = (0, False)
-        self._parked: list[Session] = []
 
     def start(self, until_ms: int, *, writes_only: bool) -> None:
         """Begins or extends a pause; the stricter kind wins while one is on."""
@@ -63,20 +62,20 @@ class Pause:
 
     def count(self) -> int:
         """How many clients wait for its end."""
-        return sum(session.blocked in _WAITS for session in self._parked)
+        return self.clients.waits.count(Wait.PAUSE) + self.clients.waits.count(Wait.MEMORY)
 
     def holds(self, session: Session, route: Route, argv: list[bytes]) -> bool:
         """Whether this request has to wait."""
         if self.conditions.holds_writes and not self.conditions.is_paused():
             if route.name == "EXEC":
-                return any(adds_data(queued) for queued, _ in session.multi or ())
+                return any(adds_data(queued) for queued, _ in session.queued())
             return adds_data(route)
         if not self.conditions.is_paused() or (route.name in _EXEMPT and not self.is_for_stop):
             return False
         if not self.writes_only:
             return True
         if route.name == "EXEC":
-            return any(self._may_write(*queued) for queued in session.multi or ())
+            return any(self._may_write(*queued) for queued in session.queued())
         return self._may_write(route, argv)
 
     def _may_write(self, route: Route, argv: list[bytes]) -> bool:
@@ -100,26 +99,20 @@ class Pause:
 
     def park(self, session: Session, argv: list[bytes]) -> None:
         """Keeps a request, and with it all of the session's that follow."""
-        if self.conditions.is_paused():
-            session.block(Wait.PAUSE)
-        else:
-            self.clients.park(session, Wait.MEMORY)
-        session.backlog.appendleft(argv)
-        self._parked.append(session)
+        self.clients.waits.enter(session, Wait.PAUSE if self.conditions.is_paused() else Wait.MEMORY)
+        session.connection.backlog.appendleft(argv)
 
     def end(self) -> None:
         """Lets everybody go on."""
         self.conditions.paused_until_ms = 0
-        parked, self._parked = self._parked, []
-        for session in parked:
-            if session.blocked in _WAITS:
-                self.clients.release(session)
+        for session in self.clients.waits.row(Wait.MEMORY) + self.clients.waits.row(Wait.PAUSE):
+            self.clients.release(session)
         self.conditions.refresh()
 
     def end_if_over(self) -> None:
         """Ends a pause whose time has come."""
         until_ms = self.conditions.paused_until_ms
-        if until_ms <= self.clock.steady_ms and (until_ms or (self._parked and not self.conditions.holds_writes)):
+        if until_ms <= self.clock.steady_ms and (until_ms or (not self.conditions.holds_writes and self.count())):
             self.end()
 
 

@@ -44,9 +44,11 @@ from makoredis.server.request.in_flight import Requests
 from makoredis.server.request.long_replies import LongReplies
 from makoredis.server.request.metadata import Metadata
 from makoredis.server.request.paths import ANYWHERE, Path, Paths
+from makoredis.server.sessions.client_request import Asides, ClientRequest, Errand, State
 from makoredis.server.sessions.clients import ClientTable
-from makoredis.server.sessions.request import ALONE, FETCHED, HOME, PARKED, SHARED, SIGNED, WHOLE, Request
-from makoredis.server.sessions.session import Asides, Errand, Session, State
+from makoredis.server.sessions.modes import Port
+from makoredis.server.sessions.request import ALONE, FETCHED, HOME, SHARED, SIGNED, WHOLE, Request
+from makoredis.server.sessions.session import Session
 from makoredis.server.state.conditions import Conditions
 from makoredis.server.state.outage import UNKNOWN_OUTCOME
 from makoredis.txn.coordinator.attempt import Finished, Verdict
@@ -63,6 +65,7 @@ FETCHED_STEPS_MAX: Final = 64
 """Of a pipeline that fetches its values."""
 
 _MODES: Final = {Path.BATCH: SHARED, Path.SIGNED: SIGNED, Path.ALONE: ALONE, Path.WHOLE: WHOLE}
+_PLAIN_PORT: Final = Port.PLAIN
 _ON_CONNECTION: Final = SELECT | WATCH | UNWATCH
 
 
@@ -111,23 +114,23 @@ class Router:
 
     def start(self, session: Session) -> None:
         """Starts the request that a session has been given. Its reply follows when it is final."""
+        request = session.request
         self.requests.begin(session)
-        session.result_ts = 0
-        is_rare = session.is_special or session.is_cluster_client or self._redirects_all or session.is_interleaved
-        kinds = session.kinds
-        if (kinds & SCRIPT or len(session.watches) > 0) and not session.mode and not self.slots.table.sole_shard:
-            self.homes.note(session.names())
-        if is_rare or kinds & ANYWHERE or session.mode or (kinds & SCRIPT and self.conditions.monitors.sessions):
-            if session.reads_here and kinds & BLOCKING and len(session.routes) == 1:
-                session.is_write = True  # a snapshot may lack what its leader has woken it for
+        is_rare = session.is_special or session.port is not _PLAIN_PORT or self._redirects_all or request.is_interleaved
+        kinds = request.kinds
+        if (kinds & SCRIPT or len(request.watches) > 0) and not request.mode and not self.slots.table.sole_shard:
+            self.homes.note(request.names())
+        if is_rare or kinds & ANYWHERE or request.mode or (kinds & SCRIPT and self.conditions.monitors.sessions):
+            if session.reads_here and kinds & BLOCKING and len(request.routes) == 1:
+                request.set_write(True)  # a snapshot may lack what its leader has woken it for
             hold = self.hold
             if hold is not None and session.reads_here and not kinds & BLOCKING and hold(session):
-                session.state = State.SCHEDULED
+                request.schedule()
             else:
                 self._take_path(session, self.paths.choose(session))
             return
         table = self.slots.table  # nothing but BATCH and AT_SHARDS is left to choose from
-        shard = table.sole_shard or session.shard_in(table)
+        shard = table.sole_shard or request.shard_in(table)
         if shard:
             self.requests.queue(session, shard)
         else:
@@ -135,14 +138,14 @@ class Router:
 
     def resume(self, session: Session, sequence: int) -> None:
         """Routes a request that was held, if its client still waits for it."""
-        if session.state is State.SCHEDULED and session.sequence == sequence:
-            session.state = State.IDLE
+        if session.request.state is State.SCHEDULED and session.request.sequence == sequence:
+            session.request.take_back()
             self._take_path(session, self.paths.choose(session))
 
     def start_command(self, session: Session, route: Route, argv: list[bytes]) -> None:
         """Starts one command as a request. MONITOR has been shown it."""
-        session.set_commands([route], [argv])
-        session.is_shown = True
+        session.request.set_commands([route], [argv])
+        session.request.mark_shown()
         self.start(session)
 
     def _take_path(self, session: Session, path: Path) -> None:
@@ -155,40 +158,42 @@ class Router:
         elif path is Path.SNAPSHOT:
             self._read_snapshot(session)
         elif path is Path.FIRST_STEP:
-            _cut_reads(session, session.step_end(0))
+            _cut_reads(session, session.request.step_end(0))
             self._take_path(session, self.paths.choose(session))
         elif path is Path.FETCH:
-            session.mode = FETCHED
+            session.request.set_mode(FETCHED)
             self._schedule(session, must_fetch=True)
         elif path is Path.AT_SHARDS:
             self._schedule(session, must_fetch=False)
         else:
-            session.mode = _MODES[path]
+            session.request.set_mode(_MODES[path])
             self._note_reads(session)
             self.requests.queue(session, self.paths.shard_of(session))
 
     def _note_reads(self, session: Session) -> None:
         """Tells the tracking table what a client is about to read, once it is known which commands are its request."""
-        if session.tracking is not None and session.then is None and not session.is_noted:
-            session.is_noted = True
+        if session.tracking is not None and session.request.then is None and not session.request.is_noted:
+            session.request.mark_noted()
             self.tracking.asks_request(session)
 
     def _schedule(self, session: Session, *, must_fetch: bool) -> None:
         """Hands a request to the scheduler, or as much of it as may be one transaction over several shards."""
-        is_pipeline = session.step_end(0) < len(session.routes)
-        if is_pipeline and (session.watches or session.kinds & (WATCH | BLOCKING)) and self._cut_to_one_shard(session):
+        request = session.request
+        is_pipeline = request.step_end(0) < len(request.routes)
+        if is_pipeline and (request.watches or request.kinds & (WATCH | BLOCKING)) and self._cut_to_one_shard(session):
             return
         # At the shards a read logs no misses, and below level 3 notifications would be announced shard by shard.
         is_unordered = self.conditions.config.data.notify_events != 0 and self.node.levels.active < AGREED_ORDER
         must_fetch = must_fetch or is_unordered or self.conditions.notes_misses
-        if is_pipeline and session.kinds & SCRIPT:
+        if is_pipeline and request.kinds & SCRIPT:
             _cut_to_fetch(session)
         home = 0 if must_fetch else self.homes.choose(session)
         if home:
-            session.mode = HOME
+            request.set_mode(HOME)
             self.requests.queue(session, home)
             return
-        session.mode = ALONE if session.mode == HOME else session.mode
+        if request.mode == HOME:
+            request.set_mode(ALONE)
         if not must_fetch and self.scheduler.add(session, must_fetch=False):
             self._note_reads(session)
             return
@@ -199,11 +204,12 @@ class Router:
 
     def _cut_to_one_shard(self, session: Session) -> bool:
         """Shortens a pipeline to its first steps that are for one shard, at least one, and routes that."""
-        if session.step_end(0) == len(session.routes):
+        request = session.request
+        if request.step_end(0) == len(request.routes):
             return False
-        session.hand_back(session.step_end(0) if session.mode == FETCHED else self._one_shard_count(session))
+        session.hand_back(request.step_end(0) if request.mode == FETCHED else self._one_shard_count(request))
         if self.paths.is_redirected_pipeline(session):  # that shard is not led here, so each step may be redirected
-            session.hand_back(session.step_end(0))
+            session.hand_back(request.step_end(0))
         self.start(session)
         return True
 
@@ -229,17 +235,17 @@ class Router:
         shard, count = self.paths.snapshot_prefix(session)
         _cut_reads(session, count)
         self._note_reads(session)
-        self.snapshot.read(shard, session)
+        self.snapshot.read(shard, session.request)
         self.note_ts(session, self.shards.snapshot.ts)
         self.requests.end(session)
 
     def _refuse(self, session: Session) -> None:
         """Answers a request's first command with an error, in place of running it."""
-        error = self.paths.refusal(session, session.routes[0], session.commands[0])
+        request = session.request
+        error = self.paths.refusal(session, request.routes[0], request.commands[0])
         assert error is not None
         session.hand_back(1)
-        session.fail(encode(self.accounts.stats.error_reply(error), session.protocol))
-        session.is_refused = True
+        request.refuse(encode(self.accounts.stats.error_reply(error), session.protocol))
         self.requests.end(session)
 
     def coordinate(
@@ -256,50 +262,49 @@ class Router:
         if session.awaits_fence(parts):
             self.retry_later(session, again)
             return
-        session.state, session.errand = State.SCHEDULED, Errand(then, again)
-        ticket = Ticket(self.shards.node, self.shards.incarnation, session.id, session.sequence, 0)
+        session.request.schedule()
+        session.request.set_errand(None, Errand(then, again))
+        ticket = Ticket(self.shards.node, self.shards.incarnation, session.id, session.request.sequence, 0)
         self.scheduler.coordinate(ticket, parts, session, is_read_only=is_read_only)
 
     # -- the one completion
 
     def finish(self, session: Session, ts: int) -> None:
         """A request has its result, which is as of a timestamp."""
-        session.state, session.batch = State.PARKED if session.stop == PARKED else State.IDLE, None
-        is_void = not session.count and session.blocked_on is None and len(session.routes) > 0
-        if is_void and session.part is None:
+        request = session.request
+        request.finish(ts)
+        is_void = not request.count and request.blocked_on is None and len(request.routes) > 0
+        if is_void and request.part is None:
             self._start_again(session)
             return
-        session.since = 0.0
-        if len(session.replies) > KEPT_REPLY_BYTES_MAX and session.is_write and session.blocked_on is None:
+        if request.notes is not None or request.then is not None:
+            session.wait.restart()
+        if len(request.replies) > KEPT_REPLY_BYTES_MAX and request.is_write and request.blocked_on is None:
             for local in self.shards.snapshot.local.values():  # this request is never sent again
-                local.requests.drop_reply(self.shards.incarnation, session.id, session.sequence)
-        self.note_ts(session, ts)
-        if ts:  # a request that ends again, behind a follow-up, has none
-            # A result that the deduplication table has kept comes with a later timestamp than its own.
-            session.result_ts = 0 if session.attempt > 1 and session.is_write else ts
-        if session.observe is not None:
-            session.observe(self.node.now() - session.waits_since)
-        if session.notes is not None and (self.metadata.follows_up(session) or self._awaits_tries(session)):
+                local.requests.drop_reply(self.shards.incarnation, session.id, request.sequence)
+        if ts > session.seen_ts or session.tracking is not None:
+            self.note_ts(session, ts)
+        if request.observe is not None:
+            request.observe(self.node.now() - session.wait.began)
+        if request.notes is not None and (self.metadata.follows_up(session) or self._awaits_tries(session)):
             return
-        then = session.then
+        then = request.then
         if then is not None:
-            session.then = None
+            request.continue_with(None)
             then()
             return
-        replies, count = session.replies, session.count
-        if not session.is_refused:
+        replies, count = request.replies, request.count
+        if not request.is_refused:
             self.accounts.count_request(session, 0, count)
-        if session.kinds & (_ON_CONNECTION | EXEC | SCRIPT) or len(self.conditions.monitors.sessions) > 0:
+        if request.kinds & (_ON_CONNECTION | EXEC | SCRIPT) or len(self.conditions.monitors.sessions) > 0:
             self._follow(session)
-        if count < len(session.commands):
+        if count < len(request.commands):
             session.hand_back(count)
-        elif count >= session.cut_max:
-            session.cut_max = min(2 * count, COMMANDS_MAX)
         if count:
-            session.judge_answers(len(replies), count)
-        if session.asides is not None:
-            replies = self._run_asides(session, session.asides)
-        notes = session.notes
+            session.judge_answers(len(replies), count, COMMANDS_MAX)
+        if request.asides is not None:
+            replies = self._run_asides(session, request.asides)
+        notes = request.notes
         if notes is not None and len(notes.long_ranges) > 0:
             self.long_replies.begin(session, replies, notes.long_ranges)
         else:
@@ -308,27 +313,28 @@ class Router:
     def _run_asides(self, session: Session, asides: Asides) -> bytes:
         """Runs an answered request's CLIENT REPLY and CLIENT CACHING. Returns the replies that its client wants."""
         wanted: list[bytes] = []
-        for at, data in enumerate(split_array(b"*%d\r\n%b" % (session.count, session.replies))):
+        for at, data in enumerate(split_array(b"*%d\r\n%b" % (session.request.count, session.request.replies))):
             for route, argv in asides.get(at, []):
                 reply = self.leader.handlers.call_own(session, route, argv)
                 self.accounts.count(session, route, argv, 0)
-                if reply is not NO_REPLY and session.reply_mode not in ("off", "skip"):
+                if reply is not NO_REPLY and not session.is_quiet():
                     wanted.append(encode(reply, session.protocol))
                 session.end_command()
-            if session.reply_mode not in ("off", "skip"):
+            if not session.is_quiet():
                 wanted.append(data)
             session.end_command()
         if session.tracking is not None:
             session.tracking.is_caching = False
-        session.is_silent = False
+        session.wait.unmute()
         return b"".join(wanted)
 
     def _awaits_tries(self, session: Session) -> bool:
         """Has a request wait until the clients that it may have woken have tried their commands, as a leader's batch
         does by itself. Returns whether there are any; the request ends again then."""
-        names, table = session.own_notes().awaited, self.slots.table
-        is_try = session.routes[0].kind == BLOCKING
-        has_own_commands = session.before is not None  # clients are served behind its block's last command
+        request = session.request
+        names, table = request.own_notes().awaited, self.slots.table
+        is_try = request.routes[0].kind == BLOCKING
+        has_own_commands = request.before is not None  # clients are served behind its block's last command
         if not names or has_own_commands or self.node.levels.active < (CHAINED_TRIES if is_try else AGREED_ORDER):
             return False
         shard, end = table.shard_of(names[0][1]), partial(self.requests.end, session)
@@ -341,57 +347,66 @@ class Router:
 
     def note_ts(self, session: Session, ts: int) -> None:
         """What a session is answered is as of this timestamp."""
+        request = session.request
         if ts > session.seen_ts:
-            session.seen_ts = ts
+            session.see(ts)
         if session.tracking is not None:
-            if session.attempt > 1 and session.is_write:  # a result from the deduplication table is older than `ts`
+            if request.attempt > 1 and request.is_write:  # a result from the deduplication table is older than `ts`
                 self.tracking.tell(session, session.tracking.reading)
             self.tracking.answered(session, ts)
 
     def _follow(self, session: Session) -> None:
         """Does on the connection what the answered commands say, and shows them to MONITOR."""
-        monitors, notes = self.conditions.monitors, session.notes
-        is_shown = not monitors.sessions or session.is_shown
-        if is_shown and not session.kinds & _ON_CONNECTION and not session.watches and session.tracking is None:
+        request = session.request
+        monitors, notes = self.conditions.monitors, request.notes
+        is_shown = not monitors.sessions or request.is_shown
+        if is_shown and not request.kinds & _ON_CONNECTION and not request.watches and session.tracking is None:
             return
-        for at in range(session.count):
-            for route, argv in [] if is_shown or session.asides is None else session.asides.get(at, []):
+        for at in range(request.count):
+            for route, argv in [] if is_shown or request.asides is None else request.asides.get(at, []):
                 monitors.feed(session, route.row, argv)
-            route, argv = session.routes[at], session.commands[at]
+            route, argv = request.routes[at], request.commands[at]
             if route.kind == SELECT:
-                session.database = session.context_at(at + 1)[0]
+                session.select(request.context_at(at + 1)[0])
             elif route.kind & (EXEC | UNWATCH):
-                session.watch_marks.clear()
-            elif route.kind == WATCH and session.stop != Stop.FAILED:
+                session.unwatch()
+            elif route.kind == WATCH and request.stop != Stop.FAILED:
                 for name in [(session.database, key) for key in argv[1:]]:
                     is_dirty = notes is not None and name in notes.dirty
-                    session.watch_marks.setdefault(name, 0 if is_dirty else session.result_ts)
+                    session.watch(name, 0 if is_dirty else request.result_ts)
             if not is_shown:
                 monitors.feed(session, route.row, argv)
-        if session.tracking is not None and session.is_noted and len(session.routes) == 1 and session.kinds & SCRIPT:
+        if session.tracking is not None and request.is_noted and len(request.routes) == 1 and request.kinds & SCRIPT:
             self.tracking.script_ended(session)
 
     def _start_again(self, session: Session) -> None:
         """Nothing of a request has run."""
-        if session.stop == Stop.INDEXING:
-            session.stop, session.since = Stop.NONE, 0.0
+        request = session.request
+        if session.closing_reason is not None:
+            self.clients.end(session, session.closing_reason)
+            return
+        if request.stop == Stop.INDEXING:
+            request.stop_with(Stop.NONE)
+            session.wait.restart()
             self.retry_later(session, partial(self._start_again, session))
             return
-        if session.stop == Stop.ELSEWHERE:
-            session.hand_back(session.step_end(0))
-            session.mode = HOME
-        elif session.stop == Stop.DECLINED:
-            session.hand_back(session.step_end(0))
-            session.mode = ALONE if session.mode < ALONE or session.mode == HOME else FETCHED
-        session.is_recorded = False
-        if session.routes[0].kind == WATCH and not self.slots.table.shard_of_all(session.commands[0][1:]):
+        if request.stop == Stop.ELSEWHERE:
+            session.hand_back(request.step_end(0))
+            request.set_mode(HOME)
+        elif request.stop == Stop.DECLINED:
+            session.hand_back(request.step_end(0))
+            request.set_mode(ALONE if request.mode < ALONE or request.mode == HOME else FETCHED)
+        request.start_over()
+        if request.routes[0].kind == WATCH and not self.slots.table.shard_of_all(request.commands[0][1:]):
             self._watch_again(session)
-        elif session.stop != Stop.SPLIT or not self._cut_to_one_shard(session):
+        elif request.stop != Stop.SPLIT or not self._cut_to_one_shard(session):
             self.start(session)
 
     def _watch_again(self, session: Session) -> None:
         """The keys of a WATCH have moved apart, so it has to ask shard by shard (`transactions`)."""
-        then, session.then, session.count = session.then, None, 0
+        then = session.request.then
+        session.request.continue_with(None)
+        session.request.set_replies(b"", 0)
         if then is not None:
             then()
         else:
@@ -440,7 +455,7 @@ class Router:
                 self._take_member(member)
             ended, requests.ended = requests.ended, []
             for session in ended:
-                if session.state is State.ENDED:
+                if session.request.state is State.ENDED:
                     self.finish(session, 0)
         self._now = 0.0
 
@@ -449,10 +464,11 @@ class Router:
         for request in batch.requests:
             if request.batch is not batch:
                 continue
-            if isinstance(request, Session):
-                self.finish(request, batch.ts)
+            if isinstance(request, ClientRequest):
+                if request.session is not None:
+                    self.finish(request.session, batch.ts)
             elif session := self.requests.find(batch.incarnation, request.id, request.sequence, request.attempt):
-                session.take_from(request)
+                session.request.take_from(request)
                 self.finish(session, batch.ts)
 
     def batch_answered(self, sender: NodeId, message: BatchAnswered) -> None:
@@ -463,7 +479,7 @@ class Router:
         for at, id in enumerate(message.sessions):
             session = self.requests.find(incarnation, id, sequences[at], attempts[at])
             if session is not None:
-                session.take(results[at])
+                session.request.take(results[at])
                 self.finish(session, ts)
         self._now = 0.0
 
@@ -473,7 +489,7 @@ class Router:
             session = self.requests.find(vote.incarnation, id, vote.sequences[at], 1)
             outcome = None if session is None else self.requests.fast_path.count(session, sender, vote, at)
             if session is not None and outcome is not None:
-                session.take(outcome[0])
+                session.request.take(outcome[0])
                 self.finish(session, outcome[1])
 
     def _take_from_shards(self) -> None:
@@ -495,8 +511,8 @@ class Router:
             session = self.requests.find(ticket.incarnation, ticket.session, ticket.sequence, ticket.attempt)
             if session is None:
                 self.requests.fences.note_response(ticket, is_answered=False)
-            elif session.state is not State.QUEUED:
-                session.state, session.batch = State.UNSENT, None
+            elif session.request.state is not State.QUEUED:
+                session.request.stall()
 
     def _take(self, result: Reply | Finished) -> None:
         """A request that was a transaction of its own, or an operation, is over."""
@@ -506,24 +522,25 @@ class Router:
         if session is None:
             self.requests.fences.note_response(ticket, is_answered=True)
             return
-        errand = session.errand
+        errand = session.request.errand
         if isinstance(result, Finished) and result.verdict is not Verdict.DONE:
             self._settle(session, result.verdict, result.results)
         elif isinstance(result, Reply) and is_moved(result.results):
-            self._send_on(session, {session.shard: result.results})
+            self._send_on(session, {session.request.shard: result.results})
         elif errand is None:
             assert isinstance(result, Reply)
-            session.take_encoded(result.results)
+            session.request.take_encoded(result.results)
             self.finish(session, result.ts)
         else:
-            if isinstance(result, Finished) or session.shard != METADATA:
+            if isinstance(result, Finished) or session.request.shard != METADATA:
                 self.note_ts(session, result.ts)
-            session.state, session.errand, session.part, session.since = State.IDLE, None, None, 0.0
+            session.request.take_back()
+            session.wait.restart()
             errand.then(result)
 
     def _take_member(self, member: Member) -> None:
         if member.is_live() and member.verdict is Verdict.DONE:
-            member.session.take_from(member.request)
+            member.session.request.take_from(member.request)
             self.finish(member.session, member.ts)
         elif member.is_live():
             self._settle(member.session, member.verdict, {})
@@ -541,14 +558,12 @@ class Router:
 
     def _send_on(self, session: Session, results: Mapping[int, bytes]) -> None:
         """Some keys are in another shard, and nothing was done."""
-        errand = session.errand
-        session.state, session.errand, session.part, session.batch = State.IDLE, None, None, None
-        session.stop = Stop.NONE
+        errand = session.request.take_back()
+        session.request.note_redirection()
         for shard, moved in results.items():
             self.slots.follow_redirection(shard, decode_moved(moved))
         again: Callable[[], None] = partial(self._start_again, session) if errand is None else errand.again
-        session.redirections += 1
-        if session.redirections <= REDIRECTIONS_MAX:
+        if session.request.redirections <= REDIRECTIONS_MAX:
             again()
         else:
             self.retry_later(session, again)
@@ -568,8 +583,8 @@ class Router:
             if session.closed_reason is not None:
                 continue
             if self.requests.is_overdue(session, self.node.now()):
-                session.attempt = 0  # no leader has it
-                self.requests.time_out(session, session.count > 0)
+                session.request.begin()  # no leader has it
+                self.requests.time_out(session, session.request.count > 0)
             else:
                 again()
         for session in self.requests.tick():
@@ -581,14 +596,13 @@ class Router:
 
 def _cut_to_fetch(session: Session) -> None:
     """Shortens a pipeline that runs in a workspace."""
+    request = session.request
     end = 0
     for _ in range(FETCHED_STEPS_MAX):
-        end = session.step_end(end) if end < len(session.routes) else end
+        end = request.step_end(end) if end < len(request.routes) else end
     session.hand_back(end)
 
 
 def _cut_reads(session: Session, count: int) -> None:
     """Cuts a READONLY session's request behind its first reads. The writes behind them stay one request."""
-    cut_max = session.cut_max if session.is_write else 0
-    session.hand_back(count)
-    session.cut_max = cut_max or session.cut_max
+    session.hand_back(count, is_lasting=not session.request.is_write)

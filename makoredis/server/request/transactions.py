@@ -29,13 +29,13 @@ from makoredis.server.request.accounts import NULLS
 from makoredis.server.request.cutter import watches_of
 from makoredis.server.request.router import Router
 from makoredis.server.request.waiting import Waiting
+from makoredis.server.sessions.client import Client
+from makoredis.server.sessions.modes import Queued
 from makoredis.server.sessions.request import ALONE, NO_NANOS, NO_STOP
 from makoredis.server.sessions.session import Session
 from makoredis.server.settings.replication import SharedSettings
 from resp.encode import encode
 from resp.replies import OK, Error
-
-Queued = list[tuple[Route, list[bytes]]]
 
 _CHANGES_SESSION: Final = frozenset(("SELECT", "HELLO", "AUTH"))
 """They decide where the commands behind them run, how those are answered, and who may run them."""
@@ -46,12 +46,14 @@ _DROPS_INDEX: Final = frozenset(("FT.DROPINDEX", "FT.DROP", "FT._DROPINDEXIFX"))
 """They are on keys, but change a definition too, which is a second commit."""
 
 
-def _behind(session: Session, route: Route, argv: list[bytes]) -> Session:
-    """What a connection will be like behind one of `_CHANGES_SESSION`: a copy with its user, database and protocol."""
-    copy = Session(session.id, None, session.address, session.laddress, session.connected_at)
-    copy.caller, copy.authenticated = session.caller, session.authenticated
-    copy.database, copy.protocol = session.database, session.protocol
-    copy.name, copy.last_command = session.name, session.last_command
+def _behind(client: Client, route: Route, argv: list[bytes]) -> Client:
+    """What a client will be like behind one of `_CHANGES_SESSION`: a copy with its user, database and protocol."""
+    copy = Client(client.id, client.address, client.laddress)
+    copy.act_for(client.caller, client.login)
+    copy.select(client.database)
+    copy.set_protocol(client.protocol)
+    copy.set_name(client.name)
+    copy.note_command(client.last_command)
     try:
         route.handler(copy, *argv[route.skip :])
     except ClientError as error:
@@ -90,11 +92,11 @@ def look_for_record(
     if key is None:
         return False
     routes = router.leader.handlers.routes
-    session.clear()
+    session.request.clear()
     commands = [[b"MULTI"], [CONDITIONAL_EXEC, b"NX", key]]
-    session.set_commands([routes.by_name["MULTI"], routes.conditional_exec], commands)
-    session.is_write = True  # a snapshot may lack the record
-    session.then = lambda: then(not session.replies.endswith(b"*0\r\n"))
+    session.request.set_commands([routes.by_name["MULTI"], routes.conditional_exec], commands)
+    session.request.set_write(True)  # a snapshot may lack the record
+    session.request.continue_with(lambda: then(not session.request.replies.endswith(b"*0\r\n")))
     router.start(session)
     return True
 
@@ -110,6 +112,8 @@ class Transactions:
         self.router = router = waiting.router
         self.node = router.node
         self.shards = router.shards
+        self.recalls: dict[int, list[tuple[list[Session], Callable[[], None]]]] = {}
+        """By session, for each command of its block that ends others' commands: their sessions, and what follows."""
 
     def watch(self, session: Session, keys: list[bytes]) -> None:
         """Remembers when the keys were last written, as far as their leaders know. One shard is asked at a time."""
@@ -120,16 +124,16 @@ class Transactions:
         own = next(iter(divide(self.shards.slots, names).values()))
 
         def answered() -> None:
-            if session.stop == Stop.FAILED:
-                self.router.clients.reply(session, session.replies)
+            if session.request.stop == Stop.FAILED:
+                self.router.clients.reply(session, session.request.replies)
                 return
-            if session.count:  # else the keys have moved apart
-                session.watch_marks.update(dict.fromkeys(own, session.result_ts))
+            for name in own if session.request.count else []:  # else the keys have moved apart
+                session.watch(name, session.request.result_ts)
             self.watch(session, keys)
 
-        session.clear()
-        session.set_commands([self.handlers.routes.by_name["WATCH"]], [[b"WATCH", *[key for _, key in own]]])
-        session.then = answered
+        session.request.clear()
+        session.request.set_commands([self.handlers.routes.by_name["WATCH"]], [[b"WATCH", *[key for _, key in own]]])
+        session.request.continue_with(answered)
         self.router.start(session)
 
     def has_dirty_watch(self, session: Session) -> bool:
@@ -152,17 +156,17 @@ class Transactions:
         if session.tracking is not None:
             self.router.tracking.asks(session, [each for each in queued if each[0].is_on_keys()])
         if not block.places and not watches and not conditions:
-            session.set_result(b"+OK\r\n*0\r\n", 2, NO_NANOS, NO_STOP)
+            session.request.set_result(b"+OK\r\n*0\r\n", 2, NO_NANOS, NO_STOP)
             block.finish()
             return
         key = _record_key(queued) if watches else None
-        session.watches = watches
-        session.then = block.finish if key is None else partial(self._finish_watched, block, key)
+        session.request.set_watches(watches)
+        session.request.continue_with(block.finish if key is None else partial(self._finish_watched, block, key))
         self.router.start(session)
 
     def _show(self, session: Session, block: Queued) -> None:
         """Shows MONITOR a block, each command with the database that it will run on."""
-        seen = session
+        seen: Client = session
         for route, argv in block:
             if route.name == "SELECT":
                 seen = _behind(seen, route, argv)
@@ -186,7 +190,7 @@ class Transactions:
 
     def _replay(self, session: Session, queued: Queued, key: bytes, error: ClientError | None) -> None:
         """Answers a block from its record. Without one, the reply is the error, or else null."""
-        session.clear()
+        session.request.clear()
         block = _Block(self, session, queued, _never(key))
 
         def answered() -> None:
@@ -195,7 +199,7 @@ class Transactions:
             else:
                 block.finish()
 
-        session.then = answered
+        session.request.continue_with(answered)
         self.router.start(session)
 
     def _check_guards(self, session: Session, queued: Queued, conditions: list[bytes]) -> None:
@@ -238,7 +242,8 @@ class _Block:
     def _make_request(self, conditions: list[bytes]) -> None:
         owner, session, by_name = self.owner, self.session, self.owner.handlers.routes.by_name
         has_definitions = any(is_routed(each, owner.node) for each, _ in self.queued if each.reach is Reach.DEFINITIONS)
-        routes, commands, seen = [by_name["MULTI"]], [[b"MULTI"]], session
+        routes, commands = [by_name["MULTI"]], [[b"MULTI"]]
+        seen: Client = session
         switches = {0: (session.database, session.protocol)}
         logins = {0: session.caller}
         has_own = needs_place = subscribes = False
@@ -264,12 +269,12 @@ class _Block:
         if conditions:  # their keys are in the database in which the block begins
             last, words = owner.handlers.routes.conditional_exec, [CONDITIONAL_EXEC, *conditions]
             switches[len(routes)] = (session.database, seen.protocol)
-        session.set_commands([*routes, last], [*commands, words])
+        session.request.set_commands([*routes, last], [*commands, words])
         if self._own:
-            session.mode, session.switches, session.logins = ALONE, switches, logins
+            session.request.set_mode(ALONE)
+            session.request.set_switches(switches, logins)
         if has_own:
-            session.before, session.is_interleaved = self._before, needs_place or subscribes
-            session.is_write = session.is_write or session.is_interleaved  # so it runs under its locks
+            session.request.interleave(self._before, needs_place or subscribes)
 
     def _is_in_request(self, route: Route, has_definitions: bool) -> bool:
         if route.kind == GUARD or (has_definitions and route.reach is Reach.DEFINITIONS):
@@ -281,17 +286,16 @@ class _Block:
         session = self.session
         if self._is_over or session.closed_reason is not None:
             return  # the client has given up
-        if session.late_pushes is None:
-            session.late_pushes = []
+        session.hold_pushes()
         listens = session.subscription_count() > 0
         self._run_own(self.places[at - 1] if at <= len(self.places) else len(self.queued))
         if not listens and session.subscription_count():
-            session.hears_after_ts = ts
+            session.subscriptions.hear_after(ts)
 
     def _run_own(self, end: int) -> None:
         """Runs the own commands before a position that have not run yet."""
         session, owner = self.session, self.owner
-        session.in_exec = len(self.queued)
+        session.set_in_exec(len(self.queued))
         for at in range(self._done, end):
             route, argv = self.queued[at]
             if at in self._own:
@@ -300,11 +304,12 @@ class _Block:
                 self._replies[at] = b"" if reply is NO_REPLY else encode(reply, session.protocol)
                 owner.router.accounts.count(session, route, argv, int((monotonic() - started) * 1e9))
             self._caching.follow(route, argv)
-        self._done, session.in_exec = max(self._done, end), 0
+        self._done = max(self._done, end)
+        session.set_in_exec(0)
 
     def outcome(self) -> bytes:
         """EXEC's reply in the request's result."""
-        return self.session.replies[len(self.session.replies_of_step(0, b"")) :]
+        return self.session.request.replies[len(self.session.request.replies_of_step(0, b"")) :]
 
     def finish(self) -> None:
         """The request has its result: puts the replies together, in order."""
@@ -317,26 +322,25 @@ class _Block:
             router.accounts.count_errors(session)
         if has_run and self._own:
             self._run_own(len(self.queued))
-            sizes, end = session.sizes or [], len(data)
+            sizes, end = session.request.sizes or [], len(data)
             for at, size in zip(reversed(self.places), reversed(sizes)):
                 self._replies[at], end = data[end - size : end], end - size
             replies = [reply for _, reply in sorted(self._replies.items()) if reply]
             data = b"*%d\r\n%b" % (len(replies), b"".join(replies))
-        if session.hears_after_ts and not self.owner.shards.slots.sole_shard():
-            router.clients.defer(partial(setattr, session, "hears_after_ts", 0))  # other shards have other clocks
-        reply = partial(self._reply, data, has_run, session.close_after_reply)
-        if self.owner.waiting.after_end([each for targets, _ in session.recalls for each in targets], reply):
-            session.close_after_reply = False
-            router.clients.hold(session)
+        if session.subscriptions.hears_after_ts and not self.owner.shards.slots.sole_shard():
+            router.clients.defer(partial(session.subscriptions.hear_after, 0))  # other shards have other clocks
+        recalls = self.owner.recalls.pop(session.id, [])
+        reply = partial(self._reply, data, has_run, [then for _, then in recalls])
+        if self.owner.waiting.after_end([each for targets, _ in recalls for each in targets], reply):
+            router.clients.waits.hold(session)
         else:
             reply()
 
-    def _reply(self, data: bytes, has_run: bool, closes: bool) -> None:
+    def _reply(self, data: bytes, has_run: bool, follow_ups: list[Callable[[], None]]) -> None:
         """Sends EXEC's reply, once no leader can serve the blocking commands that the block has ended."""
         session, router = self.session, self.owner.router
-        session.close_after_reply = session.close_after_reply or closes
-        while session.recalls:
-            session.recalls.pop()[1]()
+        for follow_up in follow_ups:
+            follow_up()
         if session.id in self.owner.settings.in_exec:
             self.owner.settings.reply_to_exec(session, data)
         else:

@@ -17,8 +17,6 @@ leader answers, the command outlasts its timeout, because an element may have be
 
 from collections.abc import Callable
 from functools import partial
-from heapq import heappop, heappush
-from itertools import count
 
 from makoredis.base.ids import NodeId, ShardId
 from makoredis.base.record import changed
@@ -30,12 +28,14 @@ from makoredis.server.lookup.keys import Name, divide
 from makoredis.server.lookup.routes import Route
 from makoredis.server.request.router import Router
 from makoredis.server.request.waits import UNBLOCKED
+from makoredis.server.sessions.client_request import State
+from makoredis.server.sessions.connection import SENDING, Input
 from makoredis.server.sessions.request import SIGNED
-from makoredis.server.sessions.session import Session, State, Wait
+from makoredis.server.sessions.session import Session
+from makoredis.server.sessions.wait import Job, Wait
 from makoredis.server.state.conditions import Conditions
 from makoredis.server.state.outage import blocking_seconds, ends_by_close
 from makoredis.server.turn.clock import TurnClock
-from makoredis.server.turn.timer import Timer
 from makoredis.server.users.user import User
 from resp.encode import encode
 
@@ -49,19 +49,20 @@ _POPS = frozenset(("BLPOP", "BRPOP", "BZPOPMIN", "BZPOPMAX"))
 """Their arguments are keys and a timeout."""
 
 
-class BlockedClient:
+class BlockedClient(Job):
     """A blocking command from its first try to its reply."""
 
     def __init__(
         self,
+        owner: "Waiting",
         session: Session,
         route: Route,
         asked: list[bytes],
         argv: list[bytes],
         began: float,
-        is_silent: bool,
         is_caching: bool,
     ) -> None:
+        self.owner = owner
         self.session = session
         self.route = route
         self.asked = asked
@@ -69,7 +70,6 @@ class BlockedClient:
         self.argv = argv
         """For the next try."""
         self.began = began
-        self.is_silent = is_silent
         self.is_caching = is_caching
         """Whether CLIENT CACHING was said of it."""
         self.blocked: Blocked | None = None
@@ -98,14 +98,41 @@ class BlockedClient:
         keys = self.route.row.keys(self.argv) if self.blocked is None else self.blocked.keys
         return [(self.session.database, key) for key in keys]
 
+    def recall(self) -> None:
+        self.owner.withdraw(self.session)
+
+    def forget(self) -> None:
+        self.owner.forget(self.session)
+
+    def has_alarm(self, when_ms: int) -> bool:
+        return when_ms == self.deadline_ms or (self.blocked is not None and when_ms == self.blocked.again_ms)
+
+    def on_alarm(self, when_ms: int) -> None:
+        self.owner.on_alarm(self, when_ms)
+
+
+def _may_be_gone(session: Session) -> bool:
+    return session.connection.peer is not SENDING or session.connection.input is Input.PAUSED
+
+
+def _has_ended(session: Session, job: Job | None) -> bool:
+    if session.closing_reason is not None:
+        return session.closed_reason is not None
+    return job is None or session.wait.job is not job
+
+
+def waiter_of(session: Session) -> BlockedClient | None:
+    """Returns the blocking command that a session is in."""
+    job = session.wait.job
+    return job if isinstance(job, BlockedClient) else None
+
 
 class Waiting:
-    """All clients of this node that are in a blocking command."""
+    """Runs the blocking commands of this node's clients. Each is the job of its session's wait."""
 
-    def __init__(self, clock: TurnClock, timer: Timer, conditions: Conditions, router: Router) -> None:
+    def __init__(self, clock: TurnClock, conditions: Conditions, router: Router) -> None:
         self.node = node = router.node
         self.clock = clock
-        self.timer = timer
         self.conditions = conditions
         self.router = router
         self.stats = router.accounts.stats
@@ -113,22 +140,21 @@ class Waiting:
         self.tracking = router.tracking
         self.requests = router.requests
         self.shards = node.shards
-        self.waiters: dict[int, BlockedClient] = {}
-        """By session."""
+        self.waits = router.clients.waits
         self.woken: list[BlockedClient] = []
         self._served: list[BlockedClient] = []
         """By their leaders. They end behind the turn's other results, which may hold the rest of the pusher's block."""
         self._idle: dict[int, tuple[BlockedClient, int]] = {}
         """By session, its last command and its protocol then, if that was a pop that waited for several shards."""
-        self._blocked_ids: set[int] = set()
-        """Those of `waiters` that have found nothing."""
-        self._watches: list[tuple[list[BlockedClient], float, Callable[[], None]]] = []
+        self._blocked_count = 0
+        """How many commands have found nothing, and have not ended."""
+        self._watches: list[tuple[list[tuple[Session, Job | None]], float, Callable[[], None]]] = []
         """Each call of `after_end` has the commands that may not have ended, its deadline, and its callback."""
-        self._times: list[tuple[int, int, int]] = []
-        """A heap of Unix milliseconds, a serial number and a session: when a client may have something due."""
-        self._serials = count()
         self._leaders_version = -1
         """`Leaders.version` when all registrations were made; -1: some have to be repeated."""
+
+    def waiters(self) -> list[BlockedClient]:
+        return [waiter for waiter in map(waiter_of, self.waits.requesting()) if waiter is not None]
 
     def start(self, session: Session, route: Route, argv: list[bytes]) -> None:
         """Tries a command; it waits if it has to."""
@@ -138,10 +164,9 @@ class Waiting:
         if refusal is not None:
             session.answer(self.stats.error_reply(refusal))
             return
-        is_silent = session.reply_mode in ("off", "skip")
         is_caching = session.tracking is not None and session.tracking.is_caching
-        waiter = BlockedClient(session, route, argv, argv, self.node.now(), is_silent, is_caching)
-        self.waiters[session.id] = waiter
+        waiter = BlockedClient(self, session, route, argv, argv, self.node.now(), is_caching)
+        session.wait.set_job(waiter)
         blocked = self._expected(waiter)
         if blocked is None:
             self._try(waiter)
@@ -153,7 +178,7 @@ class Waiting:
         """What a try would most likely say, if the command repeats a pop that had to wait; the keys in any order."""
         session, argv = waiter.session, waiter.argv
         idle = self._idle.pop(session.id, None)
-        if idle is None or session.tracking is not None or session.has_ended or session.is_ahead:
+        if idle is None or session.tracking is not None or _may_be_gone(session):
             return None
         last, protocol = idle
         is_alike = last.route is waiter.route and protocol == session.protocol and last.asked[-1] == argv[-1]
@@ -172,13 +197,14 @@ class Waiting:
             session.tracking.is_caching = waiter.is_caching
             self.tracking.asks(session, [(waiter.route, waiter.argv)], is_retry=waiter.blocked is not None)
             session.tracking.is_caching = False
-        session.clear()
+        session.request.clear()
+        session.wait.restart()
         argv = self._shortened(waiter)
         waiter.is_shortened = argv is not waiter.argv
-        session.set_commands([waiter.route], [argv])
-        if waiter.is_shortened and session.shard_in(self.shards.slots.table):
-            session.mode = SIGNED  # so that it is not parked
-        session.then = partial(self._on_result, waiter)
+        session.request.set_commands([waiter.route], [argv])
+        if waiter.is_shortened and session.request.shard_in(self.shards.slots.table):
+            session.request.set_mode(SIGNED)  # so that it is not parked
+        session.request.continue_with(partial(self._on_result, waiter))
         self.router.start(session)
 
     def _shortened(self, waiter: BlockedClient) -> list[bytes]:
@@ -202,34 +228,35 @@ class Waiting:
     @staticmethod
     def _needs_whole_try(waiter: BlockedClient) -> bool:
         """Whether the wait may end as soon as a try has found nothing."""
-        return waiter.ends_with is not None or waiter.session.has_ended or waiter.session.is_ahead
+        return waiter.ends_with is not None or _may_be_gone(waiter.session)
 
     def _begin_try(self, waiter: BlockedClient) -> None:
         waiter.is_trying, waiter.tried_at = True, self.node.now()
 
     def _on_result(self, waiter: BlockedClient) -> None:
         """A try is over, or the leader has served the parked request."""
-        session, blocked = waiter.session, waiter.session.blocked_on
-        is_from_queue, waiter.parked_attempt = 0 < waiter.parked_attempt == session.attempt, 0
+        session, request, blocked = waiter.session, waiter.session.request, waiter.session.request.blocked_on
+        is_from_queue, waiter.parked_attempt = 0 < waiter.parked_attempt == session.request.attempt, 0
         waiter.is_trying = False
-        waiter.nanos += sum([self.router.accounts.count_lookups(waiter.route, each) for each in session.nanos])
-        if session.count:
+        waiter.nanos += sum([self.router.accounts.count_lookups(waiter.route, each) for each in request.nanos])
+        if session.request.count:
             self.router.accounts.count_errors(session)
             if is_from_queue:
-                waiter.known_by.pop(session.shard, None)
+                waiter.known_by.pop(session.request.shard, None)
                 waiter.is_trying = True  # nothing else may end it
                 self._served.append(waiter)
             else:
-                self._end(waiter, session.replies)
+                self._end(waiter, session.request.replies)
         elif waiter.is_shortened and (blocked is None or self._needs_whole_try(waiter)):
             self._try(waiter)
         elif waiter.is_shortened and blocked is not None:
             self._on_blocked(waiter, changed(blocked, keys=waiter.argv[1:-1]))
         elif blocked is not None:
-            if session.stop == Stop.PARKED:
-                waiter.parked_attempt = session.attempt
-                waiter.known_by[session.shard] = (session.leader, session.term)
-                session.part, session.then = WAS_IT_EXECUTED, partial(self._on_result, waiter)
+            if session.request.stop == Stop.PARKED:
+                waiter.parked_attempt = session.request.attempt
+                waiter.known_by[session.request.shard] = (session.request.leader, session.request.term)
+                session.request.set_part(WAS_IT_EXECUTED)
+                session.request.continue_with(partial(self._on_result, waiter))
             self._on_blocked(waiter, blocked)
         elif waiter.ends_with is not None and waiter.blocked is not None:
             self._give_up(waiter)
@@ -240,15 +267,14 @@ class Waiting:
         session = waiter.session
         if waiter.blocked is None and blocked.timeout_ms:
             waiter.deadline_ms = self.clock.steady_ms + blocked.timeout_ms
-            self._look_at(waiter, waiter.deadline_ms)
+            self.waits.set_alarm(waiter.session, waiter.deadline_ms)
         if blocked.again_ms:  # a stream has named it by the wall clock
             blocked = changed(blocked, again_ms=blocked.again_ms + round(1000 * (self.clock.steady - self.clock.now)))
-            self._look_at(waiter, blocked.again_ms)
+            self.waits.set_alarm(waiter.session, blocked.again_ms)
+        self._blocked_count += waiter.blocked is None
         waiter.blocked, waiter.argv = blocked, blocked.words or waiter.argv
-        if session.id in self.waiters:
-            self._blocked_ids.add(session.id)
         waiter.woken_for.clear()
-        session.block(Wait.KEYS)
+        self.waits.enter(session, Wait.KEYS, waiter)
         if waiter.ends_with is not None:
             self.finish(session, waiter.ends_with)
             return
@@ -257,8 +283,8 @@ class Waiting:
             waiter.is_woken = waiter.is_woken and not is_exact(waiter.route.row.group)
         if waiter.is_woken:
             self.woken.append(waiter)
-        session.flush_late()
-        if session.has_ended or session.is_ahead:
+        session.release_pushes()
+        if _may_be_gone(session):
             self.clients.resume(session)  # to be closed if it is gone: it may never see what it waits for
 
     def _register(self, waiter: BlockedClient, *, is_renewal: bool) -> None:
@@ -271,7 +297,7 @@ class Waiting:
             if asked is None:
                 self._leaders_version = -1
             elif not is_renewal or waiter.known_by.get(shard) != asked:
-                who, keys = (self.shards.incarnation, session.id, session.sequence), [key for _, key in names]
+                who, keys = (self.shards.incarnation, session.id, session.request.sequence), [key for _, key in names]
                 self.shards.tell(NodeId(asked[0]), AwaitKeys(shard, asked[1], *who, session.database, keys, queue))
             waiter.known_by[shard] = asked
 
@@ -279,10 +305,10 @@ class Waiting:
 
     def wake(self, sender: NodeId, message: WakeWaiter) -> None:
         """A leader wakes a client."""
-        incarnation, waiter = self.shards.incarnation, self.waiters.get(message.session)
-        if message.incarnation != incarnation or waiter is None:
-            session = self.clients.by_id.get(message.session) if message.incarnation == incarnation else None
-            sequence = 1 << 62 if session is None else session.sequence
+        session = self.clients.by_id.get(message.session) if message.incarnation == self.shards.incarnation else None
+        waiter = None if session is None else waiter_of(session)
+        if waiter is None:
+            sequence = 1 << 62 if session is None else session.request.sequence
             self.shards.tell(sender, ForgetWaiter(message.shard, message.incarnation, message.session, sequence))
         else:
             if message.key is not None:
@@ -301,14 +327,14 @@ class Waiting:
         """Answers the clients that were served, and tries the commands of the woken ones."""
         served, self._served = self._served, []
         for waiter in served:
-            if self.waiters.get(waiter.session.id) is waiter:
-                self._end(waiter, waiter.session.replies)
+            if waiter.session.wait.job is waiter:
+                self._end(waiter, waiter.session.request.replies)
         messages, self.router.leader.woken = self.router.leader.woken, []
         for message in messages:
             self.wake(self.shards.node, message)
         woken, self.woken = self.woken, []
         for waiter in woken:
-            if self.waiters.get(waiter.session.id) is not waiter or waiter.is_trying:
+            if waiter.session.wait.job is not waiter or waiter.is_trying:
                 continue
             if not waiter.parked_attempt:
                 self._try(waiter)
@@ -318,50 +344,33 @@ class Waiting:
     def _recall(self, waiter: BlockedClient) -> None:
         """Ends the wait of a parked request: its next attempt takes it out of the leader's queue."""
         self._begin_try(waiter)
-        self.requests.queue(waiter.session, waiter.session.shard)
+        self.requests.queue(waiter.session, waiter.session.request.shard)
 
     def peer_connected(self, node: int) -> None:
         """Messages to and from a node may have been lost."""
-        for waiter in self.waiters.values():
+        for waiter in self.waiters():
             if any(asked is not None and asked[0] == node for asked in waiter.known_by.values()):
                 self._wake(waiter)
 
-    def _look_at(self, waiter: BlockedClient, when_ms: int) -> None:
-        if len(self._times) > 2 * len(self.waiters) + 1000:
-            self._times = sorted(each for each in self._times if self._is_awaited(each[0], each[2]))
-        heappush(self._times, (when_ms, next(self._serials), waiter.session.id))
-        self.timer.wake_at(when_ms)
-
-    def _is_awaited(self, when_ms: int, session_id: int) -> bool:
-        waiter = self.waiters.get(session_id)
-        if waiter is None:
-            return False
-        return when_ms == waiter.deadline_ms or (waiter.blocked is not None and when_ms == waiter.blocked.again_ms)
-
-    def next_deadline_ms(self) -> int | None:
-        """When `tick` may have something to do."""
-        return self._times[0][0] if self._times else None
+    def on_alarm(self, waiter: BlockedClient, when_ms: int) -> None:
+        """A command's timeout has come, or the time for which a stream has asked."""
+        if when_ms == waiter.deadline_ms:
+            self.finish(waiter.session, _AS_TIMEOUT)
+        elif self.conditions.is_paused():  # the try would write
+            assert waiter.blocked is not None
+            waiter.blocked = changed(waiter.blocked, again_ms=self.clock.steady_ms + _PAUSED_MS)
+            self.waits.set_alarm(waiter.session, waiter.blocked.again_ms)
+        else:
+            self._wake(waiter)
 
     def tick(self) -> None:
-        """Ends what has waited long enough, and registers with new leaders."""
-        while self._times and self._times[0][0] <= self.clock.steady_ms:
-            when_ms, _, session_id = heappop(self._times)
-            if self._is_awaited(when_ms, session_id):
-                waiter = self.waiters[session_id]
-                if when_ms == waiter.deadline_ms:
-                    self.finish(waiter.session, _AS_TIMEOUT)
-                elif self.conditions.is_paused():  # the try would write
-                    assert waiter.blocked is not None
-                    waiter.blocked = changed(waiter.blocked, again_ms=self.clock.steady_ms + _PAUSED_MS)
-                    self._look_at(waiter, waiter.blocked.again_ms)
-                else:
-                    self._wake(waiter)
+        """Registers with new leaders."""
         if self._watches:
             self._check_watches()
         version = self.shards.leaders.version() + self.shards.slots.set.version
         if version != self._leaders_version:
             self._leaders_version = version
-            for waiter in list(self.waiters.values()):
+            for waiter in self.waiters():
                 if not waiter.parked_attempt and not waiter.is_trying:
                     self._register(waiter, is_renewal=True)
 
@@ -369,7 +378,8 @@ class Waiting:
 
     def finish(self, session: Session, reply: bytes) -> None:
         """Ends a client's wait with a reply, unless the present try, or the leader, still serves it."""
-        waiter = self.waiters[session.id]
+        waiter = waiter_of(session)
+        assert waiter is not None
         waiter.ends_with = waiter.ends_with or reply
         if waiter.is_trying:
             return
@@ -379,42 +389,43 @@ class Waiting:
         if not waiter.parked_attempt:
             self._give_up(waiter)
             return
-        if session.leader == self.shards.node:  # what follows in this turn is not for it any more
-            self.router.leader.forget(self.shards.node, self._farewell(session, session.shard))
+        if session.request.leader == self.shards.node:  # what follows in this turn is not for it any more
+            self.router.leader.forget(self.shards.node, self._farewell(session, session.request.shard))
         self._recall(waiter)
 
     def withdraw(self, session: Session) -> None:
         """Returns a blocking command to its session's input, unless a leader has served it. Then it is answered."""
-        if session.id in self.waiters:
+        if waiter_of(session) is not None:
             self.finish(session, _WITHDRAWN)
 
     def after_end(self, sessions: list[Session], then: Callable[[], None]) -> bool:
-        """Calls `then` when the blocking commands of these sessions have ended, and their replies have left.
+        """Calls `then` when these sessions are closed or their blocking commands have ended, and the replies have left.
 
         It waits for at most one election timeout, by which time a leader that does not hear this node pops nothing for
-        it. Returns False, and calls nothing, if there is no such command.
+        it. Returns False, and calls nothing, if there is nothing to wait for.
         """
-        waiters, settings = [self.waiters[each.id] for each in sessions if each.id in self.waiters], self.node.settings
-        if waiters:
-            self._watches.append((waiters, self.node.now() + settings.election_ticks * settings.tick_seconds, then))
-        return len(waiters) > 0
+        pending = [(each, each.wait.job) for each in sessions if not _has_ended(each, each.wait.job)]
+        if pending:
+            settings = self.node.settings
+            self._watches.append((pending, self.node.now() + settings.election_ticks * settings.tick_seconds, then))
+        return len(pending) > 0
 
     def _check_watches(self) -> None:
         watches, self._watches = self._watches, []
-        for waiters, deadline, then in watches:
-            while waiters and self.waiters.get(waiters[-1].session.id) is not waiters[-1]:
-                waiters.pop()
-            if waiters and self.node.now() < deadline:
-                self._watches.append((waiters, deadline, then))
+        for pending, deadline, then in watches:
+            while pending and _has_ended(pending[-1][0], pending[-1][1]):
+                pending.pop()
+            if pending and self.node.now() < deadline:
+                self._watches.append((pending, deadline, then))
             else:
                 self.clients.defer(then)
 
     def _farewell(self, session: Session, shard: int) -> ForgetWaiter:
-        return ForgetWaiter(shard, self.shards.incarnation, session.id, session.sequence)
+        return ForgetWaiter(shard, self.shards.incarnation, session.id, session.request.sequence)
 
     def unblock(self, session: Session, *, with_error: bool) -> bool:
         """CLIENT UNBLOCK. False: the session does not wait."""
-        waiter = self.waiters.get(session.id)
+        waiter = waiter_of(session)
         if waiter is None or waiter.ends_with is not None or blocking_seconds(waiter.route.row, waiter.asked) is None:
             return False
         error = encode(self.stats.error_reply(UNBLOCKED), session.protocol) if with_error else None
@@ -427,7 +438,7 @@ class Waiting:
         Redis lets them wait, and refuses when there is something for them. Here the leader serves them, and it does
         not know the user.
         """
-        for waiter in [waiter for waiter in self.waiters.values() if waiter.session.user is user]:
+        for waiter in [waiter for waiter in self.waiters() if waiter.session.user is user]:
             refusal = acl.refusal(waiter.session, waiter.route.row, waiter.asked)
             if refusal is not None:
                 self.finish(waiter.session, encode(self.stats.error_reply(refusal), waiter.session.protocol))
@@ -436,7 +447,7 @@ class Waiting:
         assert waiter.ends_with is not None and waiter.blocked is not None
         if waiter.ends_with is _WITHDRAWN:
             self.forget(waiter.session)
-            waiter.session.set_commands([waiter.route], [waiter.asked])
+            waiter.session.request.set_commands([waiter.route], [waiter.asked])
             waiter.session.hand_back(0)
             self.clients.reply(waiter.session, b"")
             return
@@ -449,19 +460,21 @@ class Waiting:
         if len(waiter.known_by) > 1 and waiter.route.name in _POPS and (has_waited or waiter.ends_with is _AS_TIMEOUT):
             self._idle[waiter.session.id] = (waiter, waiter.session.protocol)
         self.router.accounts.count(waiter.session, waiter.route, waiter.asked, waiter.nanos)
-        self.clients.reply(waiter.session, b"" if waiter.is_silent else reply)
+        self.clients.reply(waiter.session, reply)
 
     def forget(self, session: Session) -> None:
         """A client waits no longer, or is gone."""
         self._idle.pop(session.id, None)
-        waiter = self.waiters.pop(session.id, None)
-        if waiter is None:
-            return
+        waiter = waiter_of(session)
+        session.wait.set_job(None)
         if self._watches:
             self._check_watches()
-        self._blocked_ids.discard(session.id)
-        if session.state is State.SENT:
-            waiter.known_by[session.shard] = (session.leader, session.term)  # it may be parked by now
+        if waiter is None:
+            return
+        self._blocked_count -= waiter.blocked is not None
+        request = session.request
+        if request.state is State.SENT:
+            waiter.known_by[request.shard] = (request.leader, request.term)  # it may be parked by now
         for shard, asked in waiter.known_by.items():
             if asked is not None:
                 self.shards.tell(NodeId(asked[0]), self._farewell(session, shard))
@@ -470,10 +483,10 @@ class Waiting:
 
     def blocked_count(self) -> int:
         """How many clients have found nothing."""
-        return len(self._blocked_ids)
+        return self._blocked_count
 
     def key_counts(self) -> tuple[int, int]:
         """How many keys are waited for, and how many by XREADGROUP, which also wants to hear that a key is gone."""
-        blocked = [waiter for waiter in self.waiters.values() if waiter.blocked is not None]
+        blocked = [waiter for waiter in self.waiters() if waiter.blocked is not None]
         of_groups = {name for waiter in blocked if waiter.route.name == "XREADGROUP" for name in waiter.names()}
         return len({name for waiter in blocked for name in waiter.names()}), len(of_groups)

@@ -6,18 +6,19 @@ than a majority in mind; more than that is what WAIT tells. This node's own disk
 As in Redis, a replica counts for WAIT only when its READONLY clients see the write (`cluster.watermark.freshness`).
 """
 
-from dataclasses import dataclass
+from collections import OrderedDict
 from typing import Any
 
 from makoredis.base.errors import ClientError
+from makoredis.base.levels import READ_FLOOR
 from makoredis.cluster.group.replica import ShardReplica
 from makoredis.cluster.node import Node
 from makoredis.server.sessions.clients import ClientTable
-from makoredis.server.sessions.session import Session, Wait
+from makoredis.server.sessions.session import Session
+from makoredis.server.sessions.wait import Job, Wait
 from makoredis.server.stats.counters import Stats
 from makoredis.server.turn.agenda import WAITS, Agenda
 from makoredis.server.turn.clock import TurnClock
-from makoredis.server.turn.timer import Timer
 from makoredis.storage.disk import Durability
 from resp.replies import Reply
 
@@ -25,42 +26,59 @@ UNBLOCKED = ClientError("UNBLOCKED client unblocked via CLIENT UNBLOCK")
 """What CLIENT UNBLOCK with ERROR has anybody answered who waits."""
 
 
-@dataclass(slots=True)
-class Waiting:
-    """One client."""
+_REPLICAS_MAX = 16
+"""Clients that ask for more replicas share a queue, so that the number of queues is bounded."""
+Kind = tuple[int, int, bool, bool]
+"""Clients of one kind wait for the same replicas and disks, so none of them is satisfied before an earlier one."""
 
-    session: Session
-    replicas: int
-    deadline_ms: int
-    """0 = never."""
-    disks: int | None
-    """WAITAOF: how many disks of this node have to have it, 0 or 1; None: it is a WAIT."""
-    needs_sync: bool
-    """Whether what was acknowledged is not on the disks yet, and has to be."""
-    question: int = 0
-    """The number of what leaders are asked (`cluster.watermark.replicated`)."""
-    known: int = 0
-    """So many have it in any case."""
-    read_ts: int = 0
-    """The timestamp that the replicas' readers have to see; 0 if that does not count."""
-    asked_at: float = 0.0
-    indexes: list[tuple[ShardReplica, int]] | None = None
-    """How far this node's logs have to be written; None until its replicas have the client's writes."""
+
+class Waiting(Job):
+    """One client's WAIT or WAITAOF."""
+
+    def __init__(self, owner: "Waits", replicas: int, deadline_ms: int, disks: int | None, seen_ts: int) -> None:
+        self.owner = owner
+        self.replicas = replicas
+        self.deadline_ms = deadline_ms
+        """0 = never."""
+        self.disks = disks
+        """WAITAOF: how many disks of this node have to have it, 0 or 1; None: it is a WAIT."""
+        self.seen_ts = seen_ts
+        self.needs_sync = owner.needs_sync(disks)
+        """Whether what was acknowledged is not on the disks yet, and has to be."""
+        self.known = owner.majority(needs_sync=self.needs_sync)
+        """So many have it in any case: what a client has been told is on the disks of a majority."""
+        self.read_ts = seen_ts if disks is None and replicas > 0 and owner.node.levels.active >= READ_FLOOR else 0
+        """The timestamp that the replicas' readers have to see; 0 if that does not count."""
+        self.question = 0
+        """The number of what leaders are asked (`cluster.watermark.replicated`)."""
+        self.asked_at = 0.0
+        self.indexes: list[tuple[ShardReplica, int]] | None = None
+        """How far this node's logs have to be written; None until its replicas have the client's writes."""
+
+    def kind(self) -> Kind:
+        return min(self.replicas, _REPLICAS_MAX), self.disks or 0, self.needs_sync, self.read_ts > 0
+
+    def forget(self) -> None:
+        self.owner.forget(self)
+
+    def has_alarm(self, when_ms: int) -> bool:
+        return when_ms == self.deadline_ms
+
+    def on_alarm(self, when_ms: int) -> None:
+        self.owner.time_out(self)
 
 
 class Waits:
-    """All clients of this node that wait for replicas."""
+    """Answers the clients that wait for replicas. A turn looks at the first client of each kind, and not at all."""
 
-    def __init__(
-        self, node: Node, agenda: Agenda, clock: TurnClock, timer: Timer, stats: Stats, clients: ClientTable
-    ) -> None:
+    def __init__(self, node: Node, agenda: Agenda, clock: TurnClock, stats: Stats, clients: ClientTable) -> None:
         self.agenda = agenda
         self.node = node
         self.clock = clock
-        self.timer = timer
         self.stats = stats
         self.clients = clients
-        self.waiting: list[Waiting] = []
+        self.queues: dict[Kind, OrderedDict[Waiting, Session]] = {}
+        """The order in which the clients of each kind can be satisfied. No queue is empty."""
         self.replicated = self.node.shards.replicated
 
     def needs_sync(self, disks: int | None) -> bool:
@@ -84,13 +102,13 @@ class Waits:
             return node.durability is not Durability.MEMORY
         if waiting.question:
             return self.replicated.is_synced_here(waiting.question)
-        is_here = node.shards.snapshot.ts >= waiting.session.seen_ts
+        is_here = node.shards.snapshot.ts >= waiting.seen_ts
         is_here = is_here and all(map(node.shards.holds, node.shards.slots.shards))
         return is_here and all(each.synced.index >= each.applied_index for each in node.shards.replicas.values())
 
     def _is_written(self, waiting: Waiting) -> bool:
         """Returns whether the logs on this node's disk have the client's writes, where every write is synced."""
-        shards, ts = self.node.shards, waiting.session.seen_ts
+        shards, ts = self.node.shards, waiting.seen_ts
         if waiting.indexes is None:
             held = [group for shard, group in shards.replicas.items() if shards.holds(shard)]
             groups = [group for group in held if not group.core.state.is_only_voter]
@@ -101,7 +119,17 @@ class Waits:
                     shards.freshness.want(ts)
                 return False
             waiting.indexes = [(group, group.applied_index) for group in (*groups, self.node.metadata)]
+            self._share_indexes(waiting, groups)
         return all(group.is_silent or group.core.state.log.persisted_index >= index for group, index in waiting.indexes)
+
+    def _share_indexes(self, first: Waiting, groups: list[ShardReplica]) -> None:
+        """Gives the clients behind the first one its indexes, so that they do not wait for one sync each."""
+        queue, local = self.queues.get(first.kind()), self.node.shards.snapshot.local
+        if queue is not None and next(iter(queue)) is first:
+            ts = min([local[each.shard].complete_to for each in groups if each.leader], default=first.seen_ts)
+            for waiting in queue:
+                if waiting.indexes is None and waiting.seen_ts <= ts:
+                    waiting.indexes = first.indexes
 
     def reply(self, waiting: Waiting, count: int) -> Reply:
         """What a client is told that waits no longer."""
@@ -109,41 +137,45 @@ class Waits:
 
     def park(self, session: Session, waiting: Waiting) -> None:
         """Makes a session wait; its further requests go to its backlog."""
-        session.block(Wait.REPLICAS)
-        self.waiting.append(waiting)
+        self.clients.waits.enter(session, Wait.REPLICAS, waiting)
+        self.queues.setdefault(waiting.kind(), OrderedDict())[waiting] = session
         self.agenda.announce(WAITS)
         waiting.question = self.replicated.begin(waiting.replicas, are_synced=waiting.needs_sync)
+        self._present_count(waiting)  # this fixes how far the logs here go, and asks for the read floors
         if waiting.deadline_ms:
-            self.timer.wake_at(waiting.deadline_ms)
+            self.clients.waits.set_alarm(session, waiting.deadline_ms)
 
     def end_turn(self) -> None:
-        """Answers those who have waited enough: for replicas, or for their time."""
-        now_ms = self.clock.steady_ms
-        for waiting in self.waiting[:]:
-            session = waiting.session
-            count = self._count(waiting)
-            if waiting.read_ts:
-                count = self._count_fresh(waiting, count)
-            is_over = bool(waiting.deadline_ms) and waiting.deadline_ms <= now_ms
-            if session.closed_reason is not None:
-                self._forget(waiting)
-            elif is_over or (count >= waiting.replicas and (not waiting.disks or self.is_on_disk(waiting))):
+        """Answers the clients whose replicas have their writes."""
+        for queue in list(self.queues.values()):
+            while queue:
+                waiting = next(iter(queue))
+                count = self._present_count(waiting)
+                if count < waiting.replicas or (waiting.disks and not self.is_on_disk(waiting)):
+                    break
                 self._finish(waiting, self.reply(waiting, max(waiting.known, count)))
+
+    def time_out(self, waiting: Waiting) -> None:
+        self._finish(waiting, self.reply(waiting, max(waiting.known, self._present_count(waiting))))
 
     def unblock(self, session: Session, *, with_error: bool) -> bool:
         """CLIENT UNBLOCK. False: the session does not wait for replicas."""
-        waiting = next((each for each in self.waiting if each.session is session), None)
-        if waiting is None:
+        waiting = session.wait.job
+        if not isinstance(waiting, Waiting):
             return False
         reply = self.stats.error_reply(UNBLOCKED) if with_error else self.reply(waiting, self._count(waiting))
         self._finish(waiting, reply)
         return True
 
     def _finish(self, waiting: Waiting, reply: Any) -> None:
-        session = waiting.session
-        self._forget(waiting)
+        session = self.queues[waiting.kind()][waiting]
+        self.forget(waiting)
         session.answer_late(reply)
         self.clients.release(session)
+
+    def _present_count(self, waiting: Waiting) -> int:
+        count = self._count(waiting)
+        return self._count_fresh(waiting, count) if waiting.read_ts else count
 
     def _count(self, waiting: Waiting) -> int:
         if waiting.needs_sync:
@@ -157,11 +189,9 @@ class Waits:
             freshness.raise_floors(waiting.read_ts)
         return int(min(count, freshness.fresh_count(waiting.read_ts)))
 
-    def _forget(self, waiting: Waiting) -> None:
-        self.waiting.remove(waiting)
-        if waiting.question:
-            self.replicated.end(waiting.question)
-
-    def next_deadline_ms(self) -> int | None:
-        """When somebody's time is over."""
-        return min((waiting.deadline_ms for waiting in self.waiting if waiting.deadline_ms), default=None)
+    def forget(self, waiting: Waiting) -> None:
+        queue = self.queues[waiting.kind()]
+        del queue[waiting]
+        if not queue:
+            del self.queues[waiting.kind()]
+        self.replicated.end(waiting.question)

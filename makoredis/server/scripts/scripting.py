@@ -30,8 +30,10 @@ from makoredis.server.lookup.reach import PLAIN
 from makoredis.server.lookup.routes import NO_REPLY, Route, Routes
 from makoredis.server.notify.tracking import TrackingTable
 from makoredis.server.sessions.caller import ADMITTED, Caller, NeedsConnection
+from makoredis.server.sessions.client import INTERNAL, Client
+from makoredis.server.sessions.modes import Login
 from makoredis.server.sessions.request import Request
-from makoredis.server.sessions.session import INTERNAL, Session
+from makoredis.server.sessions.session import Session
 from makoredis.server.state.conditions import NO_REPLICAS, OUT_OF_MEMORY, Conditions
 from makoredis.server.state.standby import READ_ONLY
 from makoredis.server.stats.counters import Stats, reply_of
@@ -141,7 +143,7 @@ class Scripting(Surroundings):
         self.kill_count = 0
         self.bounds: Limits | None = None
         """What the present run may use, if it runs on a shard's leader."""
-        self._stand_in = Session(0, None, INTERNAL, INTERNAL, 0.0)
+        self._stand_in = Client(0, INTERNAL, INTERNAL)
         self.disk_refusal: str | None = None
         """The error for writes of the present request, as the shards' leaders say. No batch runs while they refuse."""
         self._held: list[Callable[[], None]] | None = None
@@ -167,7 +169,7 @@ class Scripting(Surroundings):
                 with suppress(ClientError):  # reported if it runs
                     self.engine.scripts.evaluated(argv[1])
 
-    def answers_within(self, session: Session) -> bool:
+    def answers_within(self, session: Client) -> bool:
         """Whether the present request's reply is a part of that of EXEC or of a script: it can't come later."""
         return bool(session.in_exec) or self.run_of_now is not None
 
@@ -183,9 +185,9 @@ class Scripting(Surroundings):
         self._time_us = self._time_us or clock.show_us()
         return self._time_us
 
-    def stand_in(self, caller: Caller) -> Session:
-        """Returns a session without a connection, for one command on the server that runs within a transaction."""
-        self._stand_in.caller = caller
+    def stand_in(self, caller: Caller) -> Client:
+        """Returns a client without a connection, for one command on the server that runs within a transaction."""
+        self._stand_in.act_for(caller, Login.DONE)
         return self._stand_in
 
     def connection_of(self, caller: Caller) -> Session:

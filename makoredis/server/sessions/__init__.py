@@ -1,6 +1,8 @@
-"""The state of client connections, which every stage reads.
+"""The state of clients, which every stage reads. A field is assigned only by its own module (docs/adr/0245).
 
-`session` is one connection, and at the same time its `request` in flight. `clients` is the table of all.
-`caller` is on whose behalf a request runs. `backlog` is the input that waits behind it.
-`caching` is one session's tracking state, and `used_shards` where its requests have gone.
+A `session` is a `client`, which commands see, with a `connection`, a `client_request` and a `wait`.
+`clients` is the table of all sessions, and closes them.
+
+`request` is what a leader runs, and `caller` on whose behalf. `backlog` is the waiting input, and `unsent` the output.
+`modes` and `caching` have the optional parts of a client, and `used_shards` where its requests have gone.
 """

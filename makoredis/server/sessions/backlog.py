@@ -111,6 +111,10 @@ class Backlog:
         """Takes back a command that has to run before all others."""
         self._returned.insert(0, command)
 
+    def prepend(self, commands: list[list[bytes]]) -> None:
+        """Takes back the end of a request that was cut short."""
+        self._returned[:0] = commands
+
     def mark_overdue(self) -> int:
         """Marks everything as overdue (`state.outage`). Returns the number of commands; `parse` reports the others."""
         self._overdue_bytes = self.unparsed_bytes

@@ -1,4 +1,4 @@
-"""The table of this node's sessions, and the work that stages hand back to the reactor."""
+"""The table of this node's sessions, their one close, and the work that stages hand back to the reactor."""
 
 from collections.abc import Callable
 
@@ -6,24 +6,34 @@ import trio
 
 from makoredis.base import console
 from makoredis.base.latencies import no_latencies, record_latency
-from makoredis.server.sessions.session import Session, Wait
+from makoredis.server.sessions.client_request import State
+from makoredis.server.sessions.connection import OPEN, SENDING
+from makoredis.server.sessions.session import Session
+from makoredis.server.sessions.wait import REPLY, RULES, WaitTable
+from makoredis.server.turn.clock import TurnClock
 
 
 class ClientTable:
     """All open sessions."""
 
-    def __init__(self, close: Callable[[Session, str], None], now: Callable[[], float]) -> None:
+    def __init__(
+        self,
+        clock: TurnClock,
+        now: Callable[[], float],
+        wake_at: Callable[[int], None],
+        on_end: Callable[[Session], None],
+    ) -> None:
         """
         Args:
-            close: ends a connection, with a reason (`Reactor.close`).
+            on_end: has the stages forget a session.
         """
-        self.close = close
+        self._clock = clock
         self._now = now
+        self._on_end = on_end
         self.by_id: dict[int, Session] = {}
+        self.waits = WaitTable(self.by_id, now, wake_at)
         self.read_ahead_bytes = 0
         """While a client's request runs, input beyond this stays in its socket; 0: only commands are counted."""
-        self.parked: dict[Session, Wait] = {}
-        """The sessions that were parked. Some may have been released since the last tick."""
         self.resumed: list[Session] = []
         self.deferred: list[Callable[[], None]] = []
         self.held_replies: list[tuple[Session, bytes, float]] = []
@@ -38,53 +48,31 @@ class ClientTable:
         self.resumed.append(session)
         self.wake()
 
-    def park(self, session: Session, wait: Wait) -> None:
-        """Has the first command of a session's backlog wait until it is released, or its deadline passes."""
-        session.blocked, session.since = wait, session.since or self._now()
-        self.parked[session] = wait
-
     def release(self, session: Session) -> None:
-        """Ends a session's wait and resumes it."""
-        session.unblock()
+        """Ends a wait whose command has not run or has been answered, and resumes the session."""
+        self.waits.leave(session, session.wait.since)
         self.resume(session)
-
-    def hold(self, session: Session, now: float = 0.0) -> None:
-        """Has a session wait until it gets its `reply`. A caller that knows the monotonic time passes it."""
-        if session.blocked is not Wait.REPLY:
-            session.blocked, session.waits_since = Wait.REPLY, now or self._now()
-            session.is_silent = session.is_special and session.reply_mode in ("off", "skip")
-        if session.tracking is not None and session.late_pushes is None:
-            session.late_pushes = []  # an invalidation must not overtake the value that it is about
 
     def reply(self, session: Session, data: bytes, now: float = 0.0) -> None:
         """Ends a client's wait with replies, forgets its request, and goes on with what it has sent meanwhile."""
-        session.clear()
+        wait, connection = session.wait, session.connection
+        session.request.clear()
         if session.on_reply is not None:
             session.show_reply(data)
         if session.tracking is not None and session.tracking.awaited_ts:
             self.held_replies.append((session, data, self._now()))
             return
-        if session.blocked is Wait.REPLY:
-            is_silent = session.is_silent
-            if data:
-                record_latency(self.latencies, int(((now or self._now()) - session.waits_since) * 1e9))
-        else:
-            is_silent = session.reply_mode in ("off", "skip")
-        session.blocked = None
-        if data and not is_silent and session.closed_reason is None:
-            session.out.append(data)
-            session.want_flush()
+        if data:
+            if wait.reason is REPLY:
+                record_latency(self.latencies, int(((now or self._now()) - wait.began) * 1e9))
+            is_silent = session.is_quiet() if wait.reason is None else wait.is_silent
+            if not is_silent and session.closed_reason is None:
+                connection.send(data)
+        self.waits.leave(session)
         if session.late_pushes is not None:
-            session.flush_late()
-        if session.has_ended or session.backlog:
+            session.release_pushes()
+        if connection.peer is not SENDING or connection.phase is not OPEN or connection.backlog:
             self.resume(session)
-
-    def hang_up(self, session: Session) -> None:
-        """Closes a connection behind the replies of its present request. Its further commands do not run."""
-        session.drop_input()
-        session.close_after_reply = True
-        session.refresh_special()
-        session.want_flush()
 
     def defer(self, work: Callable[[], None]) -> None:
         """Runs something in the next turn, so that other clients are served in between."""
@@ -95,6 +83,58 @@ class ClientTable:
         """Has the reactor look for work that no descriptor announces."""
         if self.sleep is not None:  # this is a turn of the timer, and no event may follow
             self.sleep.cancel()
+
+    # -- closing
+
+    def hang_up(self, session: Session, reason: str | None = None) -> None:
+        """Stops a session's input. The reactor closes it behind the replies of its present command.
+
+        Args:
+            reason: None if the client has chosen the end, as by QUIT. Then it may take any time to read its replies.
+        """
+        session.stop_input(reason, self._clock.steady)
+        self.resume(session)
+
+    def close(self, session: Session, reason: str) -> None:
+        """Stops a session's input, finishes or recalls its request, sends what is owed, and closes the connection.
+
+        Every ending that the server chooses comes here. The reactor enforces the deadline (`reactor.CLOSE_SECONDS`).
+        """
+        if session.closed_reason is not None:
+            return
+        self.hang_up(session, reason)
+        wait = session.wait
+        if wait.reason is None or not RULES[wait.reason].owes_reply or session.request.has_never_left():
+            self.end(session, reason)
+        elif wait.job is not None:
+            wait.job.recall()
+
+    def close_now(self, session: Session, reason: str) -> None:
+        """The same for a request whose time is over, or that must not be retried. Only a known result is still sent."""
+        request = session.request
+        if request.state is State.IDLE and request.count > 0:
+            self.close(session, reason)
+        else:
+            self.hang_up(session, reason)
+            self.end(session, reason)
+
+    def close_unread(self, session: Session, reason: str) -> None:
+        """The same for a client whose unread replies exceed a limit. They are dropped."""
+        session.connection.lose()
+        self.hang_up(session, reason)
+        self.end(session, reason)
+
+    def end(self, session: Session, reason: str) -> None:
+        """Has the stages forget a session that is owed nothing but the output that its connection has."""
+        if session.closed_reason is not None:
+            return
+        self.by_id.pop(session.id, None)
+        job = session.wait.job
+        if job is not None:
+            job.forget()
+        self.waits.leave(session)
+        session.end(reason)
+        self._on_end(session)
 
     def close_listeners(self, reason: str, is_concerned: Callable[[Session], bool]) -> None:
         """Closes the subscribers or caching clients that may have missed something."""

@@ -3,7 +3,7 @@
 A request is a sequence of *steps*: a command, or MULTI … EXEC. A step runs whole or not at all. A request may stop
 between two steps; the rest then becomes the client's next request.
 
-A session has at most one request in flight and is itself that request, so nothing is allocated for it. Other instances
+A session has at most one request in flight, a `ClientRequest`. Other instances
 are the requests of other nodes' clients, and copies for a stage that may keep one after its client has given up.
 """
 
@@ -12,7 +12,7 @@ from collections.abc import Callable
 from typing import Final
 
 from makoredis.base.record import wire_decoder, wire_encode
-from makoredis.cluster.net.batch_messages import BatchedRequest, Blocked, Notes, Result, Stop
+from makoredis.cluster.net.batch_messages import BatchedRequest, Blocked, Notes, Result, Stop, Submit
 from makoredis.data.slot_table import SlotTable
 from makoredis.server.lookup.keys import MESSAGE_KEY, Name, names_of
 from makoredis.server.lookup.reach import EXEC, MESSAGE, MULTI, SELECT
@@ -60,6 +60,10 @@ class Request:
         self.database = database
         self.protocol = protocol
         self.caller = caller
+        self.clear()
+
+    def clear(self) -> None:
+        """Declares the fields that last for one request, and so forgets the commands and their result."""
         self.logins: dict[int, Caller] | None = None
         """For a block with AUTH or HELLO, this has the caller from each position on. It never leaves its node."""
         self.commands = NO_COMMANDS
@@ -107,15 +111,46 @@ class Request:
             is_write = is_write or route.may_change
         self.routes, self.commands, self.kinds, self.is_write, self._names = routes, commands, kinds, is_write, None
 
-    def clear(self) -> None:
-        """Forgets the commands and their result."""
-        self.commands, self.routes, self.kinds, self.is_write, self._names = NO_COMMANDS, NO_ROUTES, 0, False, None
-        self.mode, self.watches, self.switches, self.is_recorded = SHARED, NO_WATCHES, None, False
-        self.part = self.before = self.logins = self._sorted_switches = None
-        self.set_result(b"", 0, NO_NANOS, NO_STOP)
+    def set_context(self, database: int, protocol: int, caller: Caller) -> None:
+        self.database, self.protocol, self.caller = database, protocol, caller
+
+    def set_caller(self, caller: Caller) -> None:
+        self.caller = caller
+
+    def set_switches(self, switches: dict[int, tuple[int, int]], logins: dict[int, Caller] | None = None) -> None:
+        self.switches, self.logins = switches, logins
+
+    def set_watches(self, watches: list[WatchedKey]) -> None:
+        self.watches = watches
+
+    def set_mode(self, mode: int) -> None:
+        self.mode = mode
+
+    def set_write(self, is_write: bool) -> None:
+        self.is_write = is_write
+
+    def set_part(self, part: Part) -> None:
+        self.part = part
+
+    def set_batch(self, batch: object) -> None:
+        self.batch = batch
+
+    def receive(self, sent: BatchedRequest, message: Submit, is_forwarded: bool) -> None:
+        """Takes all but the commands and the caller from a message."""
+        self.sequence, self.attempt, self.scripts = sent.sequence, sent.attempt, message.scripts
+        self.forwarded, self.incarnation = sent if is_forwarded else None, message.incarnation
+        options = sent.options
+        if options is not None:
+            self.watches, self.switches, self.mode = options.watches, options.switches, options.mode
+            self.is_recorded, self.part = options.is_recorded, options.part
+            self.is_write = self.is_write or self.is_recorded
+
+    def start_over(self) -> None:
+        """Prepares a request of which nothing has run for another route."""
+        self.is_recorded = False
 
     def copy(self) -> "Request":
-        """The same request without its result."""
+        """Returns the same request without its result. tests/unit/server/test_session_parts.py finds a lost field."""
         other = Request(self.id, self.database, self.protocol, self.caller)
         other.sequence, other.attempt = self.sequence, self.attempt
         other.commands, other.routes, other.kinds, other._names = self.commands, self.routes, self.kinds, self._names
@@ -192,6 +227,21 @@ class Request:
     def set_result(self, replies: bytes, count: int, nanos: list[int], stop: int) -> None:
         self.replies, self.count, self.nanos, self.stop = replies, count, nanos, stop
         self.blocked_on = self.sizes = self.notes = None
+
+    def set_replies(self, replies: bytes, count: int) -> None:
+        self.replies, self.count = replies, count
+
+    def set_sizes(self, sizes: list[int]) -> None:
+        self.sizes = sizes
+
+    def set_notes(self, notes: Notes) -> None:
+        self.notes = notes
+
+    def stop_with(self, stop: int) -> None:
+        self.stop = stop
+
+    def block_on(self, blocked: Blocked) -> None:
+        self.stop, self.blocked_on = Stop.BLOCKED, blocked
 
     def own_notes(self) -> Notes:
         """`notes`, which are made if there are none."""

@@ -10,7 +10,9 @@ from makoredis.cluster.node import Node
 from makoredis.server.acl.control import AccessControl
 from makoredis.server.lookup.routes import Route
 from makoredis.server.sessions.clients import ClientTable
-from makoredis.server.sessions.session import Session, Wait, is_local
+from makoredis.server.sessions.connection import is_local
+from makoredis.server.sessions.session import Session
+from makoredis.server.sessions.wait import Job, Wait
 from makoredis.server.settings.replication import SharedSettings
 from makoredis.server.users.user import DEFAULT
 
@@ -30,6 +32,15 @@ _TUNED = frozenset((b"request-timeout-ms", b"loglevel"))
 _CHANGES_USERS = ("ACL|SETUSER", "ACL|DELUSER", "ACL|LOAD")
 
 
+class _Held(Job):
+    """A command, and the number of the request to the leader that it waits for."""
+
+    def __init__(self, route: Route, argv: list[bytes], number: int) -> None:
+        self.route = route
+        self.argv = argv
+        self.number = number
+
+
 class Admission:
     """The sessions that wait for the leader."""
 
@@ -41,8 +52,6 @@ class Admission:
         self.is_confirmed = not node.is_replicated
         """Whether the users here are as of this process's start or later."""
         acl.early_logins = None if self.is_confirmed else {}
-        self._parked: dict[Session, tuple[Route, list[bytes], int]] = {}
-        """Each with its route and command, and the request that it waits for."""
         self._cleared: dict[int, list[bytes]] = {}
         """By session, the command that has waited."""
 
@@ -52,7 +61,7 @@ class Admission:
             return True
         if route.is_data or not self._node.is_replicated or self._cleared.get(session.id) is argv:
             return False
-        commands = session.multi or () if route.name == "EXEC" else [(route, argv)]
+        commands = session.queued() if route.name == "EXEC" else [(route, argv)]
         return any(self._is_change(*command) for command in commands)
 
     def _is_change(self, route: Route, argv: list[bytes]) -> bool:
@@ -73,7 +82,7 @@ class Admission:
             is_heard = state.is_leader_live or state.is_quiesced  # a learner never campaigns, so it keeps its `leader`
             return leader is None or not is_heard or not self._node.is_connected(leader)
         is_tuning = route.name == "CONFIG|SET" and _TUNED.issuperset(name.lower() for name in argv[2::2])
-        if (is_tuning or route.name == "SHUTDOWN") and session.sock is not None and is_local(session.sock):
+        if (is_tuning or route.name == "SHUTDOWN") and is_local(session.connection.sock):
             return True
         return route.name.startswith(_WITH_PASSWORD) and self._acl.has_early_password(session)
 
@@ -97,26 +106,25 @@ class Admission:
 
     def park(self, session: Session, route: Route, argv: list[bytes]) -> None:
         """Keeps a command, and with it all of the session's that follow."""
-        self._clients.park(session, Wait.SETTINGS)
-        session.backlog.appendleft(argv)
-        self._parked[session] = (route, argv, self._settings.ask())
+        self._clients.waits.enter(session, Wait.SETTINGS)
+        session.connection.backlog.appendleft(argv)
+        session.wait.set_job(_Held(route, argv, self._settings.ask()))
 
     def tick(self) -> None:
         """Resumes the sessions that the leader has answered."""
-        answered, parked, self._parked = self._settings.answered, self._parked, {}
+        answered = self._settings.answered
         if answered and not self.is_confirmed:
             self.is_confirmed = True
             self._acl.check_early_logins()
-        for session, (route, argv, number) in parked.items():
-            if session.blocked is not Wait.SETTINGS or session.closed_reason is not None:
+        for session in self._clients.waits.row(Wait.SETTINGS):
+            held = session.wait.job
+            if not isinstance(held, _Held):
                 continue
-            if number <= answered:
-                self._cleared[session.id] = argv
+            if held.number <= answered:
+                self._cleared[session.id] = held.argv
                 self._clients.release(session)
-            elif not self.is_confirmed and not self.holds(session, route, argv):
+            elif not self.is_confirmed and not self.holds(session, held.route, held.argv):
                 self._clients.release(session)  # it has become exempt, for example because the leader is gone
-            else:
-                self._parked[session] = (route, argv, number)
 
     def forget(self, session: Session) -> None:
         """Its connection is gone."""

@@ -60,8 +60,6 @@ class _Held:
     number: int
     """Of its last edit."""
     deadline: float
-    closes: bool
-    """Whether the connection ends with it."""
 
 
 class SharedSettings:
@@ -156,9 +154,8 @@ class SharedSettings:
     def _hold(self, session: Session, data: bytes, number: int) -> None:
         self._agenda.announce(SETTINGS)
         deadline = self._node.now() + self._config.request_timeout_seconds
-        self._held.append(_Held(session, data, number, deadline, session.close_after_reply))
-        session.close_after_reply = False
-        self._clients.hold(session)
+        self._held.append(_Held(session, data, number, deadline))
+        self._clients.waits.hold(session)
 
     # -- the turn
 
@@ -207,7 +204,6 @@ class SharedSettings:
         return True
 
     def _reply(self, held: _Held, data: bytes) -> None:
-        held.session.close_after_reply = held.session.close_after_reply or held.closes
         self._clients.reply(held.session, data)
 
     # -- messages

@@ -16,6 +16,8 @@ from makoredis.data import events
 from makoredis.data.keyspace import Keyspace
 from makoredis.server.config.config import Config
 from makoredis.server.lookup.routes import Route
+from makoredis.server.sessions.client import Client
+from makoredis.server.sessions.modes import Tool
 from makoredis.server.sessions.session import Session
 from makoredis.server.state.monitors import Monitors
 from makoredis.server.state.oversize import Oversize
@@ -99,9 +101,9 @@ class Conditions:
     def standby_refusal(self, session: Session, route: Route) -> ClientError | None:
         return self.standby.refusal(session, route) if self.config.data.is_standby else None
 
-    def redirects(self, session: Session) -> bool:
+    def redirects(self, session: Client) -> bool:
         """Whether a client gets MOVED for keys that are led elsewhere. It keeps a cluster client's slot map current."""
-        return (session.is_cluster_client or self.node.settings.redirects) and not session.is_restoring
+        return (session.is_cluster_client or self.node.settings.redirects) and session.tool < Tool.RESTORE
 
     def write_refusal(self, route: Route, argv: Sequence[bytes]) -> ClientError | None:
         """Why nothing may be written now: the disk, missing replicas, or the memory limit."""

@@ -5,6 +5,7 @@ import time
 from collections.abc import Sequence
 
 from makoredis.commands.table import CommandRow
+from makoredis.server.sessions.client import Client
 from makoredis.server.sessions.session import Session
 from makoredis.server.stats.redaction import redacted
 from resp.inline import quote_word
@@ -25,26 +26,25 @@ class Monitors:
         if not _is_shown(row):
             return
         source = session.address
-        if session.sock is not None and session.sock.family == socket.AF_UNIX:
-            source = "unix:" + str(session.sock.getsockname())
+        if session.connection.sock.family == socket.AF_UNIX:
+            source = "unix:" + str(session.connection.sock.getsockname())
         self._send(_line(session.database if database < 0 else database, source, row, argv))
-        for script, line in session.script_calls or ():
+        for script, line in session.request.script_calls or ():
             if script is argv:
                 self._send(line)
 
     def feed_call(
-        self, session: Session, script: list[bytes], row: CommandRow, argv: Sequence[bytes], database: int
+        self, session: Client, script: list[bytes], row: CommandRow, argv: Sequence[bytes], database: int
     ) -> None:
         """Shows a command that a script calls. In a pipeline it waits until the script is shown, with its reply."""
         if not _is_shown(row):
             return
         line = _line(database, "lua", row, argv)
-        if session.is_shown or session.then is not None or not session.commands:
+        request = session.request if isinstance(session, Session) else None
+        if request is None or request.is_shown or request.then is not None or not request.commands:
             self._send(line)
-        elif session.script_calls is None:
-            session.script_calls = [(script, line)]
         else:
-            session.script_calls.append((script, line))
+            request.note_script_call(script, line)
 
     def _send(self, line: bytes) -> None:
         seconds, microseconds = divmod(time.time_ns() // 1000, 1_000_000)

@@ -3,6 +3,7 @@
 from bisect import insort
 from operator import itemgetter
 
+from makoredis.server.sessions.client_request import ClientRequest
 from makoredis.server.sessions.request import Request
 from makoredis.server.sessions.session import Session
 
@@ -19,11 +20,13 @@ class ReplyLimit:
 
     def note(self, request: Request) -> None:
         """A read has run. While this turn's replies exceed the limit, the longest one is freed."""
-        if not isinstance(request, Session) or request.then is not None or request.notes is not None:
+        if not isinstance(request, ClientRequest) or request.then is not None or request.notes is not None:
             return
-        if self.bytes_max and not (request.is_internal or request.is_tool or request.no_evict):
-            insort(self.kept, (len(request.replies), request), key=itemgetter(0))
+        client = request.session
+        if self.bytes_max and client is not None and not (client.is_internal or client.is_tool or client.no_evict):
+            insort(self.kept, (len(request.replies), client), key=itemgetter(0))
             while sum(map(itemgetter(0), self.kept)) >= self.bytes_max:
                 size, session = self.kept.pop()
-                session.replies, session.is_lost = b"$-1\r\n" * session.count, True
+                session.request.set_replies(b"$-1\r\n" * session.request.count, session.request.count)
+                session.connection.lose()
                 self.freed.append((size, session))

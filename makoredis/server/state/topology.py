@@ -11,7 +11,7 @@ from makoredis.base.errors import ClientError
 from makoredis.base.ids import SLOT_COUNT, NodeId, ShardId
 from makoredis.cluster.group.replica import ShardReplica
 from makoredis.cluster.node import Node
-from makoredis.server.sessions.session import Session
+from makoredis.server.sessions.client import Client
 
 
 def shows_cluster(node: Node) -> bool:
@@ -55,13 +55,13 @@ def shown_masters(node: Node) -> dict[ShardId, NodeId]:
     return {shard: NodeId(leader) if leader in alive else stand_in for shard, leader in _leaders(node).items()}
 
 
-def is_cluster_client(node: Node, session: Session) -> bool:
+def is_cluster_client(node: Node, session: Client) -> bool:
     """Whether a client takes the nodes for a Redis Cluster."""
     is_exempt = session.is_internal or session.is_tool
     return (session.is_cluster_client or node.settings.redirects) and not is_exempt
 
 
-def covered_shards(node: Node, session: Session, *, is_scan: bool = False) -> list[ShardId]:
+def covered_shards(node: Node, session: Client, *, is_scan: bool = False) -> list[ShardId]:
     """The shards whose keys a client means by all keys.
 
     A node without a share answers for its masters after READONLY, and in a scan, which some clients send to replicas.
@@ -184,7 +184,7 @@ def shard_of_slot(node: Node, slot: int) -> ShownShard:
     return next(each for each in shown_shards(node) if any(first <= slot <= last for first, last in each.slots))
 
 
-def moved(node: Node, session: Session, slot: int) -> ClientError | None:
+def moved(node: Node, session: Client, slot: int) -> ClientError | None:
     """The redirection to the leader, None while there is none: during an election nodes that name earlier leaders might
     send a client in circles. A slot that moves is shown where it comes from, and this node may be its leader there."""
     shard = shard_of_slot(node, slot)

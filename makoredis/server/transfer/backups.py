@@ -167,7 +167,7 @@ class Backups:
         version, deadline = shards.slots.set.version, node.now() + BEGIN_SECONDS
         backup = self._backups[session.id] = _Backup(next(self._numbers), session, version, list(wanted), deadline)
         backup.takeovers = self._settings.takeovers()
-        self._clients.hold(session)
+        self._clients.waits.hold(session)
         for source, numbers in wanted.items():
             self._ask(backup, source, Freeze(numbers))
 
@@ -186,7 +186,7 @@ class Backups:
         backup = self._backups.get(session.id)
         if backup is None:
             raise ClientError("ERR no backup is in progress on this connection; send MAKO BACKUP BEGIN first")
-        self._clients.hold(session)
+        self._clients.waits.hold(session)
         if backup.unread or not backup.sources:
             data, backup.unread = backup.unread, b""
             self._reply(backup, data)

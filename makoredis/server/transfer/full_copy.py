@@ -28,6 +28,7 @@ from makoredis.data.config import DataConfig
 from makoredis.data.rdb.file import FileWriter
 from makoredis.server.sessions.session import Session
 from makoredis.server.transfer.client_thread import LOCAL_SECONDS, ClientThread, Connection, Ends, Words, checked
+from resp.encode import encode
 from resp.replies import Error, Reply
 
 COPIES_MAX = 2
@@ -141,7 +142,7 @@ class FullCopy(ClientThread):
         file.seek(0)
         self._send(b"$%d\r\n" % length)
         while piece := file.read(PIECE_BYTES):
-            while len(self.pieces) * PIECE_BYTES + self.session.output_bytes() > UNSENT_BYTES_MAX:
+            while len(self.pieces) * PIECE_BYTES + self.session.connection.unsent.size > UNSENT_BYTES_MAX:
                 self._check_client()
                 time.sleep(_LOOK_SECONDS)
             self._send(piece)
@@ -166,12 +167,12 @@ class FullCopy(ClientThread):
         if session.closed_reason is not None:
             return
         while self.pieces:
-            session.out.append(self.pieces.popleft())
+            session.connection.send(self.pieces.popleft())
         if is_done:
-            session.close_after_reply = True
             if self.reply is not None:
-                session.send_reply(self.reply)
-        session.want_flush()
+                session.connection.send(encode(self.reply, session.protocol))
+            self.reactor.clients.hang_up(session)
+            self.reactor.clients.release(session)
 
 
 def _libraries(here: Connection) -> Iterator[bytes]:

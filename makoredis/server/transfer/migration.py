@@ -28,7 +28,7 @@ from dataclasses import dataclass, field
 from makoredis.base.record import record
 from makoredis.base.uptime import monotonic
 from makoredis.server.net.reactor import Reactor
-from makoredis.server.sessions.session import Session, Wait
+from makoredis.server.sessions.session import Session
 from makoredis.server.transfer.client_thread import ClientThread, Connection, Ends, Words, checked
 from resp.replies import OK, Error, Reply, Simple
 
@@ -81,11 +81,9 @@ class Migration(ClientThread):
 
     def pass_on(self, *, is_done: bool) -> None:
         session = self.session
-        if session.blocked is Wait.MIGRATE:
-            session.unblock()
         if session.closed_reason is None:
             session.answer_late(self.reply)
-            self.reactor.clients.resume(session)
+            self.reactor.clients.release(session)
 
     def work(self, here: Connection) -> Reply:
         while self._earlier:

@@ -13,7 +13,8 @@ from makoredis.base.record import Wire, field, wire_decoder
 from makoredis.cluster.node import Node
 from makoredis.server.net.reactor import Reactor
 from makoredis.server.sessions.clients import ClientTable
-from makoredis.server.sessions.session import Session, Wait
+from makoredis.server.sessions.session import Session
+from makoredis.server.sessions.wait import Wait
 from makoredis.server.state.conditions import Conditions
 from makoredis.server.transfer.standby_position import POSITION_KEY, ts_of
 from resp.decode import ReplyParser
@@ -88,10 +89,10 @@ class Standby:
         if mark is None or self.mark is None or mark.token != self.mark.token:
             fenced, role.writers, role.token = role.writers, set(), b"" if mark is None else mark.token
             for id in fenced & self._clients.by_id.keys():
-                self._clients.close(self._clients.by_id[id], "it may no longer write to this standby")
+                self._clients.close_now(self._clients.by_id[id], "it may no longer write to this standby")
         if mark is not None and self.mark is None:
             for session in list(filter(_may_write_later, self._clients.by_id.values())):
-                self._clients.close(session, "this cluster has become a standby")
+                self._clients.close_now(session, "this cluster has become a standby")
         self.mark, role.is_copying = mark, mark is not None and mark.is_copying
         self._conditions.config.data.is_standby = mark is not None
 
@@ -204,4 +205,4 @@ class Standby:
 
 def _may_write_later(session: Session) -> bool:
     """A blocked client would pop what the source pushes."""
-    return session.blocked is Wait.KEYS or (session.blocked is Wait.REPLY and session.is_write)
+    return session.wait.reason is Wait.KEYS or (session.wait.reason is Wait.REPLY and session.request.is_write)

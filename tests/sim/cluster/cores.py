@@ -131,8 +131,7 @@ class Loop(Connection):
 
     def __init__(self, process, supply, depth, *, is_readonly=False):
         super().__init__(ClientSocket(process, self._on_data))
-        self.session.reads_here = is_readonly
-        self.session.refresh_special()
+        self.session.set_reads_here(is_readonly)
         self.world, self.supply, self.depth = process.world, supply, depth
         self.reader, self.due, self.rounds, self.sent_us = hiredis.Reader(), 0, 0, 0
         self.world.clock.after(self.world.rng.randrange(5000), self._send)

@@ -525,7 +525,7 @@ def test_a_client_that_was_closed_or_restricted_meanwhile_is_not_in_a_batch(make
         server.dispatcher.take(client.session, [[b"INCR", b"n"]])
     server.reactor.close(clients[0].session, "killed")
     server.end_turn()
-    clients[5].session.want_flush()
+    clients[5].session.connection.want_flush()
     server.reactor.flush()
     assert [client.receive()[:7] for client in clients] == [b"", *[b":%d\r\n" % n for n in range(1, 5)], b"-NOPERM"]
 

@@ -42,7 +42,7 @@ def test_one_who_waits_for_time_to_pass(server: Server, monkeypatch: pytest.Monk
     bob.send("XREADGROUP GROUP g bob BLOCK 90000 CLAIM 60000 STREAMS s >")
     server.reactor.turn()
     waiting = server.waiting
-    due_ms = waiting.next_deadline_ms()
+    due_ms = server.clients.waits.next_alarm_ms()
     assert due_ms is not None and 0 <= server.clock.steady_ms + 60_000 - due_ms < 30_000
     origin = server.clock.steady - server.clock.uptime
 
@@ -50,7 +50,7 @@ def test_one_who_waits_for_time_to_pass(server: Server, monkeypatch: pytest.Monk
         monkeypatch.setattr("makoredis.server.turn.clock.time", lambda: now_ms / 1000)
         monkeypatch.setattr(server.node, "now", lambda: (now_ms + 0.5) / 1000 - origin)
         server.begin_turn()
-        waiting.tick()
+        server.clients.waits.ring(server.clock.steady_ms)
         server.pause.end_if_over()
         server.reactor.run_resumed()
         server.end_turn()
@@ -70,7 +70,7 @@ def test_one_who_waits_for_no_answer(server: Server, words: str, mode: str) -> N
     waiting, other = Client(server), Client(server)
     waiting.send(f"CLIENT REPLY {mode}", words, "CLIENT REPLY ON", "PING")
     server.reactor.turn()
-    (session,) = [each for each in server.by_id.values() if each.blocked is not None]
+    (session,) = [each for each in server.by_id.values() if each.wait.reason is not None]
     other.send("RPUSH a x", f"CLIENT UNBLOCK {session.id}")
     for _ in range(2):
         server.reactor.turn()

@@ -13,7 +13,7 @@ from makoredis.server.config.config import Config
 from makoredis.server.config.parameters import ParameterTable
 from makoredis.server.config.redis_conf import RedisConf, rewrite
 from makoredis.server.server import Server
-from makoredis.server.sessions.session import Session
+from makoredis.server.sessions.client import Client
 from makoredis.server.users.user import user_from
 
 
@@ -66,7 +66,7 @@ def test_a_first_argument_is_not_several_rules(server: Server) -> None:
 def test_protected_parameters_stay_protected(server: Server, allowed: str, address: str) -> None:
     server.config.table.set_at_start("enable-protected-configs", allowed)
     with pytest.raises(ClientError, match="protected"):
-        config_set(server, Session(1, None, address, "", 0.0), b"dbfilename", b"dump.rdb")
+        config_set(server, Client(1, address, ""), b"dbfilename", b"dump.rdb")
 
 
 def test_every_flush_is_audited(server: Server) -> None:

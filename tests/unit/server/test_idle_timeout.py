@@ -13,6 +13,7 @@ def test_the_servers_own_sessions_are_not_closed_as_idle(server: Server) -> None
     with theirs:
         server.reactor.adopt(ours, 0)
         (own,) = (each for each in server.by_id.values() if each is not client)
-        client.last_active = own.last_active = server.clock.now - 2
+        for session in (client, own):
+            session.connection.touch(server.clock.steady - 2)
         server.reactor.check_clients()
         assert client.closed_reason == "idle" and own.closed_reason is None

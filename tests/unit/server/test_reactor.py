@@ -33,7 +33,7 @@ def connect(server: Server) -> tuple[socket.socket, Session]:
 def test_a_defect_while_reading_ends_one_session(server: Server) -> None:
     unlucky, session = connect(server)
     other, _ = connect(server)
-    session.parser = DefectiveParser()  # type: ignore[assignment]
+    session.connection.parser = DefectiveParser()  # type: ignore[assignment]
     unlucky.sendall(b"PING\r\n")
     other.sendall(b"PING\r\n")
     assert server.reactor.turn()
@@ -69,7 +69,7 @@ def test_a_defect_of_somebody_served_in_between_leaves_a_scripts_changes_alone(s
     server.routes.by_name["SET"].handler(access, b"key", b"by the script")
     server.conditions.is_busy = True
     unlucky, other = connect(server)
-    other.parser = DefectiveParser()  # type: ignore[assignment]
+    other.connection.parser = DefectiveParser()  # type: ignore[assignment]
     unlucky.sendall(b"PING\r\n")
     server.reactor.serve_while_busy(session)
     server.conditions.is_busy = False
@@ -100,7 +100,7 @@ def test_who_has_shut_down_its_side_gets_more_than_a_socket_takes_at_once(server
     size = 4_000_000
     client.sendall(b"SETRANGE key %d x\r\nGET key\r\n" % (size - 1))
     assert server.reactor.turn()
-    assert session.unsent
+    assert session.connection.unsent.size
     client.shutdown(socket.SHUT_WR)
     received = b""
     while server.reactor.turn() or session.id in server.by_id:
@@ -113,7 +113,7 @@ def test_who_has_shut_down_its_side_is_answered_what_had_to_wait(server: Server)
     """Its requests, until it had read enough of what it was answered before."""
     client, session = connect(server)
     server.reactor._hold_up(session)
-    session.backlog.receive(b"PING\r\n")
+    session.connection.backlog.receive(b"PING\r\n")
     client.shutdown(socket.SHUT_WR)
     server.reactor._go_on(session)
     while session.id in server.by_id:
@@ -129,7 +129,7 @@ def test_who_has_shut_down_its_side_waits_for_no_keys(server: Server, is_in_flig
         assert leader.locks.try_lock("somebody", [KeyLock(0, b"key", True)])
     client.sendall(b"BLPOP key 0\r\n")
     assert server.reactor.turn()
-    assert session.blocked is not None
+    assert session.wait.reason is not None
     client.shutdown(socket.SHUT_WR)
     assert server.reactor.turn()
     if is_in_flight:
@@ -144,7 +144,7 @@ def test_what_arrives_stays_behind_what_was_put_back(server: Server) -> None:
     client.sendall(b"MSET a 1 b 2\r\n")
     server.reactor.turn()
     client.recv(100)
-    session.backlog.extend([[b"GET", b"a"]] * 2)
+    session.connection.backlog.extend([[b"GET", b"a"]] * 2)
     server.clients.resume(session)
     client.sendall(b"GET b\r\n" * 4)
     server.reactor.turn()
@@ -166,7 +166,7 @@ def fail(*arguments: object) -> None:
 def test_a_defect_while_sending_ends_one_session(server: Server) -> None:
     unlucky, session = connect(server)
     other, _ = connect(server)
-    session.out.append(None)  # cannot be sent
+    session.connection.out.append(None)  # cannot be sent
     unlucky.sendall(b"PING\r\n")
     other.sendall(b"PING\r\n")
     assert server.reactor.turn()
@@ -176,7 +176,7 @@ def test_a_defect_while_sending_ends_one_session(server: Server) -> None:
 
 def test_a_defect_in_a_backlog_ends_one_session(server: Server, monkeypatch: pytest.MonkeyPatch) -> None:
     unlucky, session = connect(server)
-    session.backlog.receive(b"PING\r\n")
+    session.connection.backlog.receive(b"PING\r\n")
     server.long_requests.sessions[session] = None
     monkeypatch.setattr(server.long_requests, "hold_back", fail)
     monkeypatch.setattr(server.long_requests, "end_turn", lambda: None)

@@ -23,7 +23,7 @@ def client(server_with_shards: Server, request: pytest.FixtureRequest, monkeypat
 
     def begin_alone(session, begin=requests.begin, **options):
         begin(session, **options)
-        session.mode = session.mode or (ALONE if session.kinds & SCRIPT else SHARED)
+        session.request.set_mode(session.request.mode or (ALONE if session.request.kinds & SCRIPT else SHARED))
 
     if request.param == "alone":
         monkeypatch.setattr(requests, "begin", begin_alone)

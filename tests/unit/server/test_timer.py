@@ -44,7 +44,8 @@ async def test_what_is_wanted_earlier_is_due_earlier(server: Server, mock_clock:
 async def test_what_a_client_has_sent_is_not_kept_while_it_is_idle(server: Server, mock_clock: MockClock) -> None:
     """Else each connection keeps the last value that it has set, whatever becomes of the key."""
     session = server.new_session(socket.socket(), "client:1", "node:1")
-    session.last_command = [b"SET", b"key", b"value"]
+    server.reactor.begin(session)
+    session.note_command([b"SET", b"key", b"value"])
     mock_clock.jump(1.0)
     server.tick()
     assert session.last_command == [b"SET", b"key"]

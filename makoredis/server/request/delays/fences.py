@@ -20,10 +20,10 @@ class _Fence(Request):
     def __init__(self, session: Session) -> None:
         super().__init__(session.id, 0, 2, session.caller)
         self.session = session
-        self.shard = ShardId(session.shard)
-        self.sequence = session.sequence
+        self.shard = ShardId(session.request.shard)
+        self.sequence = session.request.sequence
         # A new leader recovers a request from the fast path's pools unless its log has a later one.
-        self.part = changed(WAS_IT_EXECUTED, is_logged=session.is_recorded)
+        self.part = changed(WAS_IT_EXECUTED, is_logged=session.request.is_recorded)
         self.leader = self.term = 0
         """The leadership that has the present attempt; 0 if it has to be sent."""
 
@@ -39,9 +39,9 @@ class Fences:
 
     def add(self, session: Session) -> None:
         """Fences a session's request, which was sent to one leader."""
-        session.sequence += 1
-        session.unfenced[session.shard] = session.mode == HOME
-        self.open[session.id, session.sequence] = _Fence(session)
+        session.request.begin()
+        session.unfenced[session.request.shard] = session.request.mode == HOME
+        self.open[session.id, session.request.sequence] = _Fence(session)
 
     def tick(self) -> None:
         shards = self._shards

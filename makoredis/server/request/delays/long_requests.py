@@ -9,7 +9,8 @@ from makoredis.cluster.node import Node
 from makoredis.server.lookup.reach import BLOCKING, PLAIN
 from makoredis.server.lookup.routes import Routes
 from makoredis.server.sessions.clients import ClientTable
-from makoredis.server.sessions.session import Session, Wait
+from makoredis.server.sessions.session import Session
+from makoredis.server.sessions.wait import Wait
 from makoredis.server.turn.agenda import LONG_VALUES, Agenda
 
 
@@ -48,7 +49,7 @@ class LongRequests:
             self._end(session)
             ahead = self.node.long_values.send(values, shards or [METADATA], is_kept=is_divided)
             self.sessions[session] = (argv, ahead)
-            self.clients.park(session, Wait.LONG_VALUE)
+            self.clients.waits.enter(session, Wait.LONG_VALUE)
             return 0
         self._end(session)
         return len(requests)
@@ -69,7 +70,8 @@ class LongRequests:
     def end_turn(self) -> None:
         """Lets those go on whose values are there."""
         for session, known in list(self.sessions.items()):
+            is_waiting = session.wait.reason is Wait.LONG_VALUE
             if session.closed_reason is not None:
                 self._end(session)
-            elif session.blocked is Wait.LONG_VALUE and known is not None and self.node.long_values.is_there(known[1]):
+            elif is_waiting and known is not None and self.node.long_values.is_there(known[1]):
                 self.clients.release(session)

@@ -8,7 +8,8 @@ from makoredis.cluster.node import Node
 from makoredis.server.lookup.reach import Reach
 from makoredis.server.lookup.routes import Route
 from makoredis.server.sessions.clients import ClientTable
-from makoredis.server.sessions.session import Session, Wait
+from makoredis.server.sessions.session import Session
+from makoredis.server.sessions.wait import Wait
 
 _USERS = ("FCALL", "FT.", "FLUSH")
 """Prefixes of the commands on keys that read definitions."""
@@ -30,7 +31,7 @@ class Recovery:
         """Whether a command has to wait."""
         if self._is_over:
             return False
-        routes = [queued for queued, _ in session.multi or ()] if route.name == "EXEC" else [route]
+        routes = [queued for queued, _ in session.queued()] if route.name == "EXEC" else [route]
         return any(each.reach is Reach.DEFINITIONS or each.name.startswith(_USERS) for each in routes) and self._lasts()
 
     def _lasts(self) -> bool:
@@ -40,12 +41,11 @@ class Recovery:
 
     def park(self, session: Session, argv: list[bytes]) -> None:
         """Keeps a command, and with it all of the session's that follow."""
-        self._clients.park(session, Wait.DEFINITIONS)
-        session.backlog.appendleft(argv)
+        self._clients.waits.enter(session, Wait.DEFINITIONS)
+        session.connection.backlog.appendleft(argv)
 
     def tick(self) -> None:
         """Resumes the sessions when the node has caught up."""
         if not self._lasts():
-            for session in self._clients.parked:
-                if session.blocked is Wait.DEFINITIONS:
-                    self._clients.release(session)
+            for session in self._clients.waits.row(Wait.DEFINITIONS):
+                self._clients.release(session)

@@ -6,7 +6,9 @@ from makoredis.base import console
 from makoredis.base.ids import ShardId
 from makoredis.cluster.directory.shard_set import METADATA
 from makoredis.cluster.shards import Shards
-from makoredis.server.sessions.session import Session, State, Wait
+from makoredis.server.sessions.client_request import State
+from makoredis.server.sessions.session import Session
+from makoredis.server.sessions.wait import Wait
 
 STALL_SECONDS: Final = 5.0
 REPEAT_SECONDS: Final = 10.0
@@ -27,27 +29,28 @@ class StallLog:
         oldest: Session | None = None
         count = 0
         for session in sessions:
-            is_polling = session.errand is not None and session.shard == METADATA  # as MAKO REMOVE does, for minutes
-            if session.blocked is Wait.REPLY and now - session.waits_since > STALL_SECONDS and not is_polling:
+            request = session.request
+            is_polling = request.errand is not None and request.shard == METADATA  # as MAKO REMOVE does, for minutes
+            if session.wait.reason is Wait.REPLY and now - session.wait.began > STALL_SECONDS and not is_polling:
                 count += 1
-                oldest = session if oldest is None or session.waits_since < oldest.waits_since else oldest
+                oldest = session if oldest is None or session.wait.began < oldest.wait.began else oldest
         if oldest is not None:
             self._due = now + REPEAT_SECONDS
-            name = oldest.routes[0].name if len(oldest.routes) > 0 else "a request"
-            waited = f"{name} of client {oldest.id} has waited for {now - oldest.waits_since:.0f} s"
+            name = oldest.request.routes[0].name if len(oldest.request.routes) > 0 else "a request"
+            waited = f"{name} of client {oldest.id} has waited for {now - oldest.wait.began:.0f} s"
             console.log("warning", f"{waited}: {self._cause(oldest)}" + f" ({count} requests wait)" * (count > 1))
 
     def _cause(self, session: Session) -> str:
         shards = self._shards
         causes: list[str] = []
-        if session.state is State.SCHEDULED:
+        if session.request.state is State.SCHEDULED:
             causes.append(shards.coordinator.describe_oldest() or "it is queued behind requests on the same keys")
-        elif session.state is State.SENT:
-            causes.append(f"node {session.leader} has not answered for shard {session.shard}")
-        elif session.state is not State.IDLE:
-            causes.append(f"no leader of shard {session.shard} has taken it")
-        if session.redirections > 0:
-            causes.append(f"it was redirected {session.redirections} times, because slots have moved")
+        elif session.request.state is State.SENT:
+            causes.append(f"node {session.request.leader} has not answered for shard {session.request.shard}")
+        elif session.request.state is not State.IDLE:
+            causes.append(f"no leader of shard {session.request.shard} has taken it")
+        if session.request.redirections > 0:
+            causes.append(f"it was redirected {session.request.redirections} times, because slots have moved")
         silent: list[ShardId] = sorted(shards.leaders.silent())
         if silent:
             causes.append(f"no leader is heard of shard {', '.join([str(shard) for shard in silent])}")

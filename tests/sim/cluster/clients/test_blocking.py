@@ -145,7 +145,7 @@ def test_what_concerns_the_connection_waits_behind_it(moves: bool) -> None:
     if moves:
         world.transfer(world.follower())
         world.run(1000)
-    assert not waiter.session.channels and not waiter.replies
+    assert not waiter.session.subscription_count() and not waiter.replies
     for request in ([b"PUBLISH", b"c", b"early"], [b"RPUSH", b"k", b"a"]):
         Client(process, [request])
         world.run(500)

@@ -38,8 +38,8 @@ class Case:
         start, run = Router.start, Execution.run
 
         def start_in_mode(router, session):
-            if session is self.session and not session.since:
-                session.mode = max(session.mode, self.mode)
+            if session is self.session and not session.wait.since:
+                session.request.set_mode(max(session.request.mode, self.mode))
             start(router, session)
 
         def note_mode(execution, request):
@@ -55,7 +55,8 @@ class Case:
         """Makes the first attempt as if its leader had just stepped down."""
         if self.is_held and self.session in requests.queued:
             requests.queued.remove(self.session)
-            self.session.state, self.session.attempt = type(self.session.state).UNSENT, 1
+            self.session.request.send(0, 0)
+            self.session.request.stall()
         flush(requests)
 
     def connect(self, *commands):

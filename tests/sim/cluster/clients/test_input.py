@@ -87,7 +87,7 @@ def test_a_long_pipeline_stays_in_its_socket(monkeypatch: pytest.MonkeyPatch) ->
     monkeypatch.setattr(reactor, "READ_BYTES", 20_000)
     world, sizes = World(size=1), []
     client = world.send(1, *["INCR n"] * 20_000)
-    backlog = client.session.backlog
+    backlog = client.session.connection.backlog
     monkeypatch.setattr(world, "turned", lambda process: sizes.append((len(backlog), backlog.unparsed_bytes)))
     world.until(lambda: client.replies.endswith(b":20000\r\n"))
     assert replies(client) == list(range(1, 20_001))

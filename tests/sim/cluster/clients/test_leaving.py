@@ -26,10 +26,10 @@ def test_nothing_holds_on_to_them(world_class: type[World], request_: bytes) -> 
         for _ in range(10):
             client = Client(process, [request_.split()])
             world.run(200)
-            assert client.session.blocked is not None or client.session.held
+            assert client.session.wait.reason is not None
             client.close()
             world.run(200)
-            client.session.sock = client.socket = client.session = None  # type: ignore[assignment]
+            client.session.connection.sock = client.socket = client.session = None  # type: ignore[assignment]
         assert sessions() < before + 5  # the nodes remember whom they have served last
     finally:
         gc.enable()

@@ -89,7 +89,7 @@ class Queues:
         unknown = sum(str(error).startswith("UNKNOWN") for error in errors)
         assert len(self.pushed) - len(found) <= unknown, "an element is lost"
         for process in self.world.processes.values():
-            for waiter in process.server.waiting.waiters.values():
+            for waiter in process.server.waiting.waiters():
                 assert not any(left[key.decode()] for _, key in waiter.names()), "a consumer waits beside an element"
 
 

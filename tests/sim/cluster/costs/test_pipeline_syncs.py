@@ -37,7 +37,7 @@ def entries_for(world: World, client: Client, lines: list) -> int:
     before = [group.status().last_index for group in groups]
     client.say(*[[word.encode() for word in (line.split() if isinstance(line, str) else line)] for line in lines])
     world.run(10)
-    world.until(lambda: client.session.blocked is None and not client.session.backlog)
+    world.until(lambda: client.session.wait.reason is None and not client.session.connection.backlog)
     return max(group.status().last_index - index for group, index in zip(groups, before))
 
 
@@ -149,7 +149,7 @@ def test_writers_wait_while_values_leave_the_memory(name: str, count: int, monke
     client.say()
     world.run(50)
     assert world.ask(1, "DBSIZE") == 0
-    assert len(client.session.backlog) < 4000
+    assert len(client.session.connection.backlog) < 4000
     conditions.holds_writes = False
     conditions.refresh()
     world.until(lambda: client.session.closed_reason is not None)

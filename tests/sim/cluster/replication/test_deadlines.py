@@ -5,7 +5,7 @@ import pytest
 from makoredis.cluster.directory.shard_set import METADATA
 from makoredis.cluster.group.replica import ShardReplica
 from makoredis.cluster.net.batch_messages import RangePiece
-from makoredis.server.sessions.session import ENDINGS, Ending, Wait
+from makoredis.server.sessions.wait import RULES, Ending, Wait
 from tests.sim.cluster.system import System
 from tests.sim.cluster.world import MS, World, replies
 
@@ -56,9 +56,28 @@ STUCK = {
 
 
 def test_every_wait_states_how_it_ends():
-    assert set(ENDINGS) == set(Wait)
+    assert set(RULES) == set(Wait)
     timed = (Ending.ERROR_AT_DEADLINE, Ending.CLOSED_AT_DEADLINE)
-    assert set(STUCK) == {wait for wait, ending in ENDINGS.items() if ending in timed}
+    assert {*STUCK, Wait.KEYS} == {wait for wait, rule in RULES.items() if rule.ending in timed}
+
+
+@pytest.mark.parametrize(
+    "command", ["BLPOP a 0", "BLPOP a b 0", "BLMOVE a b LEFT LEFT 0", "XREAD BLOCK 0 STREAMS a b $ $"]
+)
+@pytest.mark.parametrize("survivor", [1, 2, 3])
+def test_a_blocking_command_is_closed_when_it_has_had_no_leader_until_the_deadline(command, survivor):
+    world = impatient_world(shards=3)
+    assert len({world.node(1).node.shards.slots.shard_of(key) for key in (b"a", b"b")}) == 2
+    client = world.send(survivor, command)
+    world.run(3 * TIMEOUT_MS)
+    assert client.session.wait.reason is Wait.KEYS
+    for process in world.up():
+        if process.id != survivor:
+            process.crash()
+    world.run(TIMEOUT_MS - LATE_MS)
+    assert not client.session.closed_reason
+    world.until(lambda: client.session.closed_reason, 3 * TIMEOUT_MS)
+    assert not client.replies
 
 
 @pytest.mark.parametrize("wait", STUCK, ids=lambda wait: wait.name)
@@ -68,10 +87,10 @@ def test_a_wait_ends_at_the_deadline(wait, monkeypatch):
     fault(world, monkeypatch)
     client = world.send(node, command)
     world.run(TIMEOUT_MS - LATE_MS)
-    assert client.session.blocked is wait
+    assert client.session.wait.reason is wait
     world.run(3 * LATE_MS)
     assert [str(reply).split()[0] for reply in replies(client)] == ([error] if error else [])
-    assert (client.session.closed_reason is not None) == (ENDINGS[wait] is Ending.CLOSED_AT_DEADLINE)
+    assert (client.session.closed_reason is not None) == (RULES[wait].ending is Ending.CLOSED_AT_DEADLINE)
 
 
 @pytest.mark.parametrize("shards", [1, 3])

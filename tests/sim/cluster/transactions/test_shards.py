@@ -125,12 +125,12 @@ def test_who_is_told_that_its_request_has_failed_waits_no_more() -> None:
     waiting = process.server.waiting
     client.say([b"BLPOP", b"a", b"0"])
     world.run(1500)
-    assert not client.replies and waiting.waiters
+    assert not client.replies and waiting.waiters()
     assert ask(world, process, "CONFIG SET request-timeout-ms 3000") == b"+OK\r\n"
     world.isolate(process)
     world.run(6000)
     assert not client.replies and client.session.closed_reason
-    assert not waiting.waiters
+    assert not waiting.waiters()
     other.say([b"CLIENT", b"UNBLOCK", b"%d" % client.session.id])
     world.run(100)
     assert other.replies == b":0\r\n"
@@ -201,7 +201,7 @@ def test_each_script_of_a_pipeline_is_answered_when_nobody_leads() -> None:
     world.run(1500)
     assert ask(world, process, "CONFIG SET request-timeout-ms 3000") == b"+OK\r\n"
     client.say(*[[b"EVAL", COUNT, b"1", b"a"]] * 3, [b"PING"])
-    world.until(lambda: client.session.blocked)
+    world.until(lambda: client.session.wait.reason)
     world.isolate(process)
     world.run(6000)
     replies = client.replies.split(b"\r\n")

@@ -140,7 +140,7 @@ def _answer_at_no_gate(batch: Batch, gate: Any, ts: int, sound: Any = Batch.wait
 
 
 def _start_again_unguarded(router: Router, session: Any, sound: Any = Router._start_again) -> None:
-    session.watches = []
+    session.request.set_watches([])
     sound(router, session)
 
 
@@ -157,8 +157,8 @@ def _is_in_the_shard(bounds: Bounds, name: Any) -> bool:
 
 
 def _retry_under_a_new_id(requests: Any, session: Any, shard: int, sound: Any = Requests.queue) -> None:
-    if session.attempt and session.part is None:
-        session.set_result(b"", 0, [], 0)
+    if session.request.attempt and session.request.part is None:
+        session.request.set_result(b"", 0, [], 0)
         requests.end(session)
     else:
         sound(requests, session, shard)

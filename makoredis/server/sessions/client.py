@@ -1,0 +1,222 @@
+"""What a command sees of the client that has sent it."""
+
+from typing import Final
+
+from makoredis.server.sessions.caching import Tracking
+from makoredis.server.sessions.caller import NO_RIGHTS, SERVER, Caller
+from makoredis.server.sessions.modes import (
+    NO_MARKS,
+    NO_SUBSCRIPTIONS,
+    Login,
+    Multi,
+    Port,
+    Queued,
+    ReplyMode,
+    Subscriptions,
+    Tool,
+)
+from makoredis.server.users.user import User
+
+INTERNAL: Final = "internal"
+"""The address of a client of the server's own."""
+
+
+class Client:
+    """A client's login, name, database and modes. Without a connection it stands for a caller on another node.
+
+    Invariant: `is_special` is set exactly while its commands are not simply run and answered. The dispatcher looks at
+    nothing else for most clients, so each method that changes a term of it ends in `_changed`.
+    """
+
+    def __init__(self, id: int, address: str, laddress: str, port: Port = Port.PLAIN, has_tls: bool = False) -> None:
+        self.id = id
+        self.address = address
+        self.laddress = laddress
+        self.port = port
+        self.has_tls = has_tls
+        self.caller = Caller(NO_RIGHTS, id, False)
+        self.login = Login.NONE
+        self.library_name = self.library_version = b""
+        self.last_command: list[bytes] = []
+        self.seen_ts = 0
+        """A snapshot read must not be older than this."""
+        self.in_exec = 0
+        """How many queued commands EXEC is running, whose replies are elements of one array; 0: it is not."""
+        self.subscriptions = NO_SUBSCRIPTIONS
+        self.tracking: Tracking | None = None
+        self.is_special = True
+        self._set_defaults()
+
+    def _set_defaults(self) -> None:
+        """Declares the fields that RESET returns to their first values."""
+        self.database = 0
+        self.protocol = 2
+        self.name = b""
+        self.reply_mode = ReplyMode.ON
+        self.tool = Tool.NONE
+        self.reads_here = False
+        """READONLY: reads may be answered by a follower."""
+        self.no_evict = False
+        self.is_monitor = False
+        self.multi: Multi | None = None
+        self.watch_marks = NO_MARKS
+        """Watched keys, and the timestamp up to which their writes don't count."""
+
+    def _changed(self) -> None:
+        is_listening = self.tracking is not None or self.subscription_count() > 0
+        has_modes = is_listening or self.reads_here or self.caller.no_touch or self.reply_mode is ReplyMode.OFF
+        self.is_special = has_modes or self.is_occupied() or self.is_restricted()
+
+    # -- questions
+
+    @property
+    def user(self) -> User:
+        return self.caller.user
+
+    @property
+    def authenticated(self) -> bool:
+        return self.login is not Login.NONE
+
+    @property
+    def is_server(self) -> bool:
+        """Whether it stands for the server, which runs a command at a group's leader (`Administer`)."""
+        return self.caller is SERVER
+
+    @property
+    def is_internal(self) -> bool:
+        return self.address == INTERNAL
+
+    @property
+    def is_cluster_client(self) -> bool:
+        return self.port is not Port.PLAIN
+
+    @property
+    def is_at_replica_port(self) -> bool:
+        return self.port is Port.REPLICA
+
+    @property
+    def is_tool(self) -> bool:
+        return self.tool is not Tool.NONE
+
+    def is_occupied(self) -> bool:
+        """Returns whether its next command has to pass all checks of the dispatcher, whatever its user may do."""
+        if self.login is Login.NONE or self.multi is not None or self.is_monitor:
+            return True
+        is_skipping = self.reply_mode is ReplyMode.SKIP or self.reply_mode is ReplyMode.SKIP_NEXT
+        return is_skipping or (self.protocol == 2 and self.subscription_count() > 0)
+
+    def is_restricted(self) -> bool:
+        return self.caller.is_restricted()
+
+    def is_quiet(self) -> bool:
+        """Returns whether CLIENT REPLY hides the reply to the present command."""
+        return self.reply_mode is ReplyMode.OFF or self.reply_mode is ReplyMode.SKIP
+
+    def queued(self) -> Queued:
+        return [] if self.multi is None else self.multi.queued
+
+    def subscription_count(self) -> int:
+        own = self.subscriptions
+        return len(own.channels) + len(own.patterns) + len(own.shard_channels)
+
+    def redirect(self) -> int:
+        """Returns the client that gets its invalidations; -1: it does not track, 0: itself."""
+        return -1 if self.tracking is None else self.tracking.redirect
+
+    # -- changes
+
+    def reset(self) -> None:
+        """Runs the part of RESET that no table of the server has to know of."""
+        self._set_defaults()
+        self.set_no_touch(False)
+
+    def act_for(self, caller: Caller, login: Login) -> None:
+        self.caller, self.login = caller, login
+        self._changed()
+
+    def log_in(self, user: User, login: Login) -> None:
+        """Takes a user, or notes that the rights of its user have changed."""
+        self.act_for(Caller(user, self.id, self.caller.no_touch), login)
+
+    def set_no_touch(self, no_touch: bool) -> None:
+        self.act_for(Caller(self.caller.user, self.id, no_touch), self.login)
+
+    def select(self, database: int) -> None:
+        self.database = database
+        self._changed()
+
+    def set_protocol(self, protocol: int) -> None:
+        self.protocol = protocol
+        self._changed()
+
+    def set_name(self, name: bytes) -> None:
+        self.name = name
+
+    def set_library(self, name: bytes, version: bytes) -> None:
+        self.library_name, self.library_version = name, version
+
+    def set_reply_mode(self, mode: ReplyMode) -> None:
+        self.reply_mode = mode
+        self._changed()
+
+    def end_command(self) -> None:
+        """CLIENT REPLY SKIP is about one command."""
+        if self.reply_mode is ReplyMode.SKIP:
+            self.set_reply_mode(ReplyMode.ON)
+        elif self.reply_mode is ReplyMode.SKIP_NEXT:
+            self.set_reply_mode(ReplyMode.SKIP)
+
+    def set_reads_here(self, reads_here: bool) -> None:
+        self.reads_here = reads_here
+        self._changed()
+
+    def set_no_evict(self, no_evict: bool) -> None:
+        self.no_evict = no_evict
+
+    def set_tool(self, tool: Tool) -> None:
+        self.tool = tool
+
+    def set_tracking(self, tracking: Tracking | None) -> None:
+        self.tracking = tracking
+        self._changed()
+
+    def begin_monitoring(self) -> None:
+        self.is_monitor = True
+        self._changed()
+
+    def note_command(self, argv: list[bytes]) -> None:
+        self.last_command = argv
+
+    def see(self, ts: int) -> None:
+        self.seen_ts = ts
+
+    def subscribe(self, kind: int, name: bytes) -> None:
+        if self.subscriptions is NO_SUBSCRIPTIONS:
+            self.subscriptions = Subscriptions()
+        self.subscriptions.by_kind[kind][name] = None
+        self._changed()
+
+    def unsubscribe(self, kind: int, name: bytes) -> None:
+        del self.subscriptions.by_kind[kind][name]
+        self._changed()
+
+    def begin_transaction(self) -> None:
+        self.multi = Multi()
+        self._changed()
+
+    def leave_transaction(self) -> None:
+        """Leaves MULTI and forgets watched keys."""
+        self.multi, self.watch_marks = None, NO_MARKS
+        self._changed()
+
+    def set_in_exec(self, count: int) -> None:
+        self.in_exec = count
+
+    def watch(self, name: tuple[int, bytes], ts: int) -> None:
+        """Watches a key for writes behind a timestamp, unless it is watched already."""
+        if self.watch_marks is NO_MARKS:
+            self.watch_marks = {}
+        self.watch_marks.setdefault(name, ts)
+
+    def unwatch(self) -> None:
+        self.watch_marks = NO_MARKS

@@ -1,0 +1,178 @@
+"""A client's socket, with its input and output. It knows no command."""
+
+import select
+import socket
+from enum import Enum, auto
+from typing import Any, Final
+
+from makoredis.base.sockets import bare_fd, receive, send
+from makoredis.server.sessions.backlog import Backlog
+from makoredis.server.sessions.unsent import SEND_BYTES_MAX, Unsent
+from resp.parser import RequestLimits, RequestParser
+
+READABLE: Final[int] = select.EPOLLIN
+WRITABLE: Final[int] = select.EPOLLOUT
+_HALF_CLOSED: Final[int] = select.EPOLLRDHUP
+
+
+class Phase(Enum):
+    """The life of a connection. It only moves down this list."""
+
+    GREETING = auto()
+    """The TLS handshake is under way."""
+    OPEN = auto()
+    DRAINING = auto()
+    """No further command runs. The socket is closed when the last reply has been sent."""
+    CLOSED = auto()
+
+
+class Peer(Enum):
+    """What is known of the client's end. It only moves down this list."""
+
+    SENDING = auto()
+    ENDED = auto()
+    """It has shut down its side, and may still read (`socat`, `nc -N`)."""
+    GONE = auto()
+    """It gets nothing more. The commands that were read still run."""
+
+
+class Input(Enum):
+    """What becomes of the bytes that arrive."""
+
+    READ = auto()
+    PAUSED = auto()
+    """So much input waits that the rest stays in the socket."""
+    DISCARDED = auto()
+    """The client sends on behind its last command. The socket stays open a little longer, because closing it with
+    unread input would reset the connection, and the client would lose replies."""
+
+
+OPEN: Final = Phase.OPEN
+SENDING: Final = Peer.SENDING
+
+
+class Connection:
+    """One socket. Invariant: bytes leave in the order `unsent`, `out`, and none leave once the peer is gone."""
+
+    def __init__(
+        self, sock: socket.socket, phase: Phase, now: float, limits: RequestLimits, flush_queue: list["Connection"]
+    ) -> None:
+        self.sock = sock
+        self.fd = sock.fileno()
+        self._bare_fd = bare_fd(sock)
+        self.phase = phase
+        self.peer = SENDING
+        self.input = Input.READ
+        self.events = READABLE
+        """What the reactor's epoll watches for."""
+        self.connected_at = self.last_active = now
+        self.parser = RequestParser(limits)
+        self.backlog = Backlog(self.parser)
+        self.out: list[bytes] = []
+        """The replies of this turn."""
+        self.unsent = Unsent()
+        self._flush_queue = flush_queue
+        self.is_flush_due = False
+        self.is_full = False
+        """Whether so many replies wait for the client that its requests have to wait too."""
+        self.is_deferred = False
+        """Whether its backlog continues in the next turn."""
+
+    def receive(self, size: int, now: float) -> bytes:
+        """Reads once. Raises: OSError."""
+        data = receive(self.sock, self._bare_fd, size)
+        if self.phase is OPEN:
+            self.last_active = now
+        return data
+
+    def send(self, data: bytes) -> None:
+        """Has the end of this turn send bytes, behind all earlier ones."""
+        self.out.append(data)
+        if not self.is_flush_due:
+            self.is_flush_due = True
+            self._flush_queue.append(self)
+
+    def want_flush(self) -> None:
+        """Has the end of this turn look at the connection."""
+        if not self.is_flush_due:
+            self.is_flush_due = True
+            self._flush_queue.append(self)
+
+    def flush(self, bytes_free: int, now: float) -> int:
+        """Sends as much as the socket takes, and returns how much. Raises: OSError when the connection is gone.
+
+        Args:
+            bytes_free: of more than this nothing is sent before the next call, so that the limits can be looked at.
+        """
+        out, unsent, self.is_flush_due = self.out, self.unsent, False
+        if self.peer is not SENDING and self.peer is Peer.GONE:
+            self.lose()
+            return 0
+        size = len(out[0]) if len(out) == 1 else sum(map(len, out))
+        if size == 0 or unsent.size > 0 or size > SEND_BYTES_MAX or size > bytes_free:
+            unsent.extend(out, size)
+            out.clear()
+            sent = unsent.send(self.sock) if size <= bytes_free else 0
+        else:
+            data = out[0] if len(out) == 1 else b"".join(out)
+            out.clear()
+            try:
+                sent = send(self.sock, self._bare_fd, data)
+            except BlockingIOError:
+                sent = 0
+            if sent < size:
+                unsent.add(memoryview(data)[sent:])
+        if sent > 0:
+            self.last_active = now
+        return sent
+
+    def pending_bytes(self) -> int:
+        """Returns how much waits to be sent, this turn's replies included."""
+        return self.unsent.size + sum(map(len, self.out))
+
+    def update_events(self, events: int = -1) -> bool:
+        """Sets `events`, by default from its state. Returns whether they have changed."""
+        if events < 0:
+            # Once a client has shut down its side, the rest fits in the socket's buffer, and is read to find the end.
+            events = 0 if self.peer is not SENDING else _HALF_CLOSED if self.input is Input.PAUSED else READABLE
+            events |= WRITABLE if self.unsent.size > 0 else 0
+        before, self.events = self.events, events
+        return before != events
+
+    def enter(self, phase: Phase) -> None:
+        if phase.value > self.phase.value:
+            self.phase = phase
+
+    def touch(self, now: float) -> None:
+        self.last_active = now
+
+    def set_input(self, input: Input) -> None:
+        self.input = input
+
+    def set_full(self, is_full: bool) -> None:
+        self.is_full = is_full
+
+    def set_deferred(self, is_deferred: bool) -> None:
+        self.is_deferred = is_deferred
+
+    def reach_end(self) -> None:
+        """Notes that the socket has nothing more to read."""
+        if self.peer is SENDING:
+            self.peer, self.input = Peer.ENDED, Input.READ
+
+    def lose(self) -> None:
+        """Drops the output, and all that follows it."""
+        self.peer, self.input = Peer.GONE, Input.READ
+        self.out.clear()
+        self.unsent.clear()
+
+
+def is_local(sock: socket.socket) -> bool:
+    """Whether a connection comes from this machine."""
+    if sock.family == socket.AF_UNIX:
+        return True
+    try:
+        host: Any = sock.getpeername()[0]
+    except OSError:  # the client has reset the connection
+        return False
+    return bool(host.startswith("127.") or host == "::1" or host.startswith("::ffff:127."))

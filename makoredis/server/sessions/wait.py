@@ -1,0 +1,229 @@
+"""The one table of everything that clients wait for, from `accept` on (docs/adr/0245)."""
+
+from collections.abc import Callable
+from enum import Enum, auto
+from heapq import heappop, heappush
+from typing import TYPE_CHECKING, Final
+
+if TYPE_CHECKING:
+    from makoredis.server.sessions.session import Session
+
+
+class Wait(Enum):
+    """What keeps a session from running its next command."""
+
+    HANDSHAKE = auto()
+    REPLY = auto()
+    """A request is in flight, or a stage of this node prepares the reply."""
+    KEYS = auto()
+    """A blocking command has found nothing."""
+    REPLICAS = auto()
+    """WAIT or WAITAOF."""
+    PAUSE = auto()
+    MEMORY = auto()
+    """A checkpoint has to let values leave the memory (`Conditions.holds_writes`)."""
+    BARRIER = auto()
+    """A subscription begins behind a read barrier (`feed`)."""
+    DEFINITIONS = auto()
+    """A restarted node does not have the functions and indexes yet (`recovery`)."""
+    SETTINGS = auto()
+    """The metadata leader has to confirm the users and parameters (`settings.admission`)."""
+    LONG_VALUE = auto()
+    """A value is sent to the followers first (`long_requests`)."""
+    SAVE = auto()
+    SHUTDOWN = auto()
+    MIGRATE = auto()
+    FULL_COPY = auto()
+
+
+class Ending(Enum):
+    """Says how a wait ends if what it waits for never comes."""
+
+    ERROR_AT_DEADLINE = auto()
+    """The command gets an error at the request's deadline (`request.deadlines`)."""
+    CLOSED_AT_DEADLINE = auto()
+    """The connection is closed then."""
+    BY_CLIENT = auto()
+    """A client has chosen how long it lasts, so it may last for ever."""
+    WITH_JOB = auto()
+    """Its job reports its own success, failure or timeout."""
+
+
+class Rule:
+    """Says how one kind of wait ends."""
+
+    def __init__(self, ending: Ending, owes_reply: bool, ends_with_input: bool) -> None:
+        self.ending = ending
+        self.has_deadline = ending is Ending.ERROR_AT_DEADLINE or ending is Ending.CLOSED_AT_DEADLINE
+        self.owes_reply = owes_reply
+        """Whether the command may have an effect, so that a close recalls it and waits. Otherwise a close drops it."""
+        self.ends_with_input = ends_with_input
+        """Whether a client that shuts down its side is closed, as in Redis."""
+
+
+RULES: Final = {
+    #                      ending                     owes_reply  ends_with_input
+    Wait.HANDSHAKE:   Rule(Ending.WITH_JOB,           False,      True),
+    Wait.REPLY:       Rule(Ending.ERROR_AT_DEADLINE,  True,       False),
+    Wait.KEYS:        Rule(Ending.CLOSED_AT_DEADLINE, True,       True),
+    Wait.REPLICAS:    Rule(Ending.BY_CLIENT,          False,      True),
+    Wait.PAUSE:       Rule(Ending.BY_CLIENT,          False,      True),
+    Wait.MEMORY:      Rule(Ending.ERROR_AT_DEADLINE,  False,      False),
+    Wait.BARRIER:     Rule(Ending.CLOSED_AT_DEADLINE, False,      False),
+    Wait.DEFINITIONS: Rule(Ending.ERROR_AT_DEADLINE,  False,      False),
+    Wait.SETTINGS:    Rule(Ending.ERROR_AT_DEADLINE,  False,      False),
+    Wait.LONG_VALUE:  Rule(Ending.ERROR_AT_DEADLINE,  False,      False),
+    Wait.SAVE:        Rule(Ending.WITH_JOB,           True,       False),
+    Wait.SHUTDOWN:    Rule(Ending.WITH_JOB,           False,      False),
+    Wait.MIGRATE:     Rule(Ending.WITH_JOB,           True,       False),
+    Wait.FULL_COPY:   Rule(Ending.BY_CLIENT,          False,      True),
+}  # fmt: skip
+REPLY: Final = Wait.REPLY
+_STALE_ALARMS_MAX: Final = 1000
+
+
+class Job:
+    """What the stage that has a wait knows of it. It may last through several waits, such as the tries of a BLPOP."""
+
+    def recall(self) -> None:
+        """Brings the command to its end: it is answered, or certainly has no effect."""
+
+    def forget(self) -> None:
+        """Is called when the session is closed before the command has ended."""
+
+    def has_alarm(self, when_ms: int) -> bool:
+        """Returns whether it still wants to be woken at a time that it has passed to `WaitTable.set_alarm`."""
+        return False
+
+    def on_alarm(self, when_ms: int) -> None: ...
+
+
+class WaitEntry:
+    """The one wait that a session has at most. It is reused. Invariant: a waiting session is in its reason's row."""
+
+    def __init__(self) -> None:
+        self.reason: Wait | None = None
+        self.job: Job | None = None
+        self.began = 0.0
+        """When the wait for the reply began, over all steps of the request; monotonic seconds."""
+        self.since = 0.0
+        """The time from which the deadline counts; 0 if that starts at the next wait."""
+        self.is_silent = False
+        """Whether CLIENT REPLY hides the reply that the wait is for."""
+        self.is_listed = False
+        """Whether the row of `Wait.REPLY` has it. That row is pruned lazily, so that a request does not pay for it."""
+
+    def restart(self, since: float = 0.0) -> None:
+        """Moves the deadline, because the request has made progress."""
+        self.since = since
+
+    def set_job(self, job: Job | None) -> None:
+        self.job = job
+
+    def unmute(self) -> None:
+        self.is_silent = False
+
+    def ends_with_input(self) -> bool:
+        reason = self.reason
+        return reason is not None and reason is not REPLY and RULES[reason].ends_with_input
+
+
+class WaitTable:
+    """Has a row for each reason, with its sessions in the order in which they began to wait."""
+
+    def __init__(self, by_id: dict[int, "Session"], now: Callable[[], float], wake_at: Callable[[int], None]) -> None:
+        self._by_id = by_id
+        self._now = now
+        self._wake_at = wake_at
+        self._replying: list[Session] = []
+        self._rows: dict[Wait, dict[Session, None]] = {wait: {} for wait in Wait if wait is not REPLY}
+        self._timed_rows = [row for wait, row in self._rows.items() if RULES[wait].has_deadline]
+        self._keys_row = self._rows[Wait.KEYS]
+        self._alarms: list[tuple[int, int, int]] = []
+        """A heap of `TurnClock.steady_ms`, a serial number and a session's id."""
+        self._alarm_count = 0
+
+    def hold(self, session: "Session", began: float = 0.0) -> None:
+        """Has a session wait for `ClientTable.reply`. A request passes the time, from which its deadline counts."""
+        entry = session.wait
+        reason = entry.reason
+        if reason is not REPLY:
+            if reason is not None:
+                del self._rows[reason][session]
+            else:
+                entry.is_silent = session.is_special and session.is_quiet()
+            entry.reason, entry.began = REPLY, began or self._now()
+            if not entry.is_listed:
+                entry.is_listed = True
+                self._replying.append(session)
+        entry.since = entry.since or began
+        if session.tracking is not None:
+            session.hold_pushes()
+
+    def enter(self, session: "Session", wait: Wait, job: Job | None = None) -> None:
+        """Has a session wait for anything else. Its further commands stay in its backlog."""
+        entry = session.wait
+        reason = entry.reason
+        if reason is None:
+            entry.is_silent = session.is_quiet()
+        elif reason is not REPLY:
+            del self._rows[reason][session]
+        entry.reason, entry.job = wait, job
+        entry.since = (entry.since or self._now()) if RULES[wait].has_deadline else 0.0
+        self._rows[wait][session] = None
+
+    def leave(self, session: "Session", since: float = 0.0) -> None:
+        """Ends a session's wait, if it has one. A command that has not run yet keeps the `since` of its deadline."""
+        entry = session.wait
+        reason = entry.reason
+        if reason is not REPLY and reason is not None:
+            del self._rows[reason][session]
+        entry.reason, entry.job, entry.since = None, None, since
+
+    def row(self, wait: Wait) -> list["Session"]:
+        if wait is not REPLY:
+            return list(self._rows[wait])
+        for session in self._replying:
+            session.wait.is_listed = session.wait.reason is REPLY
+        self._replying = [session for session in self._replying if session.wait.is_listed]
+        return self._replying[:]
+
+    def count(self, wait: Wait) -> int:
+        return len(self.row(wait) if wait is REPLY else self._rows[wait])
+
+    def requesting(self) -> list["Session"]:
+        """Returns the sessions that may have a request in flight."""
+        return [*self._keys_row, *self.row(REPLY)]
+
+    def with_deadline(self) -> list["Session"]:
+        return [session for row in self._timed_rows for session in row] + self.row(REPLY)
+
+    def has_held_commands(self) -> bool:
+        """Returns whether a command waits, with a deadline, before it has begun."""
+        return any(len(row) > 0 and row is not self._keys_row for row in self._timed_rows)
+
+    # -- alarms
+
+    def set_alarm(self, session: "Session", when_ms: int) -> None:
+        """Has the job of a session's wait woken at a moment of `TurnClock.steady_ms`."""
+        if len(self._alarms) > 2 * len(self._by_id) + _STALE_ALARMS_MAX:
+            self._alarms = sorted([each for each in self._alarms if self._job_at(each[0], each[2]) is not None])
+        self._alarm_count += 1
+        heappush(self._alarms, (when_ms, self._alarm_count, session.id))
+        self._wake_at(when_ms)
+
+    def next_alarm_ms(self) -> int | None:
+        return self._alarms[0][0] if len(self._alarms) > 0 else None
+
+    def ring(self, now_ms: int) -> None:
+        """Wakes the jobs whose time has come."""
+        while len(self._alarms) > 0 and self._alarms[0][0] <= now_ms:
+            when_ms, _, id = heappop(self._alarms)
+            job = self._job_at(when_ms, id)
+            if job is not None:
+                job.on_alarm(when_ms)
+
+    def _job_at(self, when_ms: int, id: int) -> Job | None:
+        session = self._by_id.get(id)
+        job = None if session is None else session.wait.job
+        return job if job is not None and job.has_alarm(when_ms) else None
