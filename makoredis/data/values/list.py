@@ -44,6 +44,8 @@ from makoredis.data.values.page import Page
 _REBUILD_FROM: Final = 64
 """Reinserting more than one in this many elements rebuilds the list instead of looking for each place."""
 _NEAR_BLOCKS: Final = 16
+_COUNTED_BLOCKS: Final = 1024
+"""A list that grows to more blocks, or is loaded so, gets its `BlockLengths` at once."""
 _QUICKLIST: Final = -1
 _UNKNOWN: Final = -2
 _FORM_UNKNOWN: Final = 0
@@ -70,6 +72,8 @@ class List:
         self.length = len(flat)
         self.resident_bytes = blocks_bytes(self.blocks)
         self._lengths: BlockLengths | None = None
+        if len(self.blocks) > _COUNTED_BLOCKS:
+            self._counted()
         self._listpack_bytes: i32 = _UNKNOWN if flat else HEADER_BYTES
         self.is_paged = False
         """Whether it has ever had a page."""
@@ -400,6 +404,13 @@ class List:
             self._lengths.replace(start, stop, [length_of(block) for block in blocks])
             if len(self.blocks) <= _NEAR_BLOCKS:
                 self._lengths = None
+        elif len(self.blocks) > _COUNTED_BLOCKS:
+            self._counted()
+
+    def _counted(self) -> BlockLengths:
+        if self._lengths is None:
+            self._lengths = BlockLengths([length_of(block) for block in self.blocks])
+        return self._lengths
 
     def _replace(self, start: int, stop: int, blocks: list[Block]) -> None:
         """Replaces some blocks, and joins the new ones with their neighbours. The length is left to the caller."""
@@ -478,8 +489,7 @@ class List:
             near = self._locate_near_end(index)
             if near[0] >= 0:
                 return near
-            self._lengths = BlockLengths([length_of(block) for block in blocks])
-        return self._lengths.locate(index)
+        return self._counted().locate(index)
 
     def _locate_near_end(self, index: int) -> tuple[int, int]:
         """Does the same within a few blocks of either end, where a queue is trimmed. Returns -1 for any other index."""
@@ -497,7 +507,8 @@ class List:
     def _pack(self, config: DataConfig) -> None:
         """Finds the encoding from the elements alone, as Redis does when it loads a list."""
         found = _QUICKLIST
-        if self.length < _COUNT_MAX and self._paged_bytes() < _LISTPACK_BYTES_MAX:
+        may_fit = not exceeds_limit(config.list_max_listpack_size, self.resident_bytes * 15 // 16, self.length)
+        if may_fit and self.length < _COUNT_MAX and self._paged_bytes() < _LISTPACK_BYTES_MAX:
             packed_bytes = entries_bytes(self) + HEADER_BYTES
             if not exceeds_limit(config.list_max_listpack_size, packed_bytes, self.length):
                 found = packed_bytes

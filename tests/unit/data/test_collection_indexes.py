@@ -149,7 +149,7 @@ def test_a_scan_follows_changes_and_their_rollback(add, remove, scan):
 def filled(size):
     access, members = new_access(), names(size)
     run(access, "RPUSH q", *[b"%0900d" % (at % 9) for at in range(size)])
-    run(access, "LINDEX q 1000")
+    run(access, "LINDEX q 1000" if size < 4000 else "LLEN q")  # a short list makes its index at the first use
     run(access, "HSET h", *[word for member in members for word in (member, b"1")])
     run(access, "SADD s", *members)
     run(access, "GEOADD z", *[word for member in members for word in (b"10", b"50", member)])

@@ -50,7 +50,7 @@ def list_pop_change(effect: ListPop, value: List, config: DataConfig) -> Undo:
     left, count = effect.left, effect.count
     if count == 1:
         return ListPush(effect.db, effect.key, left, [value.pop(left, config)])
-    if value.is_paged and value.packed_bytes < 0:
+    if value.packed_bytes < 0:
         packed_bytes = value.packed_bytes
         return _Attach(effect.db, effect.key, left, value.cut(left, count, config), packed_bytes)
     removed = value.pop_many(left, count, config)
@@ -59,7 +59,7 @@ def list_pop_change(effect: ListPop, value: List, config: DataConfig) -> Undo:
 
 
 class _Attach:
-    """Inverse of ListPop that leaves the removed pages on disk."""
+    """Inverse of ListPop that keeps the removed blocks as they are, so pages stay on disk."""
 
     def __init__(self, db: int, key: bytes, left: bool, blocks: list[Block], packed_bytes: int) -> None:
         self.db = db
