@@ -292,6 +292,7 @@ class Node(Host):
         settings = self.settings
         if settings.listen is None:
             return
+        self._config.has_peers = True
         founding = notes_of(self.metadata.core.status().configuration).founding
         hello = hello_of(settings, self.incarnation, self.clocks.wall_us())
         hello = changed(hello, founding=founding, databases=self._databases)

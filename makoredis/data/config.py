@@ -83,6 +83,8 @@ class DataConfig:
     """Whether the change feed has a consumer. It implies the feature level `CHANGE_FEED`."""
     is_followed_in_part: bool = False
     """Whether a consumer takes only some keys, so that no effect may refer to another key's value."""
+    has_peers: bool = False
+    """Whether other nodes may answer the same queries, so that no reply may depend on this node's history."""
     logs_packed: bool = False
     """Whether the feature level `PACKED_PUTS` is active."""
     is_standby: bool = False

@@ -1,7 +1,7 @@
 """Search: indexes over documents, the query language, and aggregations. Nothing here knows of keys' values or commands.
 
 `definition` (what an index covers) → `columns` (what it keeps of one attribute), `text` (the same of texts), `shapes`
-(of GEOSHAPE) → `index`.
+(of GEOSHAPE), `key_order` (what breaks ties) → `index`.
 `query` (a tree of `nodes`, and its `parser`) → `matching` (which documents) → `scoring` (in which order).
 `aggregation` (rows, expressions, reducers). `rdb` (definitions as Redis's files have them).
 

@@ -1,13 +1,14 @@
 """An index over documents (needs numpy).
 
 It only grows: a document that changes gets a new place, and the old one is dead. So places are in the order in which
-documents came or last changed, which is the order of results that have no other, and nothing is taken out of a column.
-Once more places are dead than alive, the living ones move together.
+documents came or last changed, and nothing is taken out of a column. Once the dead documents are a third of all by
+size, the living ones move together.
 
 What a query finds is a *mask*: for each place whether it is meant. Masks are combined some thousand documents in a
 microsecond.
 """
 
+from array import array
 from collections.abc import Callable, Sequence
 from typing import Any, Final, Protocol, TypeAlias, cast
 
@@ -16,15 +17,19 @@ from numpy.typing import NDArray
 
 from makoredis.base.record import record
 from makoredis.search.definition import Attribute, Definition, Kind
+from makoredis.search.key_order import KeyOrder
 from makoredis.search.text.texts import Texts
 
 Mask: TypeAlias = NDArray[np.bool_]
 Floats: TypeAlias = NDArray[np.float64]
 Places: TypeAlias = NDArray[np.intp]
 
-_DOCUMENT_BYTES: Final = 100
-_WORN_MIN: Final = 1024
-"""So many dead places are never too many."""
+_DOCUMENT_BYTES: Final = 130
+_PLACES_MIN: Final = 1024
+_DEAD_SIZE_MIN: Final = 1 << 15
+"""Dead documents of a smaller size in all stay, as long as any is alive."""
+_SIZE_MIN: Final = 32
+"""The size of a document without content."""
 
 
 @record
@@ -37,6 +42,10 @@ class Document:
     NUMERIC `float`, for GEO (longitude, latitude), for VECTOR `bytes`, for GEOSHAPE `makoredis.search.shapes.Solid`."""
     score: float = 1.0
     language: str = "english"
+    digest: int = 0
+    """A hash of all that it is made of, in 64 bits; 0: unknown."""
+    size: int = 0
+    """The bytes that it is made of."""
 
 
 class Column(Protocol):
@@ -70,6 +79,7 @@ class SearchIndex:
         affix_min: an affix of fewer bytes finds nothing.
         expansions_max: so many words stand for an affix or a pattern.
         uses: how many commands have asked it.
+        sort_bytes: the memory of each list in `sort_texts`.
         refusals: documents that do not fit, by key: the number of the attribute that is the cause, and why.
     """
 
@@ -94,33 +104,61 @@ class SearchIndex:
         self.uses = 0
         self.refusals: dict[bytes, tuple[int, str]] = {}
         self.languages: list[str] = []
-        self._is_alive = np.zeros(_WORN_MIN, np.bool_)
-        self._scores = np.zeros(_WORN_MIN, np.float64)
-        self._present = np.zeros((len(self.columns), _WORN_MIN), np.bool_)
+        self._is_alive = np.zeros(_PLACES_MIN, np.bool_)
+        self._scores = np.zeros(_PLACES_MIN, np.float64)
+        self._present = np.zeros((len(self.columns), _PLACES_MIN), np.bool_)
         self.is_bounded = False
         """Whether values may be on disk, so that a query must not hold long texts of all documents."""
         self.sort_texts: dict[int, list[str | None]] = {}
         """By number of an attribute, and place, what documents are sorted by, as far as it is known (`sorting`)."""
+        self.sort_bytes: dict[int, int] = {}
+        self._digests = array("Q")
+        self._sizes = array("q")
+        """Both are by place."""
+        self._live_size = self._dead_size = 0
+        self._key_order: KeyOrder | None = None
+
+    def break_ties_by_key(self) -> None:
+        """Has `ordered` go by the keys from now on."""
+        if self._key_order is None:
+            self._key_order = KeyOrder(self.keys)
+
+    def ordered(self, places: Places) -> Places:
+        """Returns ascending places in the order of results that have no other. Without replicas it is theirs."""
+        return places if self._key_order is None else self._key_order.sorted(places)
+
+    def tie_order(self, places: Places) -> Places:
+        """Returns the positions in `places` of what `ordered` returns."""
+        return np.arange(len(places)) if self._key_order is None else places.searchsorted(self.ordered(places))
 
     def __len__(self) -> int:
         return len(self.places)
 
     def memory_bytes(self) -> int:
-        """What it counts against `maxmemory`. Dead places are left out, because they go only all at once."""
+        """What it counts against `maxmemory`: all that it holds, also of dead documents."""
         size = sum([column.memory_bytes() for column in self.columns]) + self.texts.memory_bytes()
-        return _DOCUMENT_BYTES * len(self.places) + size * len(self.places) // max(1, len(self.keys))
+        return _DOCUMENT_BYTES * len(self.keys) + size + sum(self.sort_bytes.values())
 
     def put(self, document: Document) -> None:
-        """Takes a document, in the place of an earlier one of that key."""
-        self.remove(document.key)
-        if len(self.keys) > 2 * len(self.places) + _WORN_MIN:
-            self._move_together()
+        """Takes a document, in the place of an earlier one of that key, unless that has the same content."""
+        place = self.places.get(document.key)
+        if place is None or not document.digest or self._digests[place] != document.digest:
+            self._forget(document.key)
+            self._add(document)
+            self._free_dead()
+
+    def _add(self, document: Document) -> None:
         place = len(self.keys)
         if place == len(self._is_alive):
             self._grow()
         self.keys.append(document.key)
         self.languages.append(document.language)
         self.places[document.key] = place
+        self._digests.append(document.digest)
+        self._sizes.append(_SIZE_MIN + document.size)
+        self._live_size += self._sizes[place]
+        if self._key_order is not None:
+            self._key_order.follow()
         self.texts.begin(document.language)
         self._is_alive[place] = True
         self._scores[place] = document.score
@@ -137,11 +175,21 @@ class SearchIndex:
 
     def remove(self, key: bytes) -> None:
         """Forgets a document, if it is there."""
+        self._forget(key)
+        self._free_dead()
+
+    def _forget(self, key: bytes) -> None:
         self.refusals.pop(key, None)
         place = self.places.pop(key, None)
         if place is not None:
             self._is_alive[place] = False
             self.texts.forget(place)
+            self._live_size -= self._sizes[place]
+            self._dead_size += self._sizes[place]
+
+    def _free_dead(self) -> None:
+        if 2 * self._dead_size > self._live_size and (self._dead_size > _DEAD_SIZE_MIN or not self.places):
+            self._move_together()
 
     def refuse(self, key: bytes, number: int, text: str) -> None:
         """Notes that a document does not fit; it is not found then."""
@@ -156,16 +204,22 @@ class SearchIndex:
 
     def _move_together(self) -> None:
         self.sort_texts.clear()
+        self.sort_bytes.clear()
         alive = np.flatnonzero(self.everything())
         places = np.full(self.size, -1, np.intp)
         places[alive] = np.arange(len(alive))
         self.keys = [self.keys[place] for place in alive]
         self.languages = [self.languages[place] for place in alive]
         self.places = {key: place for place, key in enumerate(self.keys)}
-        self._scores[: len(alive)] = self._scores[alive]
-        self._present[:, : len(alive)] = self._present[:, alive]
-        self._present[:, len(alive) :] = False
-        self._is_alive[: len(alive)], self._is_alive[len(alive) :] = True, False
+        spare = max(_PLACES_MIN, len(alive) // 2)
+        self._is_alive = np.pad(self._is_alive[alive], (0, spare))
+        self._scores = np.pad(self._scores[alive], (0, spare))
+        self._present = np.pad(self._present[:, alive], ((0, 0), (0, spare)))
+        self._digests = array("Q", np.frombuffer(self._digests, np.uint64)[alive].tobytes())
+        self._sizes = array("q", np.frombuffer(self._sizes, np.int64)[alive].tobytes())
+        self._dead_size = 0
+        if self._key_order is not None:
+            self._key_order.renumber(places, self.keys)
         self.texts.keep(alive)
         for column in self.columns:
             column.renumber(places)

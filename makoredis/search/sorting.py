@@ -3,6 +3,7 @@
 from collections.abc import Callable, Sequence
 from functools import partial
 from heapq import nlargest, nsmallest
+from sys import getsizeof
 from typing import Any, Final
 
 import numpy as np
@@ -73,9 +74,12 @@ def texts_of(index: SearchIndex, number: int) -> Texts:
     attribute = index.definition.attributes[number]
     if index.is_bounded and not attribute.is_sortable and attribute.kind != Kind.TAG:
         index.sort_texts.pop(number, None)
+        index.sort_bytes.pop(number, None)
         return Unkept(partial(_text_at, index, number))
     texts = index.sort_texts.setdefault(number, [])
-    texts += (_text_at(index, number, place) for place in range(len(texts), index.size))
+    new = [_text_at(index, number, place) for place in range(len(texts), index.size)]
+    texts += new
+    index.sort_bytes[number] = index.sort_bytes.get(number, 0) + 8 * len(new) + sum(map(getsizeof, filter(None, new)))
     return texts
 
 

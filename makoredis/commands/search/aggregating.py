@@ -161,7 +161,7 @@ def find(access: Access, definition: Definition, words: Sequence[bytes]) -> Foun
     aggregation = parse_aggregation(words)
     node = meaning_of(definition, aggregation.query)
     matching = Matching(index_of(access, definition))
-    places = matching.find(node)
+    places = matching.index.ordered(matching.find(node))
     reader, total, nearest = Reader(access, matching, node, aggregation.query), len(places), None
     if isinstance(node, Nearest):
         nearest = Sought(distance_name(node), node.count)

@@ -4,8 +4,11 @@ A reader is made once for each definition, as it runs for every change of a key 
 not fit one attribute is not indexed at all, as in RediSearch.
 """
 
+import marshal
 from collections.abc import Callable, Sequence
 from typing import TYPE_CHECKING, Any, Final
+
+from xxhash import xxh3_64_intdigest
 
 from makoredis.base.errors import ClientError, printable
 from makoredis.commands.json.path import parse_query
@@ -30,6 +33,8 @@ _Convert = Callable[[Any], Sequence[Any]]
 _Find = Callable[[Any], Any]
 """Finds something in a value; None: it is not there."""
 
+_MARSHAL_VERSION: Final = 2
+"""In later versions, equal values have different bytes if their objects are shared differently."""
 _GEO_BYTES_MAX: Final = 128
 _LONGITUDE_MAX: Final = 180
 _LATITUDE_MAX: Final = 85.05112878
@@ -61,20 +66,29 @@ def reader_of(definition: Definition) -> Reader:
 
     def read(key: bytes, value: Any) -> Document | None:
         taken: list[Sequence[Any]] = []
+        contents = []
         try:
             if is_wanted is not None and not is_wanted(key, value):
                 return None
             score, language = score_of(value), language_of(value)
             for find, convert in columns:
-                content = find(value)
+                contents.append(content := find(value))
                 taken.append(() if content is None else convert(content))
         except (MemoryError, OSError, ImportError):
             raise
         except Exception as error:  # noqa: BLE001 - one value must not end every node that indexes it
             raise Unfit(len(taken), str(error)) from None
-        return Document(key, taken, score, language)
+        return Document(key, taken, score, language, *_digest_and_size((contents, score, language)))
 
     return read
+
+
+def _digest_and_size(contents: Any) -> tuple[int, int]:
+    try:
+        source = marshal.dumps(contents, _MARSHAL_VERSION)
+    except ValueError:  # a computed path may yield a subclass of list
+        return 0, len(repr(contents))
+    return xxh3_64_intdigest(source), len(source)
 
 
 def texts_reader(definition: Definition) -> Callable[[Value | None, int], Sequence[str]]:

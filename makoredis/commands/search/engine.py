@@ -171,6 +171,8 @@ class SearchEngine:
         kept = self._kept(view, definition)
         index, config, database = kept.index, access.space.config, self.space.databases[0]
         index.affix_min, index.expansions_max = config.search_affix_min, config.search_expansions_max
+        if config.has_peers:  # it may have had none when the index was made
+            index.break_ties_by_key()
         self._take_changes(access)
         # The job knows nothing of a definition, or a whole database, that this transaction has changed.
         may_wait = access.may_await_index and all(effect.key is not None for effect in access.effects)
@@ -295,6 +297,8 @@ class SearchEngine:
                 return read(databases[0].scan(key), number)
 
             kept = _Kept(definition, SearchIndex(definition, column_of, texts_of))
+            if access.space.config.has_peers:
+                kept.index.break_ties_by_key()
             kept.unlisted = self._keys(access, definition)
             kept.list_keys(_LISTED_PER_STEP)
             if definition.name in self._indexes:

@@ -119,14 +119,16 @@ def find(access: Access, definition: Definition, words: Sequence[bytes]) -> Foun
     node, near = _meaning(definition, query, "SEARCH"), _vector_meaning(definition, request)
     matching = Matching(index_of(access, definition))
     index = matching.index
-    fitting = matching.find(node)
+    fitting = index.ordered(matching.find(node))
     payload_of = payload_reader(access.in_database(0) if access.number else access, definition)
     yardstick = replace(yardstick_of(query, payload_of), counts_tags=False)
     worth = scores(matching, node, fitting, yardstick)
     best = smallest(-worth, window)
     close, distances = _closest(index, near, window)
     places = np.union1d(fitting[best], close)
-    columns = [_spread(places, fitting[best], worth[best]), _spread(places, close, distances)]
+    order = index.tie_order(places)
+    columns = [_spread(places, fitting[best], worth[best])[order], _spread(places, close, distances)[order]]
+    places = places[order]
     reader = Reader(access, matching, node, query)
     sources = _Plan(definition, request, Random(0)).documents.sources
     packed = [Numbers(column).pack() for column in columns]
@@ -153,7 +155,7 @@ def _closest(index: "SearchIndex", node: Node, count: int) -> "tuple[Places, Flo
     from makoredis.search.sorting import smallest
 
     matching = Matching(index)
-    places = matching.find(node)
+    places = index.ordered(matching.find(node))
     distances = matching.distances[_DISTANCE][places]
     first = smallest(distances, count)
     return places[first], distances[first]

@@ -66,6 +66,7 @@ def rank(
     from makoredis.search.sorting import smallest
 
     sort_key_of: Callable[[int], SortKey] = lambda place: None  # noqa: E731 - there is none
+    places = matching.index.ordered(places)
     if request.sort_by is not None:
         places, sort_key_of = _by_attribute(matching, request, places, count)
     elif _is_by_score(request, node):

@@ -14,7 +14,7 @@ from makoredis.search.columns.options import check_options
 from makoredis.search.columns.points import Points
 from makoredis.search.columns.shapes import Shapes
 from makoredis.search.columns.tags import Tags
-from makoredis.search.columns.vectors import Vectors, nearest
+from makoredis.search.columns.vectors import Vectors
 from makoredis.search.index import Floats, Mask, Places
 from makoredis.search.patterns import byte_length, matcher
 from makoredis.search.query import nodes
@@ -129,10 +129,19 @@ def _nearest(matching: "Matching", node: nodes.Nearest) -> Places:
         has_filter = not isinstance(node.node, nodes.Everything)
         check_options(node.options, column.form.algorithm, has_filter=has_filter)
     places, distances = _distances(matching, node, among)
-    chosen = np.sort(nearest(distances, node.count)) if node.count else np.empty(0, np.intp)
+    chosen = _nearest_rows(matching, places, distances, node.count) if node.count else np.empty(0, np.intp)
     found = places[chosen]
     _note_distances(matching, node, found, distances[chosen])
     return found
+
+
+def _nearest_rows(matching: "Matching", places: Places, distances: Floats, count: int) -> Places:
+    """Returns the ascending positions of the smallest distances. The index decides between equal ones."""
+    if count >= len(distances):
+        return np.arange(len(distances))
+    most = np.partition(distances, count - 1)[count - 1]
+    closer, equal = np.flatnonzero(distances < most), np.flatnonzero(distances == most)
+    return np.sort(np.concatenate((closer, equal[matching.index.tie_order(places[equal])[: count - len(closer)]])))
 
 
 def _near(matching: "Matching", node: nodes.Near) -> Mask:

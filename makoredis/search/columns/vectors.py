@@ -125,12 +125,3 @@ def _nearest_of_each(places: Places, found: Floats) -> tuple[Places, Floats]:
     if len(starts) == len(places):
         return places, found
     return places[starts], np.minimum.reduceat(found, starts)
-
-
-def nearest(found: Floats, count: int) -> Places:
-    """The positions of so many smallest distances, in no order; of equal ones the first."""
-    if count >= len(found):
-        return np.arange(len(found))
-    most = np.partition(found, count - 1)[count - 1]
-    closer = np.flatnonzero(found < most)
-    return np.concatenate((closer, np.flatnonzero(found == most)[: count - len(closer)]))
