@@ -37,6 +37,7 @@ class Log:
         "bytes",
         "commit_index",
         "committed_handed",
+        "cut_count",
         "entries",
         "handed_index",
         "last_index",
@@ -63,6 +64,8 @@ class Log:
         self.commit_index = Index(min(max(commit_index, base_index), self.last_index))
         self.committed_handed: Index = base_index
         self.applied_index: Index = base_index
+        self.cut_count = 0
+        """How often entries were removed from the end."""
 
     @property
     def first_index(self) -> Index:
@@ -113,6 +116,7 @@ class Log:
         position = index - self.base_index - 1
         self.bytes -= sum(len(entry.payload) + ENTRY_OVERHEAD_BYTES for entry in self.entries[position:])
         del self.entries[position:]
+        self.cut_count += 1
         self.last_index = Index(index - 1)
         self.last_term = self.entries[-1].term if self.entries else self.base_term
         self.handed_index = min(self.handed_index, self.last_index)
@@ -198,6 +202,7 @@ class Log:
     def restore(self, metadata: SnapshotMetadata) -> None:
         """Starts again behind an installed snapshot."""
         self.entries.clear()
+        self.cut_count += 1
         self.bytes = 0
         self.base_index = self.last_index = metadata.index
         self.base_term = self.last_term = metadata.term

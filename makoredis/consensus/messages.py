@@ -61,7 +61,8 @@ class AppendResponse(Wire, tag=6):
     index: Index
     """Accepted: the logs match up to here. Refused: the `previous_index` that didn't match."""
     hint_index: Index = Index(0)
-    """Refused: the last index at which the logs may still match."""
+    """Refused: the last index at which the logs may still match. Accepted: the sender's commit index, if that is above
+    `index`. It proves nothing, and a leader may ignore it."""
     hint_term: Term = Term(0)
     """Refused: the sender's term at `hint_index`, to skip a whole term per round (§5.3, end)."""
 

@@ -33,7 +33,7 @@ class ProgressState(IntEnum):
 class OutgoingTransfer:
     """A snapshot on its way to one replica. One chunk is under way at a time."""
 
-    __slots__ = ("end", "is_awaiting_driver", "is_last", "keeps_log", "metadata", "number", "offset", "sent_at")
+    __slots__ = ("end", "hint", "is_awaiting_driver", "is_last", "keeps_log", "metadata", "number", "offset", "sent_at")
 
     def __init__(self, number: int, now: int) -> None:
         self.number = number
@@ -48,6 +48,8 @@ class OutgoingTransfer:
         self.is_awaiting_driver = False
         self.keeps_log = False
         """Whether the driver keeps the entries behind the snapshot on its disk."""
+        self.hint = Index(0)
+        """The follower reports that it has committed the log up to here, so those entries are not sent."""
         self.sent_at = now
 
 

@@ -352,18 +352,25 @@ class Raft:
             closed_transfers=state.closed_transfers or _NOTHING,
             chunk_writes=state.chunk_writes or _NOTHING,
             install=self._take_install() if state.installing is not None else None,
+            cut_count=log.cut_count,
         )
         state.clear_handed()
         return ready
 
     # ----- reports on what was taken -----
 
-    def persisted(self, index: Index, term: Term) -> None:
-        """The entries of a Ready are synced; `index` and `term` are those of its last entry."""
+    def persisted(self, index: Index, term: Term, cut_count: int) -> None:
+        """The entries of a Ready are synced; `index` and `term` are those of its last entry.
+
+        Args:
+            cut_count: the Ready's. After a later cut, a queued write replaces entries on the disk, even if the log has
+                the same ones again. The report of that write or of the next one counts instead.
+        """
         state = self.state
         log = state.log
-        # An entry below the base may have been replaced meanwhile, unless it has the base's term.
-        if index > log.persisted_index and log.term_at(max(index, log.base_index)) == term:
+        if cut_count != log.cut_count:
+            return
+        if index > log.persisted_index:
             log.persisted_index = index
         if state.is_leader:
             replication.persisted(state, index, term)
@@ -489,5 +496,7 @@ class Raft:
     def _acknowledge(self) -> None:
         state = self.state
         if state.role is _FOLLOWER and state.leader is not None and state.acknowledge_index is not None:
-            state.send_synced(state.leader, AppendResponse(state.term, True, state.acknowledge_index))
+            index, commit = state.acknowledge_index, state.log.commit_index
+            hint = commit if commit > index else Index(0)
+            state.send_synced(state.leader, AppendResponse(state.term, True, index, hint))
         state.acknowledge_index = None

@@ -13,7 +13,7 @@ class Ready:
       `entries` replace everything stored from their first index on, including what lies behind their last.
     * `messages_after_persist` leave only once the hard state and the entries of this Ready, and of all Readies before
       it, are synced; at once if nothing is in flight.
-    * When entries are synced, call `persisted(last.index, last.term)`. Only then this replica counts them as stored.
+    * When entries are synced, call `persisted(last.index, last.term, cut_count)`. Only then they count as stored here.
     * `committed` entries are to be applied in this order; then call `applied(index)`. They may still be on their way
       to this replica's own disk, so a checkpoint must be written behind them, not past them.
     * `install`: the snapshot whose chunks were kept aside replaces the whole state and log, atomically and synced;
@@ -34,6 +34,7 @@ class Ready:
         closed_transfers: list[int],
         chunk_writes: list[ChunkWrite],
         install: SnapshotMetadata | None,
+        cut_count: int = 0,
     ) -> None:
         """
         Args:
@@ -52,6 +53,7 @@ class Ready:
         self.closed_transfers = closed_transfers
         self.chunk_writes = chunk_writes
         self.install = install
+        self.cut_count = cut_count
 
     @property
     def must_sync(self) -> bool:

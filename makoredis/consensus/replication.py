@@ -123,7 +123,9 @@ def on_append_response(state: RaftState, sender: NodeId, message: AppendResponse
     if progress.state is _PROBE and message.index < progress.next_index - 1:
         return  # Late: perhaps from a replica that this node has deleted since.
     is_news = progress.acknowledge(message.index)
-    if progress.state is _PROBE:
+    if message.hint_index > progress.match_index and _skip_to(state, progress, message.hint_index):
+        state.replicate_pending = True
+    elif progress.state is _PROBE:
         progress.become_replicate()
         state.replicate_pending = True
     elif progress.state is _SNAPSHOT and snapshot.is_done(state, progress):
@@ -144,6 +146,21 @@ def on_append_response(state: RaftState, sender: NodeId, message: AppendResponse
             progress.caught_up_at = state.now
         if sender == state.transfer_to:
             transfer.hand_over_if_caught_up(state)
+
+
+def _skip_to(state: RaftState, progress: Progress, committed: Index) -> bool:
+    """Goes on behind the entries that a follower has committed. Returns whether that takes a new probe.
+
+    They count as matched only when it has accepted the next request, which makes it compare their last term.
+    """
+    index = min(committed, state.log.last_index)
+    if index >= max(progress.next_index, state.log.base_index):
+        state.close_transfer(progress)
+        progress.become_probe(Index(index + 1))
+        return True
+    if progress.transfer is not None and index < state.log.base_index:
+        progress.transfer.hint = index
+    return False
 
 
 def on_heartbeat_response(state: RaftState, sender: NodeId, message: HeartbeatResponse) -> None:
@@ -317,6 +334,8 @@ def _ask(state: RaftState, node: NodeId, progress: Progress) -> None:
 
 def _on_refused(state: RaftState, progress: Progress, message: AppendResponse) -> None:
     """Backtracks by whole terms, using the follower's hint and the own log (§5.3, end)."""
+    if progress.transfer is not None:
+        progress.transfer.hint = Index(0)
     if message.index <= progress.match_index or progress.state is _SNAPSHOT:
         return  # Late: it was accepted since.
     if progress.state is _PROBE and message.index != progress.next_index - 1:

@@ -156,7 +156,7 @@ def on_snapshot_response(state: RaftState, sender: NodeId, message: SnapshotResp
 def _ask_driver(state: RaftState, node: NodeId, transfer: OutgoingTransfer) -> None:
     transfer.is_awaiting_driver = True
     limits, progress = state.limits, state.peers[node]
-    after = progress.match_index if _is_installed(progress, transfer) else None
+    after = max(progress.match_index, transfer.hint) if _is_installed(progress, transfer) else None
     bytes_max = limits.snapshot_chunk_bytes if after is None else limits.append_bytes_max
     request = ChunkRequest(transfer.number, node, transfer.metadata, transfer.offset, bytes_max, after)
     state.chunk_requests.append(request)

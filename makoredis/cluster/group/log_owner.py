@@ -129,12 +129,12 @@ class LogOwner:
             self.knows_early = True
         self.core.step(sender, message)
 
-    def _written(self, last: Entry | None, messages: list[Outgoing]) -> None:
+    def _written(self, last: Entry | None, cut_count: int, messages: list[Outgoing]) -> None:
         """The disk has another write, which ends with this entry, and for which these messages have waited."""
         if last is not None:
             self.unwritten -= 1
             index = last.index
-            self.core.persisted(index, last.term)
+            self.core.persisted(index, last.term, cut_count)
             if self.is_leader and index > self.applied_index and len(self.core.state.peers) > 0:
                 self.distance.written(index, self.now())
         if messages:
@@ -184,7 +184,7 @@ class LogOwner:
                 self.log_size.count(entry)
             last = ready.entries[-1]
             self.unwritten += 1
-        then: Callable[[], None] = partial(self._written, last, messages)
+        then: Callable[[], None] = partial(self._written, last, ready.cut_count, messages)
         if ready.hard_state is not None:
             self.host.before_term()
             then = partial(self._term_written, then)

@@ -185,9 +185,9 @@ class ShardReplica(LogOwner):
             return not self.is_leader
         return participant.pending.is_settled() and not participant.owes_answers() and not participant.has_entry()
 
-    def _written(self, last: Entry | None, messages: list[Outgoing]) -> None:
+    def _written(self, last: Entry | None, cut_count: int, messages: list[Outgoing]) -> None:
         self.announce()
-        super()._written(last, messages)
+        super()._written(last, cut_count, messages)
 
     def note_configuration(self, committed: Configuration) -> None:
         """Takes note of the shard set in a configuration, before anything that follows it in the log takes effect."""

@@ -209,7 +209,7 @@ class Replica:
             def then() -> None:
                 self._send(ready.messages_after_persist)
                 if entries:
-                    self.core.persisted(entries[-1].index, entries[-1].term)
+                    self.core.persisted(entries[-1].index, entries[-1].term, ready.cut_count)
 
             self._enqueue(lambda: self.disk.write(hard_state, entries), then)
         elif ready.messages_after_persist:

@@ -112,7 +112,7 @@ class Bench:
                 seat.log.update({entry.index: entry for entry in ready.entries})
             self._post(node, ready.messages_after_persist)
             if ready.entries:
-                seat.core.persisted(ready.entries[-1].index, ready.entries[-1].term)
+                seat.core.persisted(ready.entries[-1].index, ready.entries[-1].term, ready.cut_count)
 
     def _post(self, node: int, messages: Iterable[tuple[NodeId, Message]]) -> None:
         for to, message in messages:

@@ -29,7 +29,7 @@ def drain(core: Raft) -> tuple[list[Entry], list[Entry]]:
         written += ready.entries
         applied += ready.committed
         if ready.entries:
-            core.persisted(ready.entries[-1].index, ready.entries[-1].term)
+            core.persisted(ready.entries[-1].index, ready.entries[-1].term, 0)
         if ready.committed:
             core.applied(ready.committed[-1].index)
     return written, applied
@@ -54,7 +54,7 @@ def test_commits_only_what_is_on_its_disk() -> None:
     ready = core.take_ready()
     assert ready.entries[-1].payload == b"x" and not ready.committed
     assert not core.has_ready()
-    core.persisted(index, ready.entries[-1].term)
+    core.persisted(index, ready.entries[-1].term, 0)
     assert [entry.payload for entry in core.take_ready().committed] == [b"x"]
 
 
@@ -75,9 +75,9 @@ def test_several_writes_in_flight_commit_in_order() -> None:
     for payload in (b"a", b"b", b"c"):
         core.propose(payload)
         handed.append(core.take_ready().entries[-1])
-    core.persisted(handed[1].index, handed[1].term)
+    core.persisted(handed[1].index, handed[1].term, 0)
     assert [entry.payload for entry in core.take_ready().committed] == [b"a", b"b"]
-    core.persisted(handed[2].index, handed[2].term)
+    core.persisted(handed[2].index, handed[2].term, 0)
     assert [entry.payload for entry in core.take_ready().committed] == [b"c"]
 
 

@@ -5,6 +5,7 @@ from random import Random
 import pytest
 
 from makoredis.consensus.core import CoreConfig
+from makoredis.consensus.messages import AppendRequest
 from makoredis.consensus.raft import Raft
 from makoredis.consensus.types import Configuration, Entry, EntryKind, HardState
 from tests.sim.cluster.world import MS, World
@@ -36,11 +37,11 @@ def test_waitaof_waits_for_no_shard_that_is_down():
 
 def test_the_late_write_of_a_replaced_entry_does_not_count():
     core = Raft(CoreConfig(1, Configuration(voters=(1, 2, 3))), Random(0), HardState(), [])
-    log = core.state.log
-    for index in (1, 2):
-        log.append(Entry(2, index, EntryKind.NORMAL, b""))
-    log.drop_to(2)
-    core.persisted(1, 1)
-    assert log.persisted_index == 0
-    core.persisted(1, 2)
-    assert log.persisted_index == 1
+    written = []
+    for leader, term, entry_term in ((2, 1, 1), (3, 2, 2), (2, 3, 1)):  # the third write restores the first entry
+        core.step(leader, AppendRequest(term, 0, 0, 0, [Entry(entry_term, 1, EntryKind.NORMAL, b"")]))
+        written.append(core.take_ready())
+    for ready in written:
+        assert core.status().persisted_index == 0
+        core.persisted(1, ready.entries[-1].term, ready.cut_count)
+    assert core.status().persisted_index == 1
