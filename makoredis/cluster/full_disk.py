@@ -225,6 +225,15 @@ class FullDisk:
     def takes_deletions(self) -> bool:
         return self.refusal in (None, DISK_LOW_TEXT)
 
+    def must_not_lead(self) -> bool:
+        """Returns whether writes are refused for longer than this node's own jobs take.
+
+        A leadership transfer would abandon the checkpoints of both nodes, which are about to end the shortage.
+        """
+        if self.refusal == DISK_LOW_TEXT:
+            return not self._space.suffices_without_jobs()
+        return self.refusal is not None
+
     def hand_over(self, groups: Mapping[ShardId, ShardReplica], now: float) -> None:
         """A leader that cannot write has its groups led by replicas that can."""
         for shard, group in groups.items():

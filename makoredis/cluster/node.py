@@ -581,7 +581,7 @@ class Node(Host):
         self.full_disk.look(self.now())
         self.connectivity.shortage = self.full_disk.shortage() if self.levels.active >= DISK_ROOM else 0
         if self.transport is not None:
-            self.balancer.tick(self.now(), is_full=self.full_disk.refusal is not None)
+            self.balancer.tick(self.now(), is_full=self.full_disk.must_not_lead())
             self.full_disk.note_peers(self.shards.groups, self.connectivity.peer_shortages())
             self._probe_disk()
             for core in self.cores().values():
@@ -590,7 +590,7 @@ class Node(Host):
             connected, empty = self.transport.connected(), self.identity.empty_nodes()
             for level, text in self.reports.look(self.membership.statuses, connected, self.now(), empty):
                 console.log(level, text)
-        if self.full_disk.refusal is not None and self.is_replicated:
+        if self.is_replicated and self.full_disk.must_not_lead():
             self.full_disk.hand_over(self.shards.groups, self.now())
 
     def _state(self) -> None:

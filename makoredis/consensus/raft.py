@@ -430,6 +430,10 @@ class Raft:
         """A `ChunkWrite` is kept, or there was no room for it; the snapshot's first `received` bytes are there."""
         snapshot.chunk_stored(self.state, receipt, received)
 
+    def wants_snapshot(self) -> bool:
+        """Returns False once the log or a new term has overtaken the chunks that were kept, so they may be deleted."""
+        return snapshot.is_wanted(self.state)
+
     def snapshot_installed(self, metadata: SnapshotMetadata) -> None:
         """`Ready.install` is done and synced."""
         snapshot.installed(self.state, metadata)

@@ -220,6 +220,14 @@ def chunk_stored(state: RaftState, receipt: int, received: int) -> None:
             state.is_install_handed = False
 
 
+def is_wanted(state: RaftState) -> bool:
+    """Returns whether the chunks that the driver keeps may still be installed."""
+    incoming = state.receiving
+    if incoming is None:
+        return state.installing is not None
+    return incoming.term == state.term and incoming.metadata.index > state.log.commit_index
+
+
 def _has_already(state: RaftState, metadata: SnapshotMetadata) -> bool:
     """Whether the log contains what the snapshot stands for: then it is worth keeping, with what lies behind.
 

@@ -152,21 +152,32 @@ class ShardLog:
         self.terms.cut_before(up_to)
         # The base is written first: if a crash keeps only some pieces, the next start sweeps what is left below it.
         base: Ops = [_log_base_op(self.shard, up_to, base_term)]
-        for start in range(first, up_to + 1, TRUNCATE_PIECE_ROWS):
-            stop = min(start + TRUNCATE_PIECE_ROWS, up_to + 1)
-            yield [*base, *((log_key(self.shard, index), None) for index in range(start, stop))]
+        for piece in self._deletions(first, up_to):
+            yield base + piece
             base = []
 
     def reset_ops(self, base_index: Index, base_term: Term) -> Ops:
-        """Drops all entries at once: a snapshot up to `base_index` replaces them.
+        """Returns all of `restart_ops` as one batch, for tools and migrations."""
+        ops, old_entries = self.restart_ops(base_index, base_term)
+        return ops + [op for piece in old_entries for op in piece]
 
-        One batch, because entries above the new base must not outlive the old one.
+    def restart_ops(self, base_index: Index, base_term: Term) -> tuple[Ops, Iterator[Ops]]:
+        """Drops all entries: a snapshot up to `base_index` replaces them.
+
+        Returns: the batch with the new base, which also deletes the entries above it; and the deletions of the others,
+            in bounded pieces that may be written at any later time.
         """
+        first, last = self.base_index + 1, self.last_index
         ops: Ops = [_log_base_op(self.shard, base_index, base_term)]
-        ops.extend((log_key(self.shard, index), None) for index in range(self.base_index + 1, self.last_index + 1))
+        ops.extend((log_key(self.shard, index), None) for index in range(max(first, base_index + 1), last + 1))
         self.base_index = self.last_index = base_index
         self.terms = TermRuns(base_index, base_term)
-        return ops
+        return ops, self._deletions(first, min(last, base_index))
+
+    def _deletions(self, first: int, last: int) -> Iterator[Ops]:
+        for start in range(first, last + 1, TRUNCATE_PIECE_ROWS):
+            stop = min(start + TRUNCATE_PIECE_ROWS, last + 1)
+            yield [(log_key(self.shard, index), None) for index in range(start, stop)]
 
 
 @record

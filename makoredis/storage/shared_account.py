@@ -15,20 +15,33 @@ from makoredis.storage.directory import WORKER_PREFIX, worker_directories
 
 _RANGE_BYTES = 1 << 48
 """The range of worker N begins at N times this."""
-_END = 1 << 62
+_END = 1 << 61
+"""The second account begins here."""
 _FLOCK = struct.Struct("hhqqi4x")
 _OFD_GETLK, _OFD_SETLK = 36, 37
 
 
 class SharedAccount:
-    """One worker's view of the account."""
+    """One worker's view of an account: the sizes that its own jobs hold, and the sum of the other workers'."""
 
-    def __init__(self, directory: Path) -> None:
+    def __init__(self, directory: Path, account: int = 0) -> None:
         number = directory.name.removeprefix(WORKER_PREFIX)
         is_further = directory.name.startswith(WORKER_PREFIX) and number.isdecimal()
         self._root = directory.parent if is_further else directory
-        self._start = int(number) * _RANGE_BYTES % _END if is_further else 0
+        self._first = account * _END
+        self._start = self._first + (int(number) * _RANGE_BYTES % _END if is_further else 0)
+        self.sizes: dict[object, int] = {}
         self._held: finalize[[int], SharedAccount] | None = None
+
+    def set(self, job: object, size: int) -> None:
+        """Replaces what a job holds."""
+        if self.sizes.get(job, 0) != size:
+            self.sizes.pop(job, None)
+            self.sizes |= {job: size} if size else {}
+            self.publish(sum(self.sizes.values()))
+
+    def total_bytes(self) -> int:
+        return sum(self.sizes.values()) + self.others_bytes()
 
     def worker_count(self) -> int:
         return 1 + len(worker_directories(self._root))
@@ -48,7 +61,8 @@ class SharedAccount:
         with suppress(OSError):
             descriptor = os.open(self._root, os.O_RDONLY)
             try:
-                return _sum(descriptor, 0, self._start) + _sum(descriptor, self._start + _RANGE_BYTES, _END)
+                before = _sum(descriptor, self._first, self._start)
+                return before + _sum(descriptor, self._start + _RANGE_BYTES, self._first + _END)
             finally:
                 os.close(descriptor)
         return 0

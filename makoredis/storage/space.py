@@ -1,4 +1,7 @@
-"""The account of a disk: its free space, what jobs have reserved of it, and a ballast.
+"""The owner of a disk's space: it grants jobs their steps, admits clients' writes, and keeps a ballast.
+
+A job *reserves* what it is about to write. What it has written and will return is *lent*, and counts as free when
+clients' writes are admitted, down to a margin (docs/adr/0250).
 
 A full disk is sticky in LevelDB: after one failed write the handle must be opened anew, and opening writes a table from
 the log before it does anything else. The ballast is the space for that, so it must be larger than two write buffers
@@ -35,8 +38,8 @@ class DiskSpace:
         self._free_bytes_min = free_bytes_min
         self._ballast_bytes = ballast_bytes
         self.margin_bytes = min(MARGIN_BYTES, free_bytes_min)
-        self._reserved: dict[object, int] = {}
-        self._shared = SharedAccount(directory)
+        self._reserved = SharedAccount(directory)
+        self._lent = SharedAccount(directory, 1)
         self._ballast_in_place = self.has_ballast()
 
     def free_bytes(self) -> int:
@@ -51,20 +54,38 @@ class DiskSpace:
 
     def reserve(self, job: object, size: int) -> None:
         """Notes what a job has yet to write; 0 ends its reservation. `available_bytes` says whether that fits."""
-        if self._reserved.pop(job, 0) or size:
-            self._reserved |= {job: size} if size else {}
-            self._shared.publish(sum(self._reserved.values()))
+        self._reserved.set(job, size)
 
-    def _reserved_bytes(self) -> int:
-        return sum(self._reserved.values()) + self._shared.others_bytes()
+    def grant(self, job: object, size: int, work_bytes: int, *, may_use_ballast: bool) -> bool:
+        """Reserves a job's next step if that leaves the store room to work in. Otherwise ends its reservation."""
+        needed = size + work_bytes
+        if self.make_room(needed, job) if may_use_ballast else self.available_bytes(job) >= needed:
+            self.reserve(job, size)
+            if self.available_bytes(job) >= needed:  # another worker may have reserved the same bytes
+                return True
+        self.reserve(job, 0)
+        return False
+
+    def lend(self, job: object, size: int) -> None:
+        """Notes how much of the used space a job will return; 0 ends its loan."""
+        self._lent.set(job, size)
 
     def available_bytes(self, job: object = None) -> int:
         """Returns the free space that no other job of any worker has reserved."""
-        return self.free_bytes() - self._reserved_bytes() + self._reserved.get(job, 0)
+        return self.free_bytes() - self._reserved.total_bytes() + self._reserved.sizes.get(job, 0)
 
     def is_low(self) -> bool:
         """Returns whether new writes must be refused. It puts the ballast back if that fits."""
-        return self.spare_bytes() < 0 if self._ballast_in_place else not self.place_ballast()
+        if not self._ballast_in_place:
+            return not self.place_ballast()
+        if self.spare_bytes() >= 0:
+            return False
+        return self.available_bytes() < self.margin_bytes or not self.suffices_without_jobs()
+
+    def suffices_without_jobs(self) -> bool:
+        """Returns whether there is enough space once the jobs have returned theirs."""
+        ballast_missing = self._ballast_bytes - self.reserve_bytes()
+        return self.free_bytes() + self._lent.total_bytes() >= self._free_bytes_min + ballast_missing
 
     def shortage(self) -> str:
         """How much there is, and how much there would have to be, for people."""
@@ -76,10 +97,10 @@ class DiskSpace:
 
     def spare_share(self) -> int:
         """Returns this worker's part of `spare_bytes`."""
-        return self.spare_bytes() // self._shared.worker_count()
+        return self.spare_bytes() // self._reserved.worker_count()
 
     def _wanted_bytes(self) -> int:
-        kept_free = max(self._free_bytes_min, self._reserved_bytes() + self.margin_bytes)
+        kept_free = max(self._free_bytes_min, self._reserved.total_bytes() + self.margin_bytes)
         return kept_free + self._ballast_bytes - self.reserve_bytes()
 
     def reserve_bytes(self) -> int:

@@ -25,7 +25,8 @@ class Forced(NamedTuple):
 
 
 def _damage(install: Any, receiver: Any, metadata: Any) -> None:
-    receiver._file.truncate(receiver._file.tell() // 2)
+    with open(receiver._spool.name, "r+b") as file:
+        file.truncate(file.seek(0, 2) // 2)
     install(receiver, metadata)
 
 

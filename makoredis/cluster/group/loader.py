@@ -176,7 +176,7 @@ class GroupLoader:
         configure(replica, settings, self.durability)
         replica.note_configuration(metadata.configuration)
         replica.log_size, replica.applied_index = log_size, metadata.index
-        checkpointer = ShardCheckpointer(replica, self.store, table, self.keepers.retention, pages)
+        checkpointer = ShardCheckpointer(replica, self.store, table, self.keepers.retention, pages, self.keepers.queue)
         shards.add(replica)
         self.keepers.add(checkpointer)
         return checkpointer

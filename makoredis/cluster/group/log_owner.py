@@ -120,6 +120,8 @@ class LogOwner:
         """Writes of entries store a commit index of this age, so that a start can apply its log; 0: they do not."""
         self._aging_commit, self._aging_since = core.state.log.commit_index, 0.0
         self._stored = HardState(core.state.term, core.state.vote, Index(0), core.state.forgotten_index)
+        self._waiting: list[Outgoing] | None = None
+        """The messages that wait for the latest write; None once that is on the disk."""
         self._serves_from = Index(0)
         """Leader: nothing may run before everything up to here is applied."""
 
@@ -131,6 +133,8 @@ class LogOwner:
 
     def _written(self, last: Entry | None, cut_count: int, messages: list[Outgoing]) -> None:
         """The disk has another write, which ends with this entry, and for which these messages have waited."""
+        if messages is self._waiting:
+            self._waiting = None
         if last is not None:
             self.unwritten -= 1
             index = last.index
@@ -160,7 +164,11 @@ class LogOwner:
         if len(ready.messages) > 0:
             self.send(self.shard, ready.messages)
         if ready.must_sync or ready.messages_after_persist:
-            self._write(ready)
+            waiting = self._waiting
+            if ready.must_sync or waiting is None:
+                self._write(ready)
+            else:  # behind a hung disk, each heartbeat would add the same acknowledgement to the queue
+                waiting.extend([each for each in ready.messages_after_persist if each not in waiting])
         if ready.chunk_requests or ready.closed_transfers or ready.chunk_writes or ready.install is not None:
             self.host.transfer_snapshots(self.shard, ready)
 
@@ -168,7 +176,8 @@ class LogOwner:
         if ready.must_sync and self.is_leader:
             self.host.before_sync(self.shard)
         ops: Ops = []
-        last, messages = None, ready.messages_after_persist
+        last, messages = None, ready.messages_after_persist or []
+        self._waiting = messages
         if ready.hard_state is not None:
             ops.append(hard_state_op(self.shard, ready.hard_state))
             self._stored = ready.hard_state

@@ -37,7 +37,7 @@ from makoredis.cluster.state.budget import LOG_SHARE, UNLIMITED, Budget, key_set
 from makoredis.cluster.state.capture import Capture, Increment, executed_ahead, is_held_back, without_undecided
 from makoredis.cluster.state.cleaner import Cleaner
 from makoredis.cluster.state.cold_rows import ColdReads, ColdRows
-from makoredis.cluster.state.job_writes import JobWrites
+from makoredis.cluster.state.job_writes import JobQueue, JobWrites
 from makoredis.cluster.state.log_retention import KeptLog, LogRetention
 from makoredis.cluster.state.page_store import CACHE_BYTES_MAX, PageStore
 from makoredis.consensus.types import SnapshotMetadata
@@ -69,6 +69,10 @@ COMMITTED_BYTES = 380
 """What a replica takes to remember that one transaction over several shards was committed."""
 
 
+def _always() -> bool:
+    return True
+
+
 class ShardCheckpointer:
     """Writes one shard's checkpoints, one at a time."""
 
@@ -79,6 +83,7 @@ class ShardCheckpointer:
         table: StateTable,
         retention: LogRetention | None = None,
         pages: PageStore | None = None,
+        queue: JobQueue | None = None,
     ) -> None:
         self.replica = replica
         self.store = store
@@ -113,9 +118,10 @@ class ShardCheckpointer:
         """By stored id, the keys that the checkpoint under way writes; None: all."""
         self._sources: list[tuple[ColdRows, int]] = []
         """The databases' contents when the full checkpoint under way began, each with its stored id."""
-        self._writes = JobWrites(replica.disk)
+        self.queue = JobQueue() if queue is None else queue
+        self._writes = JobWrites(replica.disk, self.queue)
         self.budget = Budget()
-        self.cleaner = Cleaner(replica.disk, store, table)
+        self.cleaner = Cleaner(replica.disk, store, table, self.queue)
         self.retention = LogRetention() if retention is None else retention
         self._kept: deque[tuple[int, int]] = deque()
         """Checkpoints whose log is not truncated yet: the index of each, and the bytes since the one before."""
@@ -141,9 +147,6 @@ class ShardCheckpointer:
     def is_capturing(self) -> bool:
         return self._capture is not None and not self._capture.is_done
 
-    def is_next_full(self) -> bool:
-        return self.state().written.changed() is None or not self.table.checkpoint.blob
-
     def is_writing_all(self) -> bool:
         return self._saving is None
 
@@ -151,6 +154,11 @@ class ShardCheckpointer:
     def written_bytes(self) -> int:
         """The size of the rows that checkpoints have handed to the disk since the start."""
         return self._writes.total_bytes
+
+    @property
+    def queued_bytes(self) -> int:
+        """The part of `written_bytes` that still waits for the disk."""
+        return self._writes.queued_bytes
 
     def abandon(self) -> None:
         """Ends the checkpoint under way, and requests another."""
@@ -226,11 +234,11 @@ class ShardCheckpointer:
         """The shard's state with its history, whether or not it is led here."""
         return replica_of(self.replica.snapshot.local[self.replica.shard])
 
-    def tick(self, log_bytes_max: int, reserve: Callable[[], bool] | None = None) -> bool:
+    def tick(self, log_bytes_max: int, may_write: Callable[[], bool] = _always) -> bool:
         """Goes on with the checkpoint under way, or begins one if it is due. Returns whether it can go on at once.
 
         Args:
-            reserve: reserves the disk space of a checkpoint that is about to begin, or returns False.
+            may_write: reserves the disk space of the first or the next step, or returns False.
         """
         local = self.replica.snapshot.local[self.replica.shard]
         self.has_markers |= local.space.config.cold_values
@@ -249,9 +257,9 @@ class ShardCheckpointer:
             if self.cleaner.has_garbage and local.written.changed() is None:
                 goes_on = self.clean() or not self.cleaner.has_garbage
             else:
-                self._begin(local, reserve)
+                self._begin(local, may_write)
         if self._capture is not None:
-            goes_on = self._proceed(self._capture)
+            goes_on = self._proceed(self._capture, _always if self.replica.is_volatile else may_write)
         self.has_more = goes_on or self._writes.count > 0 or self.cleaner.is_writing() or self.disposal.has_work()
         return goes_on
 
@@ -310,7 +318,7 @@ class ShardCheckpointer:
         if participant.replica.index <= self.table.checkpoint.index:
             self.replica.propose_empty()
             return
-        self._begin(participant, None)  # it is the only way to keep the keys, so it is tried in any case
+        self._begin(participant, _always)  # it is the only way to keep the keys, so it is tried in any case
         if self._capture is not None:
             self._capture.capture(Slice(), UNLIMITED)
 
@@ -321,7 +329,7 @@ class ShardCheckpointer:
         state.written.journals.clear()
         state.space.moves.partners.clear()
 
-    def _begin(self, local: Replica | Participant, reserve: Callable[[], bool] | None) -> None:
+    def _begin(self, local: Replica | Participant, may_write: Callable[[], bool]) -> None:
         """Starts one, unless nothing new is chosen or what there is can't be begun with: then the next tick tries."""
         replica = self.replica
         index = replica_of(local).index
@@ -337,7 +345,7 @@ class ShardCheckpointer:
             return
         if self._writes.count:  # of an abandoned checkpoint; this one looks for rows on the disk
             return
-        if reserve is not None and not reserve():
+        if not may_write():
             return
         had_blocks = self.has_values_in_blocks()
         self.is_requested, self.is_running = False, True
@@ -390,9 +398,9 @@ class ShardCheckpointer:
         self._saving, self._sources = {}, []
         self.pages.note_rows_changed()
 
-    def _proceed(self, capture: Capture) -> bool:
+    def _proceed(self, capture: Capture, may_write: Callable[[], bool]) -> bool:
         """Returns whether there are keys that can be captured at once."""
-        is_writable = self._hand_over(capture)  # before more rows make it wait for the watermark again
+        is_writable = self._hand_over(capture, may_write)  # before more rows make it wait for the watermark again
         if is_writable and capture.batches and capture.before is not None:
             return False
         if not capture.is_done and not self._is_held(capture) and self.store.is_open:
@@ -400,7 +408,7 @@ class ShardCheckpointer:
                 capture.capture(self.slice, self._captured_bytes_max())
             except StorageError as error:
                 return self._give_up_search(capture, error)
-            self._hand_over(capture)
+            self._hand_over(capture, may_write)
         if not capture.is_done:
             return self.store.is_open and not self._is_held(capture)
         if not capture.batches and self._is_final(capture):
@@ -443,7 +451,7 @@ class ShardCheckpointer:
             return False
         return is_settled(capture.rows_ts, local.ts, local.complete_to, self.replica.snapshot.knowledge)
 
-    def _hand_over(self, capture: Capture) -> bool:
+    def _hand_over(self, capture: Capture, may_write: Callable[[], bool]) -> bool:
         """Hands batches to the disk, as many as it may take now. Returns False if they have to wait for more than that.
 
         Rows of an incremental checkpoint are written only when they cannot be void any more.
@@ -454,7 +462,7 @@ class ShardCheckpointer:
             is_early = is_few and capture.said_ts < capture.rows_ts and not (capture.is_done or self._is_held(capture))
             if is_early or not self._is_final(capture):
                 return False
-        while capture.batches and self._writes.has_room(self.slice):
+        while capture.batches and self._writes.has_room(self.slice) and may_write():
             ops = capture.batches.popleft()
             capture.handed_count += 1
             capture.writer.settle(capture.handed_count)

@@ -6,7 +6,7 @@ from collections.abc import Iterator
 from makoredis.cluster.group.log_owner import Disk, Written
 from makoredis.cluster.jobs import Slice
 from makoredis.cluster.state.budget import UNLIMITED
-from makoredis.cluster.state.job_writes import JobWrites
+from makoredis.cluster.state.job_writes import JobQueue, JobWrites
 from makoredis.storage.engine import Ops, Reader
 from makoredis.storage.errors import Damaged
 from makoredis.storage.state import StateTable
@@ -19,8 +19,8 @@ DELETION_BYTES_FACTOR = 8
 class Cleaner:
     """Deletes truncated entries and replaced rows, a little at a time."""
 
-    def __init__(self, disk: Disk, store: Store, table: StateTable) -> None:
-        self._disk, self._writes = disk, JobWrites(disk)
+    def __init__(self, disk: Disk, store: Store, table: StateTable, queue: JobQueue) -> None:
+        self._disk, self._writes = disk, JobWrites(disk, queue)
         self.store = store
         self.table = table
         self._cuts: deque[Iterator[Ops]] = deque()

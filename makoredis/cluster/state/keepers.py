@@ -10,6 +10,7 @@ from makoredis.cluster.jobs import WAIT, Jobs, Steps
 from makoredis.cluster.state.budget import ALONE_LOG_BYTES, UNLIMITED, Budget, budget_for
 from makoredis.cluster.state.checkpointer import ShardCheckpointer
 from makoredis.cluster.state.cold_rows import ColdReads
+from makoredis.cluster.state.job_writes import JobQueue
 from makoredis.cluster.state.log_files import LogFiles
 from makoredis.cluster.state.log_retention import LogRetention
 from makoredis.cluster.state.snapshots import Snapshots
@@ -35,6 +36,7 @@ class Keepers:
         self._finished_at = 0.0
         self._budget = Budget()
         self.cold_reads = ColdReads()
+        self.queue = JobQueue()
         self.is_short_of_memory = False
         """Whether writers wait for checkpoints."""
         self._log_bytes_max = UNLIMITED
@@ -95,8 +97,8 @@ class Keepers:
         return not snapshots.receiver.is_installing and (may_begin or snapshots.checkpointer.is_running)
 
     def _capture(self, snapshots: Snapshots) -> bool:
-        reserve = partial(snapshots.room.reserve, is_short=self._is_refusing)
-        goes_on = self._may_use_disk(snapshots) and snapshots.checkpointer.tick(self._log_bytes_max, reserve)
+        may_write = partial(snapshots.room.may_write, is_short=self._is_refusing)
+        goes_on = self._may_use_disk(snapshots) and snapshots.checkpointer.tick(self._log_bytes_max, may_write)
         snapshots.room.follow()
         return goes_on
 

@@ -6,6 +6,7 @@ Each file has the rows of a range of indexes, with their checksums. Its name is 
 import re
 from collections.abc import Callable
 from contextlib import suppress
+from functools import partial
 from pathlib import Path
 
 import msgspec
@@ -13,9 +14,11 @@ import msgspec
 from makoredis.base.files import replace_file, sync_directory
 from makoredis.base.ids import ShardId
 from makoredis.base.record import Wire, wire_decoder, wire_encode
+from makoredis.cluster.jobs import WAIT, Steps
 from makoredis.storage.engine import Reader
 from makoredis.storage.errors import Damaged
 from makoredis.storage.layout import log_key
+from makoredis.storage.searches import Searcher
 
 FOLDER = "unfetched"
 FILE_BYTES = 2 << 20
@@ -70,8 +73,8 @@ class LogFiles:
         """The file that has the entry behind an index."""
         return next((each for each in self.sizes if each[0] == shard and each[1] <= after < each[2]), None)
 
-    def add(self, shard: int, part: LogPart) -> None:
-        """Writes the entries that no file has yet. Raises: OSError."""
+    def add(self, shard: int, part: LogPart) -> Steps:
+        """Writes the entries that no file has yet. A thread waits for the syncs. Raises: OSError."""
         after = part.base_index
         while known := self.find(shard, after):
             after = known[2]
@@ -79,11 +82,18 @@ class LogFiles:
         if not rows:
             return
         file, content = (shard, after, after + len(rows)), wire_encode(rows)
+        thread = Searcher()
+        written = thread.start(partial(self._write, file, content))
+        while not thread.is_idle():
+            yield WAIT
+        written.result()
+        self.sizes[file] = len(content)
+
+    def _write(self, file: Range, content: bytes) -> None:
         if not self._folder.exists():
-            self._folder.mkdir(0o700)
+            self._folder.mkdir(0o700, exist_ok=True)
             sync_directory(self._folder.parent)
         replace_file(self._path(file), content, 0o600)
-        self.sizes[file] = len(content)
 
     def read(self, file: Range, after: int) -> list[bytes]:
         """Its rows behind an index. Raises: Damaged."""

@@ -12,6 +12,7 @@ from collections.abc import Iterator
 from makoredis.base import console
 from makoredis.base.errors import StorageError
 from makoredis.base.record import Wire, field
+from makoredis.cluster.jobs import Steps
 from makoredis.cluster.state.budget import UNLIMITED
 from makoredis.cluster.state.log_files import FILE_BYTES, LogFiles, LogPart, read_rows
 from makoredis.storage.engine import Reader
@@ -96,13 +97,14 @@ class LogRetention:
         except StorageError as error:
             console.log("warning", f"shard {shard}: a snapshot lacks log that the archive needs: {error}")
 
-    def keep_part(self, shard: int, part: LogPart) -> None:
-        """Of a snapshot that is being installed."""
+    def keep_part(self, shard: int, part: LogPart) -> Steps:
+        """Keeps a part of a snapshot that is being installed."""
         try:
             if self.files is not None and part.base_index + len(part.rows) > self.fetched_index(shard):
-                self.files.add(shard, part)
+                yield from self.files.add(shard, part)
         except OSError as error:
             console.log("warning", f"shard {shard}: log cannot be kept for the archive: {error}")
+        yield None
 
     def release(self) -> None:
         """Gives up the logs and files that no archiver needs any more."""

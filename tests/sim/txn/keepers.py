@@ -2,6 +2,7 @@
 
 from collections.abc import Iterator
 from io import BytesIO
+from pathlib import Path
 from random import Random
 from types import SimpleNamespace
 from typing import Any
@@ -29,18 +30,27 @@ class Steps(Slice):
         return self._rng.random() < 0.4
 
 
-class _File:
+class _Spool:
     """What is received of a snapshot. It is in memory: no start looks at what an earlier process has received."""
 
-    def unlink(self, *, missing_ok: bool) -> None:
-        assert missing_ok
+    name = "spool"
+    size = property(lambda self: len(self._file.getbuffer()))
+    position = property(lambda self: self._file.tell())
 
+    def __init__(self, path=None):
+        self._file = BytesIO()
+        self.append, self.read = self._file.write, self._file.read
 
-class _Directory:
-    def __truediv__(self, name: str) -> _File:
-        return _File()
+    def rewind(self, *, consumes):
+        self._file.seek(0)
 
-    path = property(lambda self: self)
+    def can_append(self):
+        return True
+
+    def delete_next(self):
+        return False
+
+    discard = close = __init__
 
 
 class Store:
@@ -48,15 +58,15 @@ class Store:
 
     def __init__(self, rows: Rows) -> None:
         self.engine = rows
-        self.directory = _Directory()
+        self.directory = SimpleNamespace(path=Path())
         self.is_open = True
         self.identity = SimpleNamespace(level=LEVEL_MAX)
         self.space = SimpleNamespace(
             spare_bytes=lambda: 1 << 40,
             available_bytes=lambda job=None: 1 << 40,
-            make_room=lambda size, job: True,
+            grant=lambda *_, may_use_ballast: True,
+            lend=lambda job, size: None,
             reserve=lambda job, size: None,
-            margin_bytes=0,
         )
 
 
@@ -91,10 +101,9 @@ class Keeper:
         self.rng = rng
         self.checkpointer = checkpointer = kind(replica, store, table)
         checkpointer.slice = Steps(rng)
-        self.snapshots = Snapshots(checkpointer)
+        with patch("makoredis.cluster.state.snapshots.receiver.Spool", _Spool):
+            self.snapshots = Snapshots(checkpointer)
         self.receiver = self.snapshots.receiver
-        in_memory = patch("makoredis.cluster.state.snapshots.open_large", lambda path: BytesIO())
-        self.receiver.write = in_memory(self.receiver.write)
         self._done = (0, 0)
 
     def tick(self, chance: float) -> Iterator[str]:

@@ -2,16 +2,17 @@
 
 from collections.abc import Iterator
 from pathlib import Path
+from threading import Event
 from types import SimpleNamespace
 from typing import Any
 
 import pytest
 
-from makoredis.base.files import UNSYNCED_BYTES_MAX, open_large
 from makoredis.base.ids import Index, NodeId, ShardId, Term
 from makoredis.cluster.jobs import Slice
 from makoredis.cluster.state.checkpointer import ShardCheckpointer
-from makoredis.cluster.state.snapshots import SnapshotReceiver
+from makoredis.cluster.state.snapshots.receiver import SnapshotReceiver
+from makoredis.cluster.state.snapshots.spool import FILE_BYTES
 from makoredis.consensus.core import ChunkWrite
 from makoredis.consensus.types import Configuration, SnapshotMetadata
 from makoredis.storage.engine import Engine, LevelDbEngine
@@ -64,17 +65,19 @@ def owner(disk: Disk) -> Any:
         status=lambda: SimpleNamespace(node=NODE),
         chunk_stored=lambda receipt, offset: None,
         snapshot_installed=lambda metadata: None,
+        wants_snapshot=lambda: True,
     )
     local = SimpleNamespace(version=0)
     return SimpleNamespace(
         shard=SHARD,
         is_silent=False,
         now=lambda: 0.0,
+        announce=lambda: None,
         core=core,
         log=ShardLog(SHARD, Index(0), Term(0)),
         disk=disk,
         snapshot=SimpleNamespace(local={SHARD: local}),
-        new_loader=lambda metadata, blob: None,
+        new_loader=lambda metadata, blob: SimpleNamespace(pages=None),
         take_state=lambda loader, metadata: None,
     )
 
@@ -94,16 +97,23 @@ def test_a_snapshot_is_installed_when_the_store_is_open_again(disk: Disk) -> Non
     assert StateTable(disk.store.engine, SHARD).checkpoint.metadata == METADATA
 
 
-def test_a_large_snapshot_is_synced_and_deleted_in_pieces(disk: Disk, monkeypatch: pytest.MonkeyPatch) -> None:
-    replica, table, synced, sizes = owner(disk), StateTable(disk.store.engine, SHARD), [], []
+def test_a_hung_sync_delays_the_next_chunks_and_not_the_loop(disk: Disk, monkeypatch: pytest.MonkeyPatch) -> None:
+    replica, table, kept, ends = owner(disk), StateTable(disk.store.engine, SHARD), [], Event()
     receiver = SnapshotReceiver(replica, disk.store, table, ShardCheckpointer(replica, disk.store, table))
-    monkeypatch.setattr("os.fdatasync", synced.append)
-    receiver.write(ChunkWrite(1, METADATA, 0, bytes(3 * UNSYNCED_BYTES_MAX), is_last=True))
-    assert len(synced) == 2
-    receiver.install(METADATA)
+    replica.core.chunk_stored = lambda receipt, received: kept.append(received // FILE_BYTES)
+    monkeypatch.setattr("os.fdatasync", lambda descriptor: ends.wait(30))
+    for number in range(3):
+        receiver.write(ChunkWrite(1, METADATA, number * FILE_BYTES, bytes(FILE_BYTES), is_last=False))
+        receiver.tick()
+    assert kept == [1, 2]
+    ends.set()
+    receiver._spool._sync.join()
+    receiver.tick()
+    assert kept == [1, 2, 3]
+    replica.core.wants_snapshot, counts = lambda: False, []
     while receiver.tick():
-        sizes += [file.stat().st_size for file in disk.store.directory.path.glob("snapshot.receiving*")]
-    assert sizes == [2 * UNSYNCED_BYTES_MAX, UNSYNCED_BYTES_MAX] and receiver.installed_count == 1
+        counts.append(len(list(disk.store.directory.path.glob("snapshot.receiving*"))))
+    assert counts == [2, 1, 0]
 
 
 def test_garbage_stays_until_the_store_is_open_again(disk: Disk) -> None:
@@ -118,12 +128,19 @@ def test_garbage_stays_until_the_store_is_open_again(disk: Disk) -> None:
     assert not cleaner.has_garbage
 
 
-def test_a_chunk_that_does_not_fit_is_dropped_at_the_end(disk: Disk, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_chunk_that_does_not_fit_waits(disk: Disk) -> None:
     replica, table = owner(disk), StateTable(disk.store.engine, SHARD)
     receiver = SnapshotReceiver(replica, disk.store, table, ShardCheckpointer(replica, disk.store, table))
     kept: list[int] = []
     replica.core.chunk_stored = lambda receipt, received: kept.append(received)
-    monkeypatch.setattr("makoredis.cluster.state.snapshots.open_large", lambda path: open_large(Path("/dev/full")))
-    receiver.write(ChunkWrite(1, METADATA, 0, b"chunk", is_last=True))
-    assert not receiver.received_bytes and kept == [0]
+    receiver.write(ChunkWrite(1, METADATA, 0, b"first", is_last=False))
+    file = disk.store.directory.path / "snapshot.receiving.1"
+    aside = file.rename(file.with_name("aside"))
+    file.symlink_to("/dev/full")
+    receiver.write(ChunkWrite(1, METADATA, 5, b" chunk", is_last=True))
+    receiver.tick()
+    assert kept == [5]
+    aside.replace(file)
+    receiver.tick()
+    assert kept == [5, 11] and file.read_bytes() == b"first chunk"
     receiver.close()

@@ -152,7 +152,7 @@ def test_a_replica_is_destroyed_while_the_disk_writes_its_last_batch(work: str) 
     new.disk_us, keepers = (30_000, 30_000), new.node.keepers.of
     world.change(replicas={1: sorted([new.id, *{*first} - {old.id}])})
     if work == "snapshot":
-        world.wait(lambda: 1 in keepers and keepers[1].receiver.is_installing and keepers[1].receiver._file is None)
+        world.wait(lambda: 1 in keepers and keepers[1].receiver.is_installing and not keepers[1].receiver._spool.size)
     else:
         world.wait(world.is_placed)
         new.deliver(keepers[1].checkpointer.request)

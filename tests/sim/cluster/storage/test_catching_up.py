@@ -2,7 +2,7 @@
 
 import pytest
 
-from makoredis.cluster.state import snapshots
+from makoredis.cluster.state.snapshots import receiver as snapshot_receiver
 from makoredis.data import blocks
 from tests.sim.cluster.damage.test_identity import empty
 from tests.sim.cluster.world import World
@@ -12,7 +12,7 @@ KEYS = 1500
 
 @pytest.mark.parametrize("settings", [{}, {"shards": 2}], ids=["one shard", "two shards"])
 def test_an_emptied_node_has_caught_up_when_it_has_the_keys(settings, monkeypatch):
-    monkeypatch.setattr(snapshots, "REPORT_SECONDS", 0.001)
+    monkeypatch.setattr(snapshot_receiver, "REPORT_SECONDS", 0.001)
     monkeypatch.setattr(blocks, "BLOCK_KEYS", 2)
     world = World(log_bytes_keep=4096, **settings)
     world.ask(1, ["MSET", *(word for number in range(KEYS) for word in (f"key{number}", "v" * 500))])

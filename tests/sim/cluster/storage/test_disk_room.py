@@ -3,7 +3,6 @@
 import pytest
 
 from makoredis.cluster.group import replay_marks
-from makoredis.storage.layout import shard_range
 from makoredis.storage.space import DiskSpace
 from tests.sim.cluster.node import FREE_BYTES
 from tests.sim.cluster.restarts import digests_of
@@ -24,31 +23,6 @@ def test_workers_share_one_account(tmp_path, monkeypatch):
     first.reserve("job", 200)
     del third
     assert second.available_bytes() == 800 and not second.is_low()
-
-
-def test_a_full_checkpoint_waits_for_its_room_and_leaves_no_rows_behind():
-    world = World(shards=1)
-    process = world.follower()
-    keepers = process.node.keepers
-    checkpointer = keepers.of[1].checkpointer
-
-    def has_rows():
-        return any(process.rows.scan(*shard_range(b"s", 1)))
-
-    for number in range(60):
-        world.ask(world.leader().id, ["SET", f"key{number}", "v" * 50_000])
-    world.run(1000)
-    process.free_bytes = 2 * MIB
-    keepers.request()
-    world.run(1000)
-    assert not has_rows() and keepers.lacks_room() and "free disk space" in keepers.problems()[0]
-    process.free_bytes, checkpointer._captured_bytes_max = FREE_BYTES, lambda: 1 - (checkpointer.written_bytes > 0)
-    world.until(has_rows)
-    process.free_bytes = 2 * MIB
-    world.until(lambda: not has_rows() and not checkpointer.is_running)
-    process.free_bytes = FREE_BYTES
-    del checkpointer._captured_bytes_max
-    world.until(lambda: checkpointer.saved_index and not keepers.problems())
 
 
 @pytest.mark.parametrize("other", ["short", "down", "well"])

@@ -3,9 +3,9 @@
 import pytest
 
 from makoredis.cluster.group import loader
-from makoredis.cluster.state import snapshots
 from makoredis.cluster.state.loading import ShardLoader
 from makoredis.cluster.state.snapshots import SnapshotSender
+from makoredis.cluster.state.snapshots import receiver as snapshot_receiver
 from makoredis.data import blocks
 from makoredis.data.keyspace import Keyspace
 from tests.sim.cluster.restarts import digests_of
@@ -109,7 +109,7 @@ def test_the_old_keys_are_freed_before_the_new_ones_are_loaded(monkeypatch):
 
 @pytest.mark.parametrize("is_freed", [False, True])
 def test_a_kill_or_damage_during_the_installation_leaves_the_old_state(monkeypatch, is_freed):
-    world, read = Behind(monkeypatch), snapshots.read_stream
+    world, read = Behind(monkeypatch), snapshot_receiver.read_stream
     if is_freed:
         world.until(lambda: not world.space(world.late).by_id[0].size)
         world.late.crash()
@@ -122,7 +122,7 @@ def test_a_kill_or_damage_during_the_installation_leaves_the_old_state(monkeypat
                 raise failures.pop()
             return read(file)
 
-        monkeypatch.setattr(snapshots, "read_stream", failing)
+        monkeypatch.setattr(snapshot_receiver, "read_stream", failing)
         world.until(lambda: not failures)
     world.run(1)
     world.until(lambda: world.space(world.late).by_id[0].size >= KEYS)
@@ -132,11 +132,11 @@ def test_a_kill_or_damage_during_the_installation_leaves_the_old_state(monkeypat
 
 
 def test_a_follower_without_its_keys_has_not_caught_up(monkeypatch):
-    def free_slowly(receiver, free=snapshots.SnapshotReceiver._free_old_keys):
+    def free_slowly(receiver, free=snapshot_receiver.SnapshotReceiver._free_old_keys):
         yield from free(receiver)
-        yield from [snapshots.WAIT] * 10
+        yield from [snapshot_receiver.WAIT] * 10
 
-    monkeypatch.setattr(snapshots.SnapshotReceiver, "_free_old_keys", free_slowly)
+    monkeypatch.setattr(snapshot_receiver.SnapshotReceiver, "_free_old_keys", free_slowly)
     monkeypatch.setattr(Keyspace, "is_empty", lambda space: False)
     world = Behind(monkeypatch)
     world.until(lambda: world.late.node.catching_up.is_over)
