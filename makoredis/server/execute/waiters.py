@@ -5,7 +5,8 @@ A waiter is one of two kinds:
 * *Parked*: all its keys are in this shard. The leader has its request and runs it right behind the change.
 * *Registered*: its command needs other shards, or its client's node. The leader wakes that node, keeps an element back
   for it, and holds the pusher's reply, and the waiters behind it, until the node has tried the command. If a change
-  has something for those too, the reply waits for their tries in turn.
+  has something for those too, the reply waits for their tries in turn. Waiters for the same keys are woken together,
+  one for each element, so that their tries share a transaction.
 
 A parked request that takes something is run only within its timeout, and while its node's lease is fresh. Otherwise its
 client may be gone, so the waiter becomes a registered one, and keeps its place (docs/adr/0215).
@@ -227,9 +228,11 @@ class Waiters:
     ) -> None:
         served: list[Waiter] = []
         dismissed: list[Waiter] = []
-        kept_back = 0
+        kept_back = woken_count = 0
+        woken_names: set[Name] | None = None
         for waiter in queue.values():
-            if not self._has_something(name, kind, kept_back):
+            is_alike = waiter.request is None and woken_names is not None and woken_names == set(waiter.names)
+            if not self._has_something(name, kind, woken_count if is_alike else kept_back):
                 break
             if waiter.request is not None and kind != READERS and not kept_back and not self._has_lease(waiter):
                 waiter.request = None
@@ -238,6 +241,7 @@ class Waiters:
                 if waiter.tried is None or not is_exact(kind):
                     tries.append(self._wake(waiter, name[1]))
                 kept_back = max(kept_back + 1, self._kept_for(waiter, name) if is_exact(kind) else 0)
+                woken_count, woken_names = woken_count + 1, woken_names or set(waiter.names)
             elif kept_back and kind != READERS:
                 break  # it would take the first element, which is for a client ahead of it; that one's try passes on
             elif not self.participant.asked.is_last(*waiter.origin, waiter.sequence, request.attempt):

@@ -146,6 +146,8 @@ class Waiting:
         """By their leaders. They end behind the turn's other results, which may hold the rest of the pusher's block."""
         self._idle: dict[int, tuple[BlockedClient, int]] = {}
         """By session, its last command and its protocol then, if that was a pop that waited for several shards."""
+        self._crossing: dict[BlockedClient, None] = {}
+        """These commands were woken, and their tries over several shards are under way."""
         self._blocked_count = 0
         """How many commands have found nothing, and have not ended."""
         self._watches: list[tuple[list[tuple[Session, Job | None]], float, Callable[[], None]]] = []
@@ -206,6 +208,21 @@ class Waiting:
             session.request.set_mode(SIGNED)  # so that it is not parked
         session.request.continue_with(partial(self._on_result, waiter))
         self.router.start(session)
+        if waiter.known_by and session.request.state is State.SCHEDULED:
+            self._crossing[waiter] = None
+            self._leave_queues_if_stalled(waiter)
+
+    def _leave_queues_if_stalled(self, waiter: BlockedClient) -> None:
+        """Releases the pusher and the waiters behind a try that needs a silent or late shard."""
+        liveness, session = self.shards.coordinator.liveness, waiter.session
+        if liveness.has_stalled() and liveness.stalled_among(divide(self.shards.slots, session.request.names())):
+            del self._crossing[waiter]
+            self._leave_queues(waiter)
+
+    def _leave_queues(self, waiter: BlockedClient) -> None:
+        for shard, asked in waiter.known_by.items():
+            if asked is not None:
+                self.shards.tell(NodeId(asked[0]), self._farewell(waiter.session, shard))
 
     def _shortened(self, waiter: BlockedClient) -> list[bytes]:
         """A pop over several shards up to its first key that probably has an element; any other command as it is."""
@@ -238,6 +255,7 @@ class Waiting:
         session, request, blocked = waiter.session, waiter.session.request, waiter.session.request.blocked_on
         is_from_queue, waiter.parked_attempt = 0 < waiter.parked_attempt == session.request.attempt, 0
         waiter.is_trying = False
+        self._crossing.pop(waiter, None)
         waiter.nanos += sum([self.router.accounts.count_lookups(waiter.route, each) for each in request.nanos])
         if session.request.count:
             self.router.accounts.count_errors(session)
@@ -367,6 +385,8 @@ class Waiting:
         """Registers with new leaders."""
         if self._watches:
             self._check_watches()
+        for waiter in list(self._crossing) if self.shards.coordinator.liveness.has_stalled() else ():
+            self._leave_queues_if_stalled(waiter)
         version = self.shards.leaders.version() + self.shards.slots.set.version
         if version != self._leaders_version:
             self._leaders_version = version
@@ -475,9 +495,8 @@ class Waiting:
         request = session.request
         if request.state is State.SENT:
             waiter.known_by[request.shard] = (request.leader, request.term)  # it may be parked by now
-        for shard, asked in waiter.known_by.items():
-            if asked is not None:
-                self.shards.tell(NodeId(asked[0]), self._farewell(session, shard))
+        self._crossing.pop(waiter, None)
+        self._leave_queues(waiter)
 
     # -- INFO
 
