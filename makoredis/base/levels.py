@@ -112,6 +112,8 @@ VALKEY_OPTIONS: Final = 9
 """The options that only Valkey's commands have, such as HSETEX NX."""
 KEEPALIVES: Final = 9
 """A node reads keepalives. Its hello decides, not the active level: they need no other node and are not stored."""
+SCRIPT_SEEDS: Final = 9
+"""A request carries the seed of its scripts' random numbers."""
 
 LEVEL_MAX: Final = 9
 """CONTRIBUTING.md says how to add a level."""

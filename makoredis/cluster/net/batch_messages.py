@@ -26,6 +26,8 @@ class BatchedRequest(Wire):
     address: str = ""
     name: bytes = b""
     """With `address`, the client for the slow log; from feature level 6 on."""
+    seed: int = 0
+    """See `Request.seed`; from feature level 9 on."""
 
 
 class RequestOptions(Wire):

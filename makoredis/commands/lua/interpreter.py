@@ -131,6 +131,7 @@ class _Bridge:
             b"is_interrupted": self.is_interrupted,
             b"interrupted_at": self.interrupted_at,
             b"set_protocol": self.set_protocol,
+            b"random_state": self.random_state,
             b"fetch": self.fetch,
             b"keep": self.keep,
             b"register": self.register,
@@ -205,6 +206,9 @@ class _Bridge:
 
     def interrupted_at(self, source: bytes, line: int) -> None:
         self.position = b"%b:%d" % (source, line)
+
+    def random_state(self) -> int | None:
+        return None if self.run is None else self.run.random_state()
 
     def is_interrupted(self) -> bool:
         if self.failure is None and self.host is not None:

@@ -112,7 +112,25 @@ local HALF = 16777216
 local HIGH_FACTOR, LOW_FACTOR = 0x5DE, 0xECE66D
 local high, low = 0x1234AB, 0xCD330E
 
+local has_state = false -- Whether the present run has asked for its seed, or has set one.
+
+local function keep_state()
+  has_state = true
+  core.note_change()
+end
+
+function core.reset_random()
+  has_state = false
+end
+
 local function next_31_bits()
+  if not has_state then
+    keep_state()
+    local state = core.host.random_state()
+    if state then
+      high, low = floor(state / HALF), state % HALF
+    end
+  end
   local product = low * LOW_FACTOR + 11
   local carry = floor(product / HALF)
   high = (high * LOW_FACTOR + low * HIGH_FACTOR + carry) % HALF
@@ -148,6 +166,7 @@ end
 
 function math_library.randomseed(...)
   local seed = check_int((...), 1, select("#", ...)) % 4294967296
+  keep_state()
   high = floor(seed / 256)
   low = seed % 256 * 65536 + 0x330E
 end

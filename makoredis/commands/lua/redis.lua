@@ -275,6 +275,7 @@ local function reset()
   is_changed = false
   set_protocol(2)
   reset_cjson()
+  core.reset_random()
   core.switch(function_environment, run_view)
 end
 

@@ -9,6 +9,7 @@ from makoredis.base.clock import HybridClock
 from makoredis.base.errors import ClientError
 from makoredis.commands.arguments import database_number
 from makoredis.commands.counters import Counters
+from makoredis.commands.lua.seeded import SeededRandom
 from makoredis.commands.registry import COMMANDS
 from makoredis.commands.table import DENY_OOM, NO_SCRIPT, READONLY, TABLE, CommandRow
 from makoredis.data.access import Access
@@ -399,6 +400,11 @@ class ScriptRun:
     def lacking(self) -> int:
         """How many keys it has touched that it does not have; if any, it will have to be repeated."""
         return self._access.lacking()
+
+    def random_state(self) -> int | None:
+        """Returns the state with which `math.random` begins; None if it goes on from the last run, as in Redis."""
+        rng = self._access.rng
+        return rng.getrandbits(48) if isinstance(rng, SeededRandom) else None
 
     def interrupt(self) -> None:
         if self._surroundings is not None:

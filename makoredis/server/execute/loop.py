@@ -376,11 +376,14 @@ class Execution:
         if request.scripts is not None and route.name in BY_SHA1 and argv[1] in request.scripts:
             route = handlers.routes.by_name[BY_SHA1[route.name]]
             argv = [route.name.encode(), request.scripts[argv[1]], *argv[2:]]
-        handlers.scripting.request = request
+        scripting, rng = handlers.scripting, access.rng
+        scripting.request = request
+        if request.seed:
+            scripting.seeded.next_seed, access.rng = request.seed + at, scripting.seeded
         try:
             return handlers.run(access, route, argv, caller, self.refusal)
         finally:
-            handlers.scripting.request = None
+            scripting.request, access.rng = None, rng
 
     def _check_unnamed(self, request: Request, caller: Caller, route: Route, argv: list[bytes]) -> None:
         """Raises ClientError if a command would read forbidden keys through an index as this transaction sees it."""

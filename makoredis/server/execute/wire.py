@@ -5,7 +5,7 @@ from hashlib import sha1
 from typing import Final
 
 from makoredis.base.errors import ClientError
-from makoredis.base.levels import FORWARDED_CLIENTS, HOME_LAST
+from makoredis.base.levels import FORWARDED_CLIENTS, HOME_LAST, SCRIPT_SEEDS
 from makoredis.cluster.net.batch_messages import BatchedRequest, RequestOptions, Submit
 from makoredis.commands.guards import UNKNOWN_SCRIPT
 from makoredis.server.execute.bounds import BY_SHA1
@@ -46,10 +46,10 @@ def message_of(
         address, name = "", b""
         if names_clients and isinstance(each, ClientRequest) and each.session is not None:
             address, name = each.session.address, each.session.name
+        seed = each.seed if each.kinds & SCRIPT and node.levels.active >= SCRIPT_SEEDS else 0
+        number, attempt, protocol = each.sequence, each.attempt, each.protocol
         sent.append(
-            BatchedRequest(
-                each.id, each.sequence, each.attempt, each.database, each.protocol, commands, options, address, name
-            )
+            BatchedRequest(each.id, number, attempt, each.database, protocol, commands, options, address, name, seed)
         )
     # A node without libraries may rely on the leader's only if no call can fall back to running here.
     is_compared = has_functions and (node.is_member() or not node.shards.slots.sole_shard())

@@ -61,11 +61,13 @@ from resp.replies import Error
 
 REDIRECTIONS_MAX: Final = 3
 """So often in a row a request is sent on at once; then it waits for the next tick."""
+SEED_BITS: Final = 48
 FETCHED_STEPS_MAX: Final = 64
 """Of a pipeline that fetches its values."""
 
 _MODES: Final = {Path.BATCH: SHARED, Path.SIGNED: SIGNED, Path.ALONE: ALONE, Path.WHOLE: WHOLE}
 _PLAIN_PORT: Final = Port.PLAIN
+_MOVES: Final = frozenset(("BLMOVE", "BRPOPLPUSH"))
 _ON_CONNECTION: Final = SELECT | WATCH | UNWATCH
 
 
@@ -120,6 +122,8 @@ class Router:
         kinds = request.kinds
         if (kinds & SCRIPT or len(request.watches) > 0) and not request.mode and not self.slots.table.sole_shard:
             self.homes.note(request.names())
+        if kinds & SCRIPT and not request.seed and not self.slots.table.sole_shard:
+            request.set_seed(1 + self.node.rng.getrandbits(SEED_BITS))
         if is_rare or kinds & ANYWHERE or request.mode or (kinds & SCRIPT and self.conditions.monitors.sessions):
             if session.reads_here and kinds & BLOCKING and len(request.routes) == 1:
                 request.set_write(True)  # a snapshot may lack what its leader has woken it for
@@ -277,6 +281,8 @@ class Router:
         if is_void and request.part is None:
             self._start_again(session)
             return
+        if request.seed:  # the commands that are handed back keep their seeds
+            request.set_seed(request.seed + request.count)
         if request.notes is not None or request.then is not None:
             session.wait.restart()
         if len(request.replies) > KEPT_REPLY_BYTES_MAX and request.is_write and request.blocked_on is None:
@@ -334,6 +340,7 @@ class Router:
         request = session.request
         names, table = request.own_notes().awaited, self.slots.table
         is_try = request.routes[0].kind == BLOCKING
+        names = [] if is_try and request.routes[0].name not in _MOVES else names  # a pop wakes nobody
         has_own_commands = request.before is not None  # clients are served behind its block's last command
         if not names or has_own_commands or self.node.levels.active < (CHAINED_TRIES if is_try else AGREED_ORDER):
             return False

@@ -20,6 +20,7 @@ from makoredis.cluster.node import Node
 from makoredis.commands.counters import Counters
 from makoredis.commands.lua.engine import ScriptEngine
 from makoredis.commands.lua.run import RunEnded, RunKind, ScriptCommand, ScriptRun, Surroundings
+from makoredis.commands.lua.seeded import SeededRandom
 from makoredis.commands.table import TABLE, CommandRow
 from makoredis.data.access import Access
 from makoredis.server.acl import unnamed
@@ -128,6 +129,7 @@ class Scripting(Surroundings):
         """Whether the caller may do everything, and caches nothing."""
         self.command: list[bytes] = []
         """The command whose script runs now."""
+        self.seeded = SeededRandom(0)
         self.request: Request | None = None
         """The one whose script runs now. Its result takes the errors to its client's node."""
         self.block: list[Route] = []

@@ -60,6 +60,8 @@ class Request:
         self.database = database
         self.protocol = protocol
         self.caller = caller
+        self.seed = 0
+        """A script at a position draws its random numbers from this plus the position, in every run; 0: no seed."""
         self.clear()
 
     def clear(self) -> None:
@@ -132,12 +134,15 @@ class Request:
     def set_part(self, part: Part) -> None:
         self.part = part
 
+    def set_seed(self, seed: int) -> None:
+        self.seed = seed
+
     def set_batch(self, batch: object) -> None:
         self.batch = batch
 
     def receive(self, sent: BatchedRequest, message: Submit, is_forwarded: bool) -> None:
         """Takes all but the commands and the caller from a message."""
-        self.sequence, self.attempt, self.scripts = sent.sequence, sent.attempt, message.scripts
+        self.sequence, self.attempt, self.scripts, self.seed = sent.sequence, sent.attempt, message.scripts, sent.seed
         self.forwarded, self.incarnation = sent if is_forwarded else None, message.incarnation
         options = sent.options
         if options is not None:
@@ -152,7 +157,7 @@ class Request:
     def copy(self) -> "Request":
         """Returns the same request without its result. tests/unit/server/test_session_parts.py finds a lost field."""
         other = Request(self.id, self.database, self.protocol, self.caller)
-        other.sequence, other.attempt = self.sequence, self.attempt
+        other.sequence, other.attempt, other.seed = self.sequence, self.attempt, self.seed
         other.commands, other.routes, other.kinds, other._names = self.commands, self.routes, self.kinds, self._names
         other.is_write, other.mode, other.watches = self.is_write, self.mode, self.watches
         other.scripts, other.is_recorded, other.part = self.scripts, self.is_recorded, self.part

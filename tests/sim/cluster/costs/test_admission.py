@@ -7,7 +7,7 @@ import pytest
 from makoredis.server.crossshard import window
 from makoredis.txn.messages import KeyLock
 from tests.sim.cluster.spread import SpreadWorld
-from tests.sim.cluster.world import MS, Client, replies, requests
+from tests.sim.cluster.world import MS, Client, World, replies, requests
 from tests.sim.marks import reaches
 
 WINDOW = 8
@@ -204,3 +204,67 @@ def test_a_search_finds_what_its_block_has_written_between_two_swaps():
     block = ["MULTI", search, "SWAPDB 0 1", "HSET b t red", "SWAPDB 0 1", search, "EXEC"]
     before, *_, after = world.ask(1, "SELECT 1", *block)
     assert (before, after[0], sorted(after[1:])) == ([1, "a"], 2, ["a", "b"])
+
+
+DRAWS = {
+    "set": "redis.call('SRANDMEMBER', KEYS[1])",
+    "hash": "redis.call('HRANDFIELD', KEYS[2])",
+    "lua": "math.random(30)",
+}
+
+
+@pytest.mark.parametrize("pipeline", [1, 10])
+@pytest.mark.parametrize("node", [1, 3])
+@pytest.mark.parametrize("draw", DRAWS)
+def test_a_repeated_script_draws_the_same_winner(draw, node, pipeline):
+    world, players = SpreadWorld(), [str(number) for number in range(1, 31)]
+    world.ask(1, ["SADD", "a", *players], ["HSET", "{a}h", *[each for each in players for _ in range(2)]])
+    text = f"local winner = {DRAWS[draw]} redis.call('INCR', 'wins:' .. winner) return tostring(winner)"
+    winners = []
+    while len(winners) < 150:
+        client = world.send(node, *["PING", ["EVAL", text, "2", "a", "{a}h"]] * pipeline)
+        world.until(lambda client=client: len(replies(client)) == 2 * pipeline)
+        winners += replies(client)[1::2]
+    slots = world.node(1).node.shards.slots
+    elsewhere = {each for each in players if slots.shard_of(f"wins:{each}".encode()) != 3}
+    share = sum(winner in elsewhere for winner in winners) / len(winners)
+    assert abs(share - len(elsewhere) / len(players)) < 0.13 and len(set(winners)) > 25
+
+
+def test_a_script_that_sets_its_own_seed_gets_the_numbers_of_redis():
+    world, text = SpreadWorld(), "math.randomseed(7) return math.random(1000000)"
+    assert world.ask(1, ["EVAL", text, "2", "a", "c"]) == World().ask(1, ["EVAL", text, "0"])
+
+
+def line_up_workers(world, nodes, command, count=300):
+    workers = [world.send(nodes[number % len(nodes)], command) for number in range(count)]
+    world.run(500)
+    return workers
+
+
+@pytest.mark.parametrize("nodes", [[1], [1, 2, 3]], ids=["one node", "three nodes"])
+@pytest.mark.parametrize("command", ["BRPOP a c 0", "BRPOP c a 0", "BLMOVE a c RIGHT LEFT 0"])
+def test_workers_of_two_shards_are_woken_together(nodes, command):
+    world = SpreadWorld()
+    workers, before = line_up_workers(world, nodes, command), entry_count(world)
+    assert world.ask(2, ["LPUSH", "a", *map(str, range(299))], "LLEN a") == 0
+    world.run(50)
+    jobs = [each.replies.split()[-1].decode() for each in workers if each.replies]
+    assert sorted(map(int, jobs)) == list(range(299)) and entry_count(world) - before < 40
+    if len(nodes) == 1:
+        assert jobs == [str(number) for number in range(299)]
+
+
+@pytest.mark.parametrize("known_ms", [0, 400])
+def test_a_push_does_not_wait_for_a_hung_shard_of_its_workers(known_ms):
+    world = SpreadWorld(election_ticks=60)
+    world.ask(1, "MSET {a}x 1 {c}x 1")
+    workers = line_up_workers(world, [1], "BRPOP c a 0", 30)
+    world.node(2).pause()
+    world.run(known_ms)
+    pusher = world.send(3, "LPUSH a job")
+    world.run(150)
+    assert replies(pusher) == [1]
+    world.until(lambda: any(map(replies, workers)))
+    world.run(500)
+    assert [reply for each in workers for reply in replies(each)] == [["a", "job"]]
