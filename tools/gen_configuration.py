@@ -44,7 +44,7 @@ FILE_KEYS = {
     "max_clock_offset_ms": "A peer whose clock is ahead by more is refused. `election_ms` must be at least twice this.",
     "prefer_spread_leaders": "Whether shard leaders are spread over the nodes. If false, all shards prefer the first "
     "node.",
-    "shows_cluster": "Whether clients see a cluster, or each node as [a single server](connecting.md#clients).",
+    "shows_cluster": "Whether clients see a cluster, or each node as [a single server](connecting.md#single-server-or-cluster).",
     "http_api": "Whether `http_port` also serves [the HTTP API](http.md).",
     "checkpoint_log_bytes": "Bytes of log between checkpoints, which a restart must replay. "
     "Many changed keys [alter this](tuning.md#checkpoints).",
@@ -157,6 +157,7 @@ MEANINGS = {
     "proto-max-bulk-len": "Maximum length of an argument, and of a string built by APPEND, SETRANGE and similar "
     "commands.",
     "redis-version": "makoredis only: the Redis version that `INFO`, `HELLO` and scripts report.",
+    "shows-cluster": "makoredis only: whether clients [see a cluster](connecting.md#single-server-or-cluster).",
     "verify-period-seconds": "makoredis only: shards that this node leads compare all keys within this time; 0: never.",
     "request-timeout-ms": "makoredis only: how long a command or pipeline waits without progress.",
     "replica-announce-ip": "Same as `cluster-announce-ip`, which takes precedence.",

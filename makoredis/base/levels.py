@@ -114,6 +114,8 @@ KEEPALIVES: Final = 9
 """A node reads keepalives. Its hello decides, not the active level: they need no other node and are not stored."""
 SCRIPT_SEEDS: Final = 9
 """A request carries the seed of its scripts' random numbers."""
+SHOWN_CLUSTER: Final = 9
+"""The nodes share the parameter `shows-cluster`."""
 
 LEVEL_MAX: Final = 9
 """CONTRIBUTING.md says how to add a level."""

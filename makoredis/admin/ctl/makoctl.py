@@ -352,6 +352,8 @@ def table(status: Status) -> str:
         lines += ["", *more]
     if "health" in status:
         lines += ["", *balancing.health_lines(status["health"])]
+    if "shows_cluster" in status:
+        lines += ["", f"shows cluster: {status['shows_cluster']}"]
     for text in status.get("warnings", ()):
         lines += ["", f"warning: {text}"]
     goal = f", changing voters to {status['goal']}" if status["goal"] else ""

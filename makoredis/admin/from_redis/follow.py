@@ -23,6 +23,7 @@ from makoredis.admin.from_redis.key_tools import add_server_options, address_of,
 from makoredis.admin.from_redis.replay import Replay, history_parser
 from makoredis.admin.from_redis.replica_feed import ReplicaFeed, ReplicaLink, info_of
 from makoredis.admin.from_redis.scope import only_keys
+from makoredis.admin.from_redis.shown_cluster import compare_servers
 from makoredis.admin.from_redis.takeover import Claim, Superseded, abandon
 from makoredis.admin.from_redis.verify import verify
 from makoredis.admin.loader.load import ending_with
@@ -45,6 +46,7 @@ def main(arguments: list[str]) -> int:
             with closing(Target(target)) as client:
                 return abandon(client, source.place)
         replaces, verifies = options.replace, options.verify
+        compare_servers(source, target)
         with tempfile.TemporaryDirectory(prefix="makoredis-", dir=options.folder) as folder:
             if not (options.resume_only or following.is_meant(source, target)):
                 if options.users:

@@ -47,6 +47,8 @@ def configure(options: argparse.Namespace, file: FileConfig, node: NodeConfig) -
         raise ConfigError(f"{file.path}: parameters: {error}") from None
     if table["http-api"] == "yes" and not table.integer("http-port") and len(file.nodes) < 2:
         raise ConfigError("the HTTP API needs a port: set the node's http_port, or pass --http-port N")
+    if file.redirect == "moved" and table["shows-cluster"] == "no":
+        raise ConfigError(f"{file.path}: redirect: 'moved' excludes shows-cluster no")
     config.file = options.config
     config.cluster_client_ports = node.cluster_client_port, node.cluster_client_tls_port
     config.cluster_replica_ports = node.cluster_replica_port, node.cluster_replica_tls_port

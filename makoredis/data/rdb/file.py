@@ -121,6 +121,8 @@ def read_file(
             raise reader.fail("an unfinished slot migration (finish or cancel it in Valkey, and save again)")
         elif opcode >= types.OPCODE_KEY_NOTES:
             _skip(reader, opcode)
+            if opcode == types.OPCODE_SLOT_INFO:
+                facts.aux[b"slot-info"] = b""  # Valkey marks a cluster's file with this field
         else:
             key = reader.string()
             try:

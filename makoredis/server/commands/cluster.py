@@ -1,7 +1,6 @@
 """CLUSTER and READONLY: the topology for clients that want to go straight to the leader, or read from followers."""
 
 from collections.abc import Mapping
-from hashlib import sha1
 from typing import TYPE_CHECKING, NamedTuple
 
 from makoredis.base.errors import ClientError, printable
@@ -16,6 +15,7 @@ from makoredis.server.state.topology import (
     alive_nodes,
     applied_index,
     covered_shards,
+    node_name,
     shard_of_slot,
     shown_masters,
     shown_shard,
@@ -30,6 +30,8 @@ if TYPE_CHECKING:
     from makoredis.server.server import Server
 
 _DISABLED = ClientError("ERR This instance has cluster support disabled")
+_NEED_INFO = (b"ioredis", b"iovalkey")
+"""The cluster clients of these libraries do not start without a reply to CLUSTER INFO."""
 
 
 class Listed(NamedTuple):
@@ -40,12 +42,6 @@ class Listed(NamedTuple):
     host: str
     port: int
     is_master: bool
-
-
-def node_name(server: "Server", node: int, suffix: str = "") -> bytes:
-    """The 40 hexadecimal digits by which Redis's clients know a node."""
-    text = f"{server.node.settings.cluster}/{node}{suffix}"
-    return sha1(text.encode(), usedforsecurity=False).hexdigest().encode()
 
 
 def _forwards(server: "Server", session: Client, slot: int, *words: bytes) -> bool:
@@ -76,7 +72,7 @@ def _keys_of_slot(server: "Server", slot: int) -> list[bytes]:
 
 
 def _need_cluster(server: "Server") -> None:
-    if not shows_cluster(server.node):
+    if not shows_cluster(server.node, server.config):
         raise _DISABLED
 
 
@@ -90,12 +86,12 @@ def _nodes(server: "Server", session: Client, masters: Mapping[ShardId, NodeId])
     that is asked: clients would subscribe there."""
     clients, settings = server.node.cluster_client_addresses(has_tls=session.has_tls), server.node.settings
     nodes = [
-        Listed(node, node_name(server, node), *clients[node], node in masters.values())
+        Listed(node, node_name(server.node, node), *clients[node], node in masters.values())
         for node in sorted(clients)
         if node == settings.id or node not in settings.witnesses
     ]
     return nodes + [
-        Listed(each.node, node_name(server, each.node, "/replica"), each.host, port, False)
+        Listed(each.node, node_name(server.node, each.node, "/replica"), each.host, port, False)
         for each in nodes
         if each.is_master and (port := server.node.cluster_replica_port(each.node, has_tls=session.has_tls))
     ]
@@ -104,7 +100,7 @@ def _nodes(server: "Server", session: Client, masters: Mapping[ShardId, NodeId])
 def _own_name(server: "Server", session: Client) -> bytes:
     me = server.node.settings.id
     is_second = session.is_at_replica_port and me in shown_masters(server.node).values()
-    return node_name(server, me, "/replica" if is_second else "")
+    return node_name(server.node, me, "/replica" if is_second else "")
 
 
 def _nodes_of(server: "Server", nodes: list[Listed], shards: list[ShardId], master: NodeId) -> list[Listed]:
@@ -200,6 +196,12 @@ def _slot(raw: bytes) -> int:
 
 @session_command("CLUSTER|INFO", "Returns information about the state of a node.")
 def cluster_info(server: "Server", session: Client) -> Reply:
+    """Applications choose their key names by this reply, so a node that has once refused it goes on doing so."""
+    mode = server.config.table["shows-cluster"]
+    if mode == "auto" and not server.node.is_replicated:
+        server.settings.keep_single()
+    if mode == "except-info" and not (session.is_cluster_client or session.library_name.startswith(_NEED_INFO)):
+        raise _DISABLED
     _need_cluster(server)
     shards = shown_shards(server.node)
     slots_ok = count_slots(run for shard in shards if shard.leader is not None for run in shard.slots)
@@ -303,13 +305,13 @@ def _node_lines(server: "Server", session: Client) -> list[tuple[bytes, bytes, b
     alive = alive_nodes(server.node)
     peer_addresses = server.node.membership.addresses(server.node.metadata.core.status().configuration)
     lines = []
-    own_name, first_name = _own_name(server, session), node_name(server, next(iter(shares)))
+    own_name, first_name = _own_name(server, session), node_name(server.node, next(iter(shares)))
     listed = sorted(_nodes(server, session, masters), key=lambda each: each.name != first_name)
     for node, name, host, port, is_master in listed:
         led = shares[node] if is_master else []
         is_up = node in alive
         flags = ("myself," if name == own_name else "") + ("master" if led else "slave") + ("" if is_up else ",fail")
-        master = None if led else node_name(server, masters[shown_shard(server.node, node)[0]])
+        master = None if led else node_name(server.node, masters[shown_shard(server.node, node)[0]])
         link = "connected" if is_up else "disconnected"
         runs = slots_of(server.node, led)
         slots = "".join(f" {first}-{last}" if first < last else f" {first}" for first, last in runs)

@@ -1,5 +1,6 @@
 """CONFIG: parameters at run time."""
 
+from copy import deepcopy
 from typing import TYPE_CHECKING
 
 from makoredis.base.config import SECRET_PARAMETERS, ConfigError
@@ -9,7 +10,7 @@ from makoredis.server.config import redis_conf
 from makoredis.server.config.config_file import rewrite
 from makoredis.server.lookup.routes import session_command
 from makoredis.server.sessions.session import Session
-from makoredis.server.settings.model import SHARED_PARAMETERS
+from makoredis.server.settings.model import SHARED_PARAMETERS, SHOWS_CLUSTER
 from makoredis.server.users.user import hash_of
 from resp.replies import OK, Map, Reply
 
@@ -49,15 +50,18 @@ def config_rewrite(server: "Server", session: Session) -> Reply:
         raise ClientError("ERR The server is running without a config file")
     local = server.settings.local
     written = local.parameters(SHARED_PARAMETERS)
+    table = deepcopy(server.config.table)
+    if table["shows-cluster"] == "except-info" and SHOWS_CLUSTER not in local.stated:
+        table.set_at_start("shows-cluster", "auto")  # the node has set it, and Redis would refuse the line
     try:
         if redis_conf.is_redis_conf(file):
             has_users = server.acl.file() is None
             users, password = server.acl.lines() if has_users else [], server.config.requirepass
             is_revoked = bool(password) and hash_of(password) not in server.acl.default.passwords
-            redis_conf.rewrite(file, server.config.table, users, resets_default=is_revoked)
+            redis_conf.rewrite(file, table, users, resets_default=is_revoked)
             written |= local.users(server.acl.users if has_users else ())
         else:
-            rewrite(file, server.config.table)
+            rewrite(file, table)
     except (OSError, ConfigError) as error:
         reason = error.strerror if isinstance(error, OSError) else error
         raise ClientError(f"ERR Rewriting config file: {reason}") from None

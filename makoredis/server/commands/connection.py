@@ -91,7 +91,7 @@ def hello(server: "Server", session: Client, *arguments: bytes) -> Reply:
         session.set_name(name)
     session.set_protocol(protocol)
     zone = server.node.zone_of(server.node.settings.id).encode()
-    mode = b"cluster" if shows_cluster(server.node) else b"standalone"
+    mode = b"cluster" if shows_cluster(server.node, server.config) else b"standalone"
     role = b"replica" if is_slave(server, session) else b"master"
     return greeting(server.config, protocol, session.id, mode, role, zone)
 

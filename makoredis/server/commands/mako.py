@@ -51,6 +51,7 @@ from makoredis.server.sessions.client import Client
 from makoredis.server.sessions.modes import Tool
 from makoredis.server.sessions.session import Session
 from makoredis.server.state.takeovers import takeovers_of
+from makoredis.server.state.topology import shown_mode
 from makoredis.storage.disk import Durability
 from resp.encode import encode
 from resp.replies import OK, Map, Reply
@@ -110,6 +111,7 @@ def local_status(server: "Server") -> Map:
             *server.archives.status(),
             (b"standby", server.standby.status()),
             (b"takeovers", [each.source.encode() for each in takeovers_of(server.settings.local.takeovers())]),
+            (b"shows_cluster", shown_mode(server.node, server.config).encode()),
             (b"stated_parameters", [*server.settings.local.stated_parameters()]),
         ]
     )

@@ -15,12 +15,18 @@ from makoredis.cluster.directory.shard_set import METADATA
 from makoredis.cluster.membership.driver import successors
 from makoredis.cluster.membership.members import notes_of, wanted_group
 from makoredis.cluster.net.own_address import announced
-from makoredis.server.commands.cluster import node_name
 from makoredis.server.commands.mako import mako_transfer
 from makoredis.server.lookup.routes import NO_REPLY, session_command
 from makoredis.server.sessions.session import Session
 from makoredis.server.state.standby import NOT_PROMOTED
-from makoredis.server.state.topology import alive_nodes, named_master, shown_shard, shows_cluster, summed_terms
+from makoredis.server.state.topology import (
+    alive_nodes,
+    named_master,
+    node_name,
+    shown_replicas,
+    shows_cluster,
+    summed_terms,
+)
 from resp.replies import NULL_ARRAY, Map, Reply, Simple
 
 if TYPE_CHECKING:
@@ -76,7 +82,7 @@ def sentinel_replicas(server: "Server", session: Session, name: bytes) -> Reply:
 def sentinel_sentinels(server: "Server", session: Session, name: bytes) -> Reply:
     _need_name(server, name)
     return [
-        Map(_state(server, node_name(server, node), node, address, b"sentinel"))
+        Map(_state(server, node_name(server.node, node), node, address, b"sentinel"))
         for node, address in _nodes(server, session)[1].items()
         if node != server.node.settings.id
     ]
@@ -88,7 +94,8 @@ def sentinel_ckquorum(server: "Server", session: Session, name: bytes) -> Reply:
     nodes = _nodes(server, session)[1]
     shards, alive = server.node.shards, nodes.keys() & alive_nodes(server.node)
     there, groups = len(alive), [wanted_group(shards.cluster(), group).voters for group in shards.all_groups()]
-    if shows_cluster(server.node) and any(2 * len(alive.intersection(voters)) <= len(voters) for voters in groups):
+    lacks_majority = any(2 * len(alive.intersection(voters)) <= len(voters) for voters in groups)
+    if lacks_majority and shows_cluster(server.node, server.config):
         raise ClientError(f"NOQUORUM {there} usable Sentinels. Not enough available Sentinels to reach the majority")
     return Simple(f"OK {there} usable Sentinels. Quorum and failover authorization can be reached")
 
@@ -129,7 +136,7 @@ def _transfer(server: "Server", session: Session, transfers: list[list[bytes]]) 
 
 @session_command("SENTINEL|MYID", "Returns the ID of this node.")
 def sentinel_myid(server: "Server", session: Session) -> Reply:
-    return node_name(server, server.node.settings.id)
+    return node_name(server.node, server.node.settings.id)
 
 
 def _name(server: "Server") -> bytes:
@@ -145,7 +152,7 @@ def _need_name(server: "Server", name: bytes) -> None:
 def _nodes(server: "Server", session: Session) -> tuple[NodeId | None, dict[NodeId, tuple[str, int]]]:
     """Who leads, if anybody is known to, and where clients like this one reach each node."""
     me, is_standby = server.node.settings.id, server.standby.mark is not None
-    if shows_cluster(server.node):
+    if shows_cluster(server.node, server.config):
         addresses = server.node.client_addresses(has_tls=session.has_tls)
         leader = named_master(server.node)
         return leader if leader in addresses and not is_standby else None, addresses
@@ -176,7 +183,7 @@ def _state(server: "Server", name: bytes, node: NodeId | None, address: tuple[st
         (b"name", name),
         (b"ip", address[0].encode()),
         (b"port", b"%d" % address[1]),
-        (b"runid", b"" if node is None else node_name(server, node)),
+        (b"runid", b"" if node is None else node_name(server.node, node)),
         (b"flags", kind if is_up else b"s_down," + kind),
         (b"last-ok-ping-reply", b"0"),
         (b"down-after-milliseconds", b"30000"),
@@ -186,13 +193,5 @@ def _state(server: "Server", name: bytes, node: NodeId | None, address: tuple[st
 def _replicas(
     server: "Server", session: Session, leader: NodeId | None, addresses: dict[NodeId, tuple[str, int]]
 ) -> dict[NodeId, tuple[str, int]]:
-    """The addresses at which nodes other than the master call themselves replicas, since clients check that."""
-    replicas = {}
-    for node, (host, port) in addresses.items():
-        if node in (leader, *server.node.settings.witnesses):
-            continue
-        if server.standby.mark is not None or node != shown_shard(server.node, node)[1]:
-            replicas[node] = host, port
-        elif replica_port := server.node.cluster_replica_port(node, has_tls=session.has_tls):
-            replicas[node] = host, replica_port
-    return replicas
+    is_standby = server.standby.mark is not None
+    return shown_replicas(server.node, leader, addresses, has_tls=session.has_tls, is_standby=is_standby)

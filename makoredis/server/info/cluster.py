@@ -13,7 +13,14 @@ from makoredis.consensus.raft import Raft
 from makoredis.consensus.reads import has_recent_quorum
 from makoredis.server.info.shards import Lines, shards
 from makoredis.server.sessions.client import Client
-from makoredis.server.state.topology import alive_nodes, applied_index, shown_leader, shown_shard, shows_cluster
+from makoredis.server.state.topology import (
+    alive_nodes,
+    applied_index,
+    shown_leader,
+    shown_mode,
+    shown_shard,
+    shows_cluster,
+)
 from makoredis.storage.layout import table_range
 from resp.replies import Reply
 
@@ -60,7 +67,8 @@ def warnings(server: "Server") -> list[str]:
 def is_slave(server: "Server", session: Client | None) -> bool:
     """Whether this node calls itself one. At its replica port, a master is its own slave."""
     is_replica = session is not None and session.is_at_replica_port
-    is_follower = shows_cluster(server.node) and (is_replica or shown_leader(server.node) != server.node.settings.id)
+    node = server.node
+    is_follower = shows_cluster(node, server.config) and (is_replica or shown_leader(node) != node.settings.id)
     return is_follower or _shows_source(server, session)
 
 
@@ -103,7 +111,7 @@ def _fewest_followers(server: "Server") -> int:
 
 def _shown_peers(server: "Server", shard: ShardId) -> dict[NodeId, PeerStatus]:
     replica = server.node.shards.replicas.get(shard)
-    return replica.core.status().peers if replica is not None and shows_cluster(server.node) else {}
+    return replica.core.status().peers if replica is not None and shows_cluster(server.node, server.config) else {}
 
 
 def _follower(server: "Server", session: Client | None, offset: int, leader: NodeId | None) -> Lines:
@@ -176,6 +184,7 @@ def mako(server: "Server") -> Lines:
     return {
         "consensus_role": "leader" if main.is_leader else "follower",
         "node_id": node.settings.id,
+        "shows_cluster": shown_mode(node, server.config),
         "leader_id": main.leader or 0,
         "serves": int(_serves(server)),
         "quiesced_groups": sum(core.quiesced() is not None for core in node.cores().values()),

@@ -45,7 +45,7 @@ def _server(server: "Server") -> Lines:
         "redis_git_sha1": "00000000",
         "redis_git_dirty": 0,
         "redis_build_id": "0",
-        "redis_mode": "cluster" if shows_cluster(server.node) else "standalone",
+        "redis_mode": "cluster" if shows_cluster(server.node, server.config) else "standalone",
         "makoredis_version": VERSION,
         "makoredis_build": build_kind(),
         "makoredis_scripts": "plain" if installed_accelerator() is None else "accelerated",
@@ -359,7 +359,7 @@ def _latencystats(server: "Server") -> Lines:
 
 
 def _cluster(server: "Server") -> Lines:
-    return {"cluster_enabled": int(shows_cluster(server.node))}
+    return {"cluster_enabled": int(shows_cluster(server.node, server.config))}
 
 
 def _keyspace(server: "Server") -> Lines:

@@ -29,6 +29,7 @@ def make_hooks(config: Config, node: Node, listeners: Listeners, address: OwnAdd
     hooks["bind"] = lambda value: _listen(listeners, replace(listeners.places, hosts=value.split()))
     hooks["port"] = lambda value: _listen(listeners, replace(listeners.places, port=int(value)))
     hooks["maxclients"] = _check_room if config.is_embedded else _make_room
+    hooks["shows-cluster"] = partial(_check_shown, node)
     hooks["loglevel"] = set_log_level
     hooks["masterauth"] = lambda value: node.set_secret(value.encode("utf-8", "surrogateescape"))
     hooks["hz"] = lambda value: str(min(max(int(value), 1), HZ_MAX))
@@ -36,6 +37,12 @@ def make_hooks(config: Config, node: Node, listeners: Listeners, address: OwnAdd
     joint: dict[str, Callable[[], None]] = {name: refresh_tls for name in PARAMETERS if name.startswith("tls-")}
     joint.update((name, address.refresh) for name in PARAMETERS if "-announce-" in name)
     return Hooks(hooks, joint)
+
+
+def _check_shown(node: Node, value: str) -> None:
+    """Raises: BadValue."""
+    if value == "no" and node.settings.redirects:
+        raise BadValue("with `redirect: moved`, clients have to see the cluster")
 
 
 def _refresh_tls(config: Config, listeners: Listeners) -> None:

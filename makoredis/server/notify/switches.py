@@ -4,6 +4,7 @@ from makoredis.base.ids import NodeId
 from makoredis.cluster.directory.shard_set import METADATA
 from makoredis.cluster.node import Node
 from makoredis.server.notify.pubsub import PubSub
+from makoredis.server.notify.sentinel_events import SentinelEvents
 from makoredis.server.state.topology import ConfigEpoch, named_master, shows_cluster
 
 CHANNEL = b"+switch-master"
@@ -16,6 +17,7 @@ class Switches:
         self.node = node
         self.pubsub = pubsub
         self.epoch = ConfigEpoch(node)
+        self._events = SentinelEvents(node, pubsub)
         self._master: NodeId | None = None
         """The last one; None: none is known yet."""
         self._addresses: dict[bool, tuple[str, int]] = {}
@@ -23,12 +25,16 @@ class Switches:
 
     def tick(self) -> None:
         """Says to this node's clients what has changed since the last time."""
-        if not shows_cluster(self.node):
+        if not shows_cluster(self.node, self.pubsub.config):
             return
         self.epoch.tick()
         if self.node.shards.definitions.local[METADATA].space.config.is_standby:  # its promotion is the next switch
             self._master, self._addresses = NodeId(0), dict.fromkeys((False, True), ("?", 0))
             return
+        self._switch()
+        self._events.tick(self._master)
+
+    def _switch(self) -> None:
         master = named_master(self.node)
         if master is None or master == self._master:
             return

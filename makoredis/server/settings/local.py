@@ -13,7 +13,7 @@ from zlib import crc32
 from makoredis.base import console
 from makoredis.base.errors import Fatal, printable
 from makoredis.base.files import replace_file
-from makoredis.base.levels import CLIENT_MEMORY, LEFT_OUT
+from makoredis.base.levels import LEFT_OUT
 from makoredis.base.record import Wire, changed, field, wire_decoder, wire_encode
 from makoredis.cluster.node import Node
 from makoredis.server.acl.control import AccessControl, check_users
@@ -26,8 +26,10 @@ from makoredis.server.settings.model import (
     ENCODING_LIMITS,
     REQUIREPASS,
     SHARED_PARAMETERS,
-    SINCE_CLIENT_MEMORY,
+    SHARED_SINCE,
+    SHOWS_CLUSTER,
     USER,
+    WAS_SINGLE,
     Edit,
     Entries,
     Settings,
@@ -168,6 +170,8 @@ class LocalSettings:
         settings = edited(self.committed, own, [edit for edit in self.pending if edit.seen_version is None])
         self._delete_replaced_users(settings)
         entries = dict(settings.entries)
+        if WAS_SINGLE in settings.saved and SHOWS_CLUSTER not in self.stated:
+            entries.setdefault(SHOWS_CLUSTER, [b"except-info"])
         parameters: dict[str, str] = {}
         for key, value in entries.items():
             if key in self._in_force and self._in_force[key] == value:
@@ -211,8 +215,7 @@ class LocalSettings:
 
     def shareable(self, entries: Entries) -> Entries:
         """Those that the active feature level shares."""
-        is_active = self._node.levels.active >= CLIENT_MEMORY
-        return {key: value for key, value in entries.items() if is_active or key not in SINCE_CLIENT_MEMORY}
+        return {key: value for key, value in entries.items() if self._node.levels.active >= SHARED_SINCE.get(key, 0)}
 
     def share_cold_values(self) -> None:
         """A cluster whose `maxmemory` is shared gets `cold-values` too if this node has it, as after an upgrade."""
@@ -265,7 +268,8 @@ class LocalSettings:
 
     def for_backup(self) -> Entries:
         """The cluster's entries. `requirepass` is in them only as the default user's hash."""
-        return {key: value for key, value in self._in_force.items() if key not in (REQUIREPASS, STANDBY)}
+        entries = self.shareable(self._in_force)
+        return {key: value for key, value in entries.items() if key not in (REQUIREPASS, STANDBY)}
 
     # -- the file
 

@@ -5,6 +5,7 @@ from contextlib import suppress
 from enum import IntEnum
 from hashlib import sha256
 
+from makoredis.base.levels import CLIENT_MEMORY, SHOWN_CLUSTER
 from makoredis.base.record import Wire, changed, field, wire_decoder, wire_encode
 from makoredis.server.users.selector import BadRule
 from makoredis.server.users.user import DEFAULT, User, password_rules, user_from
@@ -15,11 +16,12 @@ ENCODING_LIMITS = (
     *("zset-max-listpack-entries", "zset-max-listpack-value", "stream-node-max-bytes", "stream-node-max-entries"),
 )
 COLD_VALUES = b"cold-values"
-SINCE_CLIENT_MEMORY = frozenset((COLD_VALUES, b"maxmemory-clients"))
+SHOWS_CLUSTER = b"shows-cluster"
+SHARED_SINCE = {COLD_VALUES: CLIENT_MEMORY, b"maxmemory-clients": CLIENT_MEMORY, SHOWS_CLUSTER: SHOWN_CLUSTER}
 """Below that feature level, each node has its own."""
 SHARED_PARAMETERS = frozenset((
     *("requirepass", "acl-pubsub-default", "maxmemory", "maxmemory-policy", "maxmemory-clients", "cold-values"),
-    *("notify-keyspace-events", "min-replicas-to-write", *ENCODING_LIMITS),
+    *("notify-keyspace-events", "min-replicas-to-write", "shows-cluster", *ENCODING_LIMITS),
 ))  # fmt: skip
 
 USER = b"user "
@@ -29,6 +31,8 @@ REQUIREPASS = b"requirepass"
 CREATED = b"created "
 """With a user's key behind it, this key of `Settings.saved` identifies the edit that created the user (docs/adr/0211).
 All releases pass such a key on unchanged, so it needs no feature level."""
+WAS_SINGLE = b"was single"
+"""This key of `Settings.saved` stands for `shows-cluster except-info`, where the feature level cannot share that."""
 
 Value = list[bytes] | None
 """A parameter's value as one word, or a user's rules; None for a deleted user, while some node's file still has it."""

@@ -28,6 +28,8 @@ from makoredis.server.sessions.clients import ClientTable
 from makoredis.server.sessions.session import Session
 from makoredis.server.settings.local import LocalSettings
 from makoredis.server.settings.model import (
+    SHOWS_CLUSTER,
+    WAS_SINGLE,
     Edit,
     Entries,
     Settings,
@@ -136,6 +138,13 @@ class SharedSettings:
             return reply
         self._hold(session, encode(reply, session.protocol), self.local.pending[-1].number)
         return NO_REPLY
+
+    def keep_single(self) -> None:
+        """Records, before the reply, that this single node has refused CLUSTER INFO."""
+        edits = self.local.edits({SHOWS_CLUSTER: [b"except-info"]})
+        self._config.adopt({"shows-cluster": "except-info"})
+        self.local.submit(edits or [Edit(WAS_SINGLE, [], source=Source.SAVED_FILE)])
+        self.ask()
 
     def saved(self, entries: Entries) -> None:
         """A command has written these to this node's files."""

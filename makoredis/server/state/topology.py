@@ -5,18 +5,49 @@ as the master. At its replica port, a node has no share.
 """
 
 from collections.abc import Container, Mapping
+from hashlib import sha1
 from typing import NamedTuple
 
 from makoredis.base.errors import ClientError
 from makoredis.base.ids import SLOT_COUNT, NodeId, ShardId
 from makoredis.cluster.group.replica import ShardReplica
 from makoredis.cluster.node import Node
+from makoredis.server.config.config import Config
 from makoredis.server.sessions.client import Client
 
 
-def shows_cluster(node: Node) -> bool:
+def shown_mode(node: Node, config: Config) -> str:
+    """Returns what `shows-cluster` amounts to: `yes`, `no` or `except-info` (docs/adr/0256)."""
+    mode = config.table["shows-cluster"]
+    if not node.is_replicated or (mode != "yes" and not node.settings.shows_cluster):
+        return "no"
+    return "yes" if mode == "auto" else mode
+
+
+def shows_cluster(node: Node, config: Config) -> bool:
     """Whether clients are told of other nodes."""
-    return node.is_replicated and node.settings.shows_cluster
+    return shown_mode(node, config) != "no"
+
+
+def node_name(node: Node, member: int, suffix: str = "") -> bytes:
+    """The 40 hexadecimal digits by which Redis's clients know a node."""
+    text = f"{node.settings.cluster}/{member}{suffix}"
+    return sha1(text.encode(), usedforsecurity=False).hexdigest().encode()
+
+
+def shown_replicas(
+    node: Node, leader: NodeId | None, addresses: dict[NodeId, tuple[str, int]], *, has_tls: bool, is_standby: bool
+) -> dict[NodeId, tuple[str, int]]:
+    """The addresses at which nodes other than the master call themselves replicas, since clients check that."""
+    replicas: dict[NodeId, tuple[str, int]] = {}
+    for member, address in addresses.items():
+        if member == leader or member in node.settings.witnesses:
+            continue
+        if is_standby or member != shown_shard(node, member)[1]:
+            replicas[member] = address
+        elif replica_port := node.cluster_replica_port(member, has_tls=has_tls):
+            replicas[member] = address[0], replica_port
+    return replicas
 
 
 def shown_shard(node: Node, member: NodeId) -> tuple[ShardId, NodeId | None]:
