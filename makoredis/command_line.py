@@ -16,7 +16,7 @@ from makoredis.admin.damage.waiting import Stopped
 from makoredis.admin.from_redis import follow, rdb_tool
 from makoredis.admin.start import demo, examples, workers
 from makoredis.admin.start.check_config import describe
-from makoredis.admin.start.data_path import directory_in_use, expanded, volume_or, within_redis_dir
+from makoredis.admin.start.data_path import directory_in_use, expanded, own_directory, volume_or, within_redis_dir
 from makoredis.admin.start.decision import Content, Outcome, Peers, Refusal, Request, content_of, decide, withdrawal
 from makoredis.admin.start.first_start import names_files
 from makoredis.admin.start.joining import NEEDS_FACTOR, Joiner, read_seeds
@@ -26,7 +26,6 @@ from makoredis.admin.start.member import Member, configured, describes_cluster, 
 from makoredis.admin.start.repair import Repair, advice, check_room, recorded
 from makoredis.admin.start.serving import holding_ports, serve
 from makoredis.admin.start.settings import configure, labels_of
-from makoredis.admin.start.shared_dir import own_directory
 from makoredis.admin.start.survivor import carry_on
 from makoredis.admin.start.worker_setup import WORKERS_MAX
 from makoredis.base import console

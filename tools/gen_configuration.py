@@ -44,7 +44,8 @@ FILE_KEYS = {
     "max_clock_offset_ms": "A peer whose clock is ahead by more is refused. `election_ms` must be at least twice this.",
     "prefer_spread_leaders": "Whether shard leaders are spread over the nodes. If false, all shards prefer the first "
     "node.",
-    "shows_cluster": "Whether clients see a cluster, or each node as [a single server](connecting.md#single-server-or-cluster).",
+    "shows_cluster": "Whether clients see a cluster, or each node as "
+    "[a single server](connecting.md#single-server-or-cluster).",
     "http_api": "Whether `http_port` also serves [the HTTP API](http.md).",
     "checkpoint_log_bytes": "Bytes of log between checkpoints, which a restart must replay. "
     "Many changed keys [alter this](tuning.md#checkpoints).",

@@ -18,7 +18,7 @@ from makoredis.admin.common.wire import Address, Failed, Refused
 from makoredis.admin.from_redis.append_only import parts_of, replay_parts
 from makoredis.admin.from_redis.private_server import Start, free_stopped_servers, private_server
 from makoredis.admin.from_redis.rdb_import import Contents, import_contents
-from makoredis.admin.start.shared_dir import FURTHER_PREFIX
+from makoredis.admin.start.data_path import FURTHER_PREFIX
 from makoredis.base import console
 from makoredis.base.config import DEFAULT_DIRECTORY
 from makoredis.base.errors import Fatal
