@@ -438,7 +438,6 @@ class Coordinator:
         if len(attempt.votes) < len(attempt.plan.parts):
             return
         if attempt.way is Way.READ:
-            self.ways.note_read()
             attempt.ts = attempt.known_ts
             self._finish(attempt, Verdict.DONE)
         else:
@@ -515,8 +514,7 @@ class Coordinator:
         if attempt.way is Way.READ:
             rare_branch("order: a read finds a newer key")
         else:
-            self.conflicts += 1
-        self.ways.note_failure(attempt.way)
+            self.conflicts, self.ways.is_contended = self.conflicts + 1, True
         attempt.way, attempt.votes, attempt.known_ts = Way.QUEUE, {}, 0
         self._send_prepares(attempt)
 

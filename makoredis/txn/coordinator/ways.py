@@ -3,13 +3,8 @@
 The agreed order always works, and costs a round trip. A first attempt takes a shorter way if that is likely to succeed.
 """
 
-from typing import Final
-
 from makoredis.txn.coordinator.attempt import Attempt, Plan
 from makoredis.txn.messages import Way
-
-READ_PAUSE_MAX: Final = 64
-"""So many reads at most are queued at once after a `Way.READ` has failed: one after the first, then twice as many."""
 
 
 class Ways:
@@ -20,8 +15,6 @@ class Ways:
         """Kept by the driver: whether the cluster's feature level allows that (`level2`)."""
         self.is_contended = False
         """Whether the last transaction that locks has met another one. Then the next does not try."""
-        self._read_pause = 0
-        self._next_read_pause = 1
 
     def first(self, plan: Plan, replaced: Attempt | None, global_ts: int) -> Attempt:
         """A transaction's first attempt. It may take over the locks of another transaction's."""
@@ -32,7 +25,7 @@ class Ways:
             attempt.way, attempt.known_ts = Way.TRY, replaced.ts or replaced.known_ts
         elif plan.uses_time or (plan.is_independent and not plan.is_read_only):
             attempt.way = Way.QUEUE
-        elif plan.is_independent and self._may_read(plan, global_ts):
+        elif plan.is_independent and _may_read(plan, global_ts):
             attempt.way, attempt.known_ts = Way.READ, global_ts
         else:
             is_large_read = plan.is_independent and plan.is_mixed  # its locks would hold up many
@@ -45,21 +38,7 @@ class Ways:
             return Attempt(plan, Way.LEND)
         return Attempt(plan, Way.QUEUE if self.agrees_on_order else Way.SHARD_ORDER)
 
-    def _may_read(self, plan: Plan, global_ts: int) -> bool:
-        """Whether its keys were probably not written after the global watermark. Its clients may just have done so."""
-        if self._read_pause:
-            self._read_pause -= 1
-            return False
-        return plan.is_mixed or all(part.after_ts <= global_ts for part in plan.parts.values())
 
-    def note_read(self) -> None:
-        """A `Way.READ` has succeeded."""
-        self._next_read_pause = 1
-
-    def note_failure(self, way: Way) -> None:
-        """A shard could not take a short way."""
-        if way is Way.READ:
-            self._read_pause = self._next_read_pause
-            self._next_read_pause = min(2 * self._read_pause, READ_PAUSE_MAX)
-        else:
-            self.is_contended = True
+def _may_read(plan: Plan, global_ts: int) -> bool:
+    """Whether its keys were probably not written after the global watermark. Its clients may just have done so."""
+    return plan.is_mixed or all(part.after_ts <= global_ts for part in plan.parts.values())
