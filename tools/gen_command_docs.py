@@ -4,8 +4,9 @@
 
 Asks a real redis-server there what its COMMAND DOCS says, and keeps what programs read: the arguments with their types
 and tokens, from which redis-cli makes its hints, and the complexity. Only commands with such a beginning (`BF.`) are
-taken over, and those that this server does not know stay as they are. For commands that are missing, COMMAND DOCS makes
-do with the names of their arguments in table.json.
+taken over, and those that this server does not know stay as they are. Of Redis 7.4 and later, only the arguments are
+kept, because its texts are under other licences. For commands that are missing, COMMAND DOCS makes do with the
+names of their arguments in table.json.
 """
 
 import json
@@ -49,10 +50,13 @@ def main() -> int:
     client.response_callbacks.clear()
     beginnings = tuple(sys.argv[2:]) or ""
     asked = facts(_plain(client.execute_command("COMMAND DOCS")))
+    is_later = float(client.execute_command("INFO", "server").partition(b"redis_version:")[2][:3]) >= 7.4
+    found = documents().copy()
     for name, kept in asked.items():
-        if "." in name:  # a module's, whose texts are under other licences
+        if "." in name or is_later:  # a module's texts are under other licences too
             kept.pop("complexity", None)
-    found = documents() | {name: kept for name, kept in asked.items() if kept and name.startswith(beginnings)}
+        if kept and name.startswith(beginnings):
+            found[name] = found.get(name, {}) | kept
     lines = ",\n".join(f"{json.dumps(name)}: {json.dumps(found[name])}" for name in sorted(found))
     FILE.write_text(f"{{\n{lines}\n}}\n", encoding="utf-8")
     return 0

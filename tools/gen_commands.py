@@ -23,6 +23,7 @@ TITLES = {
     "sorted_set": "Sorted sets",
     "geo": "Geospatial indexes",
     "stream": "Streams",
+    "array": "Arrays",
     "json": "JSON documents",
     "timeseries": "Time series",
     "search": "Search",

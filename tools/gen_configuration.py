@@ -176,6 +176,8 @@ MEANINGS = {
     "latency-tracking": "Whether `INFO latencystats` shows how long commands took.",
     "latency-tracking-info-percentiles": "The percentiles that `INFO latencystats` shows.",
     "slowlog-max-len": "Maximum number of entries in `SLOWLOG`.",
+    "stream-idmp-duration": "Seconds for which `XADD IDMP` remembers an ID, in streams without `XCFGSET`.",
+    "stream-idmp-maxsize": "Number of IDs per producer that `XADD IDMP` remembers, in streams without `XCFGSET`.",
     "stream-node-max-bytes": "Maximum size of a stream node. Approximate trimming removes whole nodes.",
     "stream-node-max-entries": "Maximum number of entries in a stream node.",
     "tcp-backlog": "Length of the queue of connections that wait to be accepted.",

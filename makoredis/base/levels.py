@@ -109,7 +109,7 @@ STREAM_PRODUCERS: Final = 9
 STREAM_NACKS: Final = 9
 """A pending entry of a stream may belong to no consumer."""
 VALKEY_OPTIONS: Final = 9
-"""The options that only Valkey's commands have, such as HSETEX NX."""
+"""HSETEX takes NX and XX, and GEOSEARCHSTORE a polygon."""
 KEEPALIVES: Final = 9
 """A node reads keepalives. Its hello decides, not the active level: they need no other node and are not stored."""
 SCRIPT_SEEDS: Final = 9
@@ -119,3 +119,11 @@ SHOWN_CLUSTER: Final = 9
 
 LEVEL_MAX: Final = 9
 """CONTRIBUTING.md says how to add a level."""
+
+
+def refusal_text(feature: str, level: int, active: int) -> str:
+    """Returns the error for a command or option whose level is not active."""
+    return (
+        f"ERR {feature} needs feature level {level}, and this cluster is at level {active}; upgrade all nodes, then "
+        "run `makoctl finalize`"
+    )

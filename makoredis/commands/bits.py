@@ -68,9 +68,9 @@ def bitcount(access: Access, key: bytes, *limits: bytes) -> int:
         return 0
     if not limits:
         return _count(value, range(len(value)))
-    if len(limits) not in (2, 3):
+    if len(limits) > 3:
         raise SYNTAX_ERROR
-    first, last = int64(limits[0]), int64(limits[1])
+    first, last = int64(limits[0]), int64(limits[1]) if len(limits) > 1 else -1
     if not _is_in_bits(limits[2:]):
         return _count(value, resolve_range(first, last, len(value)))
     bits = resolve_range(first, last, 8 * len(value))

@@ -3,6 +3,7 @@
 from collections.abc import Iterator
 from itertools import islice
 
+from makoredis.base.levels import VALKEY_OPTIONS
 from makoredis.commands.arguments import SYNTAX_ERROR
 from makoredis.commands.geo_arguments import (
     GeoCommand,
@@ -21,6 +22,7 @@ from makoredis.commands.geohash import (
     integer_score,
     standard_geohash,
 )
+from makoredis.commands.levels import require_level
 from makoredis.commands.registry import command
 from makoredis.commands.sorted_set_changes import store_scores
 from makoredis.commands.sorted_sets import put_scores
@@ -162,7 +164,7 @@ def _store(access: Access, query: GeoQuery, destination: bytes, found: list[Poin
         scores = {point.member: point.distance_m / unit_m for point in found}
     else:
         scores = {point.member: point.score for point in found}
-    event = b"geosearchstore" if query.centre_option else b"georadiusstore"
+    event = b"geosearchstore" if query.shape_option else b"georadiusstore"
     return store_scores(access, destination, scores, event)
 
 
@@ -171,15 +173,17 @@ def _search_command(
 ) -> Reply:
     query = GeoQuery(access.sorted_set(key), destination=destination)
     parse_options(query, GeoCommand(name, is_search=True), options)
+    if query.polygon is not None and destination is not None:
+        require_level(access, VALKEY_OPTIONS, "GEOSEARCHSTORE BYPOLYGON")
     return _answer(access, query)
 
 
-@command("GEOSEARCH", "Queries a geospatial index for members inside an area of a box or a circle.")
+@command("GEOSEARCH", "Queries a geospatial index for members inside an area of a box, a circle or a polygon.")
 def geosearch(access: Access, key: bytes, *options: bytes) -> Reply:
     return _search_command(access, "geosearch", key, None, options)
 
 
-@command("GEOSEARCHSTORE", "Queries a geospatial index for members inside an area of a box or a circle, stores them.")
+@command("GEOSEARCHSTORE", "Stores the members of a geospatial index that are inside a box, a circle or a polygon.")
 def geosearchstore(access: Access, destination: bytes, key: bytes, *options: bytes) -> Reply:
     return _search_command(access, "geosearchstore", key, destination, options)
 

@@ -4,7 +4,7 @@ from dataclasses import dataclass
 
 from makoredis.base.errors import ClientError
 from makoredis.commands.arguments import SYNTAX_ERROR, double, int64
-from makoredis.commands.geohash import LATITUDE_MAX, LONGITUDE_MAX, Shape, decode
+from makoredis.commands.geohash import LATITUDE_MAX, LONGITUDE_MAX, Polygon, Shape, decode
 from makoredis.data.values import SortedSet
 
 _UNITS_M = {b"m": 1.0, b"km": 1000.0, b"ft": 0.3048, b"mi": 1609.34}
@@ -51,10 +51,13 @@ class GeoQuery:
     centre_option: bytes = b""
     """FROMMEMBER or FROMLONLAT, whichever came."""
     shape_option: bytes = b""
-    """BYRADIUS or BYBOX, whichever came."""
+    """BYRADIUS, BYBOX or Valkey's BYPOLYGON, whichever came."""
+    polygon: Polygon | None = None
 
     def shape(self) -> Shape:
         """What to search, once everything is parsed and there is a sorted set."""
+        if self.polygon is not None:
+            return self.polygon
         assert self.centre is not None and self.size is not None
         return Shape(*self.centre, self.shape_option == b"BYBOX", *self.size)
 
@@ -107,9 +110,11 @@ def parse_options(query: GeoQuery, command: GeoCommand, options: tuple[bytes, ..
     """
     at = 0
     while at < len(options):
-        option, following = options[at].upper(), options[at + 1 : at + 4]  # BYBOX takes the most arguments
+        option, following = options[at].upper(), options[at + 1 : at + 4]  # only BYPOLYGON takes more
         at += 1
-        if not _flag(query, command, option):
+        if option == b"BYPOLYGON" and command.is_search:
+            at += _polygon(query, options, at)
+        elif not _flag(query, command, option):
             at += _option(query, command, option, following)
     _check(query, command)
 
@@ -145,7 +150,7 @@ def _option(query: GeoQuery, command: GeoCommand, option: bytes, following: tupl
         query.destination = following[0]
         query.stores_distance = option == b"STOREDIST"
         return 1
-    if command.is_search:
+    if command.is_search and query.polygon is None:
         if option in (b"FROMMEMBER", b"FROMLONLAT") and query.centre_option in (b"", option):
             return _centre(query, option, following)
         if option in (b"BYRADIUS", b"BYBOX") and query.shape_option in (b"", option):
@@ -177,12 +182,25 @@ def _shape(query: GeoQuery, option: bytes, following: tuple[bytes, ...]) -> int:
     return taken
 
 
+def _polygon(query: GeoQuery, options: tuple[bytes, ...], at: int) -> int:
+    """Reads the number of vertices at a place, and their positions. Returns how many arguments it took."""
+    if query.centre_option or query.shape_option not in (b"", b"BYPOLYGON") or len(options) - at < 2:
+        raise SYNTAX_ERROR
+    count = int64(options[at], ClientError("ERR invalid number of vertices"))
+    if not 3 <= count <= (len(options) - at - 1) // 2:
+        raise ClientError("ERR GEOSEARCH BYPOLYGON must have at least 3 vertices")
+    query.shape_option = b"BYPOLYGON"
+    places = range(at + 1, at + 2 * count, 2)
+    query.polygon = Polygon([coordinates(options[place], options[place + 1]) for place in places])
+    return 1 + 2 * count
+
+
 def _check(query: GeoQuery, command: GeoCommand) -> None:
     """Checks what was read for contradictions and gaps."""
     if query.destination is not None and (query.with_distance or query.with_hash or query.with_coordinates):
         who = "GEOSEARCHSTORE" if command.is_search else "STORE option in GEORADIUS"
         raise ClientError(f"ERR {who} is not compatible with WITHDIST, WITHHASH and WITHCOORD options")
-    if command.is_search and not query.centre_option:
+    if command.is_search and not query.centre_option and query.polygon is None:
         raise ClientError(f"ERR exactly one of FROMMEMBER or FROMLONLAT can be specified for {command.name}")
     if command.is_search and not query.shape_option:
         raise ClientError(f"ERR exactly one of BYRADIUS and BYBOX can be specified for {command.name}")

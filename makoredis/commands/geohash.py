@@ -203,6 +203,38 @@ class Shape:
         return math.sqrt(self.half_width * self.half_width + self.half_height * self.half_height) * self.unit_m
 
 
+class Polygon(Shape):
+    """A polygon whose edges are straight on a map of longitudes and latitudes. Distances count from its centroid."""
+
+    def __init__(self, vertices: list[tuple[float, float]]) -> None:
+        x = y = z = 0.0
+        for longitude, latitude in vertices:
+            x += math.cos(latitude * _RADIANS) * math.cos(longitude * _RADIANS)
+            y += math.cos(latitude * _RADIANS) * math.sin(longitude * _RADIANS)
+            z += math.sin(latitude * _RADIANS)
+        north = math.atan2(z, math.sqrt(x * x + y * y)) / _RADIANS
+        super().__init__(math.atan2(y, x) / _RADIANS, north, False, 0.0, 0.0, 1.0)
+        self.vertices = vertices
+
+    def distance_within(self, longitude: float, latitude: float) -> float | None:
+        """A point is inside if a ray from it crosses an odd number of edges."""
+        is_inside = False
+        x2, y2 = self.vertices[-1]
+        for x1, y1 in self.vertices:
+            if (y1 > latitude) != (y2 > latitude) and longitude < (x2 - x1) * (latitude - y1) / (y2 - y1) + x1:
+                is_inside = not is_inside
+            x2, y2 = x1, y1
+        return distance(self.longitude, self.latitude, longitude, latitude) if is_inside else None
+
+    def bounds(self) -> tuple[float, float, float, float]:
+        longitudes, latitudes = [each[0] for each in self.vertices], [each[1] for each in self.vertices]
+        return min(longitudes), min(latitudes), max(longitudes), max(latitudes)
+
+    def reach_m(self) -> float:
+        west, south, east, north = self.bounds()
+        return max([distance(self.longitude, self.latitude, x, y) for x in (west, east) for y in (south, north)])
+
+
 def _cos(angle: float) -> float:
     return math.cos(angle) if math.isfinite(angle) else math.nan
 

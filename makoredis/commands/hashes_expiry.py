@@ -6,9 +6,11 @@ Each of 7.4 answers an array with one integer per field, in which -2 stands for 
 from collections.abc import Callable, Sequence
 
 from makoredis.base.errors import ClientError, printable
-from makoredis.commands.arguments import INT64_MAX, int64, ranged, wrong_arity
+from makoredis.base.levels import VALKEY_OPTIONS
+from makoredis.commands.arguments import INT64_MAX, SYNTAX_ERROR, int64, ranged, wrong_arity
 from makoredis.commands.deadlines import KEYWORDS
 from makoredis.commands.hashes import remove_fields
+from makoredis.commands.levels import require_level
 from makoredis.commands.publishing import publish_fields
 from makoredis.commands.registry import command
 from makoredis.data import events
@@ -221,9 +223,11 @@ def hgetdel(access: Access, key: bytes, *rest: bytes) -> Reply:
 
 @command("HSETEX", "Sets the values of fields in a hash, and optionally their expiration time.")
 def hsetex(access: Access, key: bytes, *rest: bytes) -> Reply:
-    condition, keyword, deadline, pairs = _hsetex_arguments(access, rest)
+    of_key, condition, keyword, deadline, pairs = _hsetex_arguments(access, rest)
     fields = list(dict.fromkeys(pairs[::2]))
     value = access.hash_for(key, fields)
+    if of_key and (value is None) is not (of_key == b"NX"):
+        return 0
     if condition:
         count = 0 if value is None else sum(field in value for field in fields)
         if count != (len(fields) if condition == b"FXX" else 0):
@@ -239,9 +243,9 @@ def hsetex(access: Access, key: bytes, *rest: bytes) -> Reply:
     return 1
 
 
-def _hsetex_arguments(access: Access, rest: Sequence[bytes]) -> tuple[bytes, bytes, int, list[bytes]]:
-    """`[FNX|FXX] [EX …|KEEPTTL] FIELDS numfields field value …` → condition, deadline's keyword, deadline, pairs."""
-    condition = keyword = b""
+def _hsetex_arguments(access: Access, rest: Sequence[bytes]) -> tuple[bytes, bytes, bytes, int, list[bytes]]:
+    """Returns Valkey's NX or XX, FNX or FXX, the deadline's keyword, the deadline, and the pairs behind FIELDS."""
+    of_key = condition = keyword = b""
     deadline = 0
     words = iter(rest)
     for raw in words:
@@ -251,8 +255,13 @@ def _hsetex_arguments(access: Access, rest: Sequence[bytes]) -> tuple[bytes, byt
             pairs = list(words)
             if len(pairs) != 2 * count:
                 raise wrong_arity("HSETEX")
-            return condition, keyword, deadline, pairs
-        if word in (b"FNX", b"FXX"):
+            return of_key, condition, keyword, deadline, pairs
+        if word in (b"NX", b"XX"):
+            require_level(access, VALKEY_OPTIONS, f"HSETEX {word.decode()}")
+            if of_key not in (b"", word):
+                raise SYNTAX_ERROR
+            of_key = word
+        elif word in (b"FNX", b"FXX"):
             if condition:
                 raise _ONE_CONDITION
             condition = word

@@ -15,7 +15,7 @@ from makoredis.data.access import Access
 from makoredis.data.config import DataConfig
 from makoredis.data.keyspace import Cold, Content
 from makoredis.data.listpack import HEADER_BYTES, entries_bytes
-from makoredis.data.values import Hash, List, ModuleValue, Set, SortedSet, Stream, Value
+from makoredis.data.values import Array, Hash, List, ModuleValue, Set, SortedSet, Stream, Value
 from makoredis.data.values.document import Document
 from makoredis.data.values.packed import unpack
 
@@ -30,6 +30,8 @@ _SORTED_SET = 744
 """The list's and the set's heads, and the node of 32 levels at the list's beginning."""
 _SKIPLIST_NODE = 53
 """On average over the random number of levels."""
+_ARRAY = 80
+_ARRAY_SLICE = 64
 _STREAM = 600
 _STREAM_NODE = 100
 _PENDING_ENTRY = 100
@@ -91,6 +93,8 @@ def _value_bytes(value: Value, samples: int, config: DataConfig) -> int:
         return _string_value_bytes(value, encoding_of(value, config))
     if isinstance(value, Stream):
         return _stream_bytes(value)
+    if isinstance(value, Array):
+        return _OBJECT + _ARRAY + _ARRAY_SLICE * len(value.slices()) + 8 * len(value) + value.payload_bytes
     if isinstance(value, ModuleValue):
         return _OBJECT + value.memory_bytes()
     encoding = value.encoding(config)

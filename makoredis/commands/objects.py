@@ -11,7 +11,7 @@ from makoredis.commands.registry import command
 from makoredis.data.access import Access
 from makoredis.data.config import DataConfig
 from makoredis.data.keyspace import Cold
-from makoredis.data.values import ModuleValue, Stream, Value
+from makoredis.data.values import Array, ModuleValue, Stream, Value
 from resp.numbers import parse_integer
 from resp.replies import Reply
 
@@ -51,6 +51,8 @@ def encoding_of(value: Value, config: DataConfig) -> bytes:
         return string_encoding(value)
     if isinstance(value, bytearray | ModuleValue):
         return b"raw"
+    if isinstance(value, Array):
+        return b"sliced-array"
     return b"stream" if isinstance(value, Stream) else value.encoding(config)
 
 

@@ -27,7 +27,7 @@ class ScanOptions:
         self.type_name = type_name
         """Lower case; SCAN only."""
         self.has_values = has_values
-        """False after NOVALUES; HSCAN only."""
+        """False after NOVALUES of HSCAN, and after NOSCORES of ZSCAN."""
 
 
 def parse_cursor(raw: bytes) -> int:
@@ -41,7 +41,7 @@ def parse_cursor(raw: bytes) -> int:
 
 
 def parse_scan_options(options: tuple[bytes, ...], takes: frozenset[bytes] = frozenset()) -> ScanOptions:
-    """Reads `MATCH pattern`, `COUNT count`, and what else the command `takes` of `TYPE` and `NOVALUES`.
+    """Reads `MATCH pattern`, `COUNT count`, and what else the command `takes` of `TYPE`, `NOVALUES` and `NOSCORES`.
 
     Raises: ClientError for a bad count or an unknown option.
     """
@@ -49,7 +49,7 @@ def parse_scan_options(options: tuple[bytes, ...], takes: frozenset[bytes] = fro
     at = 0
     while at < len(options):
         option = options[at].upper()
-        if option == b"NOVALUES" and option in takes:
+        if option in (b"NOVALUES", b"NOSCORES") and option in takes:
             has_values = False
             at += 1
             continue

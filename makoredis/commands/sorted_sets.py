@@ -227,11 +227,11 @@ def zscan(access: Access, key: bytes, position: bytes, *options: bytes) -> Reply
     value = access.sorted_set(key)
     if value is None:
         return [b"0", []]
-    chosen = parse_scan_options(options)
+    chosen = parse_scan_options(options, frozenset((b"NOSCORES",)))
     is_skiplist = value.settle_encoding(access.space.config)
     following, pairs = value.scan(start, chosen.count) if is_skiplist else (0, list(value.items()))
     found: list[bytes] = []
     for member, score in pairs:
         if chosen.matches is None or chosen.matches(member):
-            found += (member, format_double(score))
+            found += (member, format_double(score)) if chosen.has_values else (member,)
     return [b"%d" % following, found]

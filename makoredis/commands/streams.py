@@ -3,8 +3,10 @@
 from collections.abc import Sequence
 
 from makoredis.base.errors import ClientError
+from makoredis.base.levels import STREAM_PRODUCERS
 from makoredis.commands.arguments import INT64_MAX, SYNTAX_ERROR, int64, wrong_arity
 from makoredis.commands.keys import NO_SUCH_KEY
+from makoredis.commands.levels import require_level
 from makoredis.commands.long_ranges import check_stream
 from makoredis.commands.registry import command
 from makoredis.commands.stream_arguments import (
@@ -16,6 +18,7 @@ from makoredis.commands.stream_arguments import (
     strict_id,
     strict_ids,
 )
+from makoredis.commands.streams_producers import automatic_id, duplicate_of, forget_expired, is_known, remember
 from makoredis.commands.streams_references import POLICIES, trim_entries
 from makoredis.data import events
 from makoredis.data.access import Access
@@ -33,6 +36,7 @@ from makoredis.data.values.stream import (
 )
 from resp.replies import NULL_ARRAY, OK, Reply
 
+_PRODUCER_WORDS = {b"IDMP": 2, b"IDMPAUTO": 1}
 _TRIM_LIMIT_DEFAULT = 10_000
 _TRIM_LIMIT_MAX = 1_000_000
 _TRIM_NODES_MAX = 100
@@ -58,14 +62,18 @@ class TrimOptions:
 class AddOptions:
     """What stands between the key and the fields of XADD. `milliseconds` and `sequence` None = to be chosen."""
 
-    def __init__(
-        self, trim: TrimOptions | None, creates: bool, milliseconds: int | None, sequence: int | None, fields_at: int
-    ) -> None:
-        self.trim = trim
-        self.creates = creates
-        self.milliseconds = milliseconds
-        self.sequence = sequence
-        self.fields_at = fields_at
+    def __init__(self) -> None:
+        self.trim: TrimOptions | None = None
+        self.creates = True
+        self.milliseconds: int | None = None
+        self.sequence: int | None = None
+        self.fields_at = 1
+        self.producer = b""
+        """Of IDMP or IDMPAUTO; empty without them."""
+        self.idempotent_id = b""
+        """Empty for IDMPAUTO."""
+        self.is_replayed = False
+        """REPLAYED, which Redis does not have: the entry comes from a Redis's log, so IDMP goes with a given id."""
 
 
 @command("XADD", "Appends a new message to a stream. Creates the key if it doesn't exist.")
@@ -82,6 +90,11 @@ def xadd(access: Access, key: bytes, *rest: bytes) -> Reply:
     stream = access.stream(key)
     if stream is None and not options.creates:
         return None
+    idempotent_id = (options.idempotent_id or automatic_id(fields)) if options.producer else b""
+    if idempotent_id and stream is not None and not options.is_replayed:
+        earlier = duplicate_of(access, key, stream, options.producer, idempotent_id)
+        if earlier is not None:
+            return id_text(earlier)
     id = _next_id(access, stream, options)
     if sum(map(len, fields)) > NODE_BYTES_MAX:
         raise ClientError("ERR Elements are too large to be stored")
@@ -89,13 +102,17 @@ def xadd(access: Access, key: bytes, *rest: bytes) -> Reply:
         last_id, deleted_id = pack_id(stream.last_id), pack_id(stream.max_deleted_id)
         access.apply(StreamPutInfo(access.database.id, key, last_id, INT64_MAX - 1, deleted_id))
     access.apply(StreamAdd(access.database.id, key, pack_id(id), fields))
+    if stream is not None and stream.producers is not None:
+        forget_expired(access, key, stream)
+    if idempotent_id and not (options.is_replayed and is_known(stream, options.producer, idempotent_id, id)):
+        remember(access, key, options.producer, idempotent_id, id)
     access.notify(events.STREAM, b"xadd", key)
     if options.trim is not None:
         _trim(access, key, options.trim)
     return id_text(id)
 
 
-_AUTOMATIC_ID = AddOptions(None, True, None, None, 1)
+_AUTOMATIC_ID = AddOptions()
 
 
 def _next_id(access: Access, stream: Stream | None, options: AddOptions) -> StreamId:
@@ -118,25 +135,41 @@ def _next_id(access: Access, stream: Stream | None, options: AddOptions) -> Stre
 
 def _add_options(access: Access, rest: Sequence[bytes]) -> AddOptions:
     """Raises: ClientError when an option or the id is malformed."""
-    trim = _TrimParser(access)
-    creates = True
+    trim, options = _TrimParser(access), AddOptions()
     at = 0
-    milliseconds: int | None = None
-    sequence: int | None = None
     while at < len(rest):
-        word = rest[at]
+        word = rest[at].upper()
         if word == b"*":
             break
         after = trim.take(rest, at)
         if after != at:
             at = after
-        elif word.upper() == b"NOMKSTREAM":
-            creates = False
+        elif word == b"NOMKSTREAM":
+            options.creates = False
             at += 1
+        elif word == b"REPLAYED":
+            options.is_replayed = True
+            at += 1
+        elif word in _PRODUCER_WORDS and at + _PRODUCER_WORDS[word] < len(rest):
+            _take_producer(access, options, word.decode(), rest[at + 1 : at + 1 + _PRODUCER_WORDS[word]])
+            at += 1 + _PRODUCER_WORDS[word]
         else:
-            milliseconds, sequence = _partial_id(word)
+            options.milliseconds, options.sequence = _partial_id(rest[at])
+            if options.producer and not options.is_replayed:
+                raise ClientError("ERR syntax error, IDMP/IDMPAUTO can be used only with auto-generated IDs")
             break
-    return AddOptions(trim.options(is_required=False), creates, milliseconds, sequence, at + 1)
+    options.trim, options.fields_at = trim.options(is_required=False), at + 1
+    return options
+
+
+def _take_producer(access: Access, options: AddOptions, option: str, words: Sequence[bytes]) -> None:
+    require_level(access, STREAM_PRODUCERS, f"XADD {option}")
+    if options.producer:
+        raise ClientError("ERR syntax error, IDMP/IDMPAUTO specified multiple times")
+    if not all(words):
+        empty = "idempotent" if words[0] else "producer"
+        raise ClientError(f"ERR syntax error, {option} requires a non-empty {empty} ID")
+    options.producer, options.idempotent_id = words[0], words[1] if len(words) > 1 else b""
 
 
 def _partial_id(raw: bytes) -> tuple[int, int | None]:

@@ -7,7 +7,9 @@ from makoredis.commands.keys import NO_SUCH_KEY
 from makoredis.commands.long_ranges import check_stream
 from makoredis.commands.registry import command
 from makoredis.commands.stream_arguments import entry_reply, sorted_consumers
+from makoredis.commands.stream_lag import lag
 from makoredis.commands.streams_groups import no_such_group
+from makoredis.commands.streams_producers import information
 from makoredis.data.access import Access
 from makoredis.data.values import Stream
 from makoredis.data.values.stream import ID_MAX, id_text
@@ -48,7 +50,7 @@ def xinfo_stream(access: Access, key: bytes, *options: bytes) -> Reply:
     last = stream.reverse_range(0, ID_MAX, 1)
     return Map(
         [
-            *_common(stream),
+            *_common(access, stream),
             (b"groups", len(stream.groups)),
             (b"first-entry", entry_reply(first[0]) if first else None),
             (b"last-entry", entry_reply(last[0]) if last else None),
@@ -67,7 +69,7 @@ def _full_count(options: tuple[bytes, ...]) -> int:
     return count if count >= 0 else _FULL_COUNT_DEFAULT
 
 
-def _common(stream: Stream) -> list[tuple[Reply, Reply]]:
+def _common(access: Access, stream: Stream) -> list[tuple[Reply, Reply]]:
     return [
         (b"length", stream.length),
         (b"radix-tree-keys", stream.node_count()),
@@ -77,6 +79,7 @@ def _common(stream: Stream) -> list[tuple[Reply, Reply]]:
         (b"max-deleted-entry-id", id_text(stream.max_deleted_id)),
         (b"entries-added", stream.entries_added),
         (b"recorded-first-entry-id", id_text(stream.first_entry_id)),
+        *information(access, stream),
     ]
 
 
@@ -85,7 +88,7 @@ def _full(access: Access, stream: Stream, count: int) -> Reply:
         check_stream(access, stream, (0, ID_MAX), count, False, is_reply=False)
     entries: list[Reply] = [entry_reply(entry) for entry in stream.range(0, ID_MAX, count)]
     groups: list[Reply] = [_full_group(stream, name, group, count) for name, group in sorted(stream.groups.items())]
-    return Map([*_common(stream), (b"entries", entries), (b"groups", groups)])
+    return Map([*_common(access, stream), (b"entries", entries), (b"groups", groups)])
 
 
 def _full_group(stream: Stream, name: bytes, group: Group, count: int) -> Reply:
@@ -99,8 +102,9 @@ def _full_group(stream: Stream, name: bytes, group: Group, count: int) -> Reply:
             (b"name", name),
             (b"last-delivered-id", id_text(group.last_id)),
             (b"entries-read", None if group.entries_read == UNKNOWN_READ else group.entries_read),
-            (b"lag", _lag(stream, group)),
+            (b"lag", lag(stream, group)),
             (b"pel-count", len(group.pending)),
+            *([(b"nacked-count", group.released_count)] if group.released_count else []),
             (b"pending", pending),
             (b"consumers", consumers),
         ]
@@ -133,16 +137,6 @@ def _first_ids(pending: PendingList, count: int) -> list[int]:
     return [id for id, _ in zip(ids, range(count))] if count else list(ids)
 
 
-def _lag(stream: Stream, group: Group) -> int | None:
-    """How many entries the group has yet to read; None when that cannot be told."""
-    if not stream.entries_added:
-        return 0
-    if group.entries_read != UNKNOWN_READ and not stream.has_tombstone_from(group.last_id):
-        return stream.entries_added - group.entries_read
-    read = stream.entries_before(group.last_id)
-    return None if read == UNKNOWN_READ else stream.entries_added - read
-
-
 @command("XINFO|GROUPS", "Returns a list of the consumer groups of a stream.")
 def xinfo_groups(access: Access, key: bytes) -> Reply:
     stream = _stream(access, key)
@@ -154,7 +148,7 @@ def xinfo_groups(access: Access, key: bytes) -> Reply:
                 (b"pending", len(group.pending)),
                 (b"last-delivered-id", id_text(group.last_id)),
                 (b"entries-read", None if group.entries_read == UNKNOWN_READ else group.entries_read),
-                (b"lag", _lag(stream, group)),
+                (b"lag", lag(stream, group)),
             ]
         )
         for name, group in sorted(stream.groups.items())

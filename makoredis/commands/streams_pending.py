@@ -13,13 +13,12 @@ from makoredis.commands.stream_arguments import (
     strict_id,
     strict_ids,
 )
-from makoredis.commands.streams_read import entries_read_after
 from makoredis.data import events
 from makoredis.data.access import Access
 from makoredis.data.effects import StreamDeletePending, StreamPutConsumer, StreamPutGroup, StreamPutPending
 from makoredis.data.values import Stream
 from makoredis.data.values.stream import StreamId, id_text, pack_id
-from makoredis.data.values.stream_group import NEVER_ACTIVE, Group, incremented
+from makoredis.data.values.stream_group import NEVER_ACTIVE, UNKNOWN_READ, Group, incremented
 from resp.numbers import parse_integer
 from resp.replies import NULL_ARRAY, Reply
 
@@ -73,8 +72,8 @@ def xpending(access: Access, key: bytes, name: bytes, *filters: bytes) -> Reply:
             break
         entry = pending.entries[id]
         idle_ms = access.now_ms - entry.delivered_ms
-        if not idle_ms_min or idle_ms >= idle_ms_min:
-            reply.append([id_text(id), entry.consumer, max(0, idle_ms), entry.delivery_count])
+        if not idle_ms_min or idle_ms >= idle_ms_min or entry.release:
+            reply.append([id_text(id), entry.consumer, -1 if entry.release else max(0, idle_ms), entry.delivery_count])
     return reply
 
 
@@ -140,7 +139,7 @@ class _Claim:
         claimed = self.counts.get(id)
         if pending is None and claimed is None and not force:
             return
-        delivered_ms = pending.delivered_ms if pending is not None else None
+        delivered_ms = pending.delivered_ms if pending is not None and not pending.release else None
         count = pending.delivery_count if pending is not None else 1
         if claimed is not None:
             delivered_ms, count = self.delivered_ms, claimed
@@ -196,7 +195,7 @@ def xclaim(access: Access, key: bytes, name: bytes, consumer: bytes, idle_min: b
         ids.append(id)
     options = _claim_options(access, rest[len(ids) :])
     if options.last_id > group.last_id:
-        read = entries_read_after(stream, group, [options.last_id] if options.counts_read else [])
+        read = _read_as_redis_7(stream, group, options.last_id) if options.counts_read else group.entries_read
         access.apply(StreamPutGroup(access.database.id, key, name, pack_id(options.last_id), read))
     delivered_ms = access.now_ms
     if options.delivered_ms is not None and 0 <= options.delivered_ms <= access.now_ms:
@@ -207,6 +206,13 @@ def xclaim(access: Access, key: bytes, name: bytes, consumer: bytes, idle_min: b
         claim.take(id, options.force)
     claim.apply()
     return claim.reply
+
+
+def _read_as_redis_7(stream: Stream, group: Group, id: StreamId) -> int:
+    """Returns the counter that the group has in Redis 7.0 after it has read one more entry."""
+    if group.entries_read != UNKNOWN_READ and not stream.has_tombstone_from(id):
+        return incremented(group.entries_read)
+    return stream.entries_before(id) if stream.entries_added else group.entries_read
 
 
 def _claim_int64(raw: bytes, what: str, name: str = "XCLAIM") -> int:

@@ -12,12 +12,13 @@ from makoredis.commands.arguments import SYNTAX_ERROR, int64, timeout_in_ms
 from makoredis.commands.long_ranges import check_stream, delivered_bytes_max, delivered_count
 from makoredis.commands.registry import WouldBlock, command
 from makoredis.commands.stream_arguments import entries_reply, entry_reply, no_group, strict_id
+from makoredis.commands.stream_lag import entries_read_after
 from makoredis.data import events
 from makoredis.data.access import Access
 from makoredis.data.effects import StreamPutConsumer, StreamPutGroup, StreamPutPending
 from makoredis.data.values import Stream
 from makoredis.data.values.stream import ID_MAX, StreamId, id_text, pack_id
-from makoredis.data.values.stream_group import NEVER_ACTIVE, UNKNOWN_READ, Group, Reader, incremented
+from makoredis.data.values.stream_group import NEVER_ACTIVE, Group, Reader, incremented
 from resp.replies import NULL_ARRAY, Map, Reply
 
 NEW_ENTRIES = b">"
@@ -120,13 +121,13 @@ def xreadgroup(access: Access, *words: bytes) -> Reply | WouldBlock:
 
 
 def _idle(access: Access, stream: Stream, group: Group, request: _Request) -> list[StreamId]:
-    """What CLAIM takes over: entries that nobody has acknowledged for long enough, the longest first."""
+    """What CLAIM takes over: entries that nobody has acknowledged for long enough, released and older ones first."""
     if request.idle_ms_min is None:
         return []
     pending = group.pending.entries
     latest_ms = access.now_ms - request.idle_ms_min
-    due = sorted([(entry.delivered_ms, id) for id, entry in pending.items() if entry.delivered_ms <= latest_ms])
-    return list(islice((id for _, id in due if stream.find(id) is not None), request.count or None))
+    due = [(each.delivered_ms, each.release, id) for id, each in pending.items() if each.delivered_ms <= latest_ms]
+    return list(islice((id for _, _, id in sorted(due) if stream.find(id) is not None), request.count or None))
 
 
 def _next_idle_ms(access: Access, request: _Request) -> int:
@@ -200,17 +201,6 @@ def _deliver(access: Access, key: bytes, stream: Stream, group: Group, request: 
     if request.idle_ms_min is not None:
         return [[id_text(id), list(fields), 0, 0] for id, fields in entries]
     return entries_reply(entries)
-
-
-def entries_read_after(stream: Stream, group: Group, ids: list[StreamId]) -> int:
-    """How far the group is in the stream after these entries, counted as Redis does."""
-    read = group.entries_read
-    for id in ids:
-        if read != UNKNOWN_READ and not stream.has_tombstone_from(id):
-            read = incremented(read)
-        elif stream.entries_added:
-            read = stream.entries_before(id)
-    return read
 
 
 def _deliver_again(

@@ -1,5 +1,6 @@
 """The parameters that the data layer looks at; the server's CONFIG SET changes them in place."""
 
+from collections.abc import Callable
 from dataclasses import dataclass, field
 
 from makoredis.base.record import record
@@ -48,6 +49,8 @@ class DataConfig:
     hll_sparse_max_bytes: int = 3000
     stream_node_max_bytes: int = 4096
     stream_node_max_entries: int = 100
+    stream_idmp_duration_seconds: int = 100
+    stream_idmp_size_max: int = 100
     proto_max_bulk_len: int = 512 * 1024 * 1024
     counts_uses: bool = False
     """Whether OBJECT FREQ has an answer: an LFU policy is set."""
@@ -91,4 +94,6 @@ class DataConfig:
     """Whether the cluster follows another one. Then nothing expires: the source's deletions arrive as commands."""
     databases: int = 1 << 31
     """Clients may not use the databases from this number on, because another member may lack them."""
+    active_level: Callable[[], int] | None = None
+    """Returns the cluster's feature level. None outside a server, where every feature may be used."""
     filters: FilterConfig = field(default_factory=FilterConfig)

@@ -10,7 +10,7 @@ on write, and returns an iterator that computes one term per step, however the v
 
 from array import array
 from collections.abc import Iterable, Iterator, Sequence
-from itertools import chain
+from itertools import chain, islice
 from typing import Any, Final
 
 from xxhash import xxh3_64, xxh3_64_intdigest
@@ -21,8 +21,9 @@ from makoredis.data.keyspace import Keyspace
 from makoredis.data.parts import frozen_nodes, ranked_blocks
 from makoredis.data.rdb.steps import value_pieces
 from makoredis.data.slot_table import SLOT_TABLE_DB
-from makoredis.data.values import Hash, List, Set, SortedSet, Stream, Value
+from makoredis.data.values import Array, Hash, List, Set, SortedSet, Stream, Value
 from makoredis.data.values.list_blocks import runs_of
+from makoredis.data.values.stream_producers import Producers
 from makoredis.data.values.suggestions import Suggestions
 from makoredis.data.values.t_digest import TDigest
 from makoredis.data.values.vector_set import VectorSet
@@ -90,6 +91,8 @@ def _value_terms(value: Value, space: Keyspace) -> Terms:
         return chain(_pairs(list(fields), list(fields.values())), _rows(list(deadlines), list(deadlines.values())))
     if isinstance(value, Stream):
         return _stream(value)
+    if isinstance(value, Array):
+        return chain((_term(value.cursor),), (_term(*run) for run in value.copy().runs(STEP_ELEMENTS)))
     if isinstance(value, VectorSet):
         return _vector_set(value)
     if isinstance(value, Suggestions):
@@ -161,7 +164,14 @@ def _stream(value: Stream) -> Terms:
         for name, ids, items in pending
         for some in zip(_slices(ids), _slices(items))
     )
-    return chain(outline, entries, deliveries)
+    return chain(outline, entries, deliveries, () if value.producers is None else _producers(value.producers))
+
+
+def _producers(value: Producers) -> Terms:
+    records = value.records()
+    batches = iter(lambda: list(islice(records, STEP_ELEMENTS)), [])
+    terms = (sum([_term(name, idempotent_id, str(id)) for name, idempotent_id, id in some]) for some in batches)
+    return chain([_term(value.duration_seconds, value.size_max, value.added, value.duplicates)], terms)
 
 
 def _vector_set(value: VectorSet) -> Terms:

@@ -16,7 +16,8 @@ from makoredis.data.keyspace import Cold, Content, Keyspace
 from makoredis.data.rdb.module import read_module, write_module
 from makoredis.data.rdb.reader import Reader
 from makoredis.data.rdb.writer import Writer
-from makoredis.data.values import Hash, List, ModuleValue, Set, SortedSet, Stream, Value
+from makoredis.data.values import Array, Hash, List, ModuleValue, Set, SortedSet, Stream, Value
+from makoredis.data.values.array import array_of
 from makoredis.data.values.module import BYTES_PER_ELEMENT
 from makoredis.data.values.packed import BYTE
 from makoredis.data.values.page import Page
@@ -37,6 +38,7 @@ _unpack_pairs = msgspec.msgpack.Decoder(dict[bytes, bytes]).decode
 _unpack_pairs_and_deadlines = msgspec.msgpack.Decoder(tuple[dict[bytes, bytes], dict[bytes, int]]).decode
 _unpack_scores = msgspec.msgpack.Decoder(dict[bytes, float]).decode
 _unpack_ordered = msgspec.msgpack.Decoder(tuple[list[bytes], list[float]]).decode
+_unpack_array = msgspec.msgpack.Decoder(tuple[list[int], list[bytes], int]).decode
 
 
 def encode_value(value: Value) -> bytes:
@@ -55,6 +57,9 @@ def encode_value(value: Value) -> bytes:
         return encode_members(value.members)
     if isinstance(value, Stream):
         return b"x" + encode_stream(value)
+    if isinstance(value, Array):
+        indexes, elements = next(value.runs(len(value)), ([], []))
+        return b"a" + _pack((indexes, elements, value.cursor))
     if isinstance(value, ModuleValue):
         writer = Writer(compressible_bytes=0)
         writer.raw(b"m")
@@ -189,6 +194,7 @@ _DECODERS: dict[bytes, Any] = {
     b"z": lambda body: SortedSet(_unpack_scores(body)),
     b"Z": lambda body: SortedSet.in_order(*_unpack_ordered(body)),
     b"x": decode_stream,
+    b"a": lambda body: array_of(*_unpack_array(body)),
     b"m": lambda body: read_module(Reader(BytesIO(), body)),
     b"f": _decode_moved,
     b"p": decode_excerpt,

@@ -7,10 +7,11 @@ name, so that equal streams have equal bytes.
 from collections.abc import Iterable
 from typing import Any
 
-from makoredis.base.record import Wire, wire_decoder, wire_encode
+from makoredis.base.record import Wire, field, wire_decoder, wire_encode
 from makoredis.data.values.stream import Stream, StreamId
-from makoredis.data.values.stream_group import Consumer, Group, Pending
+from makoredis.data.values.stream_group import Consumer, Group, Pending, released
 from makoredis.data.values.stream_node import Index, Node
+from makoredis.data.values.stream_producers import Producers, Record
 
 _ID_BYTES = 16
 
@@ -41,12 +42,28 @@ class _GroupImage(Wire):
     consumers: list[_ConsumerImage]
 
 
+class _ProducersImage(Wire):
+    duration_seconds: int
+    size_max: int
+    added: int
+    duplicates: int
+    records: list[tuple[bytes, bytes, bytes]]
+
+
 class _StreamImage(Wire):
     last_id: bytes
     entries_added: int
     max_deleted_id: bytes
     nodes: list[_NodeImage]
     groups: list[_GroupImage]
+
+
+class _ExtendedImage(_StreamImage):
+    """Only a stream that has one of these is written so, which needs feature level 9."""
+
+    producers: _ProducersImage | None = None
+    released: list[tuple[bytes, bytes, int, int]] = field(default_factory=list)
+    """The group, id, delivery count and `Pending.release` of each entry that belongs to no consumer."""
 
 
 class _PackedNode(Wire):
@@ -70,9 +87,16 @@ class _PendingImage(Wire):
     """Consumer, time and count, one for each id."""
 
 
-_decode_image = wire_decoder(_StreamImage)
+class _ExtendedPendingImage(_PendingImage):
+    """Only entries of which one is released are written so, which needs feature level 9."""
+
+    releases: list[int] = field(default_factory=list)
+
+
+_decode_image = wire_decoder(_ExtendedImage)
 _decode_packed = wire_decoder(_PackedNode)
-_decode_pending = wire_decoder(_PendingImage)
+_decode_pending = wire_decoder(_ExtendedPendingImage)
+_decode_records = wire_decoder(list[tuple[bytes, bytes, bytes]])
 _decode_nodes = wire_decoder(list[bytes])
 _decode_elements = wire_decoder(tuple[list[bytes]])
 
@@ -95,19 +119,29 @@ def _unpack_all(packed: bytes) -> list[StreamId]:
 
 def encode_stream(stream: Stream) -> bytes:
     """The bytes of a stream with all its groups."""
-    return wire_encode(
-        _StreamImage(
-            _pack(stream.last_id),
-            stream.entries_added,
-            _pack(stream.max_deleted_id),
-            [_node_image(node) for node in stream.all_nodes()],
-            [_group_image(name, group) for name, group in sorted(stream.groups.items())],
-        )
-    )
+    nodes, groups = [_node_image(node) for node in stream.all_nodes()], sorted(stream.groups.items())
+    unowned = [
+        (name, _pack(id), group.pending.entries[id].delivery_count, group.pending.entries[id].release)
+        for name, group in groups
+        for id in group.released_ids()
+    ]
+    images = [_group_image(name, group) for name, group in groups]
+    return _encoded(stream, nodes, images, _producers_image(stream.producers, has_records=True), unowned)
+
+
+def _encoded(
+    stream: Stream,
+    nodes: list[_NodeImage],
+    groups: list[_GroupImage],
+    producers: _ProducersImage | None,
+    unowned: list[tuple[bytes, bytes, int, int]],
+) -> bytes:
+    fields = _pack(stream.last_id), stream.entries_added, _pack(stream.max_deleted_id), nodes, groups
+    return wire_encode(_ExtendedImage(*fields, producers, unowned) if producers or unowned else _StreamImage(*fields))
 
 
 def encode_outline(stream: Stream) -> bytes:
-    """The same without entries, pending or not."""
+    """The same without entries, pending or not, and without its producers' records."""
     groups = [
         _GroupImage(
             name,
@@ -117,8 +151,35 @@ def encode_outline(stream: Stream) -> bytes:
         )
         for name, group in stream.groups.items()
     ]
-    last_id, max_deleted_id = _pack(stream.last_id), _pack(stream.max_deleted_id)
-    return wire_encode(_StreamImage(last_id, stream.entries_added, max_deleted_id, [], groups))
+    return _encoded(stream, [], groups, _producers_image(stream.producers, has_records=False), [])
+
+
+def _producers_image(producers: Producers | None, *, has_records: bool) -> _ProducersImage | None:
+    if producers is None:
+        return None
+    records = _packed_records(producers.records()) if has_records else []
+    counters = producers.added, producers.duplicates
+    return _ProducersImage(producers.duration_seconds, producers.size_max, *counters, records)
+
+
+def _packed_records(records: Iterable[Record]) -> list[tuple[bytes, bytes, bytes]]:
+    return [(name, idempotent_id, _pack(id)) for name, idempotent_id, id in records]
+
+
+def encode_records(records: Iterable[Record]) -> bytes:
+    """Returns some records of a large stream's producers."""
+    return wire_encode(_packed_records(records))
+
+
+def decode_records(stream: Stream, encoded: bytes) -> None:
+    """Adds them to a stream that has the outline."""
+    _put_records(stream, _decode_records(encoded))
+
+
+def _put_records(stream: Stream, records: list[tuple[bytes, bytes, bytes]]) -> None:
+    assert stream.producers is not None
+    for name, idempotent_id, id in records:
+        stream.producers.put(name, idempotent_id, _unpack(id))
 
 
 def encode_node(node: Node) -> bytes:
@@ -143,16 +204,18 @@ def decode_items(part: bytes, *, is_stream: bool) -> list[Any]:
 
 def encode_pending(group: bytes, ids: list[StreamId], entries: list[Pending]) -> bytes:
     deliveries = [(each.consumer, each.delivered_ms, each.delivery_count) for each in entries]
-    return wire_encode(_PendingImage(group, _pack_all(ids), deliveries))
+    fields, releases = (group, _pack_all(ids), deliveries), [each.release for each in entries]
+    return wire_encode(_ExtendedPendingImage(*fields, releases) if any(releases) else _PendingImage(*fields))
 
 
 def decode_pending(stream: Stream, encoded: bytes) -> None:
     """Adds them to their group, which has their consumers."""
-    image: _PendingImage = _decode_pending(encoded)
+    image: _ExtendedPendingImage = _decode_pending(encoded)
     group = stream.groups[image.group]
     names: dict[bytes, bytes] = {}  # so that the entries of a consumer share its name
-    for id, (consumer, delivered_ms, count) in zip(_unpack_all(image.ids), image.entries):
-        group.put(id, Pending(names.setdefault(consumer, consumer), delivered_ms, count))
+    releases = image.releases or [0] * len(image.entries)
+    for id, (consumer, delivered_ms, count), release in zip(_unpack_all(image.ids), image.entries, releases):
+        group.put(id, Pending(names.setdefault(consumer, consumer), delivered_ms, count, release))
 
 
 def _node_image(node: Node) -> _NodeImage:
@@ -175,7 +238,7 @@ def _consumer_image(name: bytes, consumer: Consumer) -> _ConsumerImage:
 
 def decode_stream(encoded: bytes) -> Stream:
     """Raises: msgspec.DecodeError when the bytes are not `encode_stream`'s."""
-    image: _StreamImage = _decode_image(encoded)
+    image: _ExtendedImage = _decode_image(encoded)
     stream = Stream()
     stream.last_id = _unpack(image.last_id)
     stream.entries_added = image.entries_added
@@ -184,6 +247,11 @@ def decode_stream(encoded: bytes) -> Stream:
         stream.add_node(_node(node_image))
     for group_image in image.groups:
         stream.add_group(group_image.name, _group(group_image))
+    for name, packed, count, release in image.released:
+        stream.groups[name].put(_unpack(packed), released(count, release))
+    if (kept := image.producers) is not None:
+        stream.producers = Producers(kept.duration_seconds, kept.size_max, kept.added, kept.duplicates)
+        _put_records(stream, kept.records)
     return stream
 
 

@@ -16,13 +16,14 @@ STREAM: Final = 1 << 10  # t
 KEY_MISS: Final = 1 << 11  # m, not part of A
 MODULE: Final = 1 << 13  # d
 NEW: Final = 1 << 14  # n, not part of A
+ARRAY: Final = 1 << 15  # a
 MESSAGE: Final = 1 << 20
 """Not a notification: a notice of this class is a published message, with the channel in the place of the key."""
 SHARD_MESSAGE: Final = 1 << 21
 """The same for SPUBLISH."""
 POSITION_SHIFT: Final = 32
 """Above so many bits, a notice's database number may have its command's position among those of all shards."""
-ALL = GENERIC | STRING | LIST | SET | HASH | ZSET | EXPIRED | EVICTED | STREAM | MODULE  # A
+ALL = GENERIC | STRING | LIST | SET | HASH | ZSET | EXPIRED | EVICTED | STREAM | MODULE | ARRAY  # A
 
 LETTERS: dict[str, int] = {
     "K": KEYSPACE,
@@ -38,6 +39,7 @@ LETTERS: dict[str, int] = {
     "t": STREAM,
     "m": KEY_MISS,
     "d": MODULE,
+    "a": ARRAY,
     "n": NEW,
     "A": ALL,
 }

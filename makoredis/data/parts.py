@@ -4,24 +4,32 @@ A part is a letter and MessagePack; the letters are a file format. The first par
 have elements. These are the *base*. Behind it come the effects since then (`makoredis.txn.state.journal`).
 
 `freeze` gives the base of one moment, however the collection changes while the parts are made. Lists, sorted sets,
-streams and sets are copied on write. A dict cannot be iterated while it changes, so the references in a hash and in a
-stream's pending entries are copied at once. That takes less time than the dict took when it last grew.
+streams, sets and arrays are copied on write. A dict cannot be iterated while it changes, so the references in a hash
+and in a stream's pending entries are copied at once. That takes less time than the dict took when it last grew.
 """
 
 from collections.abc import Callable, Iterator, Sequence
-from itertools import chain
+from itertools import chain, islice
 from typing import Any
 
 import msgspec
 
 from makoredis.base.record import changed
 from makoredis.data.config import DataConfig
-from makoredis.data.effects import Effect, HashExpire, HashSet, SetAdd, SortedSetPut, decode_effects
+from makoredis.data.effects import ArrayPut, Effect, HashExpire, HashSet, SetAdd, SortedSetPut, decode_effects
 from makoredis.data.effects.staging import EFFECTS as EFFECTS
-from makoredis.data.encoding_stream import decode_node, decode_pending, encode_node, encode_outline, encode_pending
+from makoredis.data.encoding_stream import (
+    decode_node,
+    decode_pending,
+    decode_records,
+    encode_node,
+    encode_outline,
+    encode_pending,
+    encode_records,
+)
 from makoredis.data.encoding_stream import decode_stream as decode_outline
 from makoredis.data.keyspace import Keyspace
-from makoredis.data.values import Hash, List, Set, SortedSet, Stream, Value, stream
+from makoredis.data.values import Array, Hash, List, Set, SortedSet, Stream, Value, stream
 from makoredis.data.values.frozen import FrozenBlocks, FrozenItems
 from makoredis.data.values.list_blocks import runs_of
 from makoredis.data.values.ranking import Ranking
@@ -31,7 +39,7 @@ PART_LENGTH = 1024
 PART_BYTES = 64 << 10
 """About what a part holds at most, unless a single element is longer."""
 
-ELEMENTS, _DEADLINES, _PENDING = b"=", b"d", b"p"
+ELEMENTS, _DEADLINES, _PENDING, _RECORDS, _CURSOR = b"=", b"d", b"p", b"r", b"c"
 LIST, STREAM = b"l", b"x"
 
 _pack = msgspec.msgpack.Encoder().encode
@@ -40,6 +48,7 @@ _unpack_texts = msgspec.msgpack.Decoder(tuple[list[bytes]]).decode
 _unpack_pairs = msgspec.msgpack.Decoder(tuple[list[bytes], list[bytes]]).decode
 _unpack_scores = msgspec.msgpack.Decoder(tuple[list[bytes], list[float]]).decode
 _unpack_deadlines = msgspec.msgpack.Decoder(tuple[list[bytes], list[int]]).decode
+_unpack_indexed = msgspec.msgpack.Decoder(tuple[list[int], list[bytes]]).decode
 _unpack_nodes = msgspec.msgpack.Decoder(list[bytes]).decode
 
 
@@ -128,6 +137,14 @@ def _write_hash(value: Hash) -> Iterator[bytes]:
     return chain([b"h"], elements, expiring)
 
 
+def _write_array(value: Array) -> Iterator[bytes]:
+    frozen = value.copy()
+    yield b"a"
+    for indexes, elements in frozen.runs(PART_LENGTH):
+        yield from _sliced(ELEMENTS, indexes, elements)
+    yield _CURSOR + _pack(frozen.cursor)
+
+
 def _write_stream(value: Stream) -> Iterator[bytes]:
     frozen, (first, pending) = frozen_nodes(value), around_elements(value)
     yield first
@@ -166,11 +183,14 @@ def around_elements(value: List | Stream) -> tuple[bytes, Iterator[bytes]]:
         return LIST, iter(())
     groups = [(name, group.pending.entries) for name, group in value.groups.items()]
     pending = [(name, list(entries), list(entries.values())) for name, entries in groups]
-    return STREAM + encode_outline(value), (
+    deliveries = (
         _PENDING + encode_pending(name, ids[at : at + PART_LENGTH], entries[at : at + PART_LENGTH])
         for name, ids, entries in pending
         for at in range(0, len(ids), PART_LENGTH)
     )
+    records = iter(()) if value.producers is None else value.producers.records()
+    batches = iter(lambda: list(islice(records, PART_LENGTH)), [])
+    return STREAM + encode_outline(value), chain(deliveries, (_RECORDS + encode_records(some) for some in batches))
 
 
 def of_elements(elements: list[bytes]) -> bytes:
@@ -187,6 +207,7 @@ _WRITERS: dict[type, Callable[[Any], Iterator[bytes]]] = {
     SortedSet: _write_sorted_set,
     Hash: _write_hash,
     Stream: _write_stream,
+    Array: _write_array,
 }
 
 
@@ -198,6 +219,7 @@ _EMPTY: dict[bytes, Callable[[bytes], Value]] = {
     b"z": lambda body: SortedSet.with_room(_unpack_length(body)),
     b"h": lambda body: Hash(),
     STREAM: decode_outline,
+    b"a": lambda body: Array(),
 }
 
 
@@ -237,16 +259,27 @@ def load_next(space: Keyspace, db: int, key: bytes, part: bytes) -> int:
     elif letter == _PENDING:
         assert isinstance(value, Stream)
         decode_pending(value, body)
+    elif letter == _RECORDS:
+        assert isinstance(value, Stream)
+        decode_records(value, body)
+    elif letter == _CURSOR:
+        assert isinstance(value, Array)
+        value.cursor = _unpack_length(body)
     else:
         _extend(value, body)
     return 0
 
 
 def effects_of(kind: type, key: bytes, part: bytes) -> list[Effect]:
-    """Returns the effects that add a part of a hash, set or sorted set to a key in database 0."""
+    """Returns the effects that add a part of a hash, set, sorted set or array to a key in database 0."""
     letter, body = part[:1], part[1:]
     if letter == _DEADLINES:
         return [HashExpire(0, key, [field], deadline_ms) for field, deadline_ms in zip(*_unpack_deadlines(body))]
+    if letter == _CURSOR:
+        return [ArrayPut(0, key, [], [], _unpack_length(body))]
+    if kind is Array:
+        indexes, elements = _unpack_indexed(body)
+        return [ArrayPut(0, key, indexes, elements, None)]
     if kind is Hash:
         return [HashSet(0, key, list(chain.from_iterable(zip(*_unpack_pairs(body)))))]
     if kind is Set:
@@ -261,6 +294,8 @@ def _extend(value: Value | None, body: bytes) -> None:
         value.extend(*_unpack_scores(body))
     elif isinstance(value, Hash):
         value.extend(dict(zip(*_unpack_pairs(body))))
+    elif isinstance(value, Array):
+        value.put_all(*_unpack_indexed(body))
     else:
         assert isinstance(value, Stream)
         for node in _unpack_nodes(body):

@@ -10,7 +10,7 @@ Left out: the indexes that HSCAN and HRANDFIELD build for a large hash.
 from typing import Final
 
 from makoredis.data.once import PREFIX, is_record
-from makoredis.data.values import Document, Hash, List, Set, SortedSet, Stream, Value
+from makoredis.data.values import Array, Document, Hash, List, Set, SortedSet, Stream, Value
 from makoredis.data.values.bloom_filter import BloomFilter
 from makoredis.data.values.count_min_sketch import CountMinSketch
 from makoredis.data.values.cuckoo_filter import CuckooFilter
@@ -31,7 +31,7 @@ PAGE_BYTES: Final = 450
 
 NUMBERED_KINDS: Final[tuple[type, ...]] = (
     *(bytes, bytearray, Hash, List, Set, SortedSet, Stream),
-    *(Document, BloomFilter, CuckooFilter, CountMinSketch, TopK),
+    *(Document, BloomFilter, CuckooFilter, CountMinSketch, TopK, Array),
 )
 """The types whose values can be cold. Their places are a file format."""
 _COLD_KINDS: Final = frozenset(NUMBERED_KINDS)
@@ -54,6 +54,8 @@ def memory_bytes(value: Value) -> int:
         return _stream_bytes(value)
     if isinstance(value, bytearray):
         return 2 * STRING_BYTES + len(value)
+    if isinstance(value, Array):
+        return 480 + value.payload_bytes + 52 * len(value) + 380 * len(value.slices())
     return value.counted_bytes()
 
 
@@ -82,6 +84,7 @@ def _hash_bytes(value: Hash) -> int:
 
 def _stream_bytes(value: Stream) -> int:
     size = 300 + value.resident_bytes + (PAGE_BYTES * len(value.nodes) if value.is_paged else 0)
+    size += 0 if value.producers is None else value.producers.memory_bytes()
     return size + value.sums.memory_bytes(len(value.groups))
 
 
@@ -112,7 +115,7 @@ def stored_bytes(value: Value) -> int:
         return len(value)
     if isinstance(value, Hash):
         return value.payload_bytes + 3 * len(value)
-    if isinstance(value, Set | SortedSet):
+    if isinstance(value, Set | SortedSet | Array):
         return value.payload_bytes + (2 if isinstance(value, Set) else 11) * len(value)
     if isinstance(value, List):
         return value.resident_bytes + len(value)
@@ -124,7 +127,7 @@ def stored_bytes(value: Value) -> int:
 def length_of(value: Value) -> int:
     """How many elements there are to store."""
     if isinstance(value, Stream):
-        return len(value) + value.sums.pending
+        return len(value) + value.sums.pending + value.record_count()
     return len(value)
 
 
@@ -132,7 +135,7 @@ def is_large(value: Value) -> bool:
     """Whether it is a collection that is stored in `parts`."""
     if isinstance(value, (List, Stream)) and value.is_paged:
         return True
-    if isinstance(value, Hash | Set | SortedSet):
+    if isinstance(value, Hash | Set | SortedSet | Array):
         return len(value) >= LARGE_LENGTH or value.payload_bytes >= LARGE_BYTES
     if isinstance(value, List):
         return len(value) >= LARGE_LENGTH or value.resident_bytes >= LARGE_BYTES

@@ -193,6 +193,7 @@ class Server(Stages):
         self.conditions = Conditions(node, config, self.clock, self.monitors)
         self.routes = Routes(config.renamed, self.usable_databases, self)
         self.routes.require_level = node.levels.require
+        config.data.active_level = lambda: node.levels.active
 
     def _build_request_path(self, config: Config, node: Node) -> None:
         """From the last stage to the first."""

@@ -22,6 +22,7 @@ READS: dict[bytes, list[Words]] = {
     b"set": [("SORT_RO", _KEY, "ALPHA")],
     b"zset": [("ZRANGE", _KEY, 0, -1, "WITHSCORES")],
     b"stream": [("XINFO", "STREAM", _KEY, "FULL", "COUNT", 0)],
+    b"array": [("ARSCAN", _KEY, 0, 1 << 62), ("ARNEXT", _KEY)],
     b"ReJSON-RL": [("JSON.GET", _KEY)],
     b"TSDB-TYPE": [("TS.RANGE", _KEY, "-", "+")],
     b"vectorset": [("VSIM", _KEY, "VALUES", 2, 1, 0, "WITHSCORES", "COUNT", 100), ("VGETATTR", _KEY, "east")],

@@ -10,6 +10,7 @@ from typing import Any
 import pytest
 import redis
 
+from tests.compat.newer_servers import tokens_of
 from tests.compat.versions import IS_OLDER
 from tests.conftest import ServerFactory
 from tests.server_process import ServerProcess
@@ -265,15 +266,15 @@ def test_documents_are_redis_own(makoredis_server: ServerProcess, redis_server: 
     for name in ours.keys() & theirs.keys():
         assert ours[name].get(b"complexity") == theirs[name].get(b"complexity"), name
         own = theirs[name].get(b"arguments", [])
-        if own:
+        if own and tokens_of(ours[name][b"arguments"]) <= tokens_of(own):  # some have options of later versions
             assert ours[name][b"arguments"] == own, name
             compared += 1
     assert compared > 150
 
 
 def test_documents_of_later_commands_name_their_arguments(makoredis_server: ServerProcess) -> None:
-    found = documents(redis.Redis(port=makoredis_server.port, protocol=3), "HEXPIRE")
-    assert found[b"hexpire"][b"arguments"][0] == {b"name": b"key", b"type": b"key", b"display_text": b"key"}
+    found = documents(redis.Redis(port=makoredis_server.port, protocol=3), "JSON.GET")
+    assert found[b"json.get"][b"arguments"][0] == {b"name": b"key", b"type": b"key", b"display_text": b"key"}
 
 
 @pytest.mark.parametrize("section", ["server", "clients", "memory", "persistence", "stats", "replication", "cpu"])

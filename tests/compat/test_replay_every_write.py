@@ -1,6 +1,6 @@
 """Every write command that the redis-server on the PATH documents is run there, and what it logs is replayed here.
 
-Put another version of Redis or Valkey on the PATH to check that one. REPLAY_ROUNDS changes the number of rounds, and
+So are those of Redis 8.8 and Valkey 9.1 (`newer_servers`). REPLAY_ROUNDS changes the number of rounds, and
 REPLAY_ONLY is a pattern for the commands.
 """
 
@@ -17,6 +17,7 @@ from makoredis.admin.from_redis.append_only import replay_commands
 from makoredis.admin.from_redis.replay import Replay
 from makoredis.admin.from_redis.verify import verify
 from tests.compat import test_random_documented as documented
+from tests.compat.newer_servers import program
 from tests.compat.test_rdb_tool import real_server
 
 ROUNDS = int(os.environ.get("REPLAY_ROUNDS", "3"))
@@ -25,10 +26,8 @@ ATTEMPTS = 150
 SUCCESSES = 4
 START = [
     "FLUSHALL", *documented.START, "XREADGROUP GROUP G C COUNT 2 STREAMS x1 >", "PEXPIRE n2 100000000",
-    "HPEXPIRE h1 100000000 FIELDS 1 f3", *(f"XADD x2 6-{number} f v" for number in range(8)),
+    "HPEXPIRE h1 100000000 FIELDS 1 f3", *(f"XADD x2 6-{number} f v" for number in range(8)), "ARINSERT ar a b 3",
 ]  # fmt: skip
-UNSUPPORTED = ("AR", "XNACK", "XCFGSET", "XIDMPRECORD")
-"""Prefixes of what docs/moving-from-redis.md names."""
 NOT_OF_CLIENTS = ("MIGRATE", "RESTORE-ASKING", "PFDEBUG", "SFLUSH", "TRIMSLOTS", "CLUSTER")
 BY_NAME = {
     "group": "G", "groupname": "G", "consumer": "C D", "consumername": "C D", "field": "f1 f2 f3 a new",
@@ -38,7 +37,7 @@ BY_NAME = {
     "min-idle-time": "0", "threshold": "0 1 5 2-0 6-3", "longitude": "13 15", "latitude": "37 38", "radius": "500",
     "encoding": "u8 i5", "offset": "0 9", "comparison-value": "hello 12", "ifeq-value": "hello 12",
     "operation": "AND OR XOR NOT", "min": "0 -inf -", "max": "2 +inf +", "id": "1-1 2-0 3-5 9-1 * > 0", "start": "0",
-    "last-id": "9-9",
+    "last-id": "9-9", "stream-id": "1-1 2-0 6-3", "size": "1 2 5",
     "entries-read": "0", "entriesread": "0",  # Redis 8.8 lowers a number above that of the stream's entries
 }  # fmt: skip
 BY_TYPE = {"integer": "0 1 1 2 3 -1 100", "double": "1 2.5 -0.1 1e3 0", "string": "a 1 2.5 hello", "pattern": "no #"}
@@ -67,6 +66,8 @@ class Maker(documented.Maker):
 
     def _value(self, argument, group):
         kind, name = argument["type"].decode(), argument["name"].decode()
+        if kind == "key" and group == "array":
+            return [self._rng.choice(("ar", "ar", "new-array"))]
         if kind in ("pure-token", "oneof", "block", "key"):
             return super()._value(argument, group)
         if argument.get("token") == b"LASTID":
@@ -82,7 +83,7 @@ def write_commands(real):
         for each, fields in entry.get(b"subcommands", {name: entry}).items():
             each, group = each.decode().upper(), fields[b"group"].decode()
             is_write = b"write" in real.execute_command("COMMAND", "INFO", each)[0][2]
-            if is_write and group not in ("module", "scripting") and not each.startswith(UNSUPPORTED + NOT_OF_CLIENTS):
+            if is_write and group not in ("module", "scripting") and not each.startswith(NOT_OF_CLIENTS):
                 yield each, group, [documented._decoded(part) for part in fields.get(b"arguments", [])]
 
 
@@ -95,7 +96,7 @@ def run_some(real, maker):
     maker.payload = real.execute_command("DUMP", "h1").decode("latin-1")
     done = []
     for words in (maker.request() for _ in range(ATTEMPTS)):
-        if {b"BLOCK", b"IDMP", b"IDMPAUTO"} & set(map(bytes.upper, words)):
+        if b"BLOCK" in map(bytes.upper, words):
             continue
         with suppress(redis.ResponseError):
             real.execute_command(*words)
@@ -116,11 +117,12 @@ def difference(real, address, dump):
 
 
 @pytest.mark.long
-def test_what_a_real_server_logs_is_replayed(tmp_path, new_server):
+@pytest.mark.parametrize("variable", [None, "MAKOREDIS_REDIS_8", "MAKOREDIS_VALKEY"])
+def test_what_a_real_server_logs_is_replayed(tmp_path, new_server, variable):
     address, failures = Address("127.0.0.1", new_server().start().port, "default", ""), []
     (folder := tmp_path / "real").mkdir()
     options = {"appendonly": "yes", "appendfsync": "no", "stream_node_max_entries": "3", "enable_debug_command": "yes"}
-    with real_server(folder, **options) as started:
+    with real_server(folder, program(variable) if variable else "redis-server", **options) as started:
         real = redis.Redis(port=started.get_connection_kwargs()["port"], protocol=3)
         real.response_callbacks.clear()
         (log,) = folder.glob("appendonlydir/*.incr.aof")

@@ -42,8 +42,14 @@ def agree_on(request: str) -> bool:
     return not (IS_OLDER and request.strip().startswith(_ONLY_SINCE_7_2))
 
 
+_LAG = re.compile(rb"(\r\n(?:entries-read|lag)\r\n)(?::-?\d+|\$-1|_)\r\n")
+"""Ours are those of Redis 8, with which `test_streams_of_redis_8.py` compares them."""
+
+
 def common(heard: bytes) -> bytes:
     """Replies without that in which an older server differs."""
+    if ON_THE_PATH < (8, 0):
+        heard = _LAG.sub(rb"\1", heard)
     if IS_OLDER:
         for pattern, text in _TEXTS:
             heard = pattern.sub(text, heard)
@@ -53,6 +59,8 @@ def common(heard: bytes) -> bytes:
 def is_open(argv: list[bytes]) -> bool:
     """Whether a reply depends on how the server on the PATH was built, or what it can load."""
     name = argv[0].upper()
+    if name == b"BITCOUNT" and len(argv) == 3:  # Valkey decides a range without an end
+        return True
     if name == b"MEMORY":
         return "jemalloc" not in _PROGRAM
     # Ours are those of 7.0, so that it can load them, too.

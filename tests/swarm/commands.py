@@ -12,6 +12,7 @@ from tests.swarm.contents import ABSOLUTE_MS, RELATIVE_MS
 from tests.swarm.model import Model, name_of
 
 TYPES = "string number bits list hash set zset geo stream hll json series vectors bloom cuckoo sketch top digest words"
+TYPES += " array"
 LENGTHS = (
     (0, 44),
     (63, 66),
@@ -35,6 +36,7 @@ FILLS = {
     "sets": "SADD <set> <member> <element>",
     "sorted-sets": "ZADD <zset> <score> <member> <score> <element>",
     "streams": "XADD <stream> <new-id> f <element>",
+    "arrays": "ARMSET <array> <position> <element>",
 }
 """The sections whose values can change shards in steps are here, each with a line that makes a value grow."""
 _BLANK = re.compile(r"<([a-z-]+)>")
@@ -274,6 +276,10 @@ class Commands:
 
     def _index(self):
         return self.rng.choice((0, -1, self._count(), -self._count()))
+
+    def _position(self):
+        """Most indexes of an array are near its start, and others at the edge of a slice or far away."""
+        return self.rng.choice((0, 0, 0, 4094, 1 << 40, 1 << 52)) + self.rng.randrange(self.spread * self._repeats)
 
     def _offset(self):
         return self.rng.randint(0, 2 * self._length())

@@ -98,7 +98,8 @@ def content_of(value):
         case Stream():
             entries = tuple((id, *fields) for node in value.nodes for id, fields in node.read(0, node.count))
             groups = frozenset((name, *_group(group)) for name, group in value.groups.items())
-            return value.last_id, value.max_deleted_id, value.entries_added, entries, groups
+            producers = _producers(value.producers)
+            return value.last_id, value.max_deleted_id, value.entries_added, entries, groups, producers
         case VectorSet():
             size, vectors = value.form.vector_bytes(), bytes(value.vectors)
             rows = enumerate(value.names)
@@ -112,7 +113,13 @@ def content_of(value):
 
 def _group(group):
     pending = frozenset((id, each.consumer, each.delivery_count) for id, each in group.pending.entries.items())
-    return group.last_id, group.entries_read, pending, frozenset(group.consumers)
+    return group.last_id, group.entries_read, pending, frozenset(group.consumers), tuple(group.released_ids())
+
+
+def _producers(producers):
+    if producers is None:
+        return None
+    return producers.duration_seconds, producers.size_max, frozenset(producers.records())
 
 
 def difference(expected, found):

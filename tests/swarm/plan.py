@@ -264,6 +264,7 @@ def impossible(plan):
             "It needs an older release.",
             "upgrade step-back finalize late-step-back old-level",
         ),
+        ("old-release" in plan, "The model has no feature levels, and these need level 9.", "arrays newer-options"),
         (plan["old-level"] == 1, "Level 1 lacks read floors, script times and repairs.", "crowd-waits leases repair"),
         ("old-level" in plan, "Below feature level 6, a block does not wait for its indexes.", "search"),
         (

@@ -28,8 +28,9 @@ LEFT_OUT = (
     "XCLAIM",
     "XAUTOCLAIM",
     "XREADGROUP",
+    "XINFO|GROUPS",
 )
-"""These depend on chance or on other keys, or differ between Redis 7.0 and 7.2."""
+"""These depend on chance or on other keys, or differ between Redis 7.0 and later versions."""
 BYTES_MAX = 20_000
 
 

@@ -10,7 +10,7 @@ from makoredis.admin.common.wire import Address, Outcome
 
 COMMANDS = ("changes", "serve-replicas", "wait-replica")
 PASSWORD_VARIABLE = "MAKOREDIS_REPLICA_PASSWORD"
-REPLICA_VERSIONS = ("7.0", "7.2", "7.4", "8.0")
+REPLICA_VERSIONS = ("7.0", "7.2", "7.4", "8.0", "8.8")
 IDLE_MS = 5000
 
 

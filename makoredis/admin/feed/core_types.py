@@ -10,7 +10,7 @@ from makoredis.data.config import DataConfig
 from makoredis.data.effects.bodies.strings import KEEP_DEADLINE
 from makoredis.data.encoding import decode_value
 from makoredis.data.rdb.payload import dump
-from makoredis.data.values import Document, Hash, List, Set, SortedSet, Value
+from makoredis.data.values import Array, Document, Hash, List, Set, SortedSet, Value
 from makoredis.data.values.stream import id_text, unpack_id
 from resp.numbers import format_double
 
@@ -47,6 +47,9 @@ def whole_value(key: bytes, value: Value, deadline_ms: int) -> list[Command]:
         commands = _filled("HSET", key, value.flat())
         for field, at in () if value.deadlines is None else value.deadlines.by_name.items():
             commands += _hash_expire(e.HashExpire(0, key, [field], at))
+    elif isinstance(value, Array):
+        commands = _filled("ARMSET", key, _indexed(value.items()))
+        commands += [("ARSEEK", key, number(value.cursor))] if value.cursor else []
     elif isinstance(value, Document):
         commands = [("JSON.SET", key, b"$", json_text.encode(value.root))]
     else:
@@ -61,6 +64,15 @@ def _filled(name: str, key: bytes, words: Iterable[bytes]) -> list[Command]:
 
 def _scored(members: Iterable[tuple[bytes, float]]) -> Iterable[bytes]:
     return chain.from_iterable((format_double(score), member) for member, score in members)
+
+
+def _indexed(elements: Iterable[tuple[int, bytes]]) -> Iterable[bytes]:
+    return chain.from_iterable((number(index), element) for index, element in elements)
+
+
+def _array_put(it: e.ArrayPut) -> list[Command]:
+    commands = _filled("ARMSET", it.key, _indexed(zip(it.indexes, it.elements)))
+    return commands if it.cursor is None else [*commands, ("ARSEEK", it.key, number(it.cursor))]
 
 
 def _set_string(it: e.SetString) -> list[Command]:
@@ -118,6 +130,17 @@ def _pending(it: e.StreamPutPending) -> list[Command]:
     ]
 
 
+def _release(it: e.StreamRelease) -> list[Command]:
+    return [
+        ("XNACK", it.key, it.group, b"FAIL", b"IDS", b"1", _id(id), b"RETRYCOUNT", number(count), b"FORCE")
+        for id, count in zip(it.ids, it.delivery_counts)
+    ]
+
+
+def _configure(it: e.StreamConfigure) -> list[Command]:
+    return [("XCFGSET", it.key, b"IDMP-DURATION", number(it.duration_seconds), b"IDMP-MAXSIZE", number(it.size_max))]
+
+
 EFFECTS: dict[type, Callable[[Any], list[Command] | None]] = {
     e.Published: lambda it: [(name.decode(), *words) for name, *words in it.commands],
     e.Delete: lambda it: [("DEL", it.key)],
@@ -146,6 +169,13 @@ EFFECTS: dict[type, Callable[[Any], list[Command] | None]] = {
     e.StreamDeleteConsumer: lambda it: [("XGROUP", b"DELCONSUMER", it.key, it.group, it.consumer)],
     e.StreamPutPending: _pending,
     e.StreamDeletePending: lambda it: [("XACK", it.key, it.group, *map(_id, it.ids))],
+    e.StreamRelease: _release,
+    e.StreamConfigure: _configure,
+    e.StreamRemember: lambda it: [("XIDMPRECORD", it.key, it.producer, it.idempotent_id, _id(it.id))],
+    e.StreamForget: lambda it: [],  # records expire on each server by its own clock
+    e.StreamCountDuplicate: lambda it: [],
+    e.ArrayPut: _array_put,
+    e.ArrayRemove: lambda it: [("ARDELRANGE", it.key, *map(number, chain.from_iterable(it.ranges)))],
     e.FlushDatabase: lambda it: [("FLUSHDB",)],
     e.ExchangeDatabases: lambda it: [("SWAPDB", number(it.first), number(it.second))],
     e.PutLibrary: lambda it: [("FUNCTION", b"LOAD", b"REPLACE", it.source)],

@@ -15,16 +15,17 @@ from makoredis.admin.common.wire import Failed, shown
 from makoredis.admin.feed.core_types import Command, databases_needed
 from makoredis.admin.feed.feed import Change, Snapshot
 from makoredis.admin.feed.translation import is_shown
-from makoredis.admin.from_redis.held_deadlines import field_deadlines
 from makoredis.data.config import DataConfig
+from makoredis.data.copying import copy_value
 from makoredis.data.rdb import types
 from makoredis.data.rdb.file import FileWriter
-from makoredis.data.values import Hash, ModuleValue, Value
+from makoredis.data.rdb.payload import dump, restore
+from makoredis.data.values import Array, Hash, ModuleValue, Stream, Value
 from makoredis.search.catalog import name_of_entry
 from makoredis.search.rdb.encode import sections
 from resp.encode import encode_command
 
-FIELD_DEADLINES, MODULES, NEVER = "7.4", "8.0", "none"
+FIELD_DEADLINES, MODULES, REDIS_8_8, NEVER = "7.4", "8.0", "8.8", "none"
 """The first versions that take these. They compare as text."""
 WARNINGS_MAX = 1000
 """Keys that are named in a warning each."""
@@ -33,6 +34,8 @@ DATABASES_DEFAULT = 16
 RECEIPT_CHANNEL = b"__makoredis__:wait-replica"
 """A message on it reaches the replica as a `Receipt`."""
 _VECTOR_COMMANDS = ("VADD", "VREM", "VSETATTR")
+_STREAM_COMMANDS = ("XNACK", "XCFGSET", "XIDMPRECORD")
+_STREAM_FEATURES = "a stream's idempotent IDs or released entries"
 _MULTI, _EXEC, _PING = (encode_command((word,)) for word in (b"MULTI", b"EXEC", b"PING"))
 
 
@@ -65,8 +68,7 @@ class ReplicaForms:
 
     def write_file(self, file: IO[bytes], snapshot: Snapshot) -> None:
         """In the lowest version that holds the data, since Valkey reads no later one. Raises: Unsupported, OSError."""
-        is_newer = self._version >= FIELD_DEADLINES and any(field_deadlines(each[2]) for each in _keys(snapshot))
-        writer, definitions = FileWriter(file, DataConfig(), is_newer), snapshot.definitions
+        writer, definitions = FileWriter(file, DataConfig()), snapshot.definitions
         self._indexes = names = [*map(name_of_entry, definitions.catalog)]
         if all([self._takes(MODULES, name, "a search index or dictionary") for name in names]):  # noqa: C419
             for section in sections(definitions.catalog):
@@ -87,6 +89,12 @@ class ReplicaForms:
     def _value(self, key: bytes, value: Value) -> Value | None:
         if isinstance(value, ModuleValue) and not self._takes(MODULES, key, "a value of a module's type"):
             return None
+        if isinstance(value, Array) and not self._takes(REDIS_8_8, key, "an array"):
+            return None
+        if isinstance(value, Stream) and value.needs_redis_8_8() and not self._takes(REDIS_8_8, key, _STREAM_FEATURES):
+            older = cast(Stream, copy_value(value))
+            older.downgrade()
+            return older
         if isinstance(value, Hash) and value.deadlines is not None and value.deadlines.by_name:
             return value if self._takes(FIELD_DEADLINES, key, "the deadline of a field") else Hash(dict(value.fields))
         return value
@@ -106,6 +114,8 @@ class ReplicaForms:
             self._commands.add(name)
             if "." in name:
                 report("warning", f"a replica needs {name} or it drops whole transactions; see `makoctl wait-replica`")
+        if name == "RESTORE" and words[2][0] == types.STREAM_5 and self._version < REDIS_8_8:
+            words[2] = dump(cast(Stream, self._value(words[0], restore(words[2]))), DataConfig(), compressible_bytes=0)
         if name == "PUBLISH" and words[0] == RECEIPT_CHANNEL:
             receipt = Receipt(words[1], ts, self._databases, sorted(self._commands), sorted(self._warned)[:10])
             words[1] = msgspec.json.encode(receipt)
@@ -117,6 +127,10 @@ class ReplicaForms:
             return self._takes(FIELD_DEADLINES, command[1], "the deadline of a field")
         if "." in name or name in _VECTOR_COMMANDS or (name == "RESTORE" and command[3][0] == types.MODULE):
             return self._takes(MODULES, command[1], "a value of a module's type")
+        if name.startswith("AR"):
+            return self._takes(REDIS_8_8, command[1], "an array")
+        if name in _STREAM_COMMANDS:
+            return self._takes(REDIS_8_8, command[1], _STREAM_FEATURES)
         what = "a change of a search index or dictionary"
         self._selected = command[1] if name == "SELECT" else self._selected
         for index in self._indexes if (name, self._selected) == ("FLUSHDB", b"0") else ():

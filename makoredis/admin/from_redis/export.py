@@ -130,10 +130,7 @@ def _key_by_key(wire: Wire, file: IO[bytes], definitions: Keyspace) -> str:
     """Returns what was exported."""
     _check_has_all(wire)
     wire.ask_all([(b"CLIENT", b"NO-TOUCH", b"ON")])  # without that right, the keys count as used
-    try:
-        count = _dump_keys(wire, begin_file(file, definitions, REDIS_VERSION, has_field_deadlines=False))
-    except ValueError:  # a hash has deadlines of fields
-        count = _dump_keys(wire, begin_file(file, definitions, REDIS_VERSION, has_field_deadlines=True))
+    count = _dump_keys(wire, begin_file(file, definitions, REDIS_VERSION))
     return counts_text(count, len(definitions.libraries), definitions.catalog)
 
 

@@ -24,7 +24,7 @@ from makoredis.data.config import DataConfig
 from makoredis.data.rdb.errors import BadFormat
 from makoredis.data.rdb.file import Entry
 from makoredis.data.rdb.payload import dump, is_intact, restore
-from makoredis.data.rdb.types import HASH_DEADLINES, HASH_LISTPACK_DEADLINES, VALKEY_HASH_DEADLINES
+from makoredis.data.rdb.types import HASH_LISTPACK_DEADLINES, VALKEY_HASH_DEADLINES
 from makoredis.data.values import Hash, Value
 from makoredis.server.state.takeovers import HELD_BEFORE_MS, SHIFT_MS, released
 from resp.parser import Request
@@ -37,7 +37,7 @@ _FIELD_EXPIRE = {b"H" + name: unit for name, unit in _EXPIRE.items()}
 _SETEX = {b"SETEX": b"EX", b"PSETEX": b"PX"}
 _FIRST_OPTION = {b"SET": 3, b"GETEX": 2, b"HSETEX": 2, b"HGETEX": 2}
 _WITH_OPERAND = (b"IFEQ", b"IFNE", b"IFDEQ", b"IFDNE")
-_HAS_FIELD_DEADLINES = (HASH_DEADLINES, HASH_LISTPACK_DEADLINES, VALKEY_HASH_DEADLINES)
+_HAS_FIELD_DEADLINES = range(VALKEY_HASH_DEADLINES, HASH_LISTPACK_DEADLINES + 1)
 
 
 class HeldDeadlines:

@@ -14,7 +14,7 @@ from makoredis.admin.common.wire import BATCH_BYTES, BATCH_KEYS, Address, Failed
 from makoredis.admin.from_redis.held_deadlines import HeldDeadlines, without_comparison
 from makoredis.admin.from_redis.indexes import SourceIndexes
 from makoredis.admin.from_redis.libraries import SourceLibraries
-from makoredis.admin.from_redis.logged_forms import before_xsetid, client_form
+from makoredis.admin.from_redis.logged_forms import before_xsetid, client_form, is_duplicate
 from makoredis.admin.from_redis.rdb_import import Contents, Import
 from makoredis.admin.from_redis.takeover import Claim
 from makoredis.admin.loader.target import Target
@@ -113,6 +113,8 @@ class Replay:
             name = request[0].upper()
             request[0] = found[1] if (found := _OF_INDEXES(name)) else name
             if name in _OF_REPLICATION or (name in _WITHOUT_DATA and not self._permits(request)):
+                continue
+            if is_duplicate(request):
                 continue
             if name != b"MULTI" and not self._transaction:
                 yield [request]

@@ -19,7 +19,7 @@ from makoredis.data.config import DataConfig
 from makoredis.data.rdb.errors import BadFormat
 from makoredis.data.rdb.file import Entry, FileFacts, Library
 from makoredis.data.rdb.payload import dump, restore
-from makoredis.data.values import Hash, List, Set, SortedSet, Stream, Value
+from makoredis.data.values import Array, Hash, List, Set, SortedSet, Stream, Value
 from makoredis.server.state.takeovers import released
 from resp.replies import Error, Reply
 
@@ -131,4 +131,6 @@ def _content(value: Value, version: int = _REDIS_7) -> tuple[str, object]:
             pending = {id: each.consumer for id, each in group.pending.entries.items() if not is_old or id in ids}
             groups[name] = group.last_id, None if is_old else group.entries_read, pending
         return "stream", (entries, value.last_id, groups)
+    if isinstance(value, Array):
+        return "array", (list(value.items()), value.cursor)
     return "module", dump(value, DataConfig())

@@ -12,18 +12,19 @@ from makoredis.admin.loader.target import Request
 from makoredis.data.config import DataConfig
 from makoredis.data.rdb.file import Entry
 from makoredis.data.rdb.payload import dump
-from makoredis.data.values import Hash, List, ModuleValue, Set, SortedSet, Stream, Value
+from makoredis.data.values import Array, Hash, List, ModuleValue, Set, SortedSet, Stream, Value
+from makoredis.data.values.array import array_of
 from makoredis.data.values.stream import id_text
 
 PIECE_BYTES = 256 << 10
 LENGTHS: dict[type, bytes] = {List: b"LLEN", Set: b"SCARD", Hash: b"HLEN", SortedSet: b"ZCARD", Stream: b"XLEN"}
-LENGTHS |= dict.fromkeys((bytes, bytearray), b"STRLEN")
+LENGTHS |= dict.fromkeys((bytes, bytearray), b"STRLEN") | {Array: b"ARCOUNT"}
 """These commands follow a key's pieces. Their last word is the expected reply, and is not sent."""
 _ELEMENT_BYTES = 8
 """About what framing adds to an element."""
 _CONFIG = DataConfig()
 
-Collection = List | Set | Hash | SortedSet | Stream
+Collection = List | Set | Hash | SortedSet | Stream | Array
 
 
 def payload_of(value: Value) -> bytes:
@@ -39,6 +40,8 @@ def content_bytes(value: Value) -> int:
         return value.memory_bytes()
     if isinstance(value, Stream):
         return sum(len(node.data) for node in value.all_nodes())
+    if isinstance(value, Array):
+        return value.payload_bytes + _ELEMENT_BYTES * len(value)
     if isinstance(value, Hash) and value.packed_bytes:
         return value.packed_bytes
     return sum(map(len, value.flat() if isinstance(value, Hash) else value)) + _ELEMENT_BYTES * len(value)
@@ -52,7 +55,7 @@ def requests_of(entry: Entry, *, is_split: bool) -> Iterator[Request]:
         return
     first = head(value, 0 if isinstance(value, Stream) else 1) if isinstance(value, Collection) else b""
     if isinstance(first, Stream) and isinstance(value, Stream):
-        first.groups = value.groups
+        first.groups, first.producers = value.groups, value.producers
     yield db, (b"RESTORE", key, b"0", payload_of(first), b"ABSTTL")
     for name, *words in _additions(value):
         yield db, (name, key, *words)
@@ -71,6 +74,9 @@ def head(value: Collection, length: int) -> Collection:
         return Hash(dict(islice(value.fields.items(), length)))
     if isinstance(value, SortedSet):
         return SortedSet(dict(zip(value.members(0, length), value.scores(0, length))))
+    if isinstance(value, Array):
+        first = dict(islice(value.items(), length))
+        return array_of(first, first.values(), value.cursor)
     stream = Stream()
     for id, fields in value.range(0, value.last_id, length) if length else ():
         stream.append(id, fields, _CONFIG.stream_node_max_bytes, _CONFIG.stream_node_max_entries)
@@ -93,6 +99,8 @@ def _additions(value: Collection | bytes | bytearray) -> Iterator[Words]:
         yield from _pieces(b"ZADD", ((repr(score).encode(), member) for member, score in value.items()))
     elif isinstance(value, Hash):
         yield from _pieces(b"HSET", value.fields.items())
+    elif isinstance(value, Array):
+        yield from _pieces(b"ARMSET", ((b"%d" % index, element) for index, element in value.items()))
     else:
         for node in value.all_nodes():
             yield from ((b"XADD", id_text(id), *fields) for id, fields in node.read(0, node.count))

@@ -7,8 +7,6 @@ the conversion neither holds the server's interpreter nor takes its memory.
 import sys
 import time
 from collections.abc import Callable
-from contextlib import suppress
-from functools import partial
 from typing import IO
 
 from makoredis.admin.loader.backup_file import BackupFile, NotABackup
@@ -21,17 +19,11 @@ from makoredis.server.state.takeovers import TAKEOVERS, release
 from makoredis.version import VERSION
 
 
-class _NeedsNewerFormat(Exception):
-    """A hash has deadlines of fields, which only a file for Redis 7.4 can hold."""
-
-
-def begin_file(
-    file: IO[bytes], definitions: Keyspace, version: bytes, *, has_field_deadlines: bool, compresses: bool = False
-) -> FileWriter:
+def begin_file(file: IO[bytes], definitions: Keyspace, version: bytes, *, compresses: bool = False) -> FileWriter:
     """Writes what comes before the keys, in place of whatever the file has."""
     file.seek(0)
     file.truncate()
-    writer = FileWriter(file, DataConfig(), has_field_deadlines, compresses=compresses)
+    writer = FileWriter(file, DataConfig(), compresses=compresses)
     writer.aux(b"redis-ver", version)
     writer.aux(b"makoredis-ver", VERSION.encode())
     for section in sections(definitions.catalog):
@@ -50,10 +42,7 @@ def convert(
         show: is told now and then how many keys are written.
     Raises: NotABackup, OSError.
     """
-    begin = partial(begin_file, file, backup.definitions(), version, compresses=compresses)
-    with suppress(_NeedsNewerFormat):
-        return _put_keys(backup, begin(has_field_deadlines=False), show)
-    return _put_keys(backup, begin(has_field_deadlines=True), show)
+    return _put_keys(backup, begin_file(file, backup.definitions(), version, compresses=compresses), show)
 
 
 def _put_keys(backup: BackupFile, writer: FileWriter, show: Callable[[int], object]) -> int:
@@ -70,10 +59,7 @@ def _put_keys(backup: BackupFile, writer: FileWriter, show: Callable[[int], obje
                         value.remove(field)
                 if value is None or 0 < deadline_ms <= now_ms or (isinstance(value, Hash) and not len(value)):
                     continue
-                try:
-                    writer.put(number, key, value, deadline_ms)
-                except ValueError:
-                    raise _NeedsNewerFormat from None
+                writer.put(number, key, value, deadline_ms)
                 count += 1
         show(count)
     writer.finish()

@@ -82,7 +82,7 @@ def compare(snapshot: Snapshot, standby: Standby, path: Path) -> int:
     """With a standby that is at the snapshot's moment. Returns the number of keys. Raises: Failed, Refused, OSError."""
     count = 0
     with path.open("wb") as file:
-        writer = FileWriter(file, DataConfig(), True)
+        writer = FileWriter(file, DataConfig())
         for source in snapshot.definitions.libraries.values():
             writer.library(source)
         for entry in entries_of(_items(snapshot)):

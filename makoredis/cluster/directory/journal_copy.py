@@ -15,10 +15,10 @@ from makoredis.data.effects import Effect, MoveValue, SetDeadline, StageElements
 from makoredis.data.effects.staging import AT_END
 from makoredis.data.encoding import encode_value
 from makoredis.data.slot_table import SLOT_TABLE_DB
-from makoredis.data.values import Hash, List, Set, SortedSet, Stream
+from makoredis.data.values import Array, Hash, List, Set, SortedSet, Stream
 from makoredis.txn.state.journal import ELEMENTS_PER_EFFECT, Journals
 
-Collection = Hash | List | Set | SortedSet | Stream
+Collection = Hash | List | Set | SortedSet | Stream | Array
 STEP_SHARE = 8
 """A step has this fraction of the bytes of a step of pages, because the target handles each element."""
 

@@ -12,6 +12,7 @@ from contextlib import suppress
 from makoredis.base import console
 from makoredis.base.errors import ClientError, Fatal, Retryable, StorageError
 from makoredis.base.ids import NodeId
+from makoredis.base.levels import refusal_text
 from makoredis.base.record import changed, record
 from makoredis.cluster.membership.driver import Membership
 from makoredis.cluster.membership.members import notes_of, placement_of, with_notes
@@ -56,10 +57,7 @@ class Levels:
         if level > self._store.identity.level:
             if self._store.identity.standing != Standing.MEMBER:
                 raise ClientError("TRYAGAIN this node is not a member of a cluster yet")
-            raise ClientError(
-                f"ERR {feature} needs feature level {level}, and this cluster is at level {self.active}; upgrade all "
-                "nodes, then run `makoctl finalize`"
-            )
+            raise ClientError(refusal_text(feature, level, self.active))
 
     def programs(self) -> dict[NodeId, Program]:
         """Of this node, and of the others that have called since its start."""

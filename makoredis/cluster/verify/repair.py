@@ -104,9 +104,8 @@ def keep_values(directory: Path, shard: int, space: Keyspace, names: list[Name])
         return None
     stem = f"{FILE_PREFIX}{time.strftime('%Y%m%d-%H%M%S')}-shard{shard}"
     path = next(each for number in count(1) if not (each := directory / f"{stem}-{number}.rdb").exists())
-    has_field_deadlines = any(key in space.by_id[db].hash_deadlines.by_name for db, key in keys)
     with open_large(path, "x+", 0o600) as file:
-        writer, numbers = FileWriter(file, space.config, has_field_deadlines), space.numbers()
+        writer, numbers = FileWriter(file, space.config), space.numbers()
         for name, content in others:
             writer.aux(name, content)
         for source in libraries:

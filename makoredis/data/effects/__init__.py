@@ -15,13 +15,15 @@ Rules:
 
 Tags: 1–9 any key, 10–19 strings, 20–29 lists, 30–39 hashes, 40–49 sets, 50–59 sorted sets, 60–69 streams,
 70–79 whole databases, libraries and the catalog, 80–89 slot migration, 90–94 JSON documents, 95–109 probabilistic
-structures, 110–114 time series, 115–119 vector sets, 120–124 suggestions.
+structures, 110–114 time series, 115–119 vector sets, 120–124 suggestions, 125–129 arrays,
+130–139 streams again.
 """
 
 from typing import Union
 
 from makoredis.base.record import wire_decoder
 from makoredis.data.effects import bodies
+from makoredis.data.effects.arrays import ArrayPut, ArrayRemove, ArrayRepack
 from makoredis.data.effects.base import Undo
 from makoredis.data.effects.databases import (
     DeleteDefinition,
@@ -51,6 +53,7 @@ from makoredis.data.effects.sketches import CountMinAdd, CountMinCreate, TDigest
 from makoredis.data.effects.slots import AssignSlots, PutSlotTable
 from makoredis.data.effects.sorted_sets import SortedSetPut, SortedSetRemove, SortedSetRemoveRange
 from makoredis.data.effects.staging import StageElements, StageGroups, StageValue
+from makoredis.data.effects.stream_producers import StreamConfigure, StreamCountDuplicate, StreamForget, StreamRemember
 from makoredis.data.effects.streams import (
     StreamAdd,
     StreamDelete,
@@ -61,6 +64,7 @@ from makoredis.data.effects.streams import (
     StreamPutGroup,
     StreamPutInfo,
     StreamPutPending,
+    StreamRelease,
     StreamTrim,
 )
 from makoredis.data.effects.strings import SetRange, SetString, SpliceString
@@ -146,6 +150,14 @@ Effect = Union[  # noqa: UP007 - msgspec reads the union at run time
     SuggestionRemove,
     Published,
     Ordinal,
+    ArrayPut,
+    ArrayRemove,
+    ArrayRepack,
+    StreamConfigure,
+    StreamRemember,
+    StreamForget,
+    StreamCountDuplicate,
+    StreamRelease,
 ]
 
 decode_effects = wire_decoder(list[Effect])
@@ -165,6 +177,10 @@ WAKES_NOBODY: frozenset[type] = frozenset(
         StreamDeleteConsumer,
         StreamPutPending,
         StreamDeletePending,
+        StreamConfigure,
+        StreamRemember,
+        StreamForget,
+        StreamCountDuplicate,
     }
 )
 """Effects after which no request that waits for the key has more to get. XREADGROUP notes when each consumer asked, so
@@ -173,6 +189,9 @@ that waiting consumers would go on waking each other."""
 __all__ = [
     "REPLACES_VALUE",
     "WAKES_NOBODY",
+    "ArrayPut",
+    "ArrayRemove",
+    "ArrayRepack",
     "AssignSlots",
     "BloomAdd",
     "BloomCreate",
@@ -222,14 +241,19 @@ __all__ = [
     "StageGroups",
     "StageValue",
     "StreamAdd",
+    "StreamConfigure",
+    "StreamCountDuplicate",
     "StreamDelete",
     "StreamDeleteConsumer",
     "StreamDeleteGroup",
     "StreamDeletePending",
+    "StreamForget",
     "StreamPutConsumer",
     "StreamPutGroup",
     "StreamPutInfo",
     "StreamPutPending",
+    "StreamRelease",
+    "StreamRemember",
     "StreamTrim",
     "SuggestionPut",
     "SuggestionRemove",

@@ -101,3 +101,15 @@ class StreamDeletePending(CoreEffect, tag=69):
     key: bytes
     group: bytes
     ids: list[bytes]
+
+
+class StreamRelease(CoreEffect, tag=134):
+    """Makes entries pending for no consumer (XNACK). It needs the feature level `STREAM_NACKS`."""
+
+    db: int
+    key: bytes
+    group: bytes
+    ids: list[bytes]
+    delivery_counts: list[int]
+    first_release: int
+    """The `Pending.release` of the first id; the others follow it."""

@@ -8,6 +8,7 @@ from collections.abc import Callable
 
 from makoredis.data.deadlines import FIELD_DEADLINE_MAX
 from makoredis.data.rdb import listpack, types
+from makoredis.data.rdb.arrays import read_array
 from makoredis.data.rdb.decode_stream import read_stream
 from makoredis.data.rdb.errors import BadFormat, EmptyCollection
 from makoredis.data.rdb.module import read_module
@@ -157,7 +158,10 @@ def _read_hash(reader: Reader) -> Value:
 
 def _read_hash_deadlines(reader: Reader) -> Value:
     """The deadlines are relative to the earliest one, plus one so that 0 can say that there is none."""
-    earliest_ms = reader.integer(8)
+    return _read_fields_and_deadlines(reader, reader.integer(8))
+
+
+def _read_fields_and_deadlines(reader: Reader, earliest_ms: int) -> Value:
     words: list[bytes] = []
     deadlines: list[int] = []
     for _ in range(reader.length()):
@@ -169,6 +173,10 @@ def _read_hash_deadlines(reader: Reader) -> Value:
 
 def _read_hash_listpack_deadlines(reader: Reader) -> Value:
     reader.integer(8)  # the earliest one, which the elements say too
+    return _read_listpack_with_deadlines(reader)
+
+
+def _read_listpack_with_deadlines(reader: Reader) -> Value:
     elements = listpack.decode(reader.string())
     deadlines = elements[2::3]
     if len(elements) % 3 or not all(isinstance(deadline, int) and deadline >= 0 for deadline in deadlines):
@@ -219,10 +227,13 @@ _READERS: dict[int, Callable[[Reader], Value]] = {
     types.STREAM_2: lambda reader: read_stream(reader, 2),
     types.SET_LISTPACK: _read_set_listpack,
     types.STREAM_3: lambda reader: read_stream(reader, 3),
+    types.HASH_DEADLINES_EARLY: lambda reader: _read_fields_and_deadlines(reader, 1),  # they are absolute
+    types.HASH_LISTPACK_DEADLINES_EARLY: _read_listpack_with_deadlines,
     types.HASH_DEADLINES: _read_hash_deadlines,
     types.HASH_LISTPACK_DEADLINES: _read_hash_listpack_deadlines,
     types.STREAM_4: lambda reader: read_stream(reader, 4),
     types.STREAM_5: lambda reader: read_stream(reader, 5),
+    types.ARRAY: read_array,
 }
 _VALKEY_READERS = {
     **{type: read for type, read in _READERS.items() if type <= types.STREAM_3},

@@ -14,8 +14,15 @@ from makoredis.data.rdb.errors import BadFormat
 from makoredis.data.rdb.reader import Reader
 from makoredis.data.rdb.types import STREAM_DELETED, STREAM_SAME_FIELDS
 from makoredis.data.values.stream import SEQUENCE_BITS, SEQUENCE_MAX, Stream, StreamId, stream_id
-from makoredis.data.values.stream_group import NEVER_ACTIVE, UNKNOWN_READ, Consumer, Group, Pending
+from makoredis.data.values.stream_group import NEVER_ACTIVE, UNKNOWN_READ, Consumer, Group, Pending, released
 from makoredis.data.values.stream_node import Node
+from makoredis.data.values.stream_producers import (
+    DURATION_DEFAULT_SECONDS,
+    DURATION_MAX_SECONDS,
+    SIZE_DEFAULT,
+    SIZE_MAX,
+    Producers,
+)
 
 _ID_BYTES = 16
 _COUNT_MAX = SEQUENCE_MAX >> 1
@@ -44,21 +51,26 @@ def read_stream(reader: Reader, version: int) -> Stream:
     for _ in range(reader.length()):
         _read_group(reader, stream, version)
     if version >= 4:
-        _skip_producers(reader)
+        stream.producers = _read_producers(reader)
     return stream
 
 
-def _skip_producers(reader: Reader) -> None:
-    """Passes over what `XADD` with `IDMP` has to know to add nothing twice."""
-    for _ in range(2):
-        reader.length()  # for how long and of how many entries it is kept
+def _read_producers(reader: Reader) -> Producers | None:
+    """Returns None for a stream that has never used XADD IDMP, and has Redis's default limits."""
+    producers = Producers(reader.length(), reader.length())
+    if not (1 <= producers.duration_seconds <= DURATION_MAX_SECONDS and 1 <= producers.size_max <= SIZE_MAX):
+        raise BadFormat("a stream with impossible limits for its producers")
     for _ in range(reader.length()):
-        reader.string()
+        name = reader.string()
         for _ in range(reader.length()):
-            reader.string()
-            _read_long_id(reader)
-    for _ in range(2):
-        reader.length()  # how many were added, and were not
+            idempotent_id = reader.string()
+            if producers.remove(name, idempotent_id):
+                raise BadFormat("an idempotent id twice")
+            producers.put(name, idempotent_id, _read_long_id(reader))
+            producers.remove_excess(name)
+    producers.added, producers.duplicates = _read_count(reader), _read_count(reader)
+    is_default = (producers.duration_seconds, producers.size_max) == (DURATION_DEFAULT_SECONDS, SIZE_DEFAULT)
+    return None if is_default and not producers.added and not len(producers) else producers
 
 
 def _read_count(reader: Reader) -> int:
@@ -173,15 +185,12 @@ def _read_group(reader: Reader, stream: Stream, version: int) -> None:
 
 
 def _read_released(reader: Reader, group: Group, deliveries: dict[StreamId, tuple[int, int]]) -> None:
-    """Pending entries that their consumers have given back (XNACK): they become those of a consumer without a name,
-    from whom others claim them."""
-    released = [_read_id(reader) for _ in range(reader.length())]
-    if released and b"" not in group.consumers:
-        group.add_consumer(b"", Consumer(0, NEVER_ACTIVE))
-    for id in released:
+    """Reads the pending entries that XNACK has released, in that order."""
+    for release in range(1, reader.length() + 1):
+        id = _read_id(reader)
         if id not in deliveries or id in group.pending:
             raise BadFormat("an entry given back that is not pending")
-        group.put(id, Pending(b"", *deliveries[id]))
+        group.put(id, released(deliveries[id][1], release))
 
 
 def _read_consumer(reader: Reader, group: Group, deliveries: dict[StreamId, tuple[int, int]], version: int) -> None:

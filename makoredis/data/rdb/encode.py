@@ -1,15 +1,16 @@
 """Values → RDB, in the forms that Redis 7.0 reads, chosen as it would choose them.
 
-A hash with deadlines of fields is the exception: only 7.4 has a form for it.
+The exceptions are the values for which only later versions have a form (`types.VERSIONS`).
 """
 
 from makoredis.data.config import DataConfig
 from makoredis.data.rdb import listpack, types
-from makoredis.data.rdb.encode_stream import write_stream
+from makoredis.data.rdb.arrays import write_array
+from makoredis.data.rdb.encode_stream import stream_type, write_stream
 from makoredis.data.rdb.module import write_module
 from makoredis.data.rdb.old_packs import encode_intset
 from makoredis.data.rdb.writer import Writer
-from makoredis.data.values import Hash, List, ModuleValue, Set, SortedSet, Stream, Value
+from makoredis.data.values import Array, Hash, List, ModuleValue, Set, SortedSet, Stream, Value
 
 _INTEGER_SCORE_MAX = 2.0**62
 """Whole scores up to here, of either sign, are integers in a listpack."""
@@ -33,7 +34,9 @@ def type_of(value: Value, config: DataConfig) -> int:
         if config.zset_max_listpack_value >= listpack.DISPUTED_MIN and listpack.has_disputed(value):
             return types.SORTED_SET
         return types.SORTED_SET if value.encoding(config) == b"skiplist" else types.SORTED_SET_LISTPACK
-    return types.MODULE if isinstance(value, ModuleValue) else types.STREAM_2
+    if isinstance(value, Array):
+        return types.ARRAY
+    return types.MODULE if isinstance(value, ModuleValue) else stream_type(value)
 
 
 def write_value(writer: Writer, type: int, value: Value, config: DataConfig) -> None:
@@ -48,6 +51,9 @@ def write_value(writer: Writer, type: int, value: Value, config: DataConfig) -> 
         _write_hash(writer, type, value)
     elif isinstance(value, Stream):
         write_stream(writer, value)
+    elif isinstance(value, Array):
+        for _ in write_array(writer, value):
+            pass
     elif isinstance(value, ModuleValue):
         write_module(writer, value)
     else:

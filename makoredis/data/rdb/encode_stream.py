@@ -1,17 +1,28 @@
-"""Streams → RDB, in the version that Redis 7.0 reads. It does not have the time when a consumer was last active."""
+"""Streams → RDB, in the version that Redis 7.0 reads. It does not have the time when a consumer was last active.
+
+A stream with producers or released entries gets the version of Redis 8.8 instead.
+"""
 
 from collections.abc import Iterator
+from itertools import groupby
+from operator import itemgetter
 
 from makoredis.data.rdb import listpack
-from makoredis.data.rdb.types import STREAM_SAME_FIELDS
+from makoredis.data.rdb.types import STREAM_2, STREAM_5, STREAM_SAME_FIELDS
 from makoredis.data.rdb.writer import Writer
 from makoredis.data.values.stream import SEQUENCE_BITS, SEQUENCE_MAX, Stream, StreamId
 from makoredis.data.values.stream_group import Group
 from makoredis.data.values.stream_node import Node
+from makoredis.data.values.stream_producers import DURATION_DEFAULT_SECONDS, SIZE_DEFAULT, Producers
 
 _ID_BYTES = 16
 COUNT_MAX = SEQUENCE_MAX >> 1
 """A reader refuses a higher count. One that XSETID or XCLAIM has set this high can still grow, and is cut here."""
+
+
+def stream_type(stream: Stream) -> int:
+    """Returns the number of the form in which a stream is written."""
+    return STREAM_5 if stream.needs_redis_8_8() else STREAM_2
 
 
 def write_stream(writer: Writer, stream: Stream) -> None:
@@ -29,6 +40,7 @@ def write_node(writer: Writer, node: Node) -> None:
 
 def write_stream_end(writer: Writer, stream: Stream) -> None:
     """Writes what follows the nodes."""
+    is_new = stream.needs_redis_8_8()
     writer.length(stream.length)
     for id in (stream.last_id, stream.first_entry_id, stream.max_deleted_id):
         _write_long_id(writer, id)
@@ -36,7 +48,25 @@ def write_stream_end(writer: Writer, stream: Stream) -> None:
     writer.length(len(stream.groups))
     for name, group in sorted(stream.groups.items()):
         writer.string(name)
-        _write_group(writer, group)
+        _write_group(writer, group, is_new)
+    if is_new:
+        producers = stream.producers
+        _write_producers(writer, Producers(DURATION_DEFAULT_SECONDS, SIZE_DEFAULT) if producers is None else producers)
+
+
+def _write_producers(writer: Writer, producers: Producers) -> None:
+    writer.length(producers.duration_seconds)
+    writer.length(producers.size_max)
+    by_name = {name: list(records) for name, records in groupby(producers.records(), itemgetter(0))}
+    writer.length(len(by_name))
+    for name in sorted(by_name):
+        writer.string(name)
+        writer.length(len(by_name[name]))
+        for _, idempotent_id, id in by_name[name]:
+            writer.string(idempotent_id)
+            _write_long_id(writer, id)
+    writer.length(producers.added)
+    writer.length(producers.duplicates)
 
 
 def _id_bytes(id: StreamId) -> bytes:
@@ -76,7 +106,7 @@ def _as_int64(value: int) -> int:
     return (value + (1 << 63) & SEQUENCE_MAX) - (1 << 63)
 
 
-def _write_group(writer: Writer, group: Group) -> None:
+def _write_group(writer: Writer, group: Group, is_new: bool) -> None:
     _write_long_id(writer, group.last_id)
     writer.length(min(group.entries_read, COUNT_MAX) & SEQUENCE_MAX)
     writer.length(len(group.pending))
@@ -89,6 +119,12 @@ def _write_group(writer: Writer, group: Group) -> None:
     for name, consumer in sorted(group.consumers.items()):
         writer.string(name)
         writer.integer(consumer.seen_ms, 8, signed=True)
+        if is_new:
+            writer.integer(consumer.active_ms, 8, signed=True)
         writer.length(len(consumer.pending))
         for id in consumer.pending.ids_from():
+            writer.raw(_id_bytes(id))
+    if is_new:
+        writer.length(group.released_count)
+        for id in group.released_ids():
             writer.raw(_id_bytes(id))

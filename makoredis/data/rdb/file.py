@@ -6,6 +6,7 @@ only the end of the file has the checksum, so an import should not be visible be
 """
 
 from collections.abc import Callable, Iterable, Iterator
+from io import SEEK_CUR
 from typing import Any, Protocol
 
 from makoredis.base.record import record
@@ -76,6 +77,8 @@ class BinarySink(Protocol):
     """A file opened for writing, or `io.BytesIO`."""
 
     def write(self, data: bytes, /) -> object: ...
+
+    def seek(self, offset: int, whence: int, /) -> object: ...
 
 
 def _nothing(name: bytes, version: int, content: ModuleReader) -> None:
@@ -181,22 +184,26 @@ def _check_end(reader: Reader, version: int) -> None:
         raise reader.fail("a wrong checksum")
 
 
-class FileWriter:
-    """Writes a file item by item: libraries first, then keys by database; `finish` at the end."""
+def _head(version: int) -> bytes:
+    return _MAGIC + b"%04d" % version
 
-    def __init__(
-        self, sink: BinarySink, config: DataConfig, has_field_deadlines: bool = False, *, compresses: bool = False
-    ) -> None:
-        """`has_field_deadlines`: whether a hash with deadlines of fields will come, which only Redis 7.4 can read."""
+
+class FileWriter:
+    """Writes a file item by item: libraries first, then keys by database; `finish` at the end.
+
+    The file gets the lowest version that has the forms of all its values, so that old servers read it if they can.
+    """
+
+    def __init__(self, sink: BinarySink, config: DataConfig, *, compresses: bool = False) -> None:
         self._sink = sink
         self._config = config
         self.compressible_bytes = _ALL_BYTES if compresses else 0
         self._writer = Writer(self.compressible_bytes)
         self._crc = 0
         self._db = -1
-        version = types.VERSION_WITH_FIELD_DEADLINES if has_field_deadlines else types.VERSION_WRITTEN
-        self._has_field_deadlines = has_field_deadlines
-        self._writer.raw(_MAGIC + b"%04d" % version)
+        self._size = 0
+        self._version = types.VERSION_WRITTEN
+        self._writer.raw(_head(self._version))
 
     def aux(self, name: bytes, value: bytes) -> None:
         """A fact on the file's origin, such as `redis-ver`."""
@@ -215,26 +222,20 @@ class FileWriter:
         write_content(self._writer, name, version, write)
 
     def put(self, db: int, key: bytes, value: Value, deadline_ms: int) -> None:
-        """A key. Deadline 0 = none.
-
-        Raises: ValueError for a hash with deadlines of fields that was not announced.
-        """
+        """A key. Deadline 0 = none."""
         type = type_of(value, self._config)
         self._begin_key(db, key, type, deadline_ms)
         write_value(self._writer, type, value, self._config)
         self._flush_if_large()
 
     def put_payload(self, db: int, key: bytes, payload: bytes, deadline_ms: int) -> None:
-        """The same with what DUMP answers: it has the same type and value, in the same form.
-
-        Raises: ValueError.
-        """
+        """The same with what DUMP answers: it has the same type and value, in the same form."""
         self._begin_key(db, key, payload[0], deadline_ms)
         self._writer.raw(payload[1:-FOOTER_BYTES])
         self._flush_if_large()
 
     def put_pieces(self, db: int, key: bytes, type: int, pieces: Iterable[bytes], deadline_ms: int) -> None:
-        """The same with what `steps.value_pieces` gives. Raises: ValueError."""
+        """The same with what `steps.value_pieces` gives."""
         self._begin_key(db, key, type, deadline_ms)
         for piece in pieces:
             self._writer.raw(piece)
@@ -242,8 +243,7 @@ class FileWriter:
 
     def _begin_key(self, db: int, key: bytes, type: int, deadline_ms: int) -> None:
         """Writes what stands in front of a value."""
-        if type == types.HASH_DEADLINES and not self._has_field_deadlines:
-            raise ValueError("a hash with deadlines of fields in a file of an older version")
+        self._version = max(self._version, types.VERSIONS.get(type, 0))
         writer = self._writer
         if db != self._db:
             self._db = db
@@ -263,10 +263,24 @@ class FileWriter:
         """Writes the end and the checksum."""
         self._writer.byte(types.OPCODE_END)
         self._flush()
+        if self._version != types.VERSION_WRITTEN:
+            self._replace_head()
         self._sink.write(self._crc.to_bytes(8, "little"))
+
+    def _replace_head(self) -> None:
+        """The checksum is linear, so it changes by that of the difference: some bits of the head, and then zeros."""
+        head, rest_bytes = _head(self._version), self._size - HEAD_BYTES
+        self._sink.seek(-self._size, SEEK_CUR)
+        self._sink.write(head)
+        self._sink.seek(rest_bytes, SEEK_CUR)
+        difference = crc64(head) ^ crc64(_head(types.VERSION_WRITTEN))
+        for start in range(0, rest_bytes, _FLUSH_BYTES):
+            difference = crc64(bytes(min(_FLUSH_BYTES, rest_bytes - start)), difference)
+        self._crc ^= difference
 
     def _flush(self) -> None:
         data = bytes(self._writer.out)
         self._writer.out.clear()
         self._crc = crc64(data, self._crc)
+        self._size += len(data)
         self._sink.write(data)

@@ -25,8 +25,7 @@ def dump(value: Value, config: DataConfig, compressible_bytes: int = COMPRESSIBL
     type = type_of(value, config)
     writer.byte(type)
     write_value(writer, type, value, config)
-    is_newer = type == types.HASH_DEADLINES
-    return _finish(writer, types.VERSION_WITH_FIELD_DEADLINES if is_newer else types.VERSION_WRITTEN)
+    return _finish(writer, types.VERSIONS.get(type, types.VERSION_WRITTEN))
 
 
 def _finish(writer: Writer, version: int) -> bytes:

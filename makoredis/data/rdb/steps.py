@@ -10,10 +10,11 @@ from itertools import chain
 from makoredis.data.frozen_buffers import PIECE_BYTES
 from makoredis.data.keyspace import Keyspace
 from makoredis.data.rdb import types
-from makoredis.data.rdb.encode_stream import write_node, write_stream_end
+from makoredis.data.rdb.arrays import write_array
+from makoredis.data.rdb.encode_stream import stream_type, write_node, write_stream_end
 from makoredis.data.rdb.module import ModuleWriter, write_end, write_type
 from makoredis.data.rdb.writer import Writer
-from makoredis.data.values import Hash, List, ModuleValue, Set, SortedSet, Stream, Value, stream
+from makoredis.data.values import Array, Hash, List, ModuleValue, Set, SortedSet, Stream, Value, stream
 from makoredis.data.values.list_blocks import runs_of
 
 
@@ -28,8 +29,10 @@ def value_pieces(value: Value, space: Keyspace, compressible_bytes: int = 0) -> 
         form = types.MODULE
         write_type(writer, value.name, value.version)
         steps = _module(writer, value.save_in_steps(ModuleWriter(writer)))
+    elif isinstance(value, Array):
+        form, steps = types.ARRAY, write_array(writer, value.copy())
     elif isinstance(value, Stream):
-        form, end = types.STREAM_2, Writer(compressible_bytes=0)
+        form, end = stream_type(value), Writer(compressible_bytes=0)
         write_stream_end(end, value)
         steps = _stream(writer, value.node_count(), [*map(stream.copy_of, value.nodes)], end.out)
     else:

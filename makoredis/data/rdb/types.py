@@ -4,6 +4,8 @@ VERSION_WRITTEN = 10
 """Redis 7.0 and later read this."""
 VERSION_WITH_FIELD_DEADLINES = 12
 """Redis 7.4: the only form that has deadlines of a hash's fields."""
+VERSION_WITH_ARRAYS = 14
+"""Redis 8.8: it has arrays, and all that a stream knows of producers and released entries."""
 VERSION_MAX = 14
 """The highest version that is read: Redis 8.8."""
 VERSION_VALKEY = 80
@@ -31,10 +33,17 @@ STREAM_2 = 19
 SET_LISTPACK = 20
 STREAM_3 = 21
 VALKEY_HASH_DEADLINES = 22
+HASH_DEADLINES_EARLY = 22
+HASH_LISTPACK_DEADLINES_EARLY = 23
+"""The release candidates of Redis 7.4 wrote these two."""
 HASH_DEADLINES = 24
 HASH_LISTPACK_DEADLINES = 25
 STREAM_4 = 26
 STREAM_5 = 27
+ARRAY = 28
+
+VERSIONS = {HASH_DEADLINES: VERSION_WITH_FIELD_DEADLINES, STREAM_5: VERSION_WITH_ARRAYS, ARRAY: VERSION_WITH_ARRAYS}
+"""The types that are written and that `VERSION_WRITTEN` lacks, with the versions that have them."""
 
 QUICKLIST_PLAIN = 1
 """A node that is one element."""

@@ -5,6 +5,7 @@ else is one of the small classes here. Values are changed by effects only (`mako
 calls a mutating method of a value has a bug, because its change would neither reach the log nor be undone.
 """
 
+from makoredis.data.values.array import Array
 from makoredis.data.values.document import Document
 from makoredis.data.values.hash import Hash
 from makoredis.data.values.list import List
@@ -15,7 +16,7 @@ from makoredis.data.values.sorted_set import SortedSet
 from makoredis.data.values.stream import Stream
 from makoredis.data.values.time_series import TimeSeries
 
-Value = bytes | bytearray | List | Hash | Set | SortedSet | Stream | ModuleValue
+Value = bytes | bytearray | List | Hash | Set | SortedSet | Stream | Array | ModuleValue
 
 TYPE_NAMES: dict[type, bytes] = {
     bytes: b"string",
@@ -25,12 +26,14 @@ TYPE_NAMES: dict[type, bytes] = {
     Set: b"set",
     SortedSet: b"zset",
     Stream: b"stream",
+    Array: b"array",
     **{kind: name for name, kind in MODULE_TYPES.items()},
 }
 
 __all__ = [
     "MODULE_TYPES",
     "TYPE_NAMES",
+    "Array",
     "Document",
     "Hash",
     "List",

@@ -22,7 +22,7 @@ _TYPES: tuple[type[ModuleValue], ...] = (
     TDigest,
     Suggestions,
 )
-"""Nodes name a type by its place here: new ones go last."""
+"""Nodes name a type by its place in `NAMED_VALUES`, where arrays follow these. A new type has to go behind those."""
 
 MODULE_TYPES: dict[bytes, type[ModuleValue]] = {each.name: each for each in _TYPES}
 """By name, in that order."""

@@ -25,8 +25,9 @@ from typing import Any
 from makoredis.data.tables import is_due, shrink
 from makoredis.data.values.frozen import FrozenBlocks
 from makoredis.data.values.page import Page
-from makoredis.data.values.stream_group import Consumer, Group, GroupSums, Reader
+from makoredis.data.values.stream_group import NEVER_ACTIVE, Consumer, Group, GroupSums, Pending, Reader
 from makoredis.data.values.stream_node import SEQUENCE_BITS, SEQUENCE_MAX, Entry, Node, StreamId
+from makoredis.data.values.stream_producers import Producers
 
 __all__ = [
     "ID_MAX", "NODE_BYTES_MAX", "SEQUENCE_BITS", "SEQUENCE_MAX", "Entry", "Stream", "StreamId", "id_text", "pack_id",
@@ -103,11 +104,12 @@ class Stream:
         max_deleted_id: the highest id that XDEL removed; 0 when there was none.
         entries_added: how many entries were ever added.
         groups: consumer groups by name; changed by `add_group` and `drop_group` only.
+        producers: what XADD IDMP remembers; None until the stream has used or configured that.
     """
 
     __slots__ = (
         "entries_added", "frozen", "groups", "is_paged", "last_id", "length", "max_deleted_id", "nodes",
-        "resident_bytes", "sums",
+        "producers", "resident_bytes", "sums",
     )  # fmt: skip
 
     def __init__(self) -> None:
@@ -119,6 +121,7 @@ class Stream:
         self.entries_added = 0
         self.groups: dict[bytes, Group] = {}
         self.sums = GroupSums()
+        self.producers: Producers | None = None
         self.frozen: FrozenBlocks[Run] | None = None
         """The nodes as a checkpoint reads them."""
         self.is_paged = False
@@ -128,8 +131,15 @@ class Stream:
         return self.length
 
     def weight_of_groups(self) -> int:
-        """Returns how many groups, consumers and pending entries a copy has to take along."""
-        return len(self.groups) + self.sums.consumers + self.sums.pending
+        """Returns how many groups, consumers, pending entries and records a copy has to take along."""
+        return len(self.groups) + self.sums.consumers + self.sums.pending + self.record_count()
+
+    def record_count(self) -> int:
+        return 0 if self.producers is None else len(self.producers)
+
+    def needs_redis_8_8(self) -> bool:
+        """Returns whether it has producers or released entries, which older forms cannot hold."""
+        return self.producers is not None or any(group.released_count for group in self.groups.values())
 
     # -- reading
 
@@ -420,9 +430,19 @@ class Stream:
         return other
 
     def take_groups(self, other: "Stream") -> None:
-        """Also its ids and counters."""
+        """Also its ids, counters and producers."""
+        self.producers = other.producers
         self.last_id, self.max_deleted_id = other.last_id, other.max_deleted_id
         self.entries_added, self.groups, self.sums = other.entries_added, other.groups, other.sums
+
+    def downgrade(self) -> None:
+        """Drops the producers of a stream that no key has, and gives its released entries to a consumer named ""."""
+        self.producers = None
+        for group in self.groups.values():
+            if group.released_count and b"" not in group.consumers:
+                group.add_consumer(b"", Consumer(0, NEVER_ACTIVE))
+            for id in group.released_ids():
+                group.put(id, Pending(b"", 0, group.pending.entries[id].delivery_count))
 
     def take_entries(self, other: "Stream") -> None:
         """Copies of its nodes; pages are shared."""

@@ -33,13 +33,20 @@ def incremented(count: int) -> int:
     return min(count + 1, 0x7FFFFFFFFFFFFFFF)
 
 
-class Pending(msgspec.Struct, frozen=True, gc=False):
-    """An entry that was delivered and not acknowledged."""
+class Pending(msgspec.Struct, frozen=True, gc=False, omit_defaults=True):
+    """An entry that was delivered and not acknowledged. Digests leave the default out, as older programs do."""
 
     consumer: bytes
     delivered_ms: int
     """Unix milliseconds of the last delivery."""
     delivery_count: int
+    release: int = 0
+    """Above 0, XNACK has released the entry, and lower numbers are claimed first. Its consumer and time are empty."""
+
+
+def released(delivery_count: int, release: int) -> Pending:
+    """Returns a pending entry that belongs to no consumer."""
+    return Pending(b"", 0, delivery_count, release)
 
 
 class PendingList:
@@ -185,9 +192,11 @@ class Group:
         pending: what all consumers were handed and have not acknowledged.
         consumers: by name; changed by `add_consumer` and `drop_consumer` only.
         sums: those of its stream, from `Stream.add_group` on.
+        released_count: how many of the pending entries belong to no consumer.
+        last_release: at least the highest `Pending.release`. It is not stored, and may differ between replicas.
     """
 
-    __slots__ = ("consumers", "entries_read", "last_id", "pending", "sums")
+    __slots__ = ("consumers", "entries_read", "last_id", "last_release", "pending", "released_count", "sums")
 
     def __init__(self, last_id: int, entries_read: int = UNKNOWN_READ) -> None:
         self.last_id = last_id
@@ -195,6 +204,15 @@ class Group:
         self.pending = PendingList()
         self.consumers: dict[bytes, Consumer] = {}
         self.sums = GroupSums()
+        self.released_count = 0
+        self.last_release = 0
+
+    def released_ids(self) -> list[int]:
+        """Returns the ids of the entries that belong to no consumer, in the order of their release."""
+        if self.released_count == 0:
+            return []
+        numbered = [(each.release, id) for id, each in self.pending.entries.items() if each.release]
+        return [id for _, id in sorted(numbered)]
 
     def add_consumer(self, name: bytes, consumer: Consumer) -> None:
         """Adds a consumer under a new name, with the entries that are pending for it."""
@@ -220,16 +238,26 @@ class Group:
         old = self.pending.get(id)
         if old is None:
             self.sums.pending += 1
-        elif old.consumer != pending.consumer:
-            self.consumers[old.consumer].pending.remove(id)
+        elif old.consumer != pending.consumer or old.release or pending.release:
+            self._disown(id, old)
         self.pending.put(id, pending)
-        self.consumers[pending.consumer].pending.put(id, pending)
+        if pending.release:
+            self.released_count += 1
+            self.last_release = max(self.last_release, pending.release)
+        else:
+            self.consumers[pending.consumer].pending.put(id, pending)
         return old
 
     def remove(self, id: int) -> Pending | None:
         """Removes a pending entry. Returns what was there."""
         old = self.pending.remove(id)
         if old is not None:
-            self.consumers[old.consumer].pending.remove(id)
+            self._disown(id, old)
             self.sums.pending -= 1
         return old
+
+    def _disown(self, id: int, old: Pending) -> None:
+        if old.release:
+            self.released_count -= 1
+        else:
+            self.consumers[old.consumer].pending.remove(id)

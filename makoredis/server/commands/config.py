@@ -5,6 +5,7 @@ from typing import TYPE_CHECKING
 
 from makoredis.base.config import SECRET_PARAMETERS, ConfigError
 from makoredis.base.errors import ClientError, printable
+from makoredis.base.levels import ARRAYS
 from makoredis.commands.arguments import wrong_arity
 from makoredis.server.config import redis_conf
 from makoredis.server.config.config_file import rewrite
@@ -32,6 +33,8 @@ def config_set(server: "Server", session: Session, *pairs: bytes) -> Reply:
     changes = [(printable(name), _text(value)) for name, value in zip(pairs[::2], pairs[1::2])]
     if not _is_local(session):
         server.config.table.check_remote([name for name, _ in changes])
+    if any(name.lower() == "notify-keyspace-events" and "a" in value for name, value in changes):
+        server.node.levels.require(ARRAYS, "the event class a")
     server.set_parameters(changes)
     local = server.settings.local
     return server.settings.replicate(session, local.edits(local.parameters(name for name, _ in changes)), OK)

@@ -97,6 +97,8 @@ class Config:
     def _refresh_data(self) -> None:
         table, data = self.table, self.data
         self.preview({})
+        data.stream_idmp_duration_seconds = table.integer("stream-idmp-duration")
+        data.stream_idmp_size_max = table.integer("stream-idmp-maxsize")
         data.proto_max_bulk_len = table.integer("proto-max-bulk-len")
         data.filters = FilterConfig(
             bf_error_rate=float(table["bf-error-rate"]),
@@ -236,5 +238,5 @@ def format_notify(mask: int) -> str:
     if mask & events.ALL == events.ALL:
         text = "A"
     else:
-        text = "".join(letter for letter in "g$lshzxetd" if mask & events.LETTERS[letter])
+        text = "".join(letter for letter in "g$lshzxetda" if mask & events.LETTERS[letter])
     return text + "".join(letter for letter in "KEmn" if mask & events.LETTERS[letter])

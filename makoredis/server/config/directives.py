@@ -20,7 +20,7 @@ _PASSED_OVER = """
     cluster-slot-migration-handoff-max-lag-bytes cluster-slot-migration-write-pause-timeout cluster-slot-stats-enabled
     hide-user-data-from-log key-memory-histograms lookahead max-new-connections-per-cycle
     max-new-tls-connections-per-cycle replica-full-sync-buffer-limit slowlog-entry-max-argc
-    slowlog-entry-max-string-len stream-idmp-duration stream-idmp-maxsize
+    slowlog-entry-max-string-len
     vset-force-single-threaded-execution
 
     active-defrag-cycle-us cluster-announce-client-ipv4 cluster-announce-client-ipv6

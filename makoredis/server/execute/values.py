@@ -8,7 +8,7 @@ from makoredis.data.encoding import encode_moved, weight
 from makoredis.data.excerpts import encode_excerpt
 from makoredis.data.keyspace import Keyspace, kind_of
 from makoredis.data.paging import exceeds_memory
-from makoredis.data.values import MODULE_TYPES, Hash, List, Set, SortedSet, Stream, Value
+from makoredis.data.values import MODULE_TYPES, Array, Hash, List, Set, SortedSet, Stream, Value
 from makoredis.data.values.stream_group import Reader
 from makoredis.server.execute.operations import Delta, Difference, Fetched, Names, Surveyed
 from makoredis.server.execute.ranges import read_ranges
@@ -19,6 +19,7 @@ from makoredis.txn.shard.participant import Participant
 NAMED_VALUES: tuple[Value, ...] = (
     *(b"", List(), Hash(), Set(), SortedSet(), Stream()),
     *(kind() for kind in MODULE_TYPES.values()),
+    Array(),
 )
 """A value of each type, in the place of those that were not fetched."""
 _KINDS: dict[type, int] = {type(value): kind for kind, value in enumerate(NAMED_VALUES)} | {bytearray: 0}

@@ -12,9 +12,9 @@ from typing import Any, Final, TypeVar
 
 from makoredis.base.errors import ClientError, printable
 from makoredis.base.latencies import no_latencies, record_latency
-from makoredis.base.levels import BLOCKS
 from makoredis.commands.arguments import wrong_arity
 from makoredis.commands.counters import Counters
+from makoredis.commands.levels import COMMAND_LEVELS
 from makoredis.commands.registry import COMMANDS, load
 from makoredis.commands.table import TABLE, CommandRow
 from makoredis.data.keyspace import DATABASE_COUNT_DEFAULT
@@ -113,8 +113,6 @@ _WRITES_THAT_READ = frozenset((
     "ZDIFFSTORE", "XACK",
 ))  # fmt: skip
 """What they write to is no miss: they say so (`Access.notes_misses`) when they come to that."""
-_LEVELS: Final = {"MAKO.LOAD": BLOCKS}
-"""The data commands that an older leader does not know."""
 FLUSHES = ("FLUSHALL", "FLUSHDB")
 _SILENT = frozenset(("OBJECT|ENCODING", "OBJECT|FREQ", "OBJECT|IDLETIME", "OBJECT|REFCOUNT", "MEMORY|USAGE"))
 
@@ -174,7 +172,7 @@ class Routes:
         self.direct: dict[bytes, Route] = {}
         """The commands without subcommands, by the spellings that clients use."""
         for name, route in self.by_name.items():
-            if "|" not in name and name not in self.containers and name not in _LEVELS:
+            if "|" not in name and name not in self.containers and name not in COMMAND_LEVELS:
                 self.direct[name.encode()] = route
                 self.direct[name.lower().encode()] = route
         self.require_level: Callable[[int, str], None] = _any_level
@@ -224,8 +222,8 @@ class Routes:
             route = self._subcommand(name, argv)
         if route is None:
             raise ClientError(_unknown_command(argv))
-        if name in _LEVELS:
-            self.require_level(_LEVELS[name], name)
+        if name in COMMAND_LEVELS:
+            self.require_level(COMMAND_LEVELS[name], name)
         return route
 
     def meant_name(self, word: bytes) -> str:

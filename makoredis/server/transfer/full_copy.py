@@ -87,7 +87,7 @@ class FullCopy(ClientThread):
     # -- reading
 
     def _write_functions(self, file: IO[bytes], here: Connection) -> None:
-        writer = FileWriter(file, DataConfig(), False)
+        writer = FileWriter(file, DataConfig())
         writer.aux(b"redis-ver", self.redis_version)
         for source in _libraries(here):
             writer.library(source)

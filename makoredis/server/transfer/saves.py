@@ -22,11 +22,9 @@ from makoredis.base.files import copy_access, open_large, sync_directory
 from makoredis.cluster.node import Node
 from makoredis.data.keyspace import Cold
 from makoredis.data.paging import is_paged
-from makoredis.data.rdb.encode import type_of
 from makoredis.data.rdb.file import FileWriter
 from makoredis.data.rdb.steps import value_pieces
-from makoredis.data.rdb.types import HASH_DEADLINES
-from makoredis.data.values import Hash, Value
+from makoredis.data.values import Value
 from makoredis.search.rdb.encode import sections
 from makoredis.server.config.config import Config
 from makoredis.server.lookup.routes import Routes
@@ -328,11 +326,9 @@ def _write(node: Node, config: Config, path: Path, server_pid: int, cold: ColdFe
     """Raises: OSError, also when the server has exited."""
     data, definitions = config.data, node.definitions()
     is_held = has_stored_takeover(Path(config.directory))
-    hashes = (value for _, _, value, _ in _entries(node) if isinstance(value, Hash))
     mode = 0o600 if RedisFiles(path.parent, config.table).dump.exists() else 0o666  # `_install` copies that one's
     with open_large(path, "x+", mode) as file:
-        is_newer = any(type_of(value, data) == HASH_DEADLINES for value in hashes)
-        writer = FileWriter(file, data, is_newer, compresses=config.table["rdbcompression"] == "yes")
+        writer = FileWriter(file, data, compresses=config.table["rdbcompression"] == "yes")
         writer.aux(b"redis-ver", config.redis_version.encode())
         writer.aux(b"makoredis-ver", VERSION.encode())
         writer.aux(b"ctime", b"%d" % time.time())

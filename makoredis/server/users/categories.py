@@ -7,12 +7,12 @@ keyspace read write set sortedset list hash string bitmap hyperloglog geo stream
 dangerous connection transaction scripting
 """
 _MODULE_NAMES = """
-json bloom cuckoo cms topk tdigest timeseries vectorset search
+json bloom cuckoo cms topk tdigest timeseries vectorset search array
 """
 LISTED_CATEGORIES = tuple(_NAMES.split())
 """What ACL CAT lists: those of Redis 7."""
 ALL_CATEGORIES = (*LISTED_CATEGORIES, *_MODULE_NAMES.split())
-"""With those of the modules that Redis 8 contains."""
+"""With those of the modules that Redis 8 contains, and that of its arrays."""
 
 
 def categories_of(row: CommandRow) -> frozenset[str]:

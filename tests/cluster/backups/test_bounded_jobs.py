@@ -138,7 +138,7 @@ def test_check_and_restore_take_a_few_keys_at_a_time(new_server, tmp_path):
 
 def write_dump(path, entries):
     with path.open("wb") as file:
-        writer = FileWriter(file, DataConfig(), False)
+        writer = FileWriter(file, DataConfig())
         for key, value in entries:
             writer.put(0, key, value, 0)
         writer.finish()

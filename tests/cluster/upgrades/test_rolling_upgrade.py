@@ -55,6 +55,8 @@ NEW_COMMANDS = [
     ["MULTI", "MAKO ATOMIC", "SET novelty 1", "EXEC"],
     ["MULTI", "SET novelty 1", "EXEC NX missing"],
     ["MAKO VERIFY 0 novelty"],
+    ["ARINSERT new-array x"],
+    ["XADD new-stream IDMPAUTO producer * field value"],
 ]
 """For each feature of a later level, the requests of one connection."""
 PAUSE_SECONDS = 0.02
@@ -270,6 +272,7 @@ def test_the_commit_protocol_of_a_release_is_upgraded_under_cross_shard_load(
             operator = Operator(work, capsys)
             for id in (1, 2, 3):
                 operator.restart(id, None)
+                assert "makoctl finalize" in errors_of(cluster[1], ["ARINSERT new-array x"])[0]
             assert f"from {level} to {LEVEL_MAX}" in operator.makoctl("finalize")
             work.wait_for_more()
             wait_for(lambda: has_done_enough(work), "there is something to be checked")

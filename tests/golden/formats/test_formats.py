@@ -29,11 +29,13 @@ from makoredis.cluster.state.row_capture import RowCapture
 from makoredis.commands.registry import load
 from makoredis.consensus.types import Configuration, Entry, EntryKind, HardState, SnapshotMetadata
 from makoredis.data import blocks
-from makoredis.data.encoding import encode_moved, encode_packed, encode_value
+from makoredis.data.encoding import decode_value, encode_moved, encode_packed, encode_value
 from makoredis.data.keyspace import Keyspace
 from makoredis.data.slot_table import SLOT_TABLE_DB
 from makoredis.data.values import Document, Hash, List, Set, SortedSet, Stream, TimeSeries, Value
-from makoredis.data.values.stream_group import Consumer, Group, Pending
+from makoredis.data.values.array import INDEX_MAX, array_of
+from makoredis.data.values.stream_group import Consumer, Group, Pending, released
+from makoredis.data.values.stream_producers import Producers
 from makoredis.data.values.time_series import Rule, Settings
 from makoredis.data.values.vector_set import Vector, VectorSet
 from makoredis.storage import layout, log, state
@@ -70,6 +72,10 @@ def values() -> dict[str, Value]:
     stream.groups[b"group"] = group
     group.consumers[b"consumer"] = Consumer(7, 8)
     group.put(2, Pending(b"consumer", 7, 1))
+    extended = decode_value(encode_value(stream))
+    extended.groups[b"group"].put(2, released(3, 1))
+    extended.producers = Producers(100, 10, 4, 5)
+    extended.producers.put(b"producer", b"id", 2)
     vector_set = VectorSet()
     vector_set.put(b"element", Vector(b"\x7f", 2.0, 1.0))
     vector_set.describe(b"element", b"{}")
@@ -89,6 +95,8 @@ def values() -> dict[str, Value]:
         "vector_set": vector_set,
         "time_series": series,
         "document": Document({"a": [1, None]}),
+        "array": array_of([0, INDEX_MAX], [b"a", b"b"], 1),
+        "extended_stream": extended,
     }
 
 

@@ -58,7 +58,7 @@ def test_a_write_of_a_shard_that_logged_no_flush_follows_it():
 def test_every_effect_has_a_translation_or_is_published():
     others = {each.__name__ for each in get_args(Effect) if each not in core_types.EFFECTS | module_types.EFFECTS}
     published = "SpliceString ListInsert ListRemove StreamTrim VectorSetPut BloomAdd FilterWrite CuckooAdd CuckooRemove"
-    published += " TimeSeriesRemove TimeSeriesTie TopKPut"
+    published += " TimeSeriesRemove TimeSeriesTie TopKPut ArrayRepack"
     of_migrations = {"PutSlotTable", "AssignSlots", "StageValue", "StageElements", "StageGroups"}
     assert others == {*published.split(), *of_migrations, "SwapDatabases", "Ordinal"}
 

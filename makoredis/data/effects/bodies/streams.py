@@ -14,11 +14,12 @@ from makoredis.data.effects.streams import (
     StreamPutGroup,
     StreamPutInfo,
     StreamPutPending,
+    StreamRelease,
     StreamTrim,
 )
 from makoredis.data.keyspace import Keyspace
 from makoredis.data.values.stream import Run, Stream, StreamId, pack_id, unpack_id
-from makoredis.data.values.stream_group import Consumer, Group, Pending
+from makoredis.data.values.stream_group import Consumer, Group, Pending, released
 from makoredis.data.values.stream_node import Index, Node
 
 
@@ -251,6 +252,16 @@ def stream_put_pending(effect: StreamPutPending, space: Keyspace) -> Undo:
     for packed, count in zip(effect.ids, counts, strict=True):
         id = unpack_id(packed)
         old.append((id, group.put(id, Pending(effect.consumer, effect.delivered_ms, count))))
+    return _RestorePending(effect.db, effect.key, effect.group, old)
+
+
+@applies(StreamRelease)
+def stream_release(effect: StreamRelease, space: Keyspace) -> Undo:
+    group = _group_at(space, effect.db, effect.key, effect.group)
+    old: list[tuple[StreamId, Pending | None]] = []
+    for at, packed in enumerate(effect.ids):
+        id = unpack_id(packed)
+        old.append((id, group.put(id, released(effect.delivery_counts[at], effect.first_release + at))))
     return _RestorePending(effect.db, effect.key, effect.group, old)
 
 

@@ -21,6 +21,7 @@ from makoredis.data.rdb.file import Entry, FileWriter, read_file
 from makoredis.data.rdb.payload import dump, is_intact, restore
 from makoredis.data.rdb.writer import Writer
 from makoredis.data.values import Hash, List, Set, SortedSet, Stream, Value
+from makoredis.data.values.array import array_of
 from makoredis.data.values.stream_group import Consumer, Group, Pending
 
 
@@ -305,7 +306,8 @@ def test_a_stream_of_redis_8_8() -> None:
         5: (b"c", 3),
         6: (b"", 3),
     }
-    assert list(group.consumers) == [b"c", b""]
+    assert list(group.consumers) == [b"c"] and group.released_ids() == [6 << 64]
+    assert list(value.producers.records()) == [(b"producer", b"message", 7 << 64)]
 
 
 def test_a_damaged_payload_is_noticed() -> None:
@@ -360,7 +362,7 @@ def test_calls_that_each_element_of_a_payload_takes(value: Value, calls_max: flo
 
 def a_file() -> bytes:
     out = io.BytesIO()
-    writer = FileWriter(out, DataConfig(), has_field_deadlines=True)
+    writer = FileWriter(out, DataConfig())
     writer.aux(b"redis-ver", b"7.0.0")
     writer.library(b"#!lua name=lib\n")
     for at, value in enumerate(some_values()):
@@ -394,11 +396,18 @@ def test_a_file_that_comes_in_pieces() -> None:
     assert trickled == whole
 
 
-def test_a_file_for_older_versions_refuses_what_they_cannot_read() -> None:
-    value = Hash({b"f": b"v"})
-    value.set_deadline(b"f", 5)
-    with pytest.raises(ValueError, match="older version"):
-        FileWriter(io.BytesIO(), DataConfig()).put(0, b"k", value, 0)
+def test_a_file_has_the_lowest_version_that_holds_its_values() -> None:
+    expiring = Hash({b"f": b"v"})
+    expiring.set_deadline(b"f", 5)
+    values = [b"plain", expiring, array_of([7], [b"x"], 0), expiring]
+    for count, head in enumerate([b"REDIS0010", b"REDIS0012", b"REDIS0014", b"REDIS0014"], 1):
+        out = io.BytesIO()
+        writer = FileWriter(out, DataConfig())
+        for number, value in enumerate(values[:count]):
+            writer.put(0, b"%d" % number, value, 0)
+        writer.finish()
+        assert out.getvalue().startswith(head)
+        assert len(list(read_file(io.BytesIO(out.getvalue())))) == count
 
 
 @pytest.mark.parametrize("cut", [0, 5, 9, 30, 200, -9, -8, -1])
