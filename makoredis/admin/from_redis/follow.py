@@ -19,11 +19,10 @@ from makoredis.admin.common.arguments import directory, server, size
 from makoredis.admin.common.progress import Progress, write_quietly
 from makoredis.admin.common.tls_options import add_options, tls_of
 from makoredis.admin.common.wire import READ_BYTES, Address, Failed, Refused, Wire
-from makoredis.admin.from_redis.key_tools import add_server_options, address_of, carry_out
+from makoredis.admin.from_redis.key_tools import add_server_options, address_of, carry_out, compare_kinds
 from makoredis.admin.from_redis.replay import Replay, history_parser
 from makoredis.admin.from_redis.replica_feed import ReplicaFeed, ReplicaLink, info_of
 from makoredis.admin.from_redis.scope import only_keys
-from makoredis.admin.from_redis.shown_cluster import compare_servers
 from makoredis.admin.from_redis.takeover import Claim, Superseded, abandon
 from makoredis.admin.from_redis.verify import verify
 from makoredis.admin.loader.load import ending_with
@@ -46,7 +45,7 @@ def main(arguments: list[str]) -> int:
             with closing(Target(target)) as client:
                 return abandon(client, source.place)
         replaces, verifies = options.replace, options.verify
-        compare_servers(source, target)
+        compare_kinds(source, target)
         with tempfile.TemporaryDirectory(prefix="makoredis-", dir=options.folder) as folder:
             if not (options.resume_only or following.is_meant(source, target)):
                 if options.users:

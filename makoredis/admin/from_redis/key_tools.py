@@ -3,11 +3,15 @@
 import argparse
 import sys
 from collections.abc import Callable
+from contextlib import suppress
 
 from makoredis.admin.common import connection_options
 from makoredis.admin.common.client import await_node
 from makoredis.admin.common.progress import write_quietly
 from makoredis.admin.common.wire import Address, Failed, Refused
+from makoredis.admin.from_redis.replica_feed import info_of
+
+_CONSEQUENCE = "clients that choose their key names by CLUSTER INFO, such as JuiceFS, will miss their data"
 
 
 def add_server_options(parser: argparse.ArgumentParser) -> None:
@@ -43,3 +47,29 @@ def carry_out(work: Callable[[], str], place: str) -> int:
         return 1
     write_quietly(sys.stdout, f"{text}\n")
     return 0
+
+
+def compare_kinds(source: Address, target: Address) -> None:
+    """Warns if a copy's target answers CLUSTER INFO otherwise than its source (docs/adr/0256)."""
+    with suppress(Refused):
+        if (is_cluster := _is_cluster(source)) is not None:
+            compare_kind(source.place, target, is_cluster=is_cluster)
+
+
+def compare_kind(source: str, target: Address, *, is_cluster: bool) -> None:
+    """Compares the target with a source whose kind is known."""
+    with suppress(Refused):
+        if _is_cluster(target) in (None, is_cluster):
+            return
+        kinds = "a single server", "a cluster"
+        remedy = "use a cluster with `shows-cluster yes`" if is_cluster else "run CONFIG SET shows-cluster except-info"
+        difference = f"{source} looks like {kinds[is_cluster]}, and {target.place} like {kinds[not is_cluster]}"
+        write_quietly(sys.stderr, f"makoredis: warning: {difference}; {_CONSEQUENCE}; for those, {remedy}\n")
+
+
+def _is_cluster(address: Address) -> bool | None:
+    """Reads INFO, because a single makoredis records a CLUSTER INFO. None: it does not say. Raises: Refused."""
+    info = info_of(address)
+    if "cluster_enabled" not in info:
+        return None
+    return info["cluster_enabled"] == "1" and info.get("shows_cluster", "yes") == "yes"

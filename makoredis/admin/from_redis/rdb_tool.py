@@ -11,9 +11,8 @@ from makoredis.admin.common.arguments import file as local_file
 from makoredis.admin.common.wire import Address
 from makoredis.admin.from_redis.aof_import import import_parts, parts_at
 from makoredis.admin.from_redis.export import BACKUP_SECONDS, counts_text, export_file
-from makoredis.admin.from_redis.key_tools import add_server_options, address_of, carry_out
+from makoredis.admin.from_redis.key_tools import add_server_options, address_of, carry_out, compare_kind
 from makoredis.admin.from_redis.rdb_import import CommandsFollow, import_contents
-from makoredis.admin.from_redis.shown_cluster import compare
 
 
 def main(arguments: list[str]) -> int:
@@ -60,6 +59,6 @@ def import_file(address: Address, path: Path, *, replaces: bool) -> str:
             imported = import_contents(address, path, replaces=replaces)
         except CommandsFollow:
             imported = import_parts(address, [path], replaces=replaces)
-    compare(str(path), address, is_cluster=b"slot-info" in imported.facts.aux)
+    compare_kind(str(path), address, is_cluster=b"slot-info" in imported.facts.aux)
     expired = f"; {imported.expired:,} had expired" if imported.expired else ""
     return f"{counts_text(imported.keys, imported.libraries, imported.catalog)} imported from {path}{expired}"

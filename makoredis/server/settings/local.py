@@ -27,9 +27,7 @@ from makoredis.server.settings.model import (
     REQUIREPASS,
     SHARED_PARAMETERS,
     SHARED_SINCE,
-    SHOWS_CLUSTER,
     USER,
-    WAS_SINGLE,
     Edit,
     Entries,
     Settings,
@@ -170,8 +168,6 @@ class LocalSettings:
         settings = edited(self.committed, own, [edit for edit in self.pending if edit.seen_version is None])
         self._delete_replaced_users(settings)
         entries = dict(settings.entries)
-        if WAS_SINGLE in settings.saved and SHOWS_CLUSTER not in self.stated:
-            entries.setdefault(SHOWS_CLUSTER, [b"except-info"])
         parameters: dict[str, str] = {}
         for key, value in entries.items():
             if key in self._in_force and self._in_force[key] == value:
@@ -268,8 +264,7 @@ class LocalSettings:
 
     def for_backup(self) -> Entries:
         """The cluster's entries. `requirepass` is in them only as the default user's hash."""
-        entries = self.shareable(self._in_force)
-        return {key: value for key, value in entries.items() if key not in (REQUIREPASS, STANDBY)}
+        return {key: value for key, value in self._in_force.items() if key not in (REQUIREPASS, STANDBY)}
 
     # -- the file
 

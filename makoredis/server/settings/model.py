@@ -31,8 +31,6 @@ REQUIREPASS = b"requirepass"
 CREATED = b"created "
 """With a user's key behind it, this key of `Settings.saved` identifies the edit that created the user (docs/adr/0211).
 All releases pass such a key on unchanged, so it needs no feature level."""
-WAS_SINGLE = b"was single"
-"""This key of `Settings.saved` stands for `shows-cluster except-info`, where the feature level cannot share that."""
 
 Value = list[bytes] | None
 """A parameter's value as one word, or a user's rules; None for a deleted user, while some node's file still has it."""

@@ -29,7 +29,6 @@ from makoredis.server.sessions.session import Session
 from makoredis.server.settings.local import LocalSettings
 from makoredis.server.settings.model import (
     SHOWS_CLUSTER,
-    WAS_SINGLE,
     Edit,
     Entries,
     Settings,
@@ -141,9 +140,7 @@ class SharedSettings:
 
     def keep_single(self) -> None:
         """Records, before the reply, that this single node has refused CLUSTER INFO."""
-        edits = self.local.edits({SHOWS_CLUSTER: [b"except-info"]})
-        self._config.adopt({"shows-cluster": "except-info"})
-        self.local.submit(edits or [Edit(WAS_SINGLE, [], source=Source.SAVED_FILE)])
+        self.local.submit(self.local.edits({SHOWS_CLUSTER: [b"except-info"]}))
         self.ask()
 
     def saved(self, entries: Entries) -> None:

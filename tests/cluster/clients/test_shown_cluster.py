@@ -5,7 +5,7 @@ import redis
 
 from makoredis.admin.common.wire import Address
 from makoredis.admin.ctl.makoctl import table
-from makoredis.admin.from_redis import rdb_tool, shown_cluster
+from makoredis.admin.from_redis import key_tools, rdb_tool
 from tests.cluster.archiving import ctl
 from tests.cluster.commands import Commands
 from tests.cluster.processes import Cluster, wait_for
@@ -63,11 +63,11 @@ def test_copies_into_a_cluster(configured, tmp_path, capsys):  # noqa: F811
         ends = [Address("127.0.0.1", each.port, "default", "") for each in (source, cluster[1])]
         assert rdb_tool.main(["import", str(tmp_path / "dump.rdb"), "--port", str(cluster[1].port)]) == 0
         assert "dump.rdb looks like a single server" in capsys.readouterr().err
-        shown_cluster.compare_servers(*reversed(ends))
+        key_tools.compare_kinds(*reversed(ends))
         assert "looks like a cluster" in capsys.readouterr().err
         outcome = ctl("-p", cluster[1].port, "restore", "--replace", tmp_path / "backup")
         assert outcome["changed_parameters"] == {"shows-cluster": "except-info"} and not is_cluster(cluster[2])
-        shown_cluster.compare_servers(*ends)
+        key_tools.compare_kinds(*ends)
         assert "looks like" not in capsys.readouterr().err
 
 
