@@ -8,7 +8,7 @@ from makoredis.base.errors import ClientError, Fatal, SubcommandError
 from makoredis.commands.arguments import wrong_arity
 from makoredis.data.access import Access
 from makoredis.server.execute.range_views import RangeViews
-from makoredis.server.lookup.reach import SCRIPT
+from makoredis.server.lookup.reach import EXEC, MULTI, SCRIPT
 from makoredis.server.lookup.routes import Route, Routes
 from makoredis.server.scripts.scripting import Scripting
 from makoredis.server.sessions.caller import Caller
@@ -88,9 +88,12 @@ class Handlers:
         """Records the slow commands of a request that has run here for another node. For `clients` see `RunPart`."""
         sent = request.forwarded
         assert sent is not None
+        block = 0
         for at, entry in enumerate(request.nanos):
             route = request.routes[at]
             nanos = unpack(entry, route.counts_lookups)[0]
+            block = 0 if route.kind & MULTI else block + nanos
+            nanos = block if route.kind & EXEC else nanos
             if nanos >= self.slow.nanos_min:
                 address, name = (clients or {}).get(at, (sent.address, sent.name))
                 self.slow.note(route.row, request.commands[at], nanos // 1000, address, name, is_forwarded=True)

@@ -6,6 +6,7 @@ time and its errors are those of the run which the answer comes from.
 
 
 from makoredis.server.config.config import Config
+from makoredis.server.lookup.reach import EXEC, MULTI
 from makoredis.server.lookup.routes import Route
 from makoredis.server.scripts.scripting import Scripting
 from makoredis.server.sessions.session import Session
@@ -69,20 +70,27 @@ class Accounts:
         self.stats.misses += misses
         return took
 
-    def count_request(self, session: Session, first: int, end: int) -> None:
-        """Some commands of a session's request are answered."""
-        nanos, routes = session.request.nanos, session.request.routes
+    def count_request(self, session: Session, first: int, end: int) -> int:
+        """Counts some commands of a session's request. An EXEC takes the time of its block, as in Redis.
+
+        Returns: the nanoseconds of the commands behind the last MULTI among them, or of all.
+        """
+        nanos, routes, block = session.request.nanos, session.request.routes, 0
         for at in range(first, end):
             route, took = routes[at], nanos[at] if at < len(nanos) else 0
             if took < 0 or took >= PACKED:
                 took = self.count_lookups(route, took)
             elif route.counts_lookups and took:
                 self.stats.hits += 1
+            block += took
+            if route.kind & (MULTI | EXEC):
+                took, block = block if route.kind & EXEC else took, 0
             route.ran(took)
             if took >= self.slow.nanos_min:
                 self.note_slow(session, route, session.request.commands[at], took // 1000)
         if session.request.notes is not None:
             self.count_errors(session)
+        return block
 
     def count_errors(self, session: Session) -> None:
         """Counts the errors in the result of a session's request."""

@@ -254,8 +254,9 @@ class Dispatcher:
         started = monotonic()
         reply = self.handlers.call_here(session, route, argv)
         elapsed = int((monotonic() - started) * 1e9)
-        is_shown = reply is NO_REPLY and route.name == "EXEC"  # with its block
-        if self.conditions.monitors.sessions and route.row.group != "scripting" and not is_shown:
+        if reply is NO_REPLY and route.name == "EXEC":
+            return  # it is shown and counted with its block
+        if self.conditions.monitors.sessions and route.row.group != "scripting":
             self.conditions.monitors.feed(session, route.row, argv)
         self.router.accounts.count(session, route, argv, elapsed)
         if reply is not NO_REPLY:

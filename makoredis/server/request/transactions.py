@@ -195,6 +195,7 @@ class Transactions:
 
         def answered() -> None:
             if error is not None and block.outcome() in NULLS:
+                block.count()
                 self.router.clients.reply(session, encode(self.handlers.stats.error_reply(error), session.protocol))
             else:
                 block.finish()
@@ -234,6 +235,8 @@ class _Block:
         """By position, the other commands: the reply of one that must not run, or None."""
         self._replies: dict[int, bytes] = {}
         self._is_over = False
+        self._nanos = 0
+        """This is the time of the commands that have been counted."""
         self._done = 0
         """The own commands before this position have run."""
         self._caching = LateCaching(owner.router.tracking, session)
@@ -302,10 +305,16 @@ class _Block:
                 started, refusal = monotonic(), self._own[at]
                 reply = owner.handlers.call_own(session, route, argv) if refusal is None else refusal
                 self._replies[at] = b"" if reply is NO_REPLY else encode(reply, session.protocol)
-                owner.router.accounts.count(session, route, argv, int((monotonic() - started) * 1e9))
+                self._nanos += (took := int((monotonic() - started) * 1e9))
+                owner.router.accounts.count(session, route, argv, took)
             self._caching.follow(route, argv)
         self._done = max(self._done, end)
         session.set_in_exec(0)
+
+    def count(self) -> None:
+        """Counts the EXEC, with the time of its commands."""
+        route = self.owner.handlers.routes.by_name["EXEC"]
+        self.owner.router.accounts.count(self.session, route, [b"EXEC"], self._nanos)
 
     def outcome(self) -> bytes:
         """EXEC's reply in the request's result."""
@@ -317,7 +326,7 @@ class _Block:
         data = self.outcome()
         has_run = data.startswith(b"*%d\r\n" % len(self.places))  # else it is an error, or the null of a WATCH
         if has_run:
-            router.accounts.count_request(session, 1, len(self.places) + 1)
+            self._nanos += router.accounts.count_request(session, 1, len(self.places) + 1)
         else:
             router.accounts.count_errors(session)
         if has_run and self._own:
@@ -327,6 +336,7 @@ class _Block:
                 self._replies[at], end = data[end - size : end], end - size
             replies = [reply for _, reply in sorted(self._replies.items()) if reply]
             data = b"*%d\r\n%b" % (len(replies), b"".join(replies))
+        self.count()
         if session.subscriptions.hears_after_ts and not self.owner.shards.slots.sole_shard():
             router.clients.defer(partial(session.subscriptions.hear_after, 0))  # other shards have other clocks
         recalls = self.owner.recalls.pop(session.id, [])
