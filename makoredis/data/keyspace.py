@@ -48,7 +48,7 @@ from makoredis.data.slots import slot_of, tag_start
 from makoredis.data.stored_ids import StoredIds
 from makoredis.data.tables import NO_ENTRIES, shrink
 from makoredis.data.tally import DEADLINE_BYTES, USE_BYTES, Tally, database_bytes
-from makoredis.data.uses import UseCounts
+from makoredis.data.uses import UseCounts, long_idle
 from makoredis.data.values import Hash, List, Stream, Value
 from makoredis.data.values.scan_dict import ScanDict
 
@@ -78,6 +78,7 @@ _DATABASE_SLOTS: Final = (
     "_is_counted",
     "_last_key",
     "_last_value",
+    "_long_idle",
     "_now_ms",
     "_schedule",
     "_size",
@@ -156,6 +157,8 @@ class Database:
         self._touched_since_ms = self._step_ms = 0
         self._touched_before: dict[bytes, int] = NO_ENTRIES
         self._touched_before_since_ms = 0
+        self._long_idle: dict[bytes, int] = NO_ENTRIES
+        """These are the oldest uses of the generations that are gone (`uses.long_idle`)."""
         self._now_ms = 0
         self._boxed_now: Any = 0
         """The same as one object, for all keys that are used in a millisecond."""
@@ -450,6 +453,11 @@ class Database:
         if self.cold_count:  # the uses decide which values stay in memory, and take some of it
             generation_max = max(TOUCHED_COLD_MIN, (self._size - self.cold_count) // 2)
         if len(touched) > generation_max:
+            if not self.cold_count and not isinstance(touched, UseCounts):
+                gone, room = self._touched_before, min(TOUCHED_MAX, self._size // 2)
+                self._long_idle = long_idle(self._long_idle, gone, touched, self._touched_since_ms, room)
+            else:
+                self._long_idle = NO_ENTRIES
             self._touched_before = touched
             self.touched = touched.renewed() if isinstance(touched, UseCounts) else {}
             self._touched_before_since_ms, self._touched_since_ms = self._touched_since_ms, now_ms
@@ -458,7 +466,7 @@ class Database:
     def _forget_absent_uses(self, now_ms: int) -> None:
         """Forgets the uses of deleted and missing keys where they are the majority. A key that is being used now may
         be about to be written."""
-        for touched in (self.touched, self._touched_before):
+        for touched in (self.touched, self._touched_before, self._long_idle):
             if len(touched) > 2 * self._size:
                 for key in [key for key, used_ms in touched.items() if used_ms < now_ms and self.stored(key) is None]:
                     self.forget_use(key)
@@ -524,8 +532,9 @@ class Database:
 
     def last_use(self, key: bytes, now_ms: int) -> int:
         """When a key was last used, Unix milliseconds: exact for the most recently used ones (`TOUCHED_MAX` to twice
-        as many), for all others the latest time that it can have been."""
-        used = self.touched.get(key) or self._touched_before.get(key, self._touched_before_since_ms)
+        as many) and for the longest idle ones, for all others the latest time that it can have been."""
+        used = self.touched.get(key) or self._touched_before.get(key, 0)
+        used = used or self._long_idle.get(key, self._touched_before_since_ms)
         return (used or min(self.touched.values(), default=now_ms - self._step_ms)) + self._step_ms
 
     def known_use(self, key: bytes) -> int:
@@ -539,7 +548,7 @@ class Database:
 
     def forget_use(self, key: bytes) -> None:
         """A key that was evicted is not told from others if it comes again."""
-        for touched in (self.touched, self._touched_before):
+        for touched in (self.touched, self._touched_before, self._long_idle):
             if isinstance(touched, UseCounts):
                 touched.discard(key)
             else:

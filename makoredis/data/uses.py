@@ -5,6 +5,7 @@ for each minute without a use. Which use counts is left to chance: equal histori
 ones.
 """
 
+from itertools import islice
 from random import Random
 
 from makoredis.data.key_deadlines import KeyDeadlines
@@ -14,6 +15,29 @@ INITIAL = 5
 USE_COUNT_MAX = 255
 _LOG_FACTOR = 10
 _DECAY_MS = 60_000
+_IDLE_MS_MIN = 1000
+"""OBJECT IDLETIME shows seconds."""
+
+
+def long_idle(
+    kept: dict[bytes, int], gone: dict[bytes, int], later: dict[bytes, int], end_ms: int, count_max: int
+) -> dict[bytes, int]:
+    """Returns the uses that outlast their generation, so that a busy database still knows its longest idle keys.
+
+    Args:
+        kept: the result for the generation before.
+        gone: the generation that is dropped. Without an entry, a key counts as used at its end, which is `end_ms`.
+        later: the generation behind it.
+    """
+    kept = kept or {}  # an empty one may be shared
+    for generation in (gone, later) if kept else ():
+        for key in kept.keys() & generation.keys():
+            del kept[key]
+    idle_ms = end_ms - _IDLE_MS_MIN
+    if len(kept) < count_max and min(gone.values(), default=end_ms) <= idle_ms:
+        idle = ((key, used_ms) for key, used_ms in gone.items() if used_ms <= idle_ms and key not in later)
+        kept.update(islice(idle, count_max - len(kept)))
+    return kept
 
 
 class UseCounts(dict[bytes, int]):
