@@ -191,5 +191,6 @@ def test_a_program_keeps_its_record(nodes, tmp_path, make):
         node.kill()
     for node in nodes:
         node.start()
+    wait_for(lambda: first.client().dbsize(), "the restart")  # rspamd reports success for what LOADING has refused
     with writer.writing():
         assert sum(each["keys"] for each in first.client().info("keyspace").values()) >= WRITES_PER_PHASE
