@@ -20,8 +20,12 @@ QUIET_SECONDS = 65
 """This outlasts what a node remembers for a time, such as the replies of its clients' requests."""
 BOUNDED = {
     "Homes._counts": "homes.WINDOW_KEYS",
-    "Refusals.ended": "undecided.REFUSED_MAX",
-    "Refusals._started": "undecided.REFUSED_MAX",
+    **dict.fromkeys(("Refusals.ended", "Refusals._started"), "undecided.REFUSED_MAX"),
+    **dict.fromkeys(("Knowledge.closed", "Replica.facts", "Watermark.closed"), "tracker.FACTS_MAX"),
+    "Proposals._logged": "tracker.FACTS_MAX, and the other shards' elections during one leadership",
+    **dict.fromkeys(("GoneSessions._by_incarnation", "ClosedSessions._closed"), "sessions.INCARNATIONS_MAX"),
+    "Stats.errors": "counters.ERROR_CODES_MAX",
+    "AclLog.entries": "acllog-max-len",
 }
 """These containers fill up to a limit that the storms do not reach. Each has the name of its limit."""
 _CONTAINERS = (list, dict, set, deque, bytearray)
@@ -93,7 +97,7 @@ def _rising(counts: list[Counter[str]]) -> dict[str, list[int]]:
 def holdings(process: Any) -> Counter[str]:
     """Returns the lengths of all containers that a node can reach, its rows by kind, and the kilobytes of its files.
 
-    A container counts for the nearest field on the way to it.
+    A container counts for the nearest field on the way to it. Its first element counts as part of its own container.
     """
     found, seen, queue = Counter[str](), set[int](), deque([("Server", process.server)])
     while queue:
@@ -102,7 +106,7 @@ def holdings(process: Any) -> Counter[str]:
             continue
         seen.add(id(value))
         if isinstance(value, _CONTAINERS) and getattr(value, "maxlen", None) is None:
-            found[name] += len(value)
+            found[name] += max(0, len(value) - 1)
         parts = (value.__closure__ or ()) if isinstance(value, FunctionType) else gc.get_referents(value)
         if type(value).__module__.startswith(("makoredis.", "tests.")):
             name, own = type(value).__name__, getattr(value, "__dict__", {})
