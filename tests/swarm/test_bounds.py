@@ -43,7 +43,7 @@ def test_a_request_costs_what_it_touches(site, weight, is_timed):
 @needs_redis
 def test_a_copy_of_a_whole_value_is_noticed(monkeypatch, end=List.end):
     monkeypatch.setattr(List, "end", lambda value, left: (list(value), end(value, left))[1])
-    with pytest.raises(AssertionError, match="a cost grows: steps"):
+    with pytest.raises(AssertionError, match="a cost grows: lines"):
         work.Scene(1, scene=("one node", "list, new"), only="^'RPOP ", is_timed=False).run()
 
 
@@ -62,7 +62,7 @@ def test_no_request_waits_too_long(seed):
 @pytest.mark.sample(1)
 @pytest.mark.parametrize("fault", FAULTS)
 def test_requests_beside_a_fault_have_the_times_of_the_guarantees(fault):
-    groups = [Group("block", 2), Group("queue", 2), Group("producer", 1), Group("write", 2, is_apart=True)]
+    groups = [Group("block", 2), Group("queue", 2), Group("producer", 1, pause_ms=150), Group("write", 2, is_apart=True)]
     Waits(1, 3, fault=fault, election_ms=500, groups=groups).run()
 
 

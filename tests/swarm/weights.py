@@ -36,6 +36,8 @@ class Weight(NamedTuple):
     """The measured commands name the large key of this type."""
     parts: tuple[str, ...] = ()
     """It is the sum of these weights."""
+    then: str = ""
+    """This command follows each measured one, and does the work that was put off."""
 
 
 class Elements(NamedTuple):
@@ -163,13 +165,14 @@ def _waiters(kind: str, section: str, pop: str) -> Weight:
     return Weight(1000, (section,), lambda _: empty, lambda count: [wait] * count, kind)
 
 
+_SEARCH = {"then": "FT.SEARCH i nothing"}
 WEIGHTS = {
     **dict(_of_elements()),
     **dict(_of_the_benchmark()),
     "keys": Weight(20_000, (*SECTIONS,), _numbered("MSET [old# 1]")),
     "keys in one slot": Weight(20_000, (*SECTIONS,), _numbered("MSET [{a}old# 1]")),
-    "documents": Weight(5000, ("search", "hashes", *GENERIC), _numbered("HSET old# text grey n -#9 tag old")),
-    "words of a document": Weight(10_000, ("search", "hashes", "field-deadlines", "deadlines"), _article, kind="hash"),
+    "documents": Weight(5000, ("search", "hashes"), _numbered("HSET old# text grey n -#9 tag old"), **_SEARCH),
+    "words of a document": Weight(10_000, ("search", "hashes", "deadlines"), _article, kind="hash", **_SEARCH),
     "other series": Weight(3000, ("time-series",), _numbered("TS.CREATE old# LABELS of others")),
     "workers of a list": _waiters("list", "lists", "BLPOP"),
     "workers of a sorted set": _waiters("zset", "sorted-sets", "BZPOPMIN"),

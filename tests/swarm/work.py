@@ -4,7 +4,7 @@ A *scene* is a deployment and a row of `weights`. Commands of the grammar run be
 a hundred times as much. A cost may grow `GROWTH_MAX` times as much as the command's time does in redis-server, or as
 its reply if Redis lacks the command. `growth.txt` has the exceptions.
 
-Each command runs in a fork of the simulation, so every call is a first call. Its *steps* are the lines that all nodes
+Each command runs in a fork of the simulation, so every call is a first call. It costs the lines that all nodes
 execute, and the memory that they allocate, which shows the copies that C code makes. Its CPU time shows C code's
 scans. That is the lower one of two further calls, and counts only if the scene is timed.
 """
@@ -56,11 +56,10 @@ SCENES = [
 """A value's history costs the same in every deployment. The parts of a sum help to find which of them is costly."""
 GROWTH_MAX = 3
 ATTEMPTS_MAX = 3
-BYTES_PER_STEP = 64
 LINES_MAX = 500_000
 """Counting is slow, so it ends here."""
-SLACK = {"steps": 0, "sent": 500, "logged": 500, "cpu": 150}
-"""Each measure has what is added to its value beside little, in steps, bytes or microseconds."""
+SLACK = {"lines": 0, "allocated": 50_000, "sent": 500, "logged": 500, "cpu": 150}
+"""Each measure has what is added to its value beside little, in lines, bytes or microseconds."""
 WINDOW_MS = 60
 """A request's costs are counted for this long, so that those of the followers are among them."""
 IDLE_MS = 1100
@@ -73,6 +72,7 @@ GREETINGS = {"": "", "tracking": "HELLO 3; CLIENT TRACKING ON", "READONLY": "REA
 FORMS = ("alone", "pipeline", "MULTI", "WATCH", "script")
 """Each form but the first also uses a key of another shard."""
 _OTHER_KEY = b"1:{c}other"
+_INDEX = "FT.CREATE i SCHEMA text TEXT n NUMERIC tag TAG"
 _SOURCE = str(Path(makoredis.__file__).parent)
 
 
@@ -80,6 +80,7 @@ class Case(NamedTuple):
     words: Words
     greeting: str = ""
     form: str = "alone"
+    then: str = ""
 
     def __str__(self) -> str:
         text = " ".join(word[:40].decode("latin-1") for word in self.words) or "nothing"
@@ -96,7 +97,7 @@ class Case(NamedTuple):
             return [[b"EVAL_RO" if self.is_read() else b"EVAL", SCRIPT, b"%d" % len(keys), *keys, *arguments]]
         block = [[b"MULTI"], self.words, other, [b"EXEC"]]
         forms = {"alone": [self.words], "pipeline": block[1:3], "MULTI": block, "WATCH": [[b"WATCH", other[1]], *block]}
-        return forms[self.form] if self.words else []
+        return forms[self.form] + commands_of(self.then) if self.words else []
 
 
 class _Maker(Commands):
@@ -238,7 +239,7 @@ class _Site:
 
 
 def _count(stack: ExitStack, costs: Counter[str], send: Any = PeerSocket.send, write: Any = Rows.write) -> None:
-    """Adds the steps of all nodes, and the bytes that they send to each other and log, to `costs`."""
+    """Adds the lines and allocations of all nodes, and the bytes that they send to each other and log, to `costs`."""
     lines = 0
 
     def on_line(frame: Any, event: str, argument: object) -> Any:
@@ -258,7 +259,7 @@ def _count(stack: ExitStack, costs: Counter[str], send: Any = PeerSocket.send, w
 
     def end() -> None:
         sys.settrace(None)
-        costs["steps"] = costs["steps"] or lines + tracemalloc.get_traced_memory()[1] // BYTES_PER_STEP
+        costs["lines"], costs["allocated"] = lines, costs["allocated"] or tracemalloc.get_traced_memory()[1]
         tracemalloc.stop()
 
     stack.enter_context(patch.object(PeerSocket, "send", count_sent))
@@ -345,12 +346,13 @@ class Scene:
         self.site, self.name = scene or Random(seed // len(scenes)).sample(scenes, len(scenes))[seed % len(scenes)]
         self.clock = Clock()
         self.weight, self.is_timed, self.maker = WEIGHTS[self.name], is_timed, _Maker(seed, WEIGHTS[self.name].kind)
-        self.cases = [each for each in self._draw_cases() if re.search(only, str(each))]
+        self.cases = [each._replace(then=self.weight.then) for each in self._draw_cases() if re.search(only, str(each))]
         lines = [line for name in self.weight.sections for line in SECTIONS[name]]
         creators = [line[2:] for line in lines if line[0] == "+"]
         creators = [line for line in creators if not line.startswith(("DEL", "PEXPIRE"))] + ["ZADD <prefix>lex 0,1"]
         self._growers = [line for line in creators if f"<{self.weight.kind}>" in line]
         self._first = [words for prefix in (LARGE, SMALL) for words in self.maker.create(creators, prefix, 6)]
+        self._first += commands_of(_INDEX) * bool(self.weight.then)
         self._first += commands_of(f"XGROUP CREATE {LARGE}stream g 0") + Case([b"GET", b"a"], "", "script").requests()
 
     def story(self) -> str:
@@ -373,7 +375,7 @@ class Scene:
         """Returns the commands that add an amount of the weight, and those of each further client."""
         weight = self.weight
         added = self.maker.create(self._growers, LARGE, count) if "created" in self.name else weight.add(count)
-        return [*self._first, *added], weight.connect(count)
+        return [*self._first, *added, *commands_of(weight.then)], weight.connect(count)
 
     def run(self) -> None:
         """Raises: AssertionError."""

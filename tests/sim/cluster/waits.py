@@ -28,6 +28,7 @@ ONE_SHARD = {
     "read": "GET A",
     "write": "INCR A",
     "hot script": "EVAL transfer 2 A A",
+    "hot key": "EVAL transfer 2 HOT HOT",
     "new keys": "SET cache:NEW 1 PX 500",
     "publish": "PUBLISH news 1",
     "wait": "INCR A; WAIT 1 0",
@@ -48,7 +49,7 @@ SEVERAL_SHARDS = {
 ALL_KEYS = {"scan": "SCAN 0 COUNT 1000", "size": "DBSIZE", "purge": "EVAL purge 0", "keys": "MULTI; KEYS none; EXEC"}
 KINDS = ONE_SHARD | SEVERAL_SHARDS | ALL_KEYS | {"producer": "RPUSH Ajobs 1"}
 """`A` and `B` are keys of two shards, `HOT` is always the same key, and `EACH` is a key of each shard."""
-COMPANIONS = {"queue": ["producer"], "purge": ["new keys"], "hot key and list": ["hot script", "move"]}
+COMPANIONS = {"queue": ["producer"], "purge": ["new keys"], "hot key and list": ["hot key", "move"]}
 """A kind brings the clients whose keys it needs."""
 GREETINGS = ("PING", "PING", "CLIENT TRACKING ON", "CLIENT NO-TOUCH ON")
 MESSAGE_MS = 2
@@ -69,6 +70,8 @@ class Group(NamedTuple):
     """It has this many keys in each shard."""
     is_apart: bool = False
     """Its keys are its own, and not in the victim's shard."""
+    pause_ms: int = 3
+    """The group sends at most one request in this time, on average."""
 
     def is_bystander(self) -> bool:
         """Returns whether its requests need nothing of the victim, and share no group commit with those that do."""
@@ -141,7 +144,9 @@ class Waits:
         kinds = rng.sample([*SEVERAL_SHARDS, *ALL_KEYS], rng.choice((1, 2, 3)))
         kinds += [each for kind in kinds for each in COMPANIONS.get(kind, ())] + rng.sample([*ONE_SHARD], 1)
         sizes = {kind: 1 if kind in ALL_KEYS else rng.choice((2, 6, 18)) for kind in kinds}
+        pauses = dict.fromkeys(kinds, (1, 3, 3, 30)) | {"producer": (20, 150, 600)}  # a later push hides a sleeper
         groups = [Group(kind, size, rng.choice(GREETINGS), keys) for kind, size in sizes.items()]
+        groups = [each._replace(pause_ms=rng.choice(pauses[each.kind])) for each in groups]
         return [*groups, Group(rng.choice(("read", "write", "hot script")), 2, keys=3, is_apart=True)]
 
     def story(self) -> str:
@@ -175,8 +180,7 @@ class Waits:
         self._begin(world := World(self.rng.getrandbits(30), **settings))
         world.message_us, victim = MESSAGE_MS * MS, self.rng.choice(world.up())
         for group in drawn["groups"]:
-            pause_ms = self.rng.choice((20, 150, 600)) if group.kind == "producer" else 3  # a push may hide a sleeper
-            self._add(group, pause_ms * MS * group.size, victim)
+            self._add(group, group.pause_ms * MS * group.size, victim)
         self._watch(CALM_MS)
         self._check_counts()
         if drawn["fault"]:
@@ -197,6 +201,7 @@ class Waits:
     def _check_counts(self) -> None:
         attempts = sum(each.node.shards.coordinator.attempts for each in self.world.up())
         requests = sum(number for kind, number in self.answered.items() if kind not in ONE_SHARD) + len(self.clients)
+        requests += self.answered["scan"] * len(self.shards)  # it is a transaction in each shard
         assert attempts <= ATTEMPTS_MAX * requests, f"requests take many attempts: {attempts} for {self.answered}"
         if self.draws.total() >= 40 * len(self.shards):
             is_fair = all(3 * len(self.shards) * self.draws[each] > self.draws.total() for each in self.shards)
