@@ -62,7 +62,7 @@ def test_no_request_waits_too_long(seed):
 @pytest.mark.sample(1)
 @pytest.mark.parametrize("fault", FAULTS)
 def test_requests_beside_a_fault_have_the_times_of_the_guarantees(fault):
-    groups = [Group("block", 2), Group("queue", 2), Group("producer", 1, pause_ms=150), Group("write", 2, is_apart=True)]
+    groups = [Group("block", 2), Group("queue", 2), Group("producer", 1, pause_ms=150), Group("read", 2, is_apart=True)]
     Waits(1, 3, fault=fault, election_ms=500, groups=groups).run()
 
 
