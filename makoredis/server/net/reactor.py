@@ -129,6 +129,10 @@ class Reactor:
         self.sessions: dict[int, Session] = {}
         """By file descriptor, all whose sockets are open."""
         self.flush_queue: list[Connection] = []
+        self._watched_sessions: list[Session] = []
+        """Those that have sent something since the last `check_clients`, or whose connections are not settled."""
+        self._active_since = 0.0
+        """No client that may time out has been idle since an earlier time."""
         self.visit_seconds: float = VISIT_SECONDS
         """0: every wait goes through trio."""
         self._jobs = node.jobs
@@ -317,6 +321,8 @@ class Reactor:
 
     def _read(self, session: Session) -> None:
         connection = session.connection
+        if not connection.is_watched:
+            self._watch_session(session)
         if connection.phase is not OPEN and connection.phase is Phase.GREETING:
             self.doors.greet(session)
             return
@@ -522,6 +528,8 @@ class Reactor:
     def _follow_flush(self, session: Session) -> None:
         """Goes on with a handshake or a close, and enforces the limits on the replies that the socket has not taken."""
         connection = session.connection
+        if not connection.is_watched:
+            self._watch_session(session)
         if connection.phase is Phase.GREETING:
             self.doors.greet(session)
             return
@@ -552,21 +560,38 @@ class Reactor:
         if session.connection.unsent.exceeds(limits, self.node.now()):
             self.clients.close_unread(session, "output buffer limit")
 
+    def _watch_session(self, session: Session) -> None:
+        session.connection.set_watched(True)
+        self._watched_sessions.append(session)
+
+    def _close_idle(self, timeout: float) -> None:
+        now = self._active_since = self.clock.steady
+        for session in list(self.clients.by_id.values()):
+            is_waiting = session.wait.reason is not None and session.wait.reason is not Wait.HANDSHAKE
+            if is_waiting or session.subscription_count() or session.is_monitor or session.is_internal:
+                continue
+            if now - session.connection.last_active > timeout:
+                self.clients.close(session, "idle")
+            else:
+                self._active_since = min(self._active_since, session.connection.last_active)
+
     def check_clients(self) -> None:
         """Once a second: closes the clients that are idle for too long, or do not read."""
-        timeout = self.config.timeout_seconds
-        for session in list(self.sessions.values()):
+        if 0 < self.config.timeout_seconds < self.clock.steady - self._active_since:
+            self._close_idle(self.config.timeout_seconds)
+        sessions, self._watched_sessions = self._watched_sessions, []
+        for session in sessions:
             connection, reason = session.connection, session.wait.reason
             session.note_command(session.last_command[:2])  # its name: values are long
+            if connection.phase is Phase.CLOSED or (connection.is_settled() and reason is not Wait.REPLY):
+                connection.set_watched(False)
+                continue
+            self._watched_sessions.append(session)
             is_paused, quiet_seconds = connection.input is Input.PAUSED, self.clock.steady - connection.last_active
             if is_paused:  # its wait or its limit may have changed
                 self.clients.resume(session)
-            is_waiting = reason is not None and reason is not Wait.HANDSHAKE
-            may_idle = is_waiting or session.subscription_count() or session.is_monitor or session.is_internal
             if session.closing_reason is not None and quiet_seconds > CLOSE_SECONDS:
                 self.close(session, None)
-            elif session.closing_reason is None and not may_idle and 0 < timeout < quiet_seconds:
-                self.clients.close(session, "idle")
             elif connection.peer is not SENDING and reason in (Wait.SETTINGS, Wait.DEFINITIONS):
                 self._drop_if_abandoned(session)
             elif connection.is_full and is_paused and quiet_seconds > STALL_SECONDS:

@@ -36,6 +36,8 @@ from makoredis.txn.messages import Part
 from resp.encode import encode
 from resp.replies import Error
 
+SWEEP_SECONDS: Final = 1.0
+"""While no leadership changes, the requests in flight are looked at this often, for the log of stalls."""
 PATIENCE_SECONDS: Final = 0.25
 """For so long a request outlives its connection while no leader takes it: longer than a leadership transfer."""
 
@@ -59,7 +61,14 @@ class Requests:
         self.fences = Fences(leader.handlers.scripting)
         self.stalls = StallLog(node.shards)
         self._leaders_version = -1
-        self._remote_count = 0
+        self.parked_elsewhere: set[int] = set()
+        """The sessions whose requests wait for keys at another node, by id."""
+        self._stalled: list[Session] = []
+        """Those whose requests the next tick retries."""
+        self._leaderships: dict[int, tuple[int, int]] = {}
+        """By shard, the reachable leader and its term at the last tick that had a request to look at."""
+        self._shard_set_version = -1
+        self._sweep_at = 0.0
         self.configure()
 
     def configure(self) -> None:
@@ -71,11 +80,20 @@ class Requests:
 
     def is_asking(self) -> bool:
         """Whether a client waits for an answer, other than for keys."""
-        return len(self.fences.open) > 0 or any(each.request.state is not State.PARKED for each in self.in_flight())
+        for session in self.waits.running:
+            if session.request.state is not State.IDLE and session.request.state is not State.PARKED:
+                return True
+        return len(self.fences.open) > 0
 
     def remote_count(self) -> int:
-        """How many requests wait for another node, or for a leader, as of the last tick."""
-        return self._remote_count
+        """How many requests wait for another node, or for a leader."""
+        count = len(self.parked_elsewhere)
+        for session in self.waits.running:
+            request = session.request
+            is_away = request.state is State.SENT and request.leader != self.shards.node
+            is_waiting = is_away or request.state is State.UNSENT or request.state is State.SCHEDULED
+            count += is_waiting and session.id not in self.parked_elsewhere
+        return count
 
     # -- beginning
 
@@ -90,6 +108,17 @@ class Requests:
         if request.state is not State.QUEUED:
             self.queued.append(session)
         request.queue(shard)
+
+    def retry(self, session: Session) -> None:
+        """Queues the next attempt of a request. A parked one has a deadline again."""
+        self.waits.start_deadline(session)
+        self.queue(session, session.request.shard)
+
+    def stall(self, session: Session) -> None:
+        """Has the next tick, or a change of leaders, retry a request that no leader has."""
+        session.request.stall()
+        self.waits.start_deadline(session)
+        self._stalled.append(session)
 
     def ask(
         self,
@@ -132,7 +161,7 @@ class Requests:
         for session in members:
             request = session.request
             if not leader or (len(session.unfenced) > 0 and session.awaits_fence([shard])):
-                request.stall()
+                self.stall(session)
             elif request.state is State.QUEUED:
                 request.send(leader, term)
                 after_ts = max(after_ts, session.seen_ts)
@@ -254,30 +283,21 @@ class Requests:
         if (has_moved or state is State.UNSENT) and not self._drop_if_abandoned(session):
             if session.closing_reason is not None and request.part is None:
                 request.set_part(WAS_IT_EXECUTED)  # its client may count on having been closed
-            self.queue(session, request.shard)
+            self.retry(session)
 
     def tick(self) -> list[Session]:
         """Retries what was turned away.
 
         Returns: the sessions whose shard was removed before their request can have had an effect there.
         """
-        now, shards, strays = self.node.now(), self.shards, list[Session]()
-        sessions = self.in_flight()
-        self.stalls.look(sessions, now)
-        leaderships = {int(shard): shards.leaders.of(shard) for shard in shards.slots.shards if sessions}
-        steady = {shard: each for shard, each in leaderships.items() if shards.leaders.is_there(each[0])}
-        self._remote_count = 0
-        for session in sessions:
+        shards, strays = self.shards, list[Session]()
+        for session in self._due_sessions():
             request = session.request
             state = request.state
-            if request.leader != shards.node or (state is not State.PARKED and state is not State.SENT):
-                self._remote_count += 1
-            if state is State.PARKED and steady.get(request.shard) == (request.leader, request.term):
-                continue  # thousands of blocked clients are usual
             if state is State.SCHEDULED:
                 if session.connection.peer is not SENDING and self._is_cut_off(session):
                     self._drop_if_abandoned(session)
-            elif state is State.QUEUED or state is State.ENDED:
+            elif state is State.IDLE or state is State.QUEUED or state is State.ENDED:
                 continue
             elif request.shard != METADATA and shards.slots.set.is_removed(request.shard):
                 if _may_have_effect(session):  # the deduplication table that could tell is gone
@@ -291,12 +311,30 @@ class Requests:
         self.fences.tick()
         return strays
 
+    def _due_sessions(self) -> list[Session]:
+        """Returns all requests if a leader has changed, the running ones while one is missing, else the stalled."""
+        now, shards, waits = self.node.now(), self.shards, self.waits
+        stalled, self._stalled = self._stalled, []
+        if len(waits.running) == 0 and waits.count(Wait.KEYS) == 0:
+            return []
+        before, version = self._leaderships, shards.slots.set.version
+        self._leaderships = {int(shard): shards.leaders.reachable(shard) for shard in (METADATA, *shards.slots.shards)}
+        if self._leaderships != before or version != self._shard_set_version:
+            self._shard_set_version = version
+            return self.in_flight()
+        if now < self._sweep_at and all(leader for leader, _ in before.values()):
+            return list(dict.fromkeys(stalled))
+        self._sweep_at = now + SWEEP_SECONDS
+        sessions = [session for session in waits.prune() if session.request.state is not State.IDLE]
+        self.stalls.look(sessions, now)
+        return sessions
+
     def peer_connected(self, node: int) -> None:
         """What was said to a node, or by it, may be lost."""
         self.fences.peer_connected(node)
         for session in self.in_flight():
             if session.request.state in (State.SENT, State.PARKED) and session.request.leader == node:
-                session.request.stall()
+                self.stall(session)
 
 
 def _first_closing_step(request: Request) -> int | None:

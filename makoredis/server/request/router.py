@@ -519,7 +519,7 @@ class Router:
             if session is None:
                 self.requests.fences.note_response(ticket, is_answered=False)
             elif session.request.state is not State.QUEUED:
-                session.request.stall()
+                self.requests.stall(session)
 
     def _take(self, result: Reply | Finished) -> None:
         """A request that was a transaction of its own, or an operation, is over."""

@@ -255,6 +255,7 @@ class Waiting:
         session, request, blocked = waiter.session, waiter.session.request, waiter.session.request.blocked_on
         is_from_queue, waiter.parked_attempt = 0 < waiter.parked_attempt == session.request.attempt, 0
         waiter.is_trying = False
+        self.requests.parked_elsewhere.discard(session.id)
         self._crossing.pop(waiter, None)
         waiter.nanos += sum([self.router.accounts.count_lookups(waiter.route, each) for each in request.nanos])
         if session.request.count:
@@ -271,7 +272,9 @@ class Waiting:
             self._on_blocked(waiter, changed(blocked, keys=waiter.argv[1:-1]))
         elif blocked is not None:
             if session.request.stop == Stop.PARKED:
-                waiter.parked_attempt = session.request.attempt
+                waiter.parked_attempt = request.attempt
+                if request.leader != self.shards.node:
+                    self.requests.parked_elsewhere.add(session.id)
                 waiter.known_by[session.request.shard] = (session.request.leader, session.request.term)
                 session.request.set_part(WAS_IT_EXECUTED)
                 session.request.continue_with(partial(self._on_result, waiter))
@@ -362,7 +365,7 @@ class Waiting:
     def _recall(self, waiter: BlockedClient) -> None:
         """Ends the wait of a parked request: its next attempt takes it out of the leader's queue."""
         self._begin_try(waiter)
-        self.requests.queue(waiter.session, waiter.session.request.shard)
+        self.requests.retry(waiter.session)
 
     def peer_connected(self, node: int) -> None:
         """Messages to and from a node may have been lost."""
@@ -491,6 +494,7 @@ class Waiting:
             self._check_watches()
         if waiter is None:
             return
+        self.requests.parked_elsewhere.discard(session.id)
         self._blocked_count -= waiter.blocked is not None
         request = session.request
         if request.state is State.SENT:

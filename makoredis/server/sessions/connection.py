@@ -77,6 +77,15 @@ class Connection:
         """Whether so many replies wait for the client that its requests have to wait too."""
         self.is_deferred = False
         """Whether its backlog continues in the next turn."""
+        self.is_watched = False
+        """Whether the next `Reactor.check_clients` looks at it."""
+
+    def is_settled(self) -> bool:
+        """Returns whether nothing is under way on it, so that only its client or a reply can change anything."""
+        return self.phase is OPEN and self.events == READABLE and self.peer is SENDING and not self.backlog
+
+    def set_watched(self, is_watched: bool) -> None:
+        self.is_watched = is_watched
 
     def receive(self, size: int, now: float) -> bytes:
         """Reads once. Raises: OSError."""

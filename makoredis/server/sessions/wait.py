@@ -43,6 +43,8 @@ class Ending(Enum):
     """The command gets an error at the request's deadline (`request.deadlines`)."""
     CLOSED_AT_DEADLINE = auto()
     """The connection is closed then."""
+    CLOSED_WITHOUT_LEADER = auto()
+    """The same, but the deadline runs only while a leader that it needs is missing or has to answer."""
     BY_CLIENT = auto()
     """A client has chosen how long it lasts, so it may last for ever."""
     WITH_JOB = auto()
@@ -62,21 +64,21 @@ class Rule:
 
 
 RULES: Final = {
-    #                      ending                     owes_reply  ends_with_input
-    Wait.HANDSHAKE:   Rule(Ending.WITH_JOB,           False,      True),
-    Wait.REPLY:       Rule(Ending.ERROR_AT_DEADLINE,  True,       False),
-    Wait.KEYS:        Rule(Ending.CLOSED_AT_DEADLINE, True,       True),
-    Wait.REPLICAS:    Rule(Ending.BY_CLIENT,          False,      True),
-    Wait.PAUSE:       Rule(Ending.BY_CLIENT,          False,      True),
-    Wait.MEMORY:      Rule(Ending.ERROR_AT_DEADLINE,  False,      False),
-    Wait.BARRIER:     Rule(Ending.CLOSED_AT_DEADLINE, False,      False),
-    Wait.DEFINITIONS: Rule(Ending.ERROR_AT_DEADLINE,  False,      False),
-    Wait.SETTINGS:    Rule(Ending.ERROR_AT_DEADLINE,  False,      False),
-    Wait.LONG_VALUE:  Rule(Ending.ERROR_AT_DEADLINE,  False,      False),
-    Wait.SAVE:        Rule(Ending.WITH_JOB,           True,       False),
-    Wait.SHUTDOWN:    Rule(Ending.WITH_JOB,           False,      False),
-    Wait.MIGRATE:     Rule(Ending.WITH_JOB,           True,       False),
-    Wait.FULL_COPY:   Rule(Ending.BY_CLIENT,          False,      True),
+    #                      ending                        owes_reply  ends_with_input
+    Wait.HANDSHAKE:   Rule(Ending.WITH_JOB,              False,      True),
+    Wait.REPLY:       Rule(Ending.ERROR_AT_DEADLINE,     True,       False),
+    Wait.KEYS:        Rule(Ending.CLOSED_WITHOUT_LEADER, True,       True),
+    Wait.REPLICAS:    Rule(Ending.BY_CLIENT,             False,      True),
+    Wait.PAUSE:       Rule(Ending.BY_CLIENT,             False,      True),
+    Wait.MEMORY:      Rule(Ending.ERROR_AT_DEADLINE,     False,      False),
+    Wait.BARRIER:     Rule(Ending.CLOSED_AT_DEADLINE,    False,      False),
+    Wait.DEFINITIONS: Rule(Ending.ERROR_AT_DEADLINE,     False,      False),
+    Wait.SETTINGS:    Rule(Ending.ERROR_AT_DEADLINE,     False,      False),
+    Wait.LONG_VALUE:  Rule(Ending.ERROR_AT_DEADLINE,     False,      False),
+    Wait.SAVE:        Rule(Ending.WITH_JOB,              True,       False),
+    Wait.SHUTDOWN:    Rule(Ending.WITH_JOB,              False,      False),
+    Wait.MIGRATE:     Rule(Ending.WITH_JOB,              True,       False),
+    Wait.FULL_COPY:   Rule(Ending.BY_CLIENT,             False,      True),
 }  # fmt: skip
 REPLY: Final = Wait.REPLY
 _STALE_ALARMS_MAX: Final = 1000
@@ -99,7 +101,7 @@ class Job:
 
 
 class WaitEntry:
-    """The one wait that a session has at most. It is reused. Invariant: a waiting session is in its reason's row."""
+    """The one wait that a session has at most. It is reused. Invariant: the table has every waiting session."""
 
     def __init__(self) -> None:
         self.reason: Wait | None = None
@@ -111,7 +113,7 @@ class WaitEntry:
         self.is_silent = False
         """Whether CLIENT REPLY hides the reply that the wait is for."""
         self.is_listed = False
-        """Whether the row of `Wait.REPLY` has it. That row is pruned lazily, so that a request does not pay for it."""
+        """Whether `WaitTable.running` has it. That list is pruned lazily, so that a request does not pay for it."""
 
     def restart(self, since: float = 0.0) -> None:
         """Moves the deadline, because the request has made progress."""
@@ -129,16 +131,18 @@ class WaitEntry:
 
 
 class WaitTable:
-    """Has a row for each reason, with its sessions in the order in which they began to wait."""
+    """Has a row for each reason but REPLY, with its sessions in the order in which they began to wait.
+
+    The sessions that wait for a reply, or whose deadline runs, are in `running`. No tick looks at the others.
+    """
 
     def __init__(self, by_id: dict[int, "Session"], now: Callable[[], float], wake_at: Callable[[int], None]) -> None:
         self._by_id = by_id
         self._now = now
         self._wake_at = wake_at
-        self._replying: list[Session] = []
+        self.running: list[Session] = []
         self._rows: dict[Wait, dict[Session, None]] = {wait: {} for wait in Wait if wait is not REPLY}
         self._timed_rows = [row for wait, row in self._rows.items() if RULES[wait].has_deadline]
-        self._keys_row = self._rows[Wait.KEYS]
         self._alarms: list[tuple[int, int, int]] = []
         """A heap of `TurnClock.steady_ms`, a serial number and a session's id."""
         self._alarm_count = 0
@@ -155,7 +159,7 @@ class WaitTable:
             entry.reason, entry.began = REPLY, began or self._now()
             if not entry.is_listed:
                 entry.is_listed = True
-                self._replying.append(session)
+                self.running.append(session)
         entry.since = entry.since or began
         if session.tracking is not None:
             session.hold_pushes()
@@ -169,8 +173,19 @@ class WaitTable:
         elif reason is not REPLY:
             del self._rows[reason][session]
         entry.reason, entry.job = wait, job
-        entry.since = (entry.since or self._now()) if RULES[wait].has_deadline else 0.0
         self._rows[wait][session] = None
+        if RULES[wait].has_deadline:
+            self.start_deadline(session)
+        else:
+            entry.since = 0.0
+
+    def start_deadline(self, session: "Session") -> None:
+        """Has the deadline of a waiting session run from now, unless it runs already."""
+        entry = session.wait
+        entry.since = entry.since or self._now()
+        if not entry.is_listed:
+            entry.is_listed = True
+            self.running.append(session)
 
     def leave(self, session: "Session", since: float = 0.0) -> None:
         """Ends a session's wait, if it has one. A command that has not run yet keeps the `since` of its deadline."""
@@ -181,26 +196,26 @@ class WaitTable:
         entry.reason, entry.job, entry.since = None, None, since
 
     def row(self, wait: Wait) -> list["Session"]:
-        if wait is not REPLY:
-            return list(self._rows[wait])
-        for session in self._replying:
-            session.wait.is_listed = session.wait.reason is REPLY
-        self._replying = [session for session in self._replying if session.wait.is_listed]
-        return self._replying[:]
+        return list(self._rows[wait])
 
     def count(self, wait: Wait) -> int:
-        return len(self.row(wait) if wait is REPLY else self._rows[wait])
+        return len(self._rows[wait])
+
+    def prune(self) -> list["Session"]:
+        """Returns a copy of `running`, without the sessions that no longer belong there."""
+        for session in self.running:
+            entry = session.wait
+            entry.is_listed = entry.reason is REPLY or entry.since > 0
+        self.running = [session for session in self.running if session.wait.is_listed]
+        return self.running[:]
 
     def requesting(self) -> list["Session"]:
-        """Returns the sessions that may have a request in flight."""
-        return [*self._keys_row, *self.row(REPLY)]
-
-    def with_deadline(self) -> list["Session"]:
-        return [session for row in self._timed_rows for session in row] + self.row(REPLY)
+        """Returns the sessions that may have a request in flight, the blocked ones first."""
+        return [*self._rows[Wait.KEYS], *[session for session in self.running if session.wait.reason is REPLY]]
 
     def has_held_commands(self) -> bool:
         """Returns whether a command waits, with a deadline, before it has begun."""
-        return any(len(row) > 0 and row is not self._keys_row for row in self._timed_rows)
+        return any(self._timed_rows)
 
     # -- alarms
 

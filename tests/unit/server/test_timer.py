@@ -1,6 +1,5 @@
 """The timer's turns, by its own task or by the reactor, whoever is awake."""
 
-import socket
 
 import pytest
 import trio
@@ -8,6 +7,7 @@ from trio.testing import MockClock, wait_all_tasks_blocked
 
 from makoredis.server.server import Server
 from makoredis.server.turn.timer import TICK_SECONDS
+from tests.unit.server.clients import Client
 
 
 async def test_who_is_awake_runs_what_is_due_once(server: Server, mock_clock: MockClock) -> None:
@@ -43,9 +43,9 @@ async def test_what_is_wanted_earlier_is_due_earlier(server: Server, mock_clock:
 
 async def test_what_a_client_has_sent_is_not_kept_while_it_is_idle(server: Server, mock_clock: MockClock) -> None:
     """Else each connection keeps the last value that it has set, whatever becomes of the key."""
-    session = server.new_session(socket.socket(), "client:1", "node:1")
-    server.reactor.begin(session)
-    session.note_command([b"SET", b"key", b"value"])
+    client = Client(server)
+    session = client.session
+    assert client.say("SET key value") == b"+OK\r\n"
     mock_clock.jump(1.0)
     server.tick()
     assert session.last_command == [b"SET", b"key"]

@@ -58,7 +58,7 @@ STUCK = {
 def test_every_wait_states_how_it_ends():
     assert set(RULES) == set(Wait)
     timed = (Ending.ERROR_AT_DEADLINE, Ending.CLOSED_AT_DEADLINE)
-    assert {*STUCK, Wait.KEYS} == {wait for wait, rule in RULES.items() if rule.ending in timed}
+    assert set(STUCK) == {wait for wait, rule in RULES.items() if rule.ending in timed}
 
 
 @pytest.mark.parametrize(
