@@ -120,8 +120,6 @@ class NodeSettings:
     has_joined: bool = False
     """Whether the node has its id and settings from another one, and not from a file."""
     invitation: Invitation = field(default_factory=Invitation)
-    last_client_id: int = 0
-    """Client ids begin above it, so that those of workers behind one port differ."""
     level_max: int = LEVEL_MAX
     """The highest feature level that the node supports; simulations lower it."""
 

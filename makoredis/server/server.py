@@ -101,7 +101,7 @@ from makoredis.server.request.waiting import Waiting
 from makoredis.server.request.waits import Waits
 from makoredis.server.scripts.scripting import Scripting
 from makoredis.server.sessions.client import Client
-from makoredis.server.sessions.clients import ClientTable
+from makoredis.server.sessions.clients import CLIENT_IDS_PER_NODE, ClientTable
 from makoredis.server.sessions.connection import OPEN, Connection, Phase
 from makoredis.server.sessions.modes import Login
 from makoredis.server.sessions.session import Session
@@ -169,7 +169,7 @@ class Server(Stages):
         """Under way."""
         self.copies = FullCopies()
         self.polls = Polls()
-        self._last_session_id = node.settings.last_client_id
+        self._last_session_id = (node.settings.id - 1) * CLIENT_IDS_PER_NODE
         self._clients_checked_at = 0.0
         self._build_shared(config, node)
         self._build_request_path(config, node)

@@ -65,7 +65,6 @@ from makoredis.version import VERSION
 
 PORT_STEP = 100
 """It leaves room for nodes on consecutive ports of one machine."""
-CLIENT_IDS_PER_WORKER = 10**12
 POLL_SECONDS = 0.1
 SLOW_POLL_SECONDS = 0.5
 """While shards move behind the `ready` line: each look is a request to all of them."""
@@ -267,7 +266,6 @@ class Workers:
                 node: (_shifted(announced[0], number) or plain, _shifted(announced[1], number) or with_tls),
             },
             cluster_replica_ports=_both_shifted(first.cluster_replica_ports, number) if is_staying else (0, 0),
-            last_client_id=(number - 1) * CLIENT_IDS_PER_WORKER,
         )
         if number == 1:
             return settings

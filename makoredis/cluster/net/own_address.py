@@ -31,6 +31,7 @@ class OwnAddress:
         self._node = node
         self._table = table
         self._in_file: tuple[str, int] | None = None
+        self._first_port = table["port"]
 
     def refresh(self) -> None:
         """To be called before the node connects, and after a parameter has changed."""
@@ -40,7 +41,8 @@ class OwnAddress:
         if self._in_file is None:
             return  # a single node has no entry
         own = announced(settings, self._table)
-        host, port = own.host or self._in_file[0], own.port or self._in_file[1]
+        port = self._in_file[1] if self._table["port"] == self._first_port else int(self._table["port"])
+        host, port = own.host or self._in_file[0], own.port or port
         tls_port = int(self._table["tls-port"])
         tls_port = tls_port and (own.tls_port or tls_port)
         settings.clients[settings.id], settings.tls_ports[settings.id] = (host, port), tls_port

@@ -157,7 +157,8 @@ def _nodes(server: "Server", session: Session) -> tuple[NodeId | None, dict[Node
         leader = named_master(server.node)
         return leader if leader in addresses and not is_standby else None, addresses
     host, _, port = session.laddress.rpartition(":")  # which is how this client reaches it, unless there is NAT
-    local = (host.strip("[]"), int(port)) if port != "0" else server.listeners.bound_address()[:2]
+    present = server.listeners.bound_port(has_tls=session.has_tls) or int(port)  # CONFIG SET may have changed it
+    local = (host.strip("[]"), present) if port != "0" else server.listeners.bound_address()[:2]
     own = announced(server.node.settings, server.config.table.values)
     place = own.host or local[0], (own.tls_port if session.has_tls else own.port) or local[1]
     return None if is_standby else me, {me: place}

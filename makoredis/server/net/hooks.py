@@ -33,9 +33,9 @@ def make_hooks(config: Config, node: Node, listeners: Listeners, address: OwnAdd
     hooks["loglevel"] = set_log_level
     hooks["masterauth"] = lambda value: node.set_secret(value.encode("utf-8", "surrogateescape"))
     hooks["hz"] = lambda value: str(min(max(int(value), 1), HZ_MAX))
-    refresh_tls = partial(_refresh_tls, config, listeners)
+    refresh_tls = partial(_refresh_tls, config, listeners, address)
     joint: dict[str, Callable[[], None]] = {name: refresh_tls for name in PARAMETERS if name.startswith("tls-")}
-    joint.update((name, address.refresh) for name in PARAMETERS if "-announce-" in name)
+    joint.update((name, address.refresh) for name in PARAMETERS if "-announce-" in name or name == "port")
     return Hooks(hooks, joint)
 
 
@@ -45,7 +45,7 @@ def _check_shown(node: Node, value: str) -> None:
         raise BadValue("with `redirect: moved`, clients have to see the cluster")
 
 
-def _refresh_tls(config: Config, listeners: Listeners) -> None:
+def _refresh_tls(config: Config, listeners: Listeners, address: OwnAddress) -> None:
     """Raises: BadValue, and everything is as before."""
     before = config.tls.contexts
     try:
@@ -60,6 +60,7 @@ def _refresh_tls(config: Config, listeners: Listeners) -> None:
         except BadValue:
             config.tls.contexts = before
             raise
+        address.refresh()
 
 
 def _listen(listeners: Listeners, places: Places) -> None:

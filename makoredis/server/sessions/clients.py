@@ -1,6 +1,7 @@
 """The table of this node's sessions, their one close, and the work that stages hand back to the reactor."""
 
 from collections.abc import Callable
+from typing import Final
 
 import trio
 
@@ -11,6 +12,9 @@ from makoredis.server.sessions.connection import OPEN, SENDING
 from makoredis.server.sessions.session import Session
 from makoredis.server.sessions.wait import REPLY, RULES, WaitTable
 from makoredis.server.turn.clock import TurnClock
+
+CLIENT_IDS_PER_NODE: Final = 10**12
+"""Each node numbers its clients in a range of its own, so that an id names one client in the cluster."""
 
 
 class ClientTable:
