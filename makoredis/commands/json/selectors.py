@@ -34,7 +34,7 @@ class Search:
 
     def __init__(self, document: Document) -> None:
         self.root = document.root
-        self.steps_left: float = STEPS_MIN + STEPS_PER_BYTE * document.text_bytes
+        self.steps_left = float(STEPS_MIN + STEPS_PER_BYTE * document.text_bytes)
         self.from_root: dict[Path, Operand] = {}
         """What paths within filters that begin at the root have found."""
 
