@@ -160,6 +160,8 @@ class DiskThread(Generic[T]):
         """How long the last write took, beyond what its size and the pace explain."""
         self._waits_since = self._excused_until = 0.0
         self._check_at = monotonic() + CHECK_SECONDS
+        self._renewal = self._renewal_count = self._renewal_seen = 0
+        """The thread wants the renewal of this number; 0: none. A loop that has seen it leaves the engine alone."""
         self._worker = threading.Thread(target=self._run, name="disk", daemon=True)
         self._worker.start()
 
@@ -208,10 +210,11 @@ class DiskThread(Generic[T]):
             return
         size = ops_size(ops)
         number, ops = self._store.numbered(ops)
+        renewal = self._renewal_seen = self._renewal
         # While full, the engine may be closed at any moment, so the batch is made when there is a new one. A long one
         # is the thread's: it copies without the interpreter's lock. So is an awaited one, which saves a copy.
         is_made_here = self.state is DiskState.RUNNING and size <= DIRECT_BYTES_MAX and not self._is_awaited
-        batch = self._store.engine.batch(ops) if is_made_here else None
+        batch = self._store.engine.batch(ops) if is_made_here and not renewal else None
         self._submitted_bytes += size
         self._queue.put(_Submission(number, ops, batch, size, token))
 
@@ -228,6 +231,7 @@ class DiskThread(Generic[T]):
             or not self.is_fast
             or self.state is not DiskState.RUNNING
             or size > DIRECT_BYTES_MAX
+            or self._renewal > 0
             or monotonic() > self._sync_overdue_at
             or (len(self._store.compactions) > 0 and not self._is_synced)
         ):
@@ -318,12 +322,24 @@ class DiskThread(Generic[T]):
         try:
             while self.state is not DiskState.CLOSED:
                 self._turn(self._next())
+                if self._renewal > 0 and self._renewal_seen == self._renewal:
+                    self._renew()
                 if monotonic() >= self._check_at:
                     self._check_files()
+                    if self.state is DiskState.RUNNING and not self._renewal and self._store.engine.is_renewal_due():
+                        self._renewal = self._renewal_count = self._renewal_count + 1
         except StorageError as error:
             self._fail(error)
         except Exception as error:  # noqa: BLE001 -- the thread ends here; the loop has to hear of it
             self._fail(StorageError(f"the disk thread broke: {error!r}"))
+
+    def _renew(self) -> None:
+        try:
+            if self.state is DiskState.RUNNING:
+                self._store.renew()
+        except DiskFull as error:
+            self._stop_writing(error)
+        self._renewal, self._waits_since = 0, monotonic()
 
     def _check_files(self) -> None:
         started = time.thread_time()

@@ -18,6 +18,7 @@ What LevelDB and plyvel need to be trusted (each point is held by a test):
   taken: a frozen view is an iterator (docs/adr/0076).
 * A disk that fails during a manual compaction can crash LevelDB; `compaction_guard.py` prevents that.
 * LevelDB does not notice that its files are deleted; `check_files` does.
+* LevelDB's `LOG` and `MANIFEST` grow until it is opened again (google/leveldb#299); `renew` does that.
 
 Left out: merge operators, column families, per-range options. Nobody here needs them.
 """
@@ -42,7 +43,7 @@ from makoredis.storage.leveldb import binding
 from makoredis.storage.pins import Pins
 from makoredis.storage.replaced_tables import release_tables
 from makoredis.storage.searches import Searcher
-from makoredis.storage.wal import AppendedFile, WriteAheadLog, names_in
+from makoredis.storage.wal import AppendedFile, WriteAheadLog, file_bytes, names_in
 
 if TYPE_CHECKING:
     import plyvel
@@ -75,6 +76,8 @@ COMPACTION_STEP_BYTES = 64 << 20
 """One step of `compact` covers about this much of the tables. It bounds how long `close` waits."""
 BATCH_BYTES = 256 << 10
 """A batch of `row_batches` ends with the row that reaches this size."""
+HISTORY_BYTES = 4 << 20
+"""A renewal is due when `LOG` and `MANIFEST` have grown by this much, and doubled. That takes about 8 GB of writes."""
 _BOUND_BYTES = 32
 """The steps of a compaction are bounded by keys of this length."""
 _LAST_KEY = b"\xff" * _BOUND_BYTES
@@ -169,6 +172,15 @@ class Engine(Reader, Protocol):
 
     def compact(self, start: bytes = b"", stop: bytes = _LAST_KEY) -> None:
         """Rewrites a range's tables without deleted and overwritten rows. Blocks, until `close` at the latest."""
+
+    def is_renewal_due(self) -> bool:
+        """Returns whether the files that record the engine's history are too long, and this is a moment to renew."""
+
+    def renew(self) -> bool:
+        """Begins those files anew, and returns True, unless it is being read or compacted. After an error it is closed.
+
+        No other thread may write or make a batch meanwhile. Reads wait, and sizes are 0.
+        """
 
     def close(self) -> None:
         """Releases the files. Further calls fail; only sizes can still be asked for, and are 0: INFO does so while
@@ -378,29 +390,80 @@ class LevelDbEngine:
         self._calls = threading.Condition()
         self._call_count = 0
         """Calls in progress that another thread's `close` may meet: that would crash the process."""
-        self._is_closing = False
+        self._is_closing = self._is_renewing = False
+        self._gets: list[None] = []
+        """It has an item for each `get` in progress, which is too frequent for a lock."""
+        self._serves_reads = serves_reads
         if not create and not has_database(path):
             # LevelDB would say so too, but leave an empty directory behind.
             raise Damaged(place, "the database is missing (no CURRENT file)")
+        self._db: plyvel.DB
+        self._manifests: list[AppendedFile] = []
+        self._opened_history_bytes = 0
+        self._open(create=create)
+        try:
+            self._protect_split_deletions()
+        except StorageError:
+            self._db.close()
+            raise
+
+    def _open(self, *, create: bool) -> None:
+        place, serves_reads = self.place, self._serves_reads
         with _MappedErrors(place), _refused_if_locked(place):
-            self._db: plyvel.DB = binding().DB(
+            self._db = binding().DB(
                 place,
                 create_if_missing=create,
                 error_if_exists=create,
                 paranoid_checks=True,
-                write_buffer_size=write_buffer_bytes,
+                write_buffer_size=self._buffer_bytes,
                 lru_cache_size=BLOCK_CACHE_BYTES,
                 max_open_files=READ_OPEN_FILES_MAX if serves_reads else OPEN_FILES_MAX,
                 max_file_size=READ_TABLE_BYTES if serves_reads else TABLE_BYTES,
                 bloom_filter_bits=BLOOM_BITS_PER_KEY,
                 compression=None,
             )
-        self._manifests = [AppendedFile(each) for each in path.glob("MANIFEST-*") if not each.suffix]
+        self._manifests = [AppendedFile(each) for each in Path(place).glob("MANIFEST-*") if not each.suffix]
+        self._opened_history_bytes = self._history_bytes()
+
+    def _history_bytes(self) -> int:
+        return file_bytes(os.path.join(self.place, "LOG")) + sum(file_bytes(str(each.path)) for each in self._manifests)
+
+    def is_renewal_due(self) -> bool:
+        """Writes wait for a renewal's flush, so it is put off to a quiet moment, until the files have grown twice."""
+        opened = self._opened_history_bytes
+        excess = (self._history_bytes() - opened) / max(HISTORY_BYTES, opened)
+        if excess < 1 or self.damage():
+            return False
+        return excess > 2 or (self.buffered_bytes() < self._buffer_bytes // 4 and not self.is_writing_table())
+
+    def renew(self) -> bool:
+        if self._is_used():
+            return False
+        self.flush()  # closing would wait for LevelDB's thread with the interpreter's lock
         try:
-            self._protect_split_deletions()
-        except StorageError:
+            with self._calls:
+                self._is_renewing = True  # before the look: a reader counts itself before it reads this
+                if self._is_used():
+                    return False
             self._db.close()
+            self._open(create=False)
+        except StorageError:
+            self._is_closing = True
             raise
+        finally:
+            with self._calls:
+                self._is_renewing = False
+                self._calls.notify_all()
+        self._wal.sync()
+        return True
+
+    def _is_used(self) -> bool:
+        return self._call_count > 0 or len(self._gets) > 0 or self._pins.count > 0
+
+    def _await_renewal(self) -> None:
+        if self._is_renewing:
+            with self._counted(waits=True):
+                return
 
     def _protect_split_deletions(self) -> None:
         """Deletes again each deleted row whose versions lie in two neighbouring tables.
@@ -414,14 +477,20 @@ class LevelDbEngine:
 
     def get(self, key: bytes) -> bytes | None:
         known_pages = len(BAD_PAGES)
-        with self._errors:
-            value = self._db.get(key, verify_checksums=True)
+        self._gets.append(None)
+        try:
+            self._await_renewal()
+            with self._errors:
+                value = self._db.get(key, verify_checksums=True)
+        finally:
+            self._gets.pop()
         self._errors.check_pages(known_pages)
         return value
 
     def scan(self, start: bytes, stop: bytes) -> Generator[tuple[bytes, bytes], None, None]:
         last_key, known_pages = start, len(BAD_PAGES)
         with self._errors, self._pins.held():
+            self._await_renewal()
             rows = self._db.iterator(start=start, verify_checksums=True, fill_cache=False)
             try:
                 for row in rows:
@@ -557,17 +626,17 @@ class LevelDbEngine:
             self._replace_log()
 
     def snapshot(self) -> _LevelDbView:
-        with self._errors:
+        with self._counted(waits=True), self._errors:
             view = _LevelDbView(self._db, self.place, self._pins, self._errors, self._in_use, self._replaced_tables)
         self._views = [*(each for each in self._views if each.keeps_tables), view]
         return view
 
     def approximate_size(self, start: bytes, stop: bytes) -> int:
-        with self.kept_open() as is_open:
+        with self._counted(waits=False) as is_open:
             return self._db.approximate_size(start, stop) if is_open else 0
 
     def memory_bytes(self) -> int:
-        with self.kept_open() as is_open:
+        with self._counted(waits=False) as is_open:
             if not is_open:
                 return 0
             own = max(int(self._db.get_property(b"leveldb.approximate-memory-usage") or 0) - EMPTY_BYTES, 0)
@@ -591,7 +660,7 @@ class LevelDbEngine:
         return {os.path.join(self.place, name) for name in names if int(name[:-4]) not in numbers}
 
     def _table_numbers(self) -> set[int]:
-        with self.kept_open() as is_open:
+        with self._counted(waits=False) as is_open:
             listing = (self._db.get_property(b"leveldb.sstables") or b"") if is_open else b""
         return {int(number) for number in _TABLE_NUMBER.findall(listing)}
 
@@ -610,12 +679,13 @@ class LevelDbEngine:
     def compact(self, start: bytes = b"", stop: bytes = _LAST_KEY) -> None:
         if stop == _LAST_KEY or self.buffered_bytes() > TABLE_BYTES // 2:
             self.flush()
-        while start < stop and not self._is_closing:
-            size = self.approximate_size(start, stop)
-            end = min(stop, self._step_end(start)) if size > COMPACTION_STEP_BYTES else stop
-            if size or stop == _LAST_KEY:
-                self._guard.compact(partial(self._compact_range, start, end))
-            start = end
+        with self._counted(waits=True):
+            while start < stop and not self._is_closing:
+                size = self.approximate_size(start, stop)
+                end = min(stop, self._step_end(start)) if size > COMPACTION_STEP_BYTES else stop
+                if size or stop == _LAST_KEY:
+                    self._guard.compact(partial(self._compact_range, start, end))
+                start = end
 
     def _step_end(self, start: bytes) -> bytes:
         """A key above `start` with about COMPACTION_STEP_BYTES of tables in between, found by bisection."""
@@ -634,11 +704,17 @@ class LevelDbEngine:
             if is_open:
                 self._db.compact_range(start=start, stop=stop)
 
+    def kept_open(self) -> AbstractContextManager[bool]:
+        return self._counted(waits=True)
+
     @contextmanager
-    def kept_open(self) -> Iterator[bool]:
+    def _counted(self, *, waits: bool) -> Iterator[bool]:
+        """Counts a call in progress. During a renewal it `waits`, or else gives False."""
         with self._calls:
+            while waits and self._is_renewing:
+                self._calls.wait()
             self._call_count += 1
-            is_open = not self._is_closing
+            is_open = not (self._is_closing or self._is_renewing)
         try:
             yield is_open
         finally:

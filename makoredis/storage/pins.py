@@ -19,6 +19,8 @@ class Pins:
         self._wal = wal
         self._lock = threading.RLock()  # the garbage collector may end a scan at any moment
         self._files: set[FileIO] = set()
+        self.count = 0
+        """The iterators that are open."""
 
     @contextmanager
     def held(self) -> Iterator[None]:
@@ -30,9 +32,12 @@ class Pins:
                     own.append(FileIO(log))
         with self._lock:
             self._files.update(own)
+            self.count += 1
         try:
             yield
         finally:
+            with self._lock:
+                self.count -= 1
             self._release(own)
 
     def close(self) -> None:

@@ -13,8 +13,8 @@ from makoredis.base.errors import StorageError
 from makoredis.base.files import sync_directory
 from makoredis.base.ids import NodeId
 from makoredis.storage.directory import ADMISSION_FIELDS, MARK_FILE, DataDirectory, Identity, check_identity
-from makoredis.storage.engine import WRITE_BUFFER_BYTES, Batch, Engine, LevelDbEngine, Ops
-from makoredis.storage.errors import Damaged, DiskFull, read_failure
+from makoredis.storage.engine import WRITE_BUFFER_BYTES, WRITE_BUFFER_BYTES_MAX, Batch, Engine, LevelDbEngine, Ops
+from makoredis.storage.errors import Damaged, DiskFull, FilesDeleted, read_failure
 from makoredis.storage.file_sizes import FileSizes
 from makoredis.storage.layout import BATCH_NUMBER_KEY, FORMAT_VERSION, seal, unseal
 from makoredis.storage.space import BALLAST_BYTES, DISK_FREE_BYTES_MIN, DiskSpace
@@ -130,6 +130,28 @@ class Store:
         self.engine, self._written_number = self._open_checked(create=False)
         self._file_sizes = FileSizes(self.directory.database_path)
         self.is_open = True
+
+    def renew(self) -> None:
+        """Has the engine begin its history files anew, if the disk has room. Only the thread that writes may call it.
+
+        Raises: DiskFull if `reopen` may help; otherwise FilesDeleted, because the memory may be the only whole copy.
+        """
+        engine = self.engine
+        if self.space.free_bytes() < 2 * WRITE_BUFFER_BYTES_MAX:
+            return
+        engine.check_files()
+        try:
+            if engine.renew() and last_batch_number(engine) != self._written_number:
+                raise Damaged(engine.place, "the end of the store is missing")
+        except Damaged as error:
+            self.is_open = False
+            raise FilesDeleted(engine.place, f"a part of the store ({error.what})") from error
+        except FilesDeleted:
+            raise
+        except StorageError as error:
+            self.is_open = False
+            raise DiskFull(str(error)) from error
+        self._file_sizes = FileSizes(self.directory.database_path)
 
     def note_damage(self, error: Damaged) -> None:
         """Remembers damage that a reader has found and survived."""

@@ -71,7 +71,7 @@ class WriteAheadLog:
     def newest_bytes(self) -> int:
         """The size of the file that is being written."""
         try:
-            return sum(_size(str(file)) for file in self.files()[-1:])
+            return sum(file_bytes(str(file)) for file in self.files()[-1:])
         except OSError:
             return 0  # the next sync reports it
 
@@ -113,10 +113,10 @@ class WriteAheadLog:
         tail, self._tail, self._filled = self._tail, "", self._seen
         if not is_synced:
             return
-        size = _size(tail) if tail else 0
+        size = file_bytes(tail) if tail else 0
         if size <= self._tail_bytes:
             tail = self._sync(includes_newest=syncs_file)
-            size = _size(tail)
+            size = file_bytes(tail)
         elif syncs_file:
             try:
                 _sync_file(Path(tail))
@@ -141,7 +141,7 @@ class WriteAheadLog:
         except OSError as error:
             raise self._failure(error) from error
         newest = self._seen = str(files[-1])
-        if _size(newest):
+        if file_bytes(newest):
             self._filled = newest
         return newest
 
@@ -157,7 +157,7 @@ def names_in(directory: Path) -> list[str]:
         return []
 
 
-def _size(path: str) -> int:
+def file_bytes(path: str) -> int:
     """0 for a file that is gone."""
     try:
         return os.stat(path).st_size
