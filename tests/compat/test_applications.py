@@ -10,6 +10,7 @@ import os
 import shutil
 import signal
 import subprocess
+import sys
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, contextmanager, suppress
 from http.client import HTTPException
@@ -22,6 +23,7 @@ import pytest
 from tests.cluster.commands import Commands
 from tests.cluster.namespaces import Unavailable, ip
 from tests.cluster.processes import wait_for
+from tests.compat.client_programs import python_packages, run_program, write
 from tests.forked_process import enter_network
 from tests.http_client import Http
 
@@ -194,3 +196,29 @@ def test_a_program_keeps_its_record(nodes, tmp_path, make):
     wait_for(lambda: first.client().dbsize(), "the restart")  # rspamd reports success for what LOADING has refused
     with writer.writing():
         assert sum(each["keys"] for each in first.client().info("keyspace").values()) >= WRITES_PER_PHASE
+
+
+@pytest.fixture
+def with_redis_om(tmp_path):
+    return python_packages(tmp_path, "redis_om")
+
+
+def test_redis_om_lets_its_fields_expire(with_redis_om, nodes, tmp_path):
+    """It sends HEXPIRE only to a server that reports version 7.4 or later."""
+    write(
+        tmp_path,
+        "models.py",
+        """
+        from redis_om import Field, HashModel
+
+        class Login(HashModel, index=True):
+            user: str = Field(index=True)
+            token: str = Field(expire=100)
+
+        login = Login(user="ada", token="secret").save()
+        print(Login.db().httl(login.key(), "user", "token"))
+        """,
+    )
+    environment = {**with_redis_om, "REDIS_OM_URL": f"redis://{nodes[0].address}"}
+    kept, expiring = json.loads(run_program([sys.executable, "models.py"], tmp_path, environment).splitlines()[-1])
+    assert kept == -1 and 0 < expiring <= 100

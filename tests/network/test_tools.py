@@ -121,7 +121,7 @@ def test_redis_py(filled: ServerProcess, protocol: int) -> None:
     assert len(replies[2]) == 20
     assert [(str(member), score) for member, score in replies[3]] == [("m", 1.5)]
     assert client.get("a") == "ä"
-    assert client.info()["redis_version"].startswith("7.")
+    assert client.info()["redis_version"] == "8.8.0"
     assert client.config_get("maxmemory")
     with client.lock("lock", timeout=100):
         assert client.exists("lock") == 1
