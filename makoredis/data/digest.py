@@ -13,6 +13,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from itertools import chain, islice
 from typing import Any, Final
 
+from msgspec import structs
 from xxhash import xxh3_64, xxh3_64_intdigest
 
 from makoredis.base.errors import BadValue
@@ -23,6 +24,7 @@ from makoredis.data.rdb.steps import value_pieces
 from makoredis.data.slot_table import SLOT_TABLE_DB
 from makoredis.data.values import Array, Hash, List, Set, SortedSet, Stream, Value
 from makoredis.data.values.list_blocks import runs_of
+from makoredis.data.values.stream_group import Pending
 from makoredis.data.values.stream_producers import Producers
 from makoredis.data.values.suggestions import Suggestions
 from makoredis.data.values.t_digest import TDigest
@@ -160,11 +162,19 @@ def _stream(value: Stream) -> Terms:
     nodes = frozen_nodes(value)
     entries = (sum([_term(str(id), fields) for id, fields in node.read(0, node.count)]) for node in nodes)
     deliveries = (
-        sum([_term(name, str(id), each) for id, each in zip(*some)])
+        sum([_term(name, str(id), _delivery(each)) for id, each in zip(*some)])
         for name, ids, items in pending
         for some in zip(_slices(ids), _slices(items))
     )
     return chain(outline, entries, deliveries, () if value.producers is None else _producers(value.producers))
+
+
+def _delivery(pending: Pending) -> dict[str, Any]:
+    """Returns the fields of a pending entry. Unless it is released, they are those of programs below level 9."""
+    fields = structs.asdict(pending)
+    if not pending.release:
+        del fields["release"]
+    return fields
 
 
 def _producers(value: Producers) -> Terms:

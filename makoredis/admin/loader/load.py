@@ -23,7 +23,7 @@ from makoredis.commands.dump import KEY_EXISTS
 from makoredis.data import blocks
 from makoredis.data.rdb.file import Entry
 from makoredis.data.slots import slot_of
-from makoredis.data.values import List, Stream, Value
+from makoredis.data.values import Array, List, Stream, Value
 from resp.replies import Error, Reply
 
 BATCH_BYTES = 512 << 10
@@ -190,6 +190,8 @@ class Load:
     def _rehearsal(self, entry: Entry) -> list[Words]:
         """One of each command that a key needs. A large key's requests are made on trial."""
         commands: dict[bytes, Words] = {b"RESTORE": (b"RESTORE", entry.key, b"0", b"")}
+        if isinstance(entry.value, Array) and not self._is_restricted:  # a server without arrays refuses it
+            commands[b"ARLEN"] = (b"ARLEN", entry.key)
         if len(entry.key) + content_bytes(entry.value) > BATCH_BYTES // 4 or self._is_split(entry.value):
             for words in (words for _, words in self._requests_of(entry) if words[0] not in LENGTHS.values()):
                 commands.setdefault(words[0], (*words[:2], *(b"" for _ in words[2:6])))

@@ -33,8 +33,8 @@ def incremented(count: int) -> int:
     return min(count + 1, 0x7FFFFFFFFFFFFFFF)
 
 
-class Pending(msgspec.Struct, frozen=True, gc=False, omit_defaults=True):
-    """An entry that was delivered and not acknowledged. Digests leave the default out, as older programs do."""
+class Pending(msgspec.Struct, frozen=True, gc=False):
+    """An entry that was delivered and not acknowledged."""
 
     consumer: bytes
     delivered_ms: int

@@ -9,12 +9,14 @@ from makoredis.admin.feed.replica_forms import ReplicaForms, Unsupported
 from makoredis.admin.feed.translation import commands_of
 from makoredis.base.levels import STREAM_NACKS
 from makoredis.commands.registry import load
-from makoredis.data import parts, sizes
+from makoredis.data import digest, parts, sizes
 from makoredis.data.access import Access
 from makoredis.data.encoding import encode_value
 from makoredis.data.keyspace import Keyspace
 from makoredis.data.rdb import types
 from makoredis.data.rdb.payload import restore
+from makoredis.data.values import Stream
+from makoredis.data.values.stream_group import Consumer, Group, Pending, released
 from tests.compat.harness import arguments
 from tests.swarm.contents import content_of
 
@@ -111,3 +113,16 @@ def test_an_older_redis_replica_is_sent_nothing_that_it_lacks(name):
         assert len(older) == 4 and not older.needs_redis_8_8()
     else:
         assert b"PING" in sent
+
+
+def test_a_stream_without_them_has_the_digest_that_level_8_gives_it():
+    stream, group, space = Stream(), Group(2, 1), Keyspace()
+    stream.append(2, (b"f", b"v"), 4096, 100)
+    stream.add_group(b"g", group)
+    group.add_consumer(b"c", Consumer(7, 8))
+    space.by_id[0].put(b"k", stream)
+    totals = []
+    for pending in (Pending(b"c", 7, 1), released(1, 1), released(1, 2)):
+        group.put(2, pending)
+        totals.append(digest.total(digest.key_terms(space, 0, b"k")))
+    assert totals[0] == 9737583832754560431 and len(set(totals)) == 3

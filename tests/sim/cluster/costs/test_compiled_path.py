@@ -60,6 +60,7 @@ STEPS = [step for line in COMMANDS.strip().splitlines() for step in line.split("
 """`@` stands for a prefix with a hash tag, `&` for `ELEMENTS`, and `%` for a payload of DUMP."""
 PAYLOAD = dump(b"value", DataConfig())
 UNTRIED = {"OBJECT|FREQ", "OBJECT|HELP", "XGROUP|HELP", "XINFO|HELP", "MAKO|RANGE", "MAKO.LOAD"}
+UNTRIED |= {"INCREX", "XCFGSET", "XIDMPRECORD", "XNACK"}
 HOT = {str(path) for path in hot_files()}
 EXEMPT = (str(ROOT / "tests"), mypy_extensions.__file__, re.__file__)
 """The simulated system; `i64`, which is no call in compiled code; and a glob pattern's first use."""
