@@ -402,7 +402,8 @@ class Router:
             request.set_mode(HOME)
         elif request.stop == Stop.DECLINED:
             session.hand_back(request.step_end(0))
-            request.set_mode(ALONE if request.mode < ALONE or request.mode == HOME else FETCHED)
+            may_stay = request.mode < ALONE or (request.mode == HOME and not request.kinds & SCRIPT)
+            request.set_mode(ALONE if may_stay else FETCHED)
         request.start_over()
         if request.routes[0].kind == WATCH and not self.slots.table.shard_of_all(request.commands[0][1:]):
             self._watch_again(session)
