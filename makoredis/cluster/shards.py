@@ -179,6 +179,7 @@ class Shards:
         """Kept by the scheduler: whether its next group commits wait for clients."""
         self._is_stirred = True
         """Whether another node has said something since the last turn's end, or time has passed."""
+        self._ticked_us = 0
         self._facts_seen = 0
         self._has_written = False  # logs, since the last time that everything was performed
 
@@ -332,7 +333,9 @@ class Shards:
         self.announcer.tick(self.turn_began)  # leaves with the heartbeats
 
     def tick(self) -> None:
-        """One heartbeat has passed."""
+        """One heartbeat has passed. If it is much more, this node has not listened, so that is no peer's silence."""
+        pause_us = max(0, self.time_us - self._ticked_us - 2 * self.coordinator.timeouts.resend_after_us)
+        self._ticked_us = self.time_us
         self.stir()
         self.roster.skew.observe(self.snapshot.ts, self.wall_us)
         for replica in self.groups.values():
@@ -341,12 +344,13 @@ class Shards:
                 # Its lease is not looked at for this: that would count as use, and no group would ever fall silent.
                 participant.resolve_after_us = self.resolve_after_us
                 participant.first_table = self._first_table(replica)
-                participant.tick(self.time_us)
+                participant.tick(self.time_us, pause_us)
                 participant.clock.notice_set_back(self.wall_us)
                 end_epoch_if_in_doubt(replica)
             self.leaders.tick(replica)
+        self.leaders.forgive_pause(pause_us / 1e6)
         self.coordinator.suspect(self.leaders.silent())
-        self.coordinator.tick(self.time_us)
+        self.coordinator.tick(self.time_us, pause_us)
         self.coordinator.forget_authors(self.snapshot.ts - AUTHORS_KEEP_US)
         self.snapshot.absent = {shard for shard in self.replicas if not self._is_data_member(shard)}
         self.snapshot.tick(self.turn_began)
@@ -500,7 +504,7 @@ class Shards:
                 self._outside.flush()
 
     def note_alive(self, node: NodeId) -> None:
-        """A long message of another node is under way, and until it is here nothing else can come from there."""
+        """Another node is working, or a long message of it is under way, so nothing else can come from there."""
         self.coordinator.wait_for(self.leaders.note_alive(node))
 
     def hear(self, sender: NodeId, message: Announced, since: float) -> None:

@@ -44,7 +44,7 @@ class Leaders:
         self.quiesced: set[ShardId] = set()
         """Local groups that were quiesced when they were looked at last."""
         self._quiesced_at: dict[ShardId, float] = {}
-        """When they were seen so last."""
+        """When they were seen so last. A shard's silence counts from then, so this node's own pauses move it too."""
         self._quiesced_due = 0.0  # when they are looked at again
         self._stated: dict[int, float] = {}
         """Of remote shards that are quiesced: when their leaders stated so last."""
@@ -72,6 +72,13 @@ class Leaders:
         elif replica.is_leader:
             # Nobody announces to itself, and an idle shard has nothing new to say.
             self.note(replica.shard, self._now if replica.is_confirmed() else 0.0)
+
+    def forgive_pause(self, seconds: float) -> None:
+        """Takes a time in which this node has not listened off every shard's silence."""
+        for shard in self.groups if seconds else ():
+            heard_at = max(self.heard_at.get(shard, 0.0), self._quiesced_at.get(shard, 0.0))
+            if heard_at:
+                self._quiesced_at[shard] = min(self._now, heard_at + seconds)
 
     # -- what is heard
 

@@ -8,7 +8,8 @@
 Conflicts are not settled here: all shards take transactions in one order, so a hot key costs what a cold one does.
 
 * Requests share their `Rounds` if they and their clients need the same nodes, so none waits for a shard that it
-  does not need. A key that has lately shown pending work of further shards is *exposed*, and has rounds of its own.
+  does not need. A key that has lately shown pending work of further shards is *exposed*. Its requests share
+  rounds only with those whose keys have shown the same shards.
 * Clients that use all shards anyway share *mixed* rounds, while nodes are near and prompt, and shards can fail over.
   So do all clients of a node that leads every shard: they need no other node.
 * Where leaders are far away, a round takes too long to wait for. Only groups that queue for locks have rounds there,
@@ -39,6 +40,8 @@ ROAMING_SHARDS: Final = 5
 """A client that has lately used so many shards counts as using all."""
 EXPOSED_SECONDS: Final = 2.0
 EXPOSED_KEYS_MAX: Final = 1000
+EXPOSED_SETBACKS_MAX: Final = 2
+"""Under a heavy load every large group finds new exposed keys, so a request gives way to them only this often."""
 _ANY_NODE: Final = -(1 << 40)
 _ALL_NODES: Final[frozenset[object]] = frozenset()
 
@@ -61,10 +64,10 @@ class Contention:
         self._coordinator = node.shards.coordinator
         self._ready: list[Member] = []
         self._rounds: dict[frozenset[object], Rounds] = {_ALL_NODES: Rounds()}
-        """By the nodes that their requests need, an exposed key and, negated, the other nodes that their clients
-        use."""
-        self._exposed: dict[Name, float] = {}
-        """Until when, in ascending order; monotonic seconds."""
+        """By the nodes that their requests need, the shards that their exposed keys show and, negated, the other nodes
+        that their clients use."""
+        self._exposed: dict[Name, tuple[float, frozenset[int]]] = {}
+        """Each exposed key has its end in monotonic seconds, in ascending order, and the shards that it has shown."""
         self._has_changed = False
         """Whether a round may have become due."""
         self._is_far = False
@@ -79,19 +82,23 @@ class Contention:
         else:
             self._add_alone(member)
 
-    def expose(self, names: list[Name]) -> None:
-        """These keys have shown a group the pending work of a shard that none of its requests uses."""
-        exposed = self._exposed
+    def expose(self, names: list[Name], further: frozenset[int]) -> None:
+        """These keys have shown a group the pending work of shards that none of its requests uses."""
+        exposed, now = self._exposed, self._shards.turn_began
         for name in names[:EXPOSED_KEYS_MAX]:
             exposed.pop(name, None)
-            exposed[name] = self._shards.turn_began + EXPOSED_SECONDS
-        while len(exposed) > EXPOSED_KEYS_MAX or (exposed and next(iter(exposed.values())) < self._shards.turn_began):
+            exposed[name] = (now + EXPOSED_SECONDS, further)
+        while len(exposed) > EXPOSED_KEYS_MAX or (exposed and next(iter(exposed.values()))[0] < now):
             del exposed[next(iter(exposed))]
 
     def is_exposed(self, group: Group) -> bool:
-        """Whether each of its requests has an exposed key."""
+        """Whether each of its requests has an exposed key, or one of them has given way to such keys often enough."""
         exposed = self._exposed
-        return len(exposed) > 0 and all(any(name in exposed for name in each.names) for each in group.members)
+        if len(exposed) == 0:
+            return False
+        if any(each.setbacks >= EXPOSED_SETBACKS_MAX for each in group.members):
+            return True
+        return all(any(name in exposed for name in each.names) for each in group.members)
 
     def has_work(self) -> bool:
         """Whether `queue_rounds` has something to do."""
@@ -168,7 +175,7 @@ class Contention:
                 others = {shards.leaders.of(ShardId(shard))[0] for shard in used}.difference(nodes)
                 nodes.update([_ANY_NODE] if len(used) >= shard_count and others else [-node for node in others])
             if len(self._exposed) > 0 and not member.is_roaming:
-                nodes.update([name for name in member.names if name in self._exposed][:1])
+                nodes.update([self._exposed[name][1] for name in member.names if name in self._exposed])
             needs = frozenset(nodes)
             rounds = self._rounds.get(needs) or self._rounds.setdefault(needs, Rounds())
             rounds.add(member)

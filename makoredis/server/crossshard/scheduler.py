@@ -293,7 +293,7 @@ class Scheduler:
         """A group's transaction is over."""
         del self._begun[group]
         self.contention.ended(group, is_answered=result.verdict is Verdict.DONE)
-        self.contention.expose(result.exposed)
+        self.contention.expose(result.exposed, result.further)
         members, verdict, division = group.members, result.verdict, self._divisions.pop(group, None)
         if verdict is Verdict.DECLINED:
             self._declined(group, result)

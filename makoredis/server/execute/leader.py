@@ -40,6 +40,7 @@ from makoredis.txn.dedup.records import JointAnswers, RequestRecord
 from makoredis.txn.gate import Gate, JointGate
 from makoredis.txn.gate import Waiter as AtGate
 from makoredis.txn.messages import Part
+from makoredis.txn.shard.order import Place
 from makoredis.txn.shard.output import Reply
 from makoredis.txn.shard.participant import Participant
 from makoredis.txn.shard.pending import NO_SHARDS
@@ -229,10 +230,10 @@ class Leader:
             if len(order.places) > 0:  # they may have taken places on the others' keys
                 shared, writes = writes + shared, []
         groups: dict[tuple[bool, frozenset[int], int], list[Request]] = {(True, NO_SHARDS, 0): writes} if writes else {}
-        later: dict[tuple[int, ...], list[Request]] = {}
+        later: dict[tuple[Place, ...], list[Request]] = {}
         for request in shared:
             if order.covers(request.names()):
-                later.setdefault(tuple(order.numbers_on(request.names())), []).append(request)
+                later.setdefault(tuple(order.places_on(request.names())), []).append(request)
             else:
                 awaited = in_place.awaited_shards(request.names(), is_write=request.is_write)
                 author = request.id if request.mode == SIGNED and request.is_write else 0

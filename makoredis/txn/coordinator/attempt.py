@@ -2,6 +2,7 @@
 
 from collections.abc import Callable, Hashable, Mapping
 from enum import IntEnum
+from typing import Final
 
 from makoredis.data.effects import Effect
 from makoredis.txn.messages import Commit, Part, Prepared, Proposed, TransactionId, Way
@@ -14,6 +15,7 @@ transaction that runs without votes."""
 Conclude = Callable[[TransactionId, int, Mapping[int, Prepared]], Commit | None]
 """Gets a loan's id, its `started_ts` and the lenders' votes, and commits at the home (`shard.commit.home`).
 Returns the decision; None: the loan is returned unused. It is never given votes that this node knows to be void."""
+_NO_SHARDS: Final[frozenset[int]] = frozenset()
 
 
 class Verdict(IntEnum):
@@ -49,6 +51,8 @@ class Finished:
         """Whether it is a loan that was declined because others keep using its keys."""
         self.exposed: list[tuple[int, bytes]] = []
         """The keys through which it depends on further shards, or would have, if it has asked for them."""
+        self.further = _NO_SHARDS
+        """Those keys together show pending work of these shards."""
 
 
 class Phase(IntEnum):
@@ -138,7 +142,8 @@ class Attempt:
         self.shown_us = 0
         """For these, see `Commit`."""
         self.exposed: list[tuple[int, bytes]] = []
-        """See `Finished`."""
+        self.further = _NO_SHARDS
+        """For these, see `Finished`."""
         self.may_be_partial = False
         """Whether a recovery from a lost majority may keep its effects on some shards only."""
 

@@ -203,9 +203,10 @@ class Coordinator:
         elif type(message) is Proposed and message.is_read_only:  # a copy of a read has been queued
             self._messages.append((shard, Abort(message.id, 0)))
 
-    def tick(self, now_us: int) -> None:
-        """Time has passed: resends, retries, gives up."""
+    def tick(self, now_us: int, pause_us: int = 0) -> None:
+        """Time has passed: resends, retries, gives up. For `pause_us` of it, this node has not listened."""
         self.now_us = now_us
+        self.liveness.forgive_pause(self._by_id.values(), now_us, pause_us)
         for attempt in list(self._by_id.values()):
             self._on_time(attempt)
         self._messages += self.timeouts.due_aborts(now_us)
@@ -351,7 +352,7 @@ class Coordinator:
             self._free_sessions.append(plan.session)
         ts = attempt.ts if verdict is Verdict.DONE or verdict is Verdict.UNKNOWN else 0
         finished = Finished(plan.ticket, verdict, attempt.results, ts)
-        finished.exposed = attempt.exposed
+        finished.exposed, finished.further = attempt.exposed, attempt.further
         self._finished.append(finished)
         return finished
 
@@ -550,7 +551,7 @@ class Coordinator:
         """
         plan, ts, proposals = attempt.plan, attempt.ts, attempt.proposals.values()
         vector = join([from_wire(each.vector) for each in proposals if len(each.vector) > 0])
-        if plan.is_tentative and self._would_hold_up(attempt, vector, has_further=len(further) > 0):
+        if plan.is_tentative and self._would_hold_up(attempt, vector, further):
             self._decline(attempt)
             return
         for origin in further:
@@ -562,16 +563,17 @@ class Coordinator:
         attempt.results = {}
         self._send_commits(attempt)
 
-    def _would_hold_up(self, attempt: Attempt, seen: Vector, *, has_further: bool) -> bool:
+    def _would_hold_up(self, attempt: Attempt, seen: Vector, further: list[tuple[int, int]]) -> bool:
         """Whether what a group has seen would make some of its clients wait for a shard that they do not need.
 
         Args:
-            has_further: whether places of transactions with other shards may come before its own.
+            further: see `_run`.
         """
         plan = attempt.plan
-        if plan.wants_exposed and (
-            has_further or any(origin[0] not in plan.parts for origin in self.knowledge.open_part(seen))
-        ):
+        if plan.wants_exposed:
+            origins = [*further, *self.knowledge.open_part(seen)]
+            attempt.further = frozenset([each[0] for each in origins if each[0] not in plan.parts])
+        if len(attempt.further) > 0:
             attempt.exposed = [name for each in attempt.proposals.values() for name in each.exposed]
             attempt.exposed += [name for each in attempt.votes.values() for name in each.exposed]
         if plan.avoids_exposed and len(attempt.exposed) > 0:
@@ -590,7 +592,7 @@ class Coordinator:
         assert len(votes) == len(plan.parts) and attempt.is_undecided(), "a decision needs all votes, and is made once"
         assert all((vote.shard, vote.epoch) in attempt.epochs for vote in votes.values()), "other epochs do not vote"
         vector = join(from_wire(vote.vector) for vote in votes.values())
-        if plan.is_tentative and self._would_hold_up(attempt, vector, has_further=False):
+        if plan.is_tentative and self._would_hold_up(attempt, vector, []):
             self._decline(attempt)
             return
         is_computed = plan.combine is not None or plan.conclude is not None

@@ -25,6 +25,8 @@ class Liveness:
         """Shards that have sent nothing since a response of theirs was late."""
         self._suspected: frozenset[int] = frozenset()
         """Those that the driver has named last."""
+        self._has_paused = False
+        """Whether this tick is late, so that responses may be waiting to be read."""
         self._heard_us: dict[int, int] = {}
         self._response_us: dict[int, int] = {}
         """By shard, about the longest that its last responses took, of those that waited for no lock."""
@@ -46,6 +48,15 @@ class Liveness:
     def expect(self, shards: Iterable[int], now_us: int) -> None:
         """A long message of these shards is arriving."""
         self._heard_us.update(dict.fromkeys(shards, now_us))
+
+    def forgive_pause(self, attempts: Iterable[Attempt], now_us: int, pause_us: int) -> None:
+        """Takes the time before this tick in which the node has not listened off every shard's silence."""
+        self._has_paused = pause_us > 0
+        if pause_us:
+            self._heard_us = {shard: min(now_us, at_us + pause_us) for shard, at_us in self._heard_us.items()}
+            for attempt in attempts:
+                if attempt.phase is not Phase.PAUSING:
+                    attempt.phase_ends_us = min(attempt.phase_ends_us + pause_us, now_us + attempt.phase_us)
 
     def note_response(self, shard: int, took_us: int) -> None:
         self._response_us[shard] = max(took_us, self._response_us.get(shard, 0) * 7 // 8)
@@ -96,7 +107,7 @@ class Liveness:
         is_harmless = attempt.way is Way.READ and not plan.is_mixed
         if attempt.phase is not Phase.PREPARING or not has_answers or is_harmless:
             return False
-        if plan.conflict_count or attempt.asked_first:
+        if plan.conflict_count or attempt.asked_first or self._has_paused:
             return False
         waited_us = now_us - attempt.started_ts
         for shard in attempt.proposals:

@@ -17,7 +17,7 @@ Invariants:
 from collections import deque
 from collections.abc import Callable, Hashable, Sequence
 from heapq import heappop, heappush
-from typing import Final
+from typing import Any, Final
 
 from makoredis.base.clock import HybridClock
 from makoredis.txn.messages import KeyLock
@@ -112,9 +112,10 @@ class Order:
         self._granted: deque[Place] = deque()
         self._last: list[Place] = []
         """Those that left the heap last, with one timestamp."""
-        self._named: set[Name] | None = None
-        """The keys of all places; None until somebody asks."""
-        self._areas: list[KeyLock] = []
+        self._by_name: dict[Name, list[Place]] | None = None
+        """The places by their keys. It is made when somebody asks, and kept until the queue is empty."""
+        self.with_areas: list[Place] = []
+        """These places cover runs of keys."""
         self._used: deque[Place] = deque()
         """Stand-ins for what has run while there were places (`note_used`)."""
         self._is_advancing = False
@@ -151,9 +152,7 @@ class Order:
         del self.places[place]
         place.owner, place.when_due = None, _nothing  # the heap and `_last` must not keep its values alive
         self.unfixed_count -= not place.is_fixed
-        self._named = None
-        if len(place.areas) > 0:
-            self._areas = [area for each in self.places for area in each.areas]
+        self._unlist(place)
         if not self._locks.is_empty():
             self._locks.release(place)
             for owner in self._locks.grant():
@@ -189,9 +188,33 @@ class Order:
     def _enter(self, place: Place) -> None:
         self.arrival_count += 1
         self.places[place], place.number = None, self.arrival_count
-        self._areas += place.areas
-        if self._named is not None:
-            self._named |= place.keys()
+        if len(place.areas) > 0:
+            self.with_areas.append(place)
+        if self._by_name is not None:
+            _list(self._by_name, place)
+
+    def _unlist(self, place: Place) -> None:
+        if len(place.areas) > 0:
+            self.with_areas.remove(place)
+        by_name = self._by_name
+        if by_name is None or len(self.places) == 0:
+            self._by_name = None
+            return
+        boxed: set[Any] = place.keys()  # so compiled code leaves each tuple as it is
+        for name in boxed:
+            places = by_name[name]
+            if len(places) > 1:
+                places.remove(place)
+            else:
+                del by_name[name]
+
+    def _index(self) -> dict[Name, list[Place]]:
+        by_name = self._by_name
+        if by_name is None:
+            by_name = self._by_name = {}
+            for place in self.places:
+                _list(by_name, place)
+        return by_name
 
     def _push(self, place: Place) -> None:
         self._pushes += 1
@@ -261,12 +284,9 @@ class Order:
         """Whether a place touches one of these keys."""
         if len(self.places) == 0:
             return False
-        named = self._named
-        if named is None:
-            named = self._named = set()
-            for place in self.places:
-                named |= place.keys()
-        return not named.isdisjoint(names) or _any_in(self._areas, names)
+        if not self._index().keys().isdisjoint(names):
+            return True
+        return len(self.with_areas) > 0 and any(_any_in(place.areas, names) for place in self.with_areas)
 
     def conflicts(self, locks: Sequence[KeyLock]) -> bool:
         """Whether a newcomer with these locks needs a place."""
@@ -275,11 +295,23 @@ class Order:
         return any(lock.key is None for lock in locks) or self.covers(key_names(locks))
 
     def overlapping(self, newcomer: Place) -> list[Place]:
-        return [place for place in self.places if place.overlaps(newcomer)]
+        if len(newcomer.areas) > 0:
+            return [place for place in self.places if place.overlaps(newcomer)]
+        return self.places_on(newcomer.names)
 
-    def numbers_on(self, names: Sequence[Name]) -> list[int]:
-        """Returns the numbers of the places that touch one of these keys, in ascending order."""
-        return [place.number for place in self.places if place.covers(names)]
+    def places_on(self, names: Sequence[Name]) -> list[Place]:
+        """Returns the places that touch one of these keys, in order of arrival."""
+        if len(self.places) == 0:
+            return []
+        by_name = self._index()
+        found = {place.number: place for place in self.with_areas if _any_in(place.areas, names)}
+        boxed: Sequence[Any] = names  # so compiled code leaves each tuple as it is
+        for name in boxed:
+            places = by_name.get(name)
+            if places is not None:
+                for place in places:
+                    found[place.number] = place
+        return [found[number] for number in sorted(found)]
 
     def taken(self, names: Sequence[Name]) -> list[Name]:
         """Those of some keys that the transaction which is running, or would run now, must not touch."""
@@ -322,9 +354,19 @@ class Passes:
         """Counts the new places on these keys. Returns whether the wait has to end."""
         order = self._order
         if order.arrival_count > self._last_number:
-            self._count += sum([number > self._last_number for number in order.numbers_on(names)])
+            self._count += sum([place.number > self._last_number for place in order.places_on(names)])
             self._last_number = order.arrival_count
         return self._count > PASSES_MAX
+
+
+def _list(by_name: dict[Name, list[Place]], place: Place) -> None:
+    boxed: set[Any] = place.keys()  # so compiled code leaves each tuple as it is
+    for name in boxed:
+        places = by_name.get(name)
+        if places is None:
+            by_name[name] = [place]
+        else:
+            places.append(place)
 
 
 def key_names(locks: Sequence[KeyLock]) -> list[Name]:

@@ -81,10 +81,10 @@ class Participant(ShardState):
 
     # -- what the driver calls
 
-    def tick(self, now_us: int) -> None:
+    def tick(self, now_us: int, pause_us: int = 0) -> None:
         """Time has passed. Asks about silent coordinators' transactions; follows the others' watermarks when idle."""
         self.now_us = now_us
-        self.two_phase.tick(now_us)
+        self.two_phase.tick(now_us, pause_us)
         self.history.forget(self.now_us, self.pending.kept_ts)
         if now_us - self._last_entry_us >= IDLE_ADVANCE_US and self.knowledge.highest_ts > self.closed_ts:
             self.want(self.knowledge.highest_ts)

@@ -86,9 +86,9 @@ class Ordering:
         if len(awaited) > 0 and not transaction.prepare.is_read_only and any(name in awaited for name in place.names):
             return True  # the coordinator has to see whether a blocked client would be overtaken
         moving = [each.future_place for each in state.postponed]
-        for other in state.order.places:
+        for other in state.order.with_areas:
             owner = other.owner
-            if len(other.areas) > 0 and isinstance(owner, Undecided) and owner.moves_slots():
+            if isinstance(owner, Undecided) and owner.moves_slots():
                 moving.append(other)
         return any(each is not None and each.overlaps(place) for each in moving)
 

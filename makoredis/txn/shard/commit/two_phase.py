@@ -56,9 +56,11 @@ class TwoPhaseCommit:
         if type(message) is not Query or message.epoch <= epoch:
             TABLE[Stage.ABSENT if transaction is None else transaction.stage][type(message)](self, transaction, message)
 
-    def tick(self, now_us: int) -> None:
-        """Asks about what has been silent for too long."""
+    def tick(self, now_us: int, pause_us: int) -> None:
+        """Asks about what has been silent for too long, not counting a pause of this node since the last tick."""
         prepared = self.state.prepared
+        for item in prepared.values() if pause_us else ():
+            item.deadline_us = min(item.deadline_us + pause_us, self.state.deadline_us(item.prepare))
         for transaction in [item for item in prepared.values() if item.deadline_us <= now_us]:
             if transaction.prepare.id in prepared:
                 self.inquiry.inquire(transaction)

@@ -57,8 +57,8 @@ class Voting:
 
     def _has_writer(self, names: list[Name]) -> bool:
         """Whether one of these keys waits for a write. Snapshots may show it before writes that have replies."""
-        for place in self.state.order.places:
-            if not only_reads(place) and place.covers(names):
+        for place in self.state.order.places_on(names):
+            if not only_reads(place):
                 return True
         locks = self.state.locks
         return not locks.is_empty() and len(locks.blocked_keys(names, is_exclusive=False, is_brief=True)) > 0

@@ -268,3 +268,19 @@ def test_a_push_does_not_wait_for_a_hung_shard_of_its_workers(known_ms):
     world.until(lambda: any(map(replies, workers)))
     world.run(500)
     assert [reply for each in workers for reply in replies(each)] == [["a", "job"]]
+
+
+def test_a_node_takes_its_own_pause_for_no_silence_of_its_peers():
+    """Its tick comes before it reads the responses that have arrived meanwhile."""
+    world = SpreadWorld()
+    world.message_us = 5 * MS
+    world.ask(1, "MSET a 1 b 1 c 1")
+    client = world.send(1, "MSET a 2 b 2 c 2")
+    world.until(lambda: len(coordinator(world)))
+    shards, attempts = world.node(1).node.shards, coordinator(world).attempts
+    shards.set_time(shards.wall_us + 450 * MS, shards.turn_began + 0.45)
+    shards.tick()
+    assert not coordinator(world).liveness.has_stalled() and coordinator(world).attempts == attempts
+    assert [each.stage.name for each in world.participant(1).prepared.values()] == ["PROPOSED"]
+    world.until(lambda: replies(client))
+    assert coordinator(world).attempts == attempts

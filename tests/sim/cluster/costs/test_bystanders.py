@@ -104,7 +104,7 @@ def test_a_group_that_is_kept_with_an_exposed_key_is_noticed(monkeypatch):
 @pytest.mark.long
 def test_a_shared_exposed_key_is_noticed(monkeypatch):
     monkeypatch.setattr(Contention, "is_exposed", lambda contention, group: True)
-    monkeypatch.setattr(Contention, "expose", lambda contention, names: None)
+    monkeypatch.setattr(Contention, "expose", lambda contention, names, further: None)
     with pytest.raises(AssertionError, match="a bystander has waited"):
         for seed in (14, 10, *range(20, 40)):
             beside_a_neighbour(seed)
