@@ -408,3 +408,52 @@ def test_collaborators_arrive_through_constructors() -> None:
     found = [(f"{_name(path)}:{line}", name) for path in paths for line, name in _callbacks_set_later(path)]
     assert [each for each in found if each[1] not in SET_LATER] == []
     assert set(SET_LATER) <= {name for _, name in found}, "an exception that is not needed any more"
+
+
+SESSION_PARTS = {
+    **dict.fromkeys(("Client", "Session", "session", "client", "victim", "target"), ("client", "session")),
+    **dict.fromkeys(("Request", "ClientRequest", "request", "inquiry"), ("request", "client_request")),
+    **dict.fromkeys(("Connection", "connection"), ("connection",)),
+    **dict.fromkeys(("WaitEntry", "wait"), ("wait",)),
+    **dict.fromkeys(("multi", "subscriptions"), ("modes",)),
+    "unsent": ("unsent",),
+    "backlog": ("backlog",),
+}
+"""The classes of a session's parts and the usual names of instances, with the modules that declare their fields."""
+
+
+def _fields_of(modules: tuple[str, ...]) -> set[str]:
+    nodes = [node for name in modules for node in ast.walk(_tree(ROOT / f"makoredis/server/sessions/{name}.py"))]
+    return {node.attr for node in nodes if isinstance(node, ast.Attribute) and isinstance(node.ctx, ast.Store)}
+
+
+def _foreign_assignments(tree: ast.AST, module: str) -> Iterator[str]:
+    """Assignments to a field of a part, which is known by its name, its annotation, or where a variable has it from."""
+    for function in (node for node in ast.walk(tree) if isinstance(node, ast.FunctionDef | ast.AsyncFunctionDef)):
+        aliases: dict[str, str] = {}
+        for node in ast.walk(function):
+            if isinstance(node, ast.arg) and node.annotation is not None:
+                aliases[node.arg] = ast.unparse(node.annotation).strip("'").removesuffix(" | None")
+            elif isinstance(node, ast.Assign):
+                names = getattr(node.targets[0], "elts", node.targets)
+                for name, value in zip(names, getattr(node.value, "elts", [node.value])):
+                    aliases[ast.unparse(name)] = ast.unparse(getattr(value, "func", value)).rpartition(".")[2]
+        for node in ast.walk(function):
+            if isinstance(node, ast.Attribute) and not isinstance(node.ctx, ast.Load):
+                holder = ast.unparse(node.value)
+                by_name = SESSION_PARTS.get(holder.rpartition(".")[2].lstrip("_"))
+                owners = by_name or SESSION_PARTS.get(aliases.get(holder, ""))
+                if owners is not None and module not in owners and node.attr in _fields_of(owners):
+                    yield f"{node.lineno}: {ast.unparse(node)}"
+
+
+def test_foreign_assignments_are_found() -> None:
+    source = "def f(a: Session):\n a.name = 1\n b, c = a.request, 2\n b.mode += 1\n a.wait.since, c.x = 0, 1\n"
+    assert len(list(_foreign_assignments(ast.parse(source), "router"))) == 3
+
+
+def test_the_fields_of_a_session_are_assigned_only_by_their_own_modules() -> None:
+    users = [path for path in _files("makoredis") if "makoredis.server.s" in path.read_text(encoding="utf-8")]
+    own = {path: path.stem if path.parent.name == "sessions" else "" for path in users}
+    wrong = [f"{_name(path)}:{each}" for path in users for each in _foreign_assignments(_tree(path), own[path])]
+    assert not wrong, "\n".join(wrong)

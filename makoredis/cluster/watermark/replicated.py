@@ -50,6 +50,10 @@ class Replicated:
         self.leader_of = leader_of
         self.send = send
         self._questions: dict[int, _Question] = {}
+        self._counted: set[int] = set()
+        """The questions that were looked at since the last tick."""
+        self._has_changed = False
+        """Whether a question has begun or ended since then."""
         self._number = rng.getrandbits(48)  # late answers to an earlier incarnation are to nobody's question
 
     def begin(self, wanted: int, *, are_synced: bool = False) -> int:
@@ -58,7 +62,7 @@ class Replicated:
         Args:
             are_synced: whether only what would survive a power cut counts.
         """
-        self._number += 1
+        self._number, self._has_changed = self._number + 1, True
         question = self._questions[self._number] = _Question(wanted, are_synced)
         self._ask(self._number, question)
         return self._number
@@ -66,9 +70,11 @@ class Replicated:
     def end(self, number: int) -> None:
         """The answer is of no interest any more."""
         del self._questions[number]
+        self._has_changed = True
 
     def count(self, number: int) -> int:
         """How many replicas beside its leader every shard has, as far as this node knows."""
+        self._counted.add(number)
         for shard in self.replicas:
             found = self._answer(self._request(number, shard))
             if found is not None:
@@ -86,9 +92,11 @@ class Replicated:
         )
 
     def tick(self) -> None:
-        """One heartbeat has passed: asks again."""
-        for number, question in self._questions.items():
-            self._ask(number, question)
+        """Asks again after a heartbeat. While nothing moves, only the questions at the front of their queues count."""
+        for number in self._questions if self._has_changed else sorted(self._counted):
+            self._ask(number, self._questions[number])
+        self._has_changed = False
+        self._counted.clear()
 
     def _ask(self, number: int, question: _Question) -> None:
         """Asks the leaders of the other shards."""

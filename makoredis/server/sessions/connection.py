@@ -2,7 +2,7 @@
 
 import select
 import socket
-from enum import Enum, auto
+from enum import Enum, IntEnum, auto
 from typing import Any, Final
 
 from makoredis.base.sockets import bare_fd, receive, send
@@ -15,7 +15,7 @@ WRITABLE: Final[int] = select.EPOLLOUT
 _HALF_CLOSED: Final[int] = select.EPOLLRDHUP
 
 
-class Phase(Enum):
+class Phase(IntEnum):
     """The life of a connection. It only moves down this list."""
 
     GREETING = auto()
@@ -149,7 +149,7 @@ class Connection:
         return before != events
 
     def enter(self, phase: Phase) -> None:
-        if phase.value > self.phase.value:
+        if phase > self.phase:
             self.phase = phase
 
     def touch(self, now: float) -> None:

@@ -1,7 +1,7 @@
 """The one table of everything that clients wait for, from `accept` on (docs/adr/0245)."""
 
 from collections.abc import Callable
-from enum import Enum, auto
+from enum import Enum, IntEnum, auto
 from heapq import heappop, heappush
 from typing import TYPE_CHECKING, Final
 
@@ -9,8 +9,8 @@ if TYPE_CHECKING:
     from makoredis.server.sessions.session import Session
 
 
-class Wait(Enum):
-    """What keeps a session from running its next command."""
+class Wait(IntEnum):
+    """What keeps a session from running its next command. An `Enum` would be hashed by uncompiled code."""
 
     HANDSHAKE = auto()
     REPLY = auto()
