@@ -56,11 +56,9 @@ class Proposals:
 
     def note_facts(self, knowledge: Knowledge) -> None:
         """The next entry says what is known of closed epochs and not in the log."""
-        for known in knowledge.closed.values():
-            for fact in known:
-                if (fact.shard, fact.first) not in self._logged:
-                    self._logged.add((fact.shard, fact.first))
-                    self.facts.append(fact)
+        known = {(fact.shard, fact.first): fact for facts in knowledge.closed.values() for fact in facts}
+        self.facts += [fact for name, fact in known.items() if name not in self._logged]
+        self._logged = set(known)  # so it forgets what the node has forgotten
 
     def add(self, item: PendingTransaction) -> None:
         """A transaction was executed."""
