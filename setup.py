@@ -57,7 +57,7 @@ HOT = {
     "state/follower state/journal state/replica watermark/tracker watermark/vectors",
     "makoredis/cluster": "node shards tickets full_disk directory/leaders directory/slot_migration directory/slots "
     "group/batched_disk group/commit_delay group/distance group/fast_path group/log_owner group/log_size group/replica "
-    "identity/levels net/inbound net/inbox net/outbox net/transport net/long_values net/long_work "
+    "identity/levels net/held net/inbound net/inbox net/outbox net/transport net/long_values net/long_work "
     "state/definitions watermark/announcer",
     "makoredis/server": "server turn/agenda turn/clock turn/timer lookup/routes lookup/keys state/conditions "
     "state/monitors state/oversize stats/counters stats/lookups sessions/* -sessions/caching "

@@ -78,6 +78,8 @@ from makoredis.version import VERSION
 LOOK_SECONDS = 0.2
 """How often a node looks at its members and its disk. It takes longer than everything else that a tick does, and
 clients' requests wait meanwhile."""
+QUIET_SECONDS: Final = 1.0
+"""A node may be quiet once no log has grown for this long."""
 CONGESTED_BYTES: Final = 64 * 1024 * 1024
 """While so much waits for the disk, clients' requests are left in their sockets. A turn may still add what it has read
 and what commands make of that; the disk thread refuses more than 256 MiB."""
@@ -134,6 +136,7 @@ class Node(Host):
         self.inbox = Inbox(self)
         self._ticked_at = self.now()
         self._look_due = 0.0
+        self._mark, self._quiet_from = -1, 0.0
         self._measured = (self.now(), time.process_time())
         self._write_count = 0
         self._unwritten_terms = 0
@@ -395,11 +398,23 @@ class Node(Host):
 
     def is_quiesced(self) -> bool:
         """Whether nothing is to be done here but to look at the peers now and then."""
-        if self.transport is None or not self.transport.is_complete():
+        return self.shards.is_idle() and self._has_no_work()
+
+    def is_quiet(self) -> bool:
+        """Whether the same holds, except that reads keep some groups awake. Those need only `beat`."""
+        mark, now = self.shards.progress_mark(), self.now()
+        if mark != self._mark:
+            self._mark, self._quiet_from = mark, now + QUIET_SECONDS
+        if now < self._quiet_from or not self.settings.quiesce_seconds:
+            return False
+        return self.shards.is_steady() and self._has_no_work()
+
+    def _has_no_work(self) -> bool:
+        if self.transport is None or not self.transport.is_complete() or len(self.transport.moving) > 0:
             return False
         if self.connectivity.is_measuring or self.connectivity.slowness.score or not self.disk.is_idle:
             return False
-        if not (self.shards.is_idle() and self.catching_up.is_over) or self.resizer.is_busy():
+        if not self.catching_up.is_over or self.resizer.is_busy():
             return False
         return not self.keepers.is_busy() and self.full_disk.refusal is None and self.disk.state is DiskState.RUNNING
 
@@ -482,10 +497,14 @@ class Node(Host):
             for core in self.cores().values():
                 limit_lease(core.state, ticks)
 
-    def tick(self) -> None:
-        """About `tick_seconds` have passed."""
+    def beat(self) -> None:
+        """The part of a tick that a quiet node needs too, beside `account_time`."""
         self.outbox.tick()
         self.keepalives.tick()
+
+    def tick(self) -> None:
+        """About `tick_seconds` have passed, or more on a quiet node."""
+        self.beat()
         if self.transport is not None:
             for peer in self.transport.take_moving():
                 self.note_alive(peer, is_working=False)

@@ -51,6 +51,7 @@ from makoredis.cluster.watermark.freshness import Freshness
 from makoredis.cluster.watermark.in_doubt import end_epoch_if_in_doubt
 from makoredis.cluster.watermark.replicated import Replicated
 from makoredis.consensus.messages import Wake, encode_message
+from makoredis.consensus.quiesce import is_steady
 from makoredis.consensus.types import Configuration
 from makoredis.data.access import Access
 from makoredis.data.keyspace import Keyspace
@@ -329,6 +330,8 @@ class Shards:
     def tick_cores(self, elapsed: int) -> None:
         self._is_stirred = True
         for replica in self.groups.values():
+            if elapsed > 1 and not replica.is_leader and 0 < replica.core.state.election_elapsed <= 2:
+                replica.tick(1)  # a quiet node sleeps for two ticks, and both came after the leader was last heard
             replica.tick(elapsed)
         self.announcer.tick(self.turn_began)  # leaves with the heartbeats
 
@@ -764,11 +767,22 @@ class Shards:
 
     def is_idle(self) -> bool:
         """Whether all shards are quiesced, and nothing here waits for time to pass."""
-        if len(self.leaders.quiesced) < len(self.groups) or len(self.coordinator) or self.sessions.untold_count():
+        return len(self.leaders.quiesced) >= len(self.groups) and self.is_steady()
+
+    def progress_mark(self) -> int:
+        """Returns a number that changes when a log grows, here or elsewhere, or a role changes."""
+        mark = self.knowledge.highest_ts + self.roster.role_changes
+        for replica in self.groups.values():
+            mark += replica.core.state.log.last_index
+        return mark
+
+    def is_steady(self) -> bool:
+        """Whether each group is quiesced or only exchanges heartbeats, and nothing here waits for time to pass."""
+        if len(self.coordinator) or self.sessions.untold_count():
             return False
         for replica in self.groups.values():
-            participant = replica.participant
-            if replica.core.quiesced() is None:
+            participant, state = replica.participant, replica.core.state
+            if state.is_quiesced != (replica.shard in self.leaders.quiesced) or not is_steady(state):
                 return False
             if participant is not None and (
                 participant.owes_answers()

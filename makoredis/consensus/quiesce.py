@@ -72,6 +72,16 @@ def on_wake(state: RaftState, sender: NodeId, message: Wake) -> None:
         heartbeat.broadcast(state)
 
 
+def is_steady(state: RaftState) -> bool:
+    """Whether the group is quiesced, or nothing but heartbeats goes on in it, as far as this replica knows."""
+    if state.is_quiesced or state.leader is None:
+        return state.leader is not None
+    if state.is_leader:
+        return _is_idle(state)
+    is_led = state.election_elapsed <= 2 * state.config.heartbeat_ticks
+    return is_led and state.log.last_index == state.log.applied_index
+
+
 def _is_idle(state: RaftState) -> bool:
     log = state.log
     if state.transfer_to is not None or state.waiting_reads or state.change_pending or _is_to_hand_over(state):

@@ -541,9 +541,23 @@ class Server(Stages):
         self.conditions.refresh()
 
     def is_idle(self) -> bool:
-        """Whether nothing waits for time to pass, but deadlines."""
+        """Whether all groups are quiesced, and nothing waits for time to pass, but deadlines."""
+        return self.node.is_quiesced() and self._has_no_work()
+
+    def is_quiet(self) -> bool:
+        """Whether `beat` is enough for now: the same holds, except that reads keep some groups awake."""
+        return self.node.is_quiet() and self._has_no_work()
+
+    def beat(self) -> None:
+        """A turn that only keeps the heartbeats going."""
+        self.begin_turn()
+        self.node.beat()
+        self.end_turn()
+        self.reactor.flush()
+
+    def _has_no_work(self) -> bool:
         waits = self.clients.waits
-        if waits.count(Wait.SAVE) or self.waits.queues or self.reclaimer.is_running or not self.node.is_quiesced():
+        if waits.count(Wait.SAVE) or self.waits.queues or self.reclaimer.is_running:
             return False
         if self.router.is_waiting() or self.settings.is_waiting() or self.node.jobs.ready:
             return False

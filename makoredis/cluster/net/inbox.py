@@ -168,6 +168,7 @@ class Inbox:
         self.node.clients.peer_gone(peer)
 
     def peer_lost(self, peer: NodeId) -> None:
+        self.node.outbox.peer_lost(peer)
         self.node.wake()
         for core in self.node.cores().values():
             core.unreachable(peer)

@@ -29,6 +29,11 @@ def take_keepalives(sock: socket.socket) -> bytes:
     return receive(count) if count else b""
 
 
+def _is_python(executable: str | None) -> bool:
+    """In a frozen program or an embedding server, `sys.executable` is that program."""
+    return os.path.basename(executable or "").startswith("python")
+
+
 class Keepalives:
     """Runs the process from the first peer's call on, and starts another one if it ends or does not read."""
 
@@ -44,7 +49,11 @@ class Keepalives:
         self._process: subprocess.Popen[bytes] | None = None
         self._control: socket.socket | None = None
         self._ticks_fd = -1
-        self._started_at = -inf
+        self._start_due = inf
+
+    def enable(self) -> None:
+        """Allows the process, once the event loop runs."""
+        self._start_due = -inf
 
     def add(self, peer: NodeId, sock: socket.socket) -> None:
         """Has keepalives sent on the connection that a peer has dialled."""
@@ -61,7 +70,7 @@ class Keepalives:
         try:
             if self._process is not None:
                 os.write(self._ticks_fd, b".")
-            elif self._sockets and self._now() >= self._started_at + RESTART_SECONDS:
+            elif self._sockets and self._now() >= self._start_due:
                 self._start()
         except OSError as error:
             self._fail(error)
@@ -76,7 +85,11 @@ class Keepalives:
         self._process = self._control = None
 
     def _start(self) -> None:
-        self._started_at = self._now()
+        if getattr(sys, "frozen", False) or not (_is_python(sys.executable) and os.path.isfile(watcher.__file__)):
+            self._start_due = inf
+            self._log("warning", "no Python interpreter for the keepalive process: long commands may cause elections")
+            return
+        self._start_due = self._now() + RESTART_SECONDS
         self._control, other_end = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
         self._control.setblocking(False)
         command = [sys.executable, "-I", "-S", watcher.__file__, str(os.getpid()), str(self._period_seconds)]

@@ -4,8 +4,7 @@ those that others have dialled: `callers`.
 All messages of a turn for a peer leave as one frame; long ones leave in pieces, and others pass them
 (`chunked_stream`). Apart from that a connection delivers in order and without gaps, or it ends: queues are bounded, and
 a peer whose queue overflows is hung up on. Consensus repeats what matters, and forwarded requests are sent again when a
-connection is new. What may wait for a moment is kept back until something comes that may not, or `release` says so. A
-peer that does not answer is dialled again after a pause that doubles up to `BACKOFF_SECONDS_MAX`.
+connection is new. A peer that does not answer is dialled again after a pause that doubles up to `BACKOFF_SECONDS_MAX`.
 
 While nodes go over to TLS one by one it is optional: callers are taken with it and without, and a peer is called with
 it first, and without if that fails.
@@ -81,8 +80,6 @@ class _Link:
         self.state = "down"
         """down, dialling, greeting (the TLS handshake is under way), on trial (`_up`) or up."""
         self.out: list[bytes] = []
-        self.is_held = False
-        """Whether everything in `out` may wait."""
         self.queue: deque[tuple[float, bytes | memoryview]] = deque()
         """Frames, or what is left of the first, with the time before which they may not leave."""
         self.queued_bytes = 0
@@ -173,8 +170,6 @@ class Transport:
         self.links: dict[NodeId, _Link] = {}
         self._unflushed: dict[NodeId, _Link] = {}
         """Those that may have something in `out`, so that a turn does not cost more with more peers."""
-        self._is_due = False
-        """Whether any of it may not wait."""
         self._numbers = count(hello.incarnation)  # others may still know what an earlier process has lent
         self.guests: set[NodeId] = set()
         """Nodes that called and are no members: they are dialled as long as their call lasts."""
@@ -182,10 +177,6 @@ class Transport:
         """What was said of peers that were refused, and when."""
         self._refusals: dict[NodeId, dict[tuple[str, int], str]] = {}
         """By member and address, why this node's calls have been refused since that member's last call."""
-        self.held_at = 0.0
-        """When the first of the messages that wait was sent; 0: none waits, for all that is known."""
-        self.held_last_at = 0.0
-        """When the last one was."""
         self.dropped = 0
         """Messages for a peer that could not be reached."""
         self.moving: set[NodeId] = set()
@@ -264,7 +255,6 @@ class Transport:
         encoded: bytes,
         *,
         head: bytes = b"",
-        may_wait: bool = False,
         lane: Hashable = None,
         lends: bool = False,
     ) -> None:
@@ -272,7 +262,6 @@ class Transport:
 
         Args:
             head: the beginning of a message whose rest is a long entry of the log. That is not copied then.
-            may_wait: whether `flush` may keep it back until `release`, or until there is something that may not wait.
             lane: what has to arrive in order with it, even if that is long (`chunked_stream`).
             lends: whether the peer may soon have long parts of it to send.
         """
@@ -288,13 +277,8 @@ class Transport:
                 link.lanes.put_with_gaps(lane, head, encoded, self._due(link), self.callers.assembly(node))
             self._write_lanes(link)
             return
-        link.is_held = may_wait and (link.is_held or not link.out)
         link.out.append(encoded)
         self._unflushed[node] = link
-        self._is_due = self._is_due or not link.is_held
-        if link.is_held:
-            self.held_last_at = self.now()
-            self.held_at = self.held_at or self.held_last_at
 
     def send_ahead(self, node: NodeId, value: bytes, *, is_kept: bool = False) -> int:
         """Sends a long value that an entry of the log will have, while others pass it.
@@ -341,7 +325,6 @@ class Transport:
     def _prepare_lanes(self, link: _Link) -> None:
         assert link.sock is not None
         self._end_frame(link)
-        link.is_held = False
         if not link.lanes.by_name:
             _keep_short(link.sock, PIECE_BYTES)
 
@@ -356,17 +339,6 @@ class Transport:
         """Whether something of a lane has yet to leave."""
         link = self.links.get(node)
         return link is not None and lane in link.lanes.by_name
-
-    def holds(self, node: NodeId) -> bool:
-        """Whether something for a node is kept back."""
-        link = self.links.get(node)
-        return link is not None and link.is_held
-
-    def release(self) -> None:
-        """Nothing may wait any longer: the next `flush` sends everything."""
-        self.held_at, self._is_due = 0.0, True
-        for link in self._unflushed.values():
-            link.is_held = False
 
     def is_up(self, node: NodeId) -> bool:
         link = self.links.get(node)
@@ -394,13 +366,11 @@ class Transport:
 
     def flush(self) -> None:
         """Ends the turn: one frame per peer."""
-        if not self._is_due:
+        if len(self._unflushed) == 0:
             return
-        links, self._unflushed, self._is_due = self._unflushed, {}, False
+        links, self._unflushed = self._unflushed, {}
         for link in links.values():
-            if link.is_held:
-                self._unflushed[link.node] = link
-            elif link.out:
+            if link.out:
                 self._end_frame(link)
                 if link.queued_bytes > QUEUE_BYTES_MAX and _waiting_bytes(link) > QUEUE_BYTES_MAX:
                     self._down(link, "it reads too slowly")
@@ -652,7 +622,6 @@ class Transport:
         link.queued_bytes = 0
         link.lanes = Lanes(self._numbers)
         link.out.clear()
-        link.is_held = False
         if refusal is not None:
             self._report_refusal(link, refusal)
         if was_up:

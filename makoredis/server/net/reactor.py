@@ -168,6 +168,7 @@ class Reactor:
 
     async def run(self) -> None:
         """Serves until cancelled."""
+        self.node.keepalives.enable()
         disk_fd = self.node.disk_fd
         if disk_fd is not None:
             self.epoll.register(disk_fd, select.EPOLLIN)

@@ -15,6 +15,10 @@ MEMBER_TICK_SECONDS = 0.05
 """A node with peers ticks at least this often. Ticks with the period of a CPU limit would never be late."""
 IDLE_TICK_SECONDS = 1.0
 """The same while the groups of this node are quiesced and nothing waits here."""
+QUIET_SHARE = 0.85
+"""A quiet node ticks at its first beat after this share of that time (docs/adr/0266)."""
+SLOW_BEAT_ELECTION_TICKS = 10
+"""With an election timeout of at least this many ticks, a quiet node beats at every second one."""
 
 
 class Schedule(Protocol):
@@ -25,6 +29,12 @@ class Schedule(Protocol):
     def is_idle(self) -> bool:
         """Whether nothing waits for time to pass, but deadlines."""
         ...
+
+    def is_quiet(self) -> bool:
+        """Whether `beat` is enough in place of a tick."""
+        ...
+
+    def beat(self) -> None: ...
 
     def next_deadline_ms(self) -> int | None: ...
 
@@ -47,6 +57,9 @@ class Timer:
         self._now: Callable[[], float] = monotonic
         """Trio's clock, as soon as that runs."""
         self._next_tick = 0.0
+        self._beat_ticks = 2 if node.settings.election_ticks >= SLOW_BEAT_ELECTION_TICKS else 1
+        self._quiet_until = 0.0
+        """When a tick is due even if the node is quiet."""
         self.is_idle = False
         """Whether the next tick is far away; whoever has a turn meanwhile looks again."""
         self.has_delays = bool(node.settings.peer_delay_seconds or node.settings.region_delay_seconds)
@@ -95,12 +108,20 @@ class Timer:
         if is_tick:
             self.node.measure_delay(now - self._next_tick)
             self._next_tick = now + self._tick_seconds()
+            if now < self._quiet_until and not self.is_idle and self.schedule.is_quiet():
+                self._next_tick = now + self._beat_ticks * self._tick_seconds()
+                self.schedule.beat()
+                return
+            self._quiet_until = now + QUIET_SHARE * self._idle_seconds()
         self.schedule.timer_turn(is_tick=is_tick)
         if is_tick and self.schedule.is_idle():
             self.is_idle = True
-            self._next_tick = now + min(IDLE_TICK_SECONDS, self.node.quiescence.state_seconds)
+            self._next_tick = now + self._idle_seconds()
         elif self.is_idle:
             self.look_again()
+
+    def _idle_seconds(self) -> float:
+        return min(IDLE_TICK_SECONDS, self.node.quiescence.state_seconds)
 
     def _tick_seconds(self) -> float:
         return min(MEMBER_TICK_SECONDS if self.node.is_replicated else TICK_SECONDS, self.node.settings.tick_seconds)

@@ -2,6 +2,7 @@
 
 import select
 import socket
+import sys
 import time
 from contextlib import closing
 
@@ -34,6 +35,7 @@ def watched():
     keepalives = Keepalives(0.1, lambda: clock[0], lambda level, text: lines.append(text))
     here, there = socket.socketpair()
     with here, there, closing(keepalives):
+        keepalives.enable()
         keepalives.add(PEER, here)
         keepalives.tick()
         yield keepalives, here, there, clock, lines
@@ -69,3 +71,15 @@ def test_a_process_that_has_ended_is_replaced(watched):
     keepalives.tick()
     work_until_readable(there)
     assert take_keepalives(there).startswith(FIRST)
+
+
+def test_a_program_that_embeds_python_is_not_started_again(monkeypatch):
+    monkeypatch.setattr(sys, "executable", "/usr/bin/uwsgi")
+    lines = []
+    keepalives = Keepalives(0.1, time.monotonic, lambda level, text: lines.append(text))
+    keepalives.enable()
+    with socket.socket() as sock:
+        keepalives.add(PEER, sock)
+        keepalives.tick()
+        keepalives.tick()
+    assert keepalives._process is None and len(lines) == 1

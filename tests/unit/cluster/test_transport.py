@@ -131,32 +131,14 @@ def received(parser: RequestParser, other: socket.socket) -> list[list[bytes]]:
     return []
 
 
-def test_what_may_wait_leaves_in_order_with_what_may_not() -> None:
+def test_the_messages_of_a_turn_leave_in_one_frame() -> None:
     with connected() as (transport, parser, other):
         received(parser, other)
-        transport.send_encoded(NodeId(2), b"a", may_wait=True)
-        transport.flush()
-        transport.send_encoded(NodeId(2), b"b", may_wait=True)
-        transport.flush()
-        assert transport.held_at
-        assert received(parser, other) == []
-        transport.send_encoded(NodeId(2), b"c")
-        transport.flush()
-        assert received(parser, other) == [[b"a", b"b", b"c"]]
-
-
-def test_what_waits_leaves_when_it_is_released() -> None:
-    with connected() as (transport, parser, other):
-        received(parser, other)
-        transport.send_encoded(NodeId(2), b"a", may_wait=True)
-        transport.release()
-        assert not transport.held_at
-        transport.flush()
-        assert received(parser, other) == [[b"a"]]
+        transport.send_encoded(NodeId(2), b"a")
         transport.send_encoded(NodeId(2), b"b")
-        transport.send_encoded(NodeId(2), b"c", may_wait=True)
+        assert received(parser, other) == []
         transport.flush()
-        assert received(parser, other) == [[b"b", b"c"]], "it does not wait alone"
+        assert received(parser, other) == [[b"a", b"b"]]
 
 
 def received_until(transport: Transport, other: socket.socket, last: bytes) -> list[bytes]:
@@ -418,7 +400,7 @@ def test_a_long_value_is_sent_as_it_is_in_order_with_the_rest() -> None:
     encoded, payload = encode_long(2, request)
     assert payload is value
     with connected() as (transport, _, other):
-        transport.send_encoded(NodeId(2), b"a", may_wait=True)
+        transport.send_encoded(NodeId(2), b"a")
         transport.send_encoded(NodeId(2), payload, head=encoded, lane="log")
         transport.send_encoded(NodeId(2), b"b", lane="log")
         transport.flush()
