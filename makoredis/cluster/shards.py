@@ -330,7 +330,7 @@ class Shards:
     def tick_cores(self, elapsed: int) -> None:
         self._is_stirred = True
         for replica in self.groups.values():
-            if elapsed > 1 and not replica.is_leader and 0 < replica.core.state.election_elapsed <= 2:
+            if elapsed > 1 and not replica.is_leader and 0 < replica.core.state.election_elapsed <= 4:
                 replica.tick(1)  # a quiet node sleeps for two ticks, and both came after the leader was last heard
             replica.tick(elapsed)
         self.announcer.tick(self.turn_began)  # leaves with the heartbeats

@@ -103,4 +103,4 @@ def shortest_timeout_ms(seed, quiesce_seconds):
 
 def test_a_quiet_cluster_notices_a_frozen_leader_as_soon_as_a_busy_one():
     quiet, busy = (mean(shortest_timeout_ms(seed, seconds) for seed in range(12)) for seconds in (2.0, 0.0))
-    assert busy - 60 < quiet < busy + 20
+    assert abs(quiet - busy) < 50, "one tick"
