@@ -30,8 +30,7 @@ def messages_per_set(world: World, node: int) -> float:
 @pytest.mark.parametrize("which", [0, 1])
 @pytest.mark.parametrize(("kind", "shard"), [(World, 1), (SpreadWorld, 3)])
 def test_the_node_that_forwards_is_the_one_that_acknowledges(kind: type[World], shard: int, which: int) -> None:
-    """Request, two entries, acknowledgement, commit index and result; the rest is periodic. As a spare, the node would
-    get each entry with the result, and add an acknowledgement and a commit index."""
+    """Request, entry, acknowledgement and result. The rest is periodic, or goes to the spare with several entries."""
     world = kind()
     followers = [process.id for process in world.up() if process is not world.leader(shard)]
-    assert 6 <= messages_per_set(world, followers[which]) < 7.5
+    assert 4 <= messages_per_set(world, followers[which]) < 5.5
