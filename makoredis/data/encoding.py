@@ -17,7 +17,6 @@ from makoredis.data.rdb.module import read_module, write_module
 from makoredis.data.rdb.reader import Reader
 from makoredis.data.rdb.writer import Writer
 from makoredis.data.values import Array, Hash, List, ModuleValue, Set, SortedSet, Stream, Value
-from makoredis.data.values.array import array_of
 from makoredis.data.values.module import BYTES_PER_ELEMENT
 from makoredis.data.values.packed import BYTE
 from makoredis.data.values.page import Page
@@ -178,6 +177,13 @@ def _hash_with_deadlines(fields: dict[bytes, bytes], deadlines: dict[bytes, int]
     return value
 
 
+def _decode_array(body: bytes) -> Array:
+    indexes, elements, cursor = _unpack_array(body)
+    value = Array(cursor)
+    value.extend(indexes, elements)
+    return value
+
+
 def _decode_moved(body: bytes) -> Value:
     value = decode_value(body[1:])
     assert isinstance(value, Hash | List | Set | SortedSet)
@@ -194,7 +200,7 @@ _DECODERS: dict[bytes, Any] = {
     b"z": lambda body: SortedSet(_unpack_scores(body)),
     b"Z": lambda body: SortedSet.in_order(*_unpack_ordered(body)),
     b"x": decode_stream,
-    b"a": lambda body: array_of(*_unpack_array(body)),
+    b"a": _decode_array,
     b"m": lambda body: read_module(Reader(BytesIO(), body)),
     b"f": _decode_moved,
     b"p": decode_excerpt,

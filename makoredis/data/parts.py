@@ -295,7 +295,7 @@ def _extend(value: Value | None, body: bytes) -> None:
     elif isinstance(value, Hash):
         value.extend(dict(zip(*_unpack_pairs(body))))
     elif isinstance(value, Array):
-        value.put_all(*_unpack_indexed(body))
+        value.extend(*_unpack_indexed(body))
     else:
         assert isinstance(value, Stream)
         for node in _unpack_nodes(body):

@@ -98,7 +98,7 @@ class ArrayRepack(Wire, tag=127):
         value = _array_at(space, self.db, self.key)
         kept = value.tail(self.last, self.count_max)
         undo = _Unpack(self.db, self.key, value.remove(0, INDEX_MAX), value.cursor)
-        value.put_all(range(len(kept)), kept)
+        value.extend(list(range(len(kept))), kept)
         value.cursor = len(kept)
         return undo
 

@@ -150,6 +150,18 @@ class Array:
         """Sets elements in the given order, and returns those that were there."""
         return [self.put(index, element) for index, element in zip(indexes, elements, strict=True)]
 
+    def extend(self, indexes: list[int], elements: list[bytes]) -> None:
+        """Adds elements at ascending indexes above all present ones, a slice at a time."""
+        start = 0
+        while start < len(indexes):
+            number = indexes[start] // SLICE_SIZE
+            stop = bisect_left(indexes, (number + 1) * SLICE_SIZE, start)
+            part, some = self._own(number), elements[start:stop]
+            part.offsets.extend([index % SLICE_SIZE for index in indexes[start:stop]])
+            part.elements += some
+            self._note(part, len(some), sum(map(len, some)))
+            start = stop
+
     def remove(self, first: int, last: int) -> Removed:
         """Removes the elements from `first` to `last`. Returns them, for `put_back`."""
         removed: Removed = []
