@@ -50,7 +50,7 @@ from makoredis.server.sessions.modes import Port
 from makoredis.server.sessions.request import ALONE, FETCHED, HOME, SHARED, SIGNED, WHOLE, Request
 from makoredis.server.sessions.session import Session
 from makoredis.server.state.conditions import Conditions
-from makoredis.server.state.outage import UNKNOWN_OUTCOME
+from makoredis.server.state.outage import UNKNOWN_OUTCOME, blocking_seconds
 from makoredis.txn.coordinator.attempt import Finished, Verdict
 from makoredis.txn.messages import Part
 from makoredis.txn.shard.output import Reply
@@ -125,7 +125,7 @@ class Router:
         if kinds & SCRIPT and not request.seed and not self.slots.table.sole_shard:
             request.set_seed(1 + self.node.rng.getrandbits(SEED_BITS))
         if is_rare or kinds & ANYWHERE or request.mode or (kinds & SCRIPT and self.conditions.monitors.sessions):
-            if session.reads_here and kinds & BLOCKING and len(request.routes) == 1:
+            if session.reads_here and kinds & BLOCKING and _may_wait(request):
                 request.set_write(True)  # a snapshot may lack what its leader has woken it for
             hold = self.hold
             if hold is not None and session.reads_here and not kinds & BLOCKING and hold(session):
@@ -600,6 +600,11 @@ class Router:
         self.scheduler.tick()
         self.requests.fast_path.tick()
         self.leader.tick()
+
+
+def _may_wait(request: Request) -> bool:
+    """Returns whether a request is one command that may block, unlike an XREAD without BLOCK."""
+    return len(request.routes) == 1 and blocking_seconds(request.routes[0].row, request.commands[0]) is not None
 
 
 def _cut_to_fetch(session: Session) -> None:
