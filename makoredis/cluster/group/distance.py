@@ -6,6 +6,8 @@ FAR_SECONDS: Final = 0.005
 """If entries are always chosen so much later than this leader has written them, it is the way that takes the time."""
 SAMPLES: Final = 16
 """The shortest of so many waits counts: on a busy machine some are long, but never all."""
+UNSUPPORTED_MAX: Final = 64
+"""After this many appends without a report of its disk, a follower takes its leader to be near again."""
 
 
 class Distance:

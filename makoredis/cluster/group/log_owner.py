@@ -12,11 +12,11 @@ from makoredis.base.ids import Index, NodeId, ShardId, Term
 from makoredis.base.record import changed
 from makoredis.base.uptime import monotonic
 from makoredis.cluster.group.commit_delay import Gathering
-from makoredis.cluster.group.distance import Distance
+from makoredis.cluster.group.distance import UNSUPPORTED_MAX, Distance
 from makoredis.cluster.group.log_size import LogSize
 from makoredis.cluster.group.synced_index import SyncedIndex
 from makoredis.consensus.core import Outgoing
-from makoredis.consensus.messages import Heartbeat, Message
+from makoredis.consensus.messages import Append, Heartbeat, Message
 from makoredis.consensus.raft import Raft
 from makoredis.consensus.ready import Ready
 from makoredis.consensus.types import Entry, HardState
@@ -112,6 +112,8 @@ class LogOwner:
         self.distance = Distance()
         self.knows_early = False
         """Whether this follower may know what is chosen before its leader does (`consensus.support`)."""
+        self._unsupported_count = 0
+        """This many appends have come since the leader last said how far its own disk is."""
         self.is_commit_deferred = False
         """Whether followers are not told yet what is chosen (`Raft.defer_commit`)."""
         self.is_overfull = False
@@ -128,7 +130,10 @@ class LogOwner:
     def step(self, sender: NodeId, message: Message) -> None:
         """A replica of another node says something."""
         if type(message) is Heartbeat and message.supported:
-            self.knows_early = True
+            self.knows_early, self._unsupported_count = True, 0
+        elif self.knows_early and type(message) is Append:
+            self._unsupported_count += 1
+            self.knows_early = self._unsupported_count < UNSUPPORTED_MAX
         self.core.step(sender, message)
 
     def _written(self, last: Entry | None, cut_count: int, messages: list[Outgoing]) -> None:

@@ -153,6 +153,7 @@ READS = {
     "time": "GET a / TTL c",
     "script": "EVAL_RO return{redis.call('GET',KEYS[1]),redis.call('GET',KEYS[2])} 2 a c",
     "watch": "WATCH a c / MULTI / GET a / GET c / EXEC",
+    "streams": "READONLY / XREAD STREAMS {a}s {c}s 0 0",
     "values": "MGET a c / SUNION {a}s {c}s / DBSIZE",
 }
 
@@ -284,3 +285,13 @@ def test_a_node_takes_its_own_pause_for_no_silence_of_its_peers():
     assert [each.stage.name for each in world.participant(1).prepared.values()] == ["PROPOSED"]
     world.until(lambda: replies(client))
     assert coordinator(world).attempts == attempts
+
+
+def test_rounds_return_when_the_leaders_no_longer_seem_far():
+    """An overload delays the followers as a long way does."""
+    world = SpreadWorld()
+    for message_ms, is_near in ((10, False), (0.1, True)):
+        world.message_us = int(message_ms * MS)
+        for _ in range(110):
+            world.ask(1, "MSET a 1 b 1 c 1")
+        assert coordinator(world).are_shards_near == is_near
