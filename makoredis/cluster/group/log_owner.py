@@ -16,7 +16,7 @@ from makoredis.cluster.group.distance import UNSUPPORTED_MAX, Distance
 from makoredis.cluster.group.log_size import LogSize
 from makoredis.cluster.group.synced_index import SyncedIndex
 from makoredis.consensus.core import Outgoing
-from makoredis.consensus.messages import Append, Heartbeat, Message
+from makoredis.consensus.messages import AppendRequest, Heartbeat, Message
 from makoredis.consensus.raft import Raft
 from makoredis.consensus.ready import Ready
 from makoredis.consensus.types import Entry, HardState
@@ -131,7 +131,7 @@ class LogOwner:
         """A replica of another node says something."""
         if type(message) is Heartbeat and message.supported:
             self.knows_early, self._unsupported_count = True, 0
-        elif self.knows_early and type(message) is Append:
+        elif self.knows_early and type(message) is AppendRequest:
             self._unsupported_count += 1
             self.knows_early = self._unsupported_count < UNSUPPORTED_MAX
         self.core.step(sender, message)
