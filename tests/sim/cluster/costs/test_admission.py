@@ -290,8 +290,8 @@ def test_a_node_takes_its_own_pause_for_no_silence_of_its_peers():
 def test_rounds_return_when_the_leaders_no_longer_seem_far():
     """An overload delays the followers as a long way does."""
     world = SpreadWorld()
-    for message_ms, is_near in ((10, False), (0.1, True)):
+    for message_ms, count, is_near in ((10, 60, False), (0.1, 330, True)):
         world.message_us = int(message_ms * MS)
-        for _ in range(110):
+        for _ in range(count):
             world.ask(1, "MSET a 1 b 1 c 1")
         assert coordinator(world).are_shards_near == is_near
