@@ -177,6 +177,14 @@ class Scheduler:
             elif session.request.errand is None or session in queued:
                 end(session, False)
 
+    def undecided(self, sessions: list[Session]) -> list[Session]:
+        """Returns those of these sessions whose requests certainly have no effect if the sessions end now."""
+        plans = [each.plan for each in self.coordinator.in_flight() if not each.may_have_written()]
+        own = {plan.ticket for plan in plans if not plan.is_independent}  # only these still have to pass `_combine`
+        bound = [each for group in self._begun if group.is_shared or group not in own for each in group.members]
+        kept = {each.session for each in (*bound, *self.ended) if each.is_live()}
+        return [each for each in sessions if each not in kept and each.request.errand is None]
+
     # -- one group
 
     def begin(self) -> None:

@@ -432,6 +432,8 @@ class Router:
     def end_turn(self) -> None:
         """Sends this turn's requests and hands out results, until nothing is left to do."""
         shards, requests = self.shards, self.requests
+        if len(self.clients.closing) > 0:
+            self._recall_closing()
         if requests.queued:
             requests.flush()
         shards.gather(self.node.now)
@@ -446,6 +448,14 @@ class Router:
             if not self.has_work() and not shards.coordinator.has_output():
                 return
             requests.flush()
+
+    def _recall_closing(self) -> None:
+        """Ends the closing sessions whose transactions over several shards have not been decided."""
+        closing = self.clients.closing
+        closing[:] = [each for each in closing if each.closed_reason is None]
+        scheduled = [each for each in closing if each.request.state is State.SCHEDULED]
+        for session in self.scheduler.undecided(scheduled) if scheduled else []:
+            self.clients.end(session, "closed")
 
     def _take_results(self) -> None:
         leader, requests, scheduler, shards = self.leader, self.requests, self.scheduler, self.shards

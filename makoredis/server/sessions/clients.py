@@ -38,6 +38,8 @@ class ClientTable:
         self.waits = WaitTable(self.by_id, now, wake_at)
         self.read_ahead_bytes = 0
         """While a client's request runs, input beyond this stays in its socket; 0: only commands are counted."""
+        self.closing: list[Session] = []
+        """The sessions whose close waits for a request. The router drops those that it can still recall."""
         self.resumed: list[Session] = []
         self.deferred: list[Callable[[], None]] = []
         self.held_replies: list[tuple[Session, bytes, float]] = []
@@ -110,7 +112,9 @@ class ClientTable:
         wait = session.wait
         if wait.reason is None or not RULES[wait.reason].owes_reply or session.request.has_never_left():
             self.end(session, reason)
-        elif wait.job is not None:
+            return
+        self.closing.append(session)
+        if wait.job is not None:
             wait.job.recall()
 
     def close_now(self, session: Session, reason: str) -> None:

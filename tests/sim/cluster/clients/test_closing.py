@@ -7,14 +7,17 @@ from makoredis.server.request.deadlines import Deadlines
 from makoredis.server.request.in_flight import Requests
 from makoredis.server.request.waits import Waits
 from makoredis.server.sessions.wait import WaitTable
-from tests.sim.cluster.world import World, replies
+from tests.sim.cluster.world import World, replies, requests
 
 ENDINGS = {
     "kill": "CLIENT KILL USER worker",
     "kill in a block": "MULTI / CLIENT KILL USER worker / EXEC",
     "deleted user": "ACL DELUSER worker",
 }
-POPS = ["BLPOP a 0", "BLPOP b a 0", "LPOP a", "LMPOP 2 b a LEFT", "EVAL return(redis.call('LPOP',KEYS[1])) 1 a"]
+POPS = [
+    *("BLPOP a 0", "BLPOP b a 0", "LPOP a", "LMPOP 2 b a LEFT", "MULTI / LPOP a / LPOP b / EXEC"),
+    "EVAL return(redis.call('LPOP',KEYS[1])) 1 a",
+]
 
 
 @pytest.mark.parametrize("pop", POPS)
@@ -24,14 +27,14 @@ def test_no_ending_loses_a_job(ending, pop):
     node = world.follower(world.node(1).node.shards.slots.shard_of(b"a")).id
     world.ask(node, "ACL SETUSER worker on >secret ~* +@all")
     world.message_us, delivered = 3000, 0
-    for delay_ms in (0, 1, 4, 8, 14):
+    for delay_ms in (0, 1, 4, 8, 14, 25):
         world.ask(node, "ACL SETUSER worker on >secret ~* +@all", "DEL a", "RPUSH a job")
         worker = world.send(node, "AUTH worker secret")
         world.run(5)
         if ending == "deleted user":  # its commit comes first
             closer = world.send(node, ENDINGS[ending])
             world.run(delay_ms)
-        worker.say(pop.encode().split())
+        worker.say(*requests(pop))
         if ending != "deleted user":
             world.run(delay_ms)
             closer = world.send(node, *ENDINGS[ending].split(" / "))
