@@ -13,8 +13,7 @@ from makoredis.search.aggregation.steps import Apply, Arrange, Count, Filter, Gr
 
 _ROWS_MAX: Final = 2**31
 _SORT_KEYS_MAX: Final = 8
-_STEPS_MAX: Final = 1000
-"""Each step wraps the iterator of the one before, so very many would overflow the stack."""
+_STEPS_MAX: Final = 10_000
 _UINT32_MAX: Final = 2**32 - 1
 
 

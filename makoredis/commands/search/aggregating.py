@@ -20,6 +20,7 @@ from makoredis.commands.search.rows import SCORE, Reader, with_arrays
 from makoredis.data.access import Access
 from makoredis.search.aggregation.packed import PackedColumn
 from makoredis.search.aggregation.steps import (
+    NESTED_STEPS_MAX,
     Apply,
     Arranged,
     Count,
@@ -144,8 +145,10 @@ class Plan:
     def run(self, documents: Rows, progress: Progress, count: int | None = None, first: int = 0) -> Iterator[Row]:
         """Has documents go through all steps, or some of them."""
         rows = documents
-        for _, run in self._steps[first:count]:
+        for number, (_, run) in enumerate(self._steps[first:count], 1):
             rows = run(rows, progress)
+            if not number % NESTED_STEPS_MAX and isinstance(rows, Iterator):
+                rows = iter(list(rows))
         return one_by_one(rows, progress)
 
 

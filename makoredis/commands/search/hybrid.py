@@ -21,7 +21,7 @@ from makoredis.commands.search.results import Results, Shown
 from makoredis.commands.search.rows import SCORE, Reader, with_arrays
 from makoredis.data.access import Access
 from makoredis.search.aggregation.packed import PackedColumn
-from makoredis.search.aggregation.steps import Arrange, Load, Origin, Progress, Row, Source, Table
+from makoredis.search.aggregation.steps import NESTED_STEPS_MAX, Arrange, Load, Origin, Progress, Row, Source, Table
 from makoredis.search.definition import Definition, Kind, VectorForm
 from makoredis.search.query import nodes
 from makoredis.search.query.nodes import Node
@@ -87,7 +87,9 @@ class _Plan:
         """Has documents go through all steps. Returns how many the last LIMIT has met, and the results."""
         rows: Any = documents
         total = 0
-        for run, is_limit in self._runs:
+        for number, (run, is_limit) in enumerate(self._runs, 1):
+            if not number % NESTED_STEPS_MAX:
+                rows = iter(list(rows))
             if is_limit:
                 rows = [*rows]
                 total = len(rows)

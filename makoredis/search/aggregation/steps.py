@@ -80,6 +80,8 @@ class Documents(ABC):
 Rows: TypeAlias = Documents | Iterator[Row]
 Run: TypeAlias = Callable[[Rows, Progress], Rows]
 """Raises (also the iterator that it returns): ClientError."""
+NESTED_STEPS_MAX = 200
+"""Each step wraps the iterator of the one before. After so many the rows are collected, or the stack would overflow."""
 
 
 def one_by_one(rows: Rows, progress: Progress) -> Iterator[Row]:

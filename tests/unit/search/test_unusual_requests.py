@@ -40,7 +40,7 @@ def test_a_filter_on_an_invalid_path_finds_nothing(run):
 def test_requests_that_cannot_be_served_are_refused(run):
     for line, text in [
         (f"FT.CREATE v SCHEMA v {VECTOR} {2**62}", "outside acceptable bounds"),
-        ("FT.AGGREGATE games *" + " FILTER 1" * 1001, "limited to 1000 steps"),
+        ("FT.AGGREGATE games *" + " FILTER 1" * 10_001, "limited to 10000 steps"),
         ("FT.ADD games game:0 1 REPLACE FIELDS", "FIELD VALUE pairs"),
     ]:
         with pytest.raises(ClientError, match=text):
