@@ -119,7 +119,7 @@ def test_conditions(client: Client, condition: str, old: int | None, results: li
         ("HSETEX k FIELDS 2 a 1 b", "ERR wrong number of arguments for 'hsetex' command"),
         ("HSETEX k FIELDS 1 a 1 KEEPTTL", "ERR wrong number of arguments for 'hsetex' command"),
         ("HSETEX k FIELDS 0 a 1", "ERR invalid number of fields"),
-        ("HSETEX k NX FIELDS 1 a 1", "ERR unknown argument: NX"),
+        ("HSETEX k GT FIELDS 1 a 1", "ERR unknown argument: GT"),
         ("HSETEX k FNX EX 1 KEEPTTL", "ERR Only one of EX, PX, EXAT, PXAT or KEEPTTL arguments can be specified"),
         ("HSETEX k FNX FXX FIELDS 1 a 1", "ERR Only one of FXX or FNX arguments can be specified"),
         ("HSETEX k KEEPTTL FNX EXAT", "ERR Only one of EX, PX, EXAT, PXAT or KEEPTTL arguments can be specified"),
