@@ -1,6 +1,7 @@
 """Real nodes on small disks: production.md's sizing, and jobs that barely fit."""
 
 import os
+import shutil
 import subprocess
 import time
 from contextlib import ExitStack, contextmanager
@@ -10,7 +11,7 @@ import pytest
 from tests.cluster.archiving import ctl
 from tests.cluster.processes import ROOT, Cluster, wait_for
 from tests.cluster.release import LAST_RELEASE, UpgradableCluster, extract_release
-from tests.cluster.replication.test_snapshots import SMALL_LOG, snapshots_installed, write, write_until_cut
+from tests.cluster.replication.test_snapshots import SMALL_LOG, are_cut, snapshots_installed, write, write_until_cut
 
 MB = 10**6
 needs_root = pytest.mark.skipif(os.geteuid() != 0, reason="only root can mount a small file system")
@@ -72,8 +73,8 @@ def test_small_changes_beside_large_values_are_saved_on_a_tight_disk(tmp_path):
 
 @needs_root
 @pytest.mark.long
-@pytest.mark.parametrize(("data_mb", "log_mb"), [(400, 300), (1500, 1000)])
-def test_the_disks_of_the_manual_take_a_checkpoint_a_backup_and_a_returning_follower(tmp_path, data_mb, log_mb):
+def test_the_disks_of_the_manual_take_a_checkpoint_a_backup_and_a_returning_follower(tmp_path):
+    data_mb, log_mb = 400, 300  # the shop's 1,500 and 1,000 would take 20 GB of memory on three tmpfs
     text = (ROOT / "docs/production.md").read_text()
     assert "twice the size of the data" in text and "Add 1 GB for the log" in text and "0.4 GB of reserves" in text
     with disks(tmp_path, (2 * data_mb + log_mb + 400) * MB), Cluster(tmp_path).start() as cluster:
@@ -91,6 +92,32 @@ def test_the_disks_of_the_manual_take_a_checkpoint_a_backup_and_a_returning_foll
         leader.client().set("last", 1)
         cluster.wait_until_shown(lambda client: (client.get("last"), client.getrange("large7", 0, 0)), (b"1", b"b"))
         assert not any("refuses writes" in node.output() for node in cluster.nodes)
+
+
+@needs_root
+@pytest.mark.release
+def test_a_returning_follower_needs_room_for_one_more_copy(tmp_path):
+    limits = {"disk_ballast_bytes": 0, "disk_free_bytes_min": 64 * MB, "log_keep_bytes": MB}
+    with disks(tmp_path, 1000 * MB), Cluster(tmp_path, checkpoint_log_bytes=1000 * MB, **limits).start() as cluster:
+        leader = cluster.leader()
+        late = cluster.followers()[0]
+        fill(leader, 200, b"a")
+        save(late)
+        late.client().execute_command("MEMORY PURGE")
+        wait_for(lambda: shutil.disk_usage(late.data).used < 240 * MB, "the log is deleted")
+        known = int(late.info("raft")["raft_last_index"])
+        late.kill()
+        leave_free(late, 330 * MB)
+
+        def is_cut():
+            fill(leader, 3, b"b")
+            save(leader)
+            return are_cut([leader], known + 1)
+
+        wait_for(is_cut, "the log is cut")
+        cluster.start(late)
+        wait_for(lambda: snapshots_installed(late), "the snapshot is installed", 30)
+        assert late.info("keyspace")["db0"]["keys"] == 200
 
 
 @needs_root

@@ -30,6 +30,11 @@ def work_bytes(store: Store, written_bytes: int, live_bytes: int) -> int:
     return min(size + written_bytes, min(journal + written_bytes, WRITE_BUFFER_BYTES_MAX) + step)
 
 
+def is_compacting(store: Store) -> bool:
+    """Returns whether a flush or a compaction is about to return the space of its input."""
+    return store.is_open and store.engine.is_writing_table()
+
+
 def megabytes(size: int) -> str:
     return f"{-(-size // 10**6):,} MB"
 
@@ -97,7 +102,7 @@ class CheckpointRoom:
         """Returns whether a checkpoint may begin, or write its next batch. `follow` has to be called behind it."""
         checkpointer = self._checkpointer
         if not checkpointer.is_running:
-            self._start_bytes, self._is_short = checkpointer.written_bytes, is_short
+            self._start_bytes, self._is_short, self._is_refused = checkpointer.written_bytes, is_short, False
             self._free_before = checkpointer.store.space.free_bytes()
             return self.fits(is_short=is_short) and self._take(self._first_step())
         self._is_refused = self._written_bytes() >= self._granted_bytes and not self._take(self._step())
@@ -147,8 +152,7 @@ class CheckpointRoom:
         if left + STEP_BYTES <= self._reserved_bytes:
             self._reserved_bytes = left
             store.space.reserve(self, left)
-        # A flush or a compaction is about to return the space of its input.
-        if self._is_refused and not (checkpointer.queued_bytes or (store.is_open and store.engine.is_writing_table())):
+        if self._is_refused and not (checkpointer.queued_bytes or is_compacting(store)):
             self.abandon()
 
     def abandon(self) -> None:

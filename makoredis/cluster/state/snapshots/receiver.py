@@ -26,7 +26,7 @@ from makoredis.cluster.state.cold_rows import attach
 from makoredis.cluster.state.job_writes import JobWrites
 from makoredis.cluster.state.loading import ShardLoader
 from makoredis.cluster.state.log_files import LogPart
-from makoredis.cluster.state.room import STEP_BYTES, Loan, megabytes, work_bytes
+from makoredis.cluster.state.room import STEP_BYTES, Loan, is_compacting, megabytes, work_bytes
 from makoredis.cluster.state.snapshot_stream import read_stream
 from makoredis.cluster.state.snapshots.spool import Spool
 from makoredis.consensus.core import ChunkWrite
@@ -109,7 +109,7 @@ class SnapshotReceiver:
         if space.grant(self, size, work, may_use_ballast=may_use_ballast):
             self.problem = ""
             return True
-        if not self.problem and space.free_bytes() < size + work:
+        if not self.problem and space.free_bytes() < size + work and not is_compacting(self.store):
             self.problem = (
                 f"node {self.store.identity.node_id} needs more free disk space to install a snapshot of "
                 f"{group_name(self.host.shard)}, of which it has received {megabytes(self._spool.size)}; free disk "
