@@ -103,10 +103,15 @@ class SnapshotReceiver:
         self.host.core.chunk_stored(chunk.receipt, spool.size)
 
     def _take_space(self, size: int, written: int, *, may_use_ballast: bool) -> bool:
-        """Reserves the next step, or returns False."""
+        """Reserves the next step, or returns False.
+
+        A job that waits returns nothing soon, so its loan ends. The node then sees the shortage, and reclaims space.
+        """
         space = self.store.space
         work = min(work_bytes(self.store, size, written + size), written + size)
         if space.grant(self, size, work, may_use_ballast=may_use_ballast):
+            if self.problem:
+                self._loan.grow_to(self._spool.size)
             self.problem = ""
             return True
         if not self.problem and space.free_bytes() < size + work and not is_compacting(self.store):
@@ -116,6 +121,8 @@ class SnapshotReceiver:
                 "space"
             )
             console.log("warning", self.problem)
+            self._loan.end()
+            self.checkpoints.cleaner.has_deleted_state = True  # has the truncated log compacted
         return False
 
     def _report(self, progress: str) -> None:

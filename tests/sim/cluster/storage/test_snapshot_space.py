@@ -122,6 +122,16 @@ def test_it_goes_on_after_a_full_disk(monkeypatch, step, fails_writes):
     world.check_recovers()
 
 
+def test_a_transfer_that_waits_for_space_hides_no_shortage(monkeypatch):
+    world = Returning(monkeypatch)
+    reach(world, "receiving")
+    late, compacted = world.late, []
+    monkeypatch.setattr(late.checkpointer(), "take_dead_ranges", lambda: compacted.append(True) or [])
+    monkeypatch.setattr(late.node.store.space, "_free_bytes_min", MIB)
+    late.free_bytes = WORK_BYTES
+    world.until(lambda: late.node.full_disk.must_not_lead() and compacted, 2000)
+
+
 def test_a_transfer_that_a_new_term_ends_leaves_no_file(monkeypatch):
     world = Returning(monkeypatch)
     reach(world, "receiving")
