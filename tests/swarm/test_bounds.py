@@ -67,7 +67,7 @@ def test_requests_beside_a_fault_have_the_times_of_the_guarantees(fault):
 
 
 def test_a_failover_that_takes_too_long_is_noticed():
-    run = Waits(1, 3, fault="hang", election_ms=5000, groups=[Group("write", 4)])
+    run = Waits(1, 3, fault="hang", election_ms=5000, groups=[Group("write", 12)])
     endure = run._endure
     run._endure = lambda victim: (run.drawn.update(election_ms=500), endure(victim))
     with pytest.raises(AssertionError, match="waits too long beside a fault"):

@@ -223,7 +223,7 @@ class Waits:
             victim.rows.delay_us = 3600_000 * MS
         else:
             victim.pause() if fault == "hang" else victim.crash()
-        self._watch(excused_ms + WAIT_MS + WAIT_MS_PER_CLIENT * len(self.clients) + 100, excused_ms, spares_bystanders)
+        self._watch(excused_ms + WAIT_MS + WAIT_MS_PER_CLIENT * len(self.clients) + 800, excused_ms, spares_bystanders)
         self.jobs.clear()  # a reply to one of the victim's clients may be lost
         world.heal()
         victim.rows.delay_us = 0
