@@ -21,6 +21,8 @@ HIDDEN, FIXED = (b"write:", b"none:"), (b"read:", b"none:")
 SECRET = b"S3CR3T"
 LEFT_OUT = ("flushes", "swaps", "libraries")
 """The commands of these sections ignore key patterns, as in Redis."""
+SHOW_ENTRIES = (b"XCLAIM", b"XAUTOCLAIM")
+"""Redis asks only for the right to write, although these reply with entries."""
 CALL = b"return redis.call(unpack(ARGV))"
 ROUNDS = 4
 
@@ -103,10 +105,11 @@ def test_a_restricted_user_is_refused_as_in_redis(sides, section, seed):
         reply, expected = send(ours, words, form), send(theirs, words, form)
         after = {key: dump(admin, key) for key in keys}
         changed = [key for key in keys if key.startswith(FIXED) and before[key] != after[key]]
+        shown = [reply * (words[0] not in SHOW_ENTRIES), *(after[key] for key in keys if not key.startswith(HIDDEN))]
         found = {
             f"Redis replies {expected[:80]}": not lacks(expected) and is_refusal(reply) != is_refusal(expected),
             "a key has changed": lacks(expected) and changed,
-            "a secret shows": SECRET in reply + b"".join(after[key] for key in keys if not key.startswith(HIDDEN)),
+            "a secret shows": SECRET in b"".join(shown),
         }
         problems += [f"{words} ({form}): {reply[:80]}: {text}" for text, is_found in found.items() if is_found]
         for each in (each for each in data if before != after and not keys.isdisjoint(each)):

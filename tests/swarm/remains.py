@@ -22,7 +22,7 @@ BOUNDED = {
     "Homes._counts": "homes.WINDOW_KEYS",
     **dict.fromkeys(("Refusals.ended", "Refusals._started"), "undecided.REFUSED_MAX"),
     **dict.fromkeys(("Knowledge.closed", "Replica.facts", "Watermark.closed"), "tracker.FACTS_MAX"),
-    "Proposals._logged": "tracker.FACTS_MAX, and the other shards' elections during one leadership",
+    "Proposals._logged": "tracker.FACTS_MAX",
     **dict.fromkeys(("GoneSessions._by_incarnation", "ClosedSessions._closed"), "sessions.INCARNATIONS_MAX"),
     "Stats.errors": "counters.ERROR_CODES_MAX",
     "AclLog.entries": "acllog-max-len",
