@@ -9,7 +9,6 @@ from makoredis.commands.registry import command
 from makoredis.commands.stream_arguments import entry_reply, sorted_consumers
 from makoredis.commands.stream_lag import lag
 from makoredis.commands.streams_groups import no_such_group
-from makoredis.commands.streams_producers import information
 from makoredis.data.access import Access
 from makoredis.data.values import Stream
 from makoredis.data.values.stream import ID_MAX, id_text
@@ -79,7 +78,23 @@ def _common(access: Access, stream: Stream) -> list[tuple[Reply, Reply]]:
         (b"max-deleted-entry-id", id_text(stream.max_deleted_id)),
         (b"entries-added", stream.entries_added),
         (b"recorded-first-entry-id", id_text(stream.first_entry_id)),
-        *information(access, stream),
+        *_producer_fields(access, stream),
+    ]
+
+
+def _producer_fields(access: Access, stream: Stream) -> list[tuple[Reply, Reply]]:
+    """A stream without producers has none of these fields, because older clients refuse them."""
+    producers = stream.producers
+    if producers is None:
+        return []
+    producer_count, record_count = producers.live_counts(access.now_ms)
+    return [
+        (b"idmp-duration", producers.duration_seconds),
+        (b"idmp-maxsize", producers.size_max),
+        (b"pids-tracked", producer_count),
+        (b"iids-tracked", record_count),
+        (b"iids-added", producers.added),
+        (b"iids-duplicates", producers.duplicates),
     ]
 
 

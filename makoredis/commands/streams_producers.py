@@ -114,19 +114,3 @@ def xidmprecord(access: Access, key: bytes, producer: bytes, idempotent_id: byte
     elif known != id:
         raise ClientError("ERR IID already exists for this producer with a different stream ID")
     return OK
-
-
-def information(access: Access, stream: Stream) -> list[tuple[Reply, Reply]]:
-    """Returns the fields of XINFO STREAM. A stream without producers has none, because older clients refuse them."""
-    producers = stream.producers
-    if producers is None:
-        return []
-    producer_count, record_count = producers.live_counts(access.now_ms)
-    return [
-        (b"idmp-duration", producers.duration_seconds),
-        (b"idmp-maxsize", producers.size_max),
-        (b"pids-tracked", producer_count),
-        (b"iids-tracked", record_count),
-        (b"iids-added", producers.added),
-        (b"iids-duplicates", producers.duplicates),
-    ]
