@@ -46,6 +46,7 @@ HOT = {
     "makoredis/commands": "strings lists hashes sets sorted_sets sorted_set_pops expiry scripting arguments counters "
     "deadlines sorted_set_arguments sorted_set_ranges table geohash streams "
     "streams_read streams_groups stream_arguments stream_lag streams_pending streams_references keys string_ranges "
+    "streams_producers "
     "lists_blocking sets_combined sorted_set_changes sorted_set_aggregates hashes_expiry scan scan_options "
     "connection comparisons registry glob lcs objects sort dump streams_info bits bitfields hyperloglog geo "
     "geo_arguments",

@@ -97,11 +97,17 @@ def test_those_who_have_seen_what_is_lost_are_run_again(world: SpreadWorld, node
     assert world.ask(1, "MGET {a}0 {a}1 c") == ["3", "3", "1"]
 
 
-def test_a_client_that_leaves_is_not_waited_for(world: SpreadWorld) -> None:
+@pytest.mark.parametrize("is_killed", [False, True])
+def test_a_client_that_leaves_is_not_waited_for(world: SpreadWorld, is_killed: bool) -> None:
     assert world.participant(3).locks.try_lock("somebody", [KeyLock(0, b"{a}4", True)])
     clients = [world.send(1, f"INCR {{a}}{number}") for number in range(5)]
     world.run(50)
-    assert world.ask(1, f"CLIENT KILL ID {clients[4].session.id}") == 1
+    if is_killed:  # its leader may still run the write, so the reply is owed until the deadline of the close
+        assert world.ask(1, f"CLIENT KILL ID {clients[4].session.id}") == 1
+        world.until(lambda: clients[4].session.closed_reason, 7000)
+    else:
+        clients[4].close()
+        world.run(5)
     assert is_nothing_kept(world, 1)
 
 
