@@ -35,6 +35,8 @@ from makoredis.server.lookup.keys import Name
 RUNNING_MAX: Final = 8
 """Requests of one line that cannot share a transaction and run at a time. One holds its locks for only a part of its
 time, so with a single one the key would be idle during replication."""
+READING_MAX: Final = 64
+"""More of them run at a time if they only read, because they get a lock all at once."""
 FAILOVER_VOTERS_MIN: Final = 3
 ROAMING_SHARDS: Final = 5
 """A client that has lately used so many shards counts as using all."""
@@ -231,10 +233,9 @@ class Contention:
     def _add_alone(self, member: Member) -> None:
         """Runs a request alone, or has it wait behind those that want one of its keys."""
         lines = _lines_of(member)
-        running_max = 1 if member.may_join else RUNNING_MAX
         for name in lines:
             line = self._lines.get(name)
-            if line is not None and line.running >= running_max:
+            if line is not None and line.running >= name[2]:
                 line.members.append(member)
                 return
         self._start(member, lines)
@@ -253,7 +254,7 @@ class Contention:
         for name in group.lines:
             line = self._lines[name]
             line.running -= 1
-            while line.members and line.running < RUNNING_MAX:
+            while line.members and line.running < name[2]:
                 member = line.members.popleft()
                 if member.may_join:
                     self._ready.append(member)
@@ -285,8 +286,7 @@ def _filled(members: list[Member], *, is_mixed: bool) -> list[Group]:
 
 
 def _lines_of(member: Member) -> list[Line]:
-    if not member.request.is_write and not member.may_join:
-        return []  # readers get a lock all at once, so their queue drains by itself
+    running_max = 1 if member.may_join else RUNNING_MAX if member.request.is_write else READING_MAX
     shards = frozenset(member.divided)
     names = member.blocked or [name for names in member.divided.values() for name in names]
-    return list({(name, shards, member.may_join): None for name in names})
+    return list({(name, shards, running_max): None for name in names})

@@ -106,7 +106,7 @@ class Fetching:
         needs = member.own_needs()
         needs.missing, member.names = None, [*member.names, *missing.names]
         needs.whole_runs += needs.walks is not None and len(missing.names) > 0
-        if len(member.names) > NAMES_MAX or needs.whole_runs >= WHOLE_RUNS_MAX:
+        if len(member.names) > NAMES_MAX:
             needs.is_escalated, needs.walks = True, needs.walks or set()
         if missing.needs_all_shards():
             needs.ranges.update(missing.ranges)
@@ -117,7 +117,8 @@ class Fetching:
         """Begins a run. Returns False if it is over: the request names no keys, or the snapshot has them."""
         needs, request, slots, snapshot = member.own_needs(), member.request, self.shards.slots, self.snapshot
         needs.runs += 1
-        if needs.runs > RUNS_MAX and needs.runs * (RUN_NAMES + len(member.names) // 2) > self._remote_key_count():
+        keeps_lacking = needs.runs > RUNS_MAX or needs.whole_runs >= WHOLE_RUNS_MAX
+        if keeps_lacking and needs.runs * (RUN_NAMES + len(member.names) // 2) > self._remote_key_count():
             needs.is_escalated, needs.walks = True, needs.walks or set()
         if needs.walks is not None and not needs.seed:
             needs.seed = self.node.rng.getrandbits(32)
@@ -133,6 +134,7 @@ class Fetching:
                 member.ts = self.shards.snapshot.ts
                 return False
         divided, member.table = divide(slots, names), slots.table
+        needs.set_version = self.shards.knowledge.set_version
         member.divided = divided if needs.walks is None else {each: divided.get(each, []) for each in slots.shards}
         return True
 

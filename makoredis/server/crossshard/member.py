@@ -23,8 +23,8 @@ BYTES_MAX: Final = 1024 * 1024
 SETBACKS_MAX: Final = 4
 """After so many groups that came to nothing, or runs that lacked keys, a request goes on by itself."""
 
-Line = tuple[Name, frozenset[int], bool]
-"""A key, the shards that its requests need, and whether they may be in a group (`contention`)."""
+Line = tuple[Name, frozenset[int], int]
+"""A key, the shards that its requests need, and how many of them run at a time (`contention`)."""
 
 
 class Needs:
@@ -39,6 +39,8 @@ class Needs:
         """The ordered ranges that every shard has to send; only with `walks`."""
         self.missing: Missing | None = None
         """What its last run has lacked."""
+        self.set_version = 0
+        """The shards of its next run were chosen from the shard set of this version."""
         self.runs = 0
         self.whole_runs = 0
         """This many runs have locked whole shards, and still lacked keys."""

@@ -51,12 +51,15 @@ Effects = dict[int, list[Effect]] | None
 class Operation(Entry):
     """A transaction of operations on whole shards waits for its admission as this."""
 
-    def __init__(self, ticket: Hashable, parts: Mapping[int, Part], session: Session, is_read_only: bool) -> None:
+    def __init__(
+        self, ticket: Hashable, parts: Mapping[int, Part], session: Session, is_read_only: bool, set_version: int
+    ) -> None:
         self.ticket = ticket
         self.parts = parts
         self.session = session
         self.sequence = session.request.sequence
         self.is_read_only = is_read_only
+        self.set_version = set_version
 
     def is_live(self) -> bool:
         return self.session.request.state is State.SCHEDULED and self.session.request.sequence == self.sequence
@@ -106,16 +109,21 @@ class Scheduler:
 
     def coordinate(self, ticket: Hashable, parts: Mapping[int, Part], session: Session, *, is_read_only: bool) -> None:
         """Begins a transaction of operations on whole shards. It shares nothing, and its sender takes the verdict."""
-        operation = Operation(ticket, parts, session, is_read_only)
+        operation = Operation(ticket, parts, session, is_read_only, self.shards.knowledge.set_version)
         self._operations.add(operation)
         self.window.add(operation)
 
     def _begin_operation(self, operation: Operation) -> None:
         self._operations.remove(operation)
         if operation.is_live():
-            ticket, parts, session = operation.ticket, operation.parts, operation.session
-            is_read_only, since_us = operation.is_read_only, self._as_us(session.wait.since)
-            self.coordinator.begin(ticket, parts, is_read_only=is_read_only, author=session.id, since_us=since_us)
+            self.coordinator.begin(
+                operation.ticket,
+                operation.parts,
+                is_read_only=operation.is_read_only,
+                author=operation.session.id,
+                since_us=self._as_us(operation.session.wait.since),
+                set_version=operation.set_version,
+            )
 
     def _as_us(self, at: float) -> int:
         """Returns a past time of the node's clock on the coordinator's."""
@@ -227,6 +235,7 @@ class Scheduler:
             uses_time=not group.is_fetched and (group.is_read_only or not is_independent) and uses_time(group),
             wants_exposed=group.is_shared and not first.is_roaming,
             avoids_exposed=len(group.members) > 1 and not self.contention.is_exposed(group),
+            set_version=None if first.needs is None else first.needs.set_version,
         )
 
     def _is_notifying(self) -> bool:

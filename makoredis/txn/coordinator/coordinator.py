@@ -136,6 +136,7 @@ class Coordinator:
         uses_time: bool = False,
         wants_exposed: bool = False,
         avoids_exposed: bool = False,
+        set_version: int | None = None,
     ) -> None:
         """Starts a transaction. `Finished` with this ticket follows, in bounded time.
 
@@ -153,10 +154,12 @@ class Coordinator:
             uses_time: whether its parts show the time, or set deadlines. Then they need its timestamp to run.
             wants_exposed: see `Prepare`.
             avoids_exposed: whether it is declined if it has such keys: only some of its clients use them.
+            set_version: that of the shard set from which the parts were chosen, if it may be outdated by now.
         """
         plan = Plan(ticket, parts, is_read_only, combine)
         plan.is_independent, plan.is_tentative, plan.is_mixed = is_independent, is_tentative, is_mixed
-        plan.uses_time, plan.author, plan.set_version = uses_time, author, self.knowledge.set_version
+        plan.uses_time, plan.author = uses_time, author
+        plan.set_version = self.knowledge.set_version if set_version is None else set_version
         plan.wants_exposed, plan.avoids_exposed = wants_exposed and self.confirms_results, avoids_exposed
         self.timeouts.set_limits(plan, since_us or self.now_us, result_bytes, combine_us)
         if is_independent and not is_read_only:

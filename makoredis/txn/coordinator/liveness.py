@@ -86,8 +86,8 @@ class Liveness:
         a lock is given up all the same, because some of its clients do not need that lock.
         """
         phase, plan = attempt.phase, attempt.plan
-        if phase is Phase.AWAITING:
-            return 0 if self.stalled_among([row[0] for row in attempt.awaited]) else now_us
+        if phase is Phase.AWAITING:  # any stalled shard may hold back the watermarks that it waits for
+            return 0 if self.has_stalled() else now_us
         is_queued = phase is Phase.LOCKING or len(attempt.withheld) > 0 or plan.conflict_count > 0
         if phase is Phase.PAUSING or (plan.is_tentative and is_queued):
             return 0

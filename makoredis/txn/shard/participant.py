@@ -393,7 +393,7 @@ class Participant(ShardState):
 
     def _start(self, submission: Submission) -> None:
         is_brief = not self.is_synchronous
-        if submission.is_look():
+        if submission.is_look() and not self.two_phase.voting.may_renew():
             self._run_single(submission)
             if self._is_done_with_locks(submission):
                 self.unlock(submission)

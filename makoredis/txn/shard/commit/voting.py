@@ -63,6 +63,11 @@ class Voting:
         locks = self.state.locks
         return not locks.is_empty() and len(locks.blocked_keys(names, is_exclusive=False, is_brief=True)) > 0
 
+    def may_renew(self) -> bool:
+        """Returns whether an undecided write has a key that has expired by now, but perhaps not by its own time."""
+        writes = [each for each in self.state.prepared.values() if not each.prepare.is_read_only]
+        return any(self._has_expired(each.names()) for each in writes)
+
     def _has_expired(self, names: list[Name]) -> bool:
         """Whether a key is past its deadline. Then all shards have to agree on the time, so no short way will do."""
         state = self.state
