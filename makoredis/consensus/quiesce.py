@@ -47,7 +47,7 @@ def rouse(state: RaftState) -> None:
     """Timers run again, beginning now."""
     state.is_quiesced = False
     state.active_at = state.now
-    state.election_elapsed = 0
+    state.election_elapsed = state.alive_ticks = 0
     if state.is_leader:
         for progress in state.peers.values():
             # They had everything when the silence began, and nothing has come since.
