@@ -8,6 +8,7 @@ An intset is sorted for replies only: all releases must agree on the places.
 
 from collections.abc import Iterable, Iterator
 from typing import Final
+from zlib import crc32
 
 from mypy_extensions import i32, i64, mypyc_attr
 
@@ -48,8 +49,10 @@ PACKED_MEMBERS_MAX: Final = 1100
 _SEARCH_COST: Final = 2
 """A search takes about as long as putting this many members into a table."""
 
-_FIRST_CURSOR: Final = 1 << 32
-"""A cursor is this plus a CRC-32. In 0.8.0 and earlier it is a place, and one beyond the end restarts the scan."""
+_FIRST_CURSOR: Final = 1 << 30
+_DROPPED_BITS: Final = 2
+"""A cursor is `_FIRST_CURSOR` plus a CRC-32 without its lowest bits, so it fits a signed 32-bit integer. In 0.8.0 and
+earlier it is a place, and one beyond the end restarts the scan."""
 
 _UNKNOWN: Final = 0
 _INTSET: Final = 1
@@ -250,14 +253,19 @@ class Set:
             end = min(cursor, len(self))
             start = max(end - count, 0)
             return start, self.between(start, end)
-        table, hashed = self._table, max(0, cursor - _FIRST_CURSOR)
+        following, members = self._scan_from(max(0, cursor - _FIRST_CURSOR) << _DROPPED_BITS, count)
+        while following and following >> _DROPPED_BITS == crc32(members[-1]) >> _DROPPED_BITS:
+            following, more = self._scan_from(following, 1)  # no cursor lies between these
+            members += more
+        return following and _FIRST_CURSOR + (following >> _DROPPED_BITS), members
+
+    def _scan_from(self, hashed: int, count: int) -> tuple[int, list[bytes]]:
+        table = self._table
         if table is None:
-            following, members = scan_keys(self.members, hashed, count)
-        else:
-            if table.index is None:
-                table.index = ScanIndex(table.members)
-            following, members = table.index.scan(hashed, count)
-        return following and _FIRST_CURSOR + following, members
+            return scan_keys(self.members, hashed, count)
+        if table.index is None:
+            table.index = ScanIndex(table.members)
+        return table.index.scan(hashed, count)
 
     def encoding(self, config: DataConfig) -> bytes:
         """What OBJECT ENCODING answers. Once converted upwards, a set stays so until it is created anew."""
