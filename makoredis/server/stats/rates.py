@@ -3,6 +3,8 @@
 from collections import deque
 
 SAMPLES = 16
+WINDOW_SECONDS = 1.5
+"""A quiet node samples about once a second, so it keeps only the samples that span this time."""
 
 
 class Rates:
@@ -13,6 +15,8 @@ class Rates:
 
     def sample(self, now: float, operations: int, input_bytes: int, output_bytes: int) -> None:
         self._samples.append((now, (operations, input_bytes, output_bytes)))
+        while len(self._samples) > 2 and now - self._samples[1][0] >= WINDOW_SECONDS:
+            self._samples.popleft()
 
     def per_second(self) -> tuple[float, float, float]:
         """Operations, and KiB in and out, per second."""
