@@ -114,7 +114,7 @@ class DataDirectory:
         """
         self.path = path
         try:
-            _create(path)
+            create_directory(path)
             _refuse_foreign(path)
             self._protect()
             self._lock: int | None = _take_lock(path)
@@ -471,12 +471,22 @@ def _refuse_foreign(path: Path) -> None:
         )
 
 
-def _create(path: Path) -> None:
+def create_directory(path: Path, mode: int = 0o700) -> None:
     """Makes the directory, and those above it, so that they outlast a power cut."""
     missing = [each for each in (path.absolute(), *path.absolute().parents) if not each.exists()]
-    path.mkdir(mode=0o700, parents=True, exist_ok=True)
+    path.mkdir(mode=mode, parents=True, exist_ok=True)
     for each in missing:
         sync_directory(each.parent)
+
+
+def is_in_use(path: Path) -> bool:
+    """Returns whether a process has locked a data directory."""
+    try:
+        with (path / _LOCK_FILE).open("rb") as file:
+            fcntl.flock(file, fcntl.LOCK_SH | fcntl.LOCK_NB)
+    except OSError as error:
+        return isinstance(error, BlockingIOError)
+    return False
 
 
 def _take_lock(path: Path) -> int:

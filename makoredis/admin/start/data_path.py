@@ -19,16 +19,18 @@ from makoredis.base.files import replace_file
 from makoredis.base.ids import NodeId
 from makoredis.cluster.group.loader import stored_set, stored_shards
 from makoredis.server.config.parameters import ParameterTable
-from makoredis.server.transfer.redis_files import read_known
+from makoredis.server.transfer.redis_files import marks_of, read_known
 from makoredis.storage.directory import (
     DAMAGED_PREFIX,
     MEMBER_FILE,
     NEW_IDENTITY_FILE,
     OWNER_FILE,
     OtherNode,
+    create_directory,
     has_data,
     intent_files,
     is_empty,
+    is_in_use,
 )
 from makoredis.storage.store import open_store
 
@@ -130,7 +132,7 @@ def own_directory(first: Path, table: ParameterTable, *, is_named: bool, claims:
     owner = {trait: [table[name] for name in names] for trait, names in _TRAITS.items()}
     if not claims:
         return first if is_named else _chosen(first, owner, table)
-    first.parent.mkdir(parents=True, exist_ok=True)
+    create_directory(first.parent, 0o777)
     lock = os.open(first.parent, os.O_RDONLY | os.O_DIRECTORY)
     try:
         with suppress(OSError):  # some network file systems cannot lock a directory
@@ -139,8 +141,8 @@ def own_directory(first: Path, table: ParameterTable, *, is_named: bool, claims:
         if chosen != first and not chosen.exists():
             text = f"{first} belongs to a server with other file names and another port, so this one uses {chosen}"
             console.log("warning", f"{text}; if it is the same server, start it once with --dir {first}")
-        if _owner_of(chosen) != owner:
-            chosen.mkdir(0o700, exist_ok=True)
+        if _owner_of(chosen) != owner and not is_in_use(chosen):  # a start that the lock refuses changes nothing
+            create_directory(chosen)
             with suppress(OSError):  # a server must start on a full disk
                 replace_file(chosen / OWNER_FILE, json.dumps(owner).encode() + b"\n")
     finally:
@@ -155,6 +157,8 @@ def _chosen(first: Path, owner: Owner, table: ParameterTable) -> Path:
         for directory, other in owners.items():
             if other.get(trait) == values:
                 return directory
+    if owners.get(named := first.with_name(f"{FURTHER_PREFIX}{table['dbfilename']}")) == {}:
+        return named  # a repair has moved its record away
     if not owners[first] and not _has_other_files(first, table):
         return first
     names = (f"{FURTHER_PREFIX}{table['dbfilename']}{f'-{number}' * (number > 1)}" for number in count(1))
@@ -172,6 +176,9 @@ def _owner_of(directory: Path) -> Owner:
 def _has_other_files(directory: Path, table: ParameterTable) -> bool:
     """Returns whether a directory has loaded or written files of Redis, and none under this server's names."""
     names = read_known(directory)
+    with suppress(OSError):
+        if marks_of(directory.parent / table["dbfilename"]) in names.values():  # its dump was renamed
+            return False
     has_log = table["appendonly"] == "yes" and any(name.startswith(table["appendfilename"]) for name in names)
     is_dumped = any(not name.startswith(table["appendfilename"]) for name in names)
     return is_dumped and not has_log and table["dbfilename"] not in names
