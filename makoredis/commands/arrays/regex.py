@@ -15,10 +15,10 @@ _PATTERNS_KEPT = 32
 _REPEATS_MAX = 255
 _TOKEN = re.compile(
     rb"""\\Q.*?(?:\\E|\Z) | \\x\{[0-9a-fA-F]+\} | \\x[0-9a-fA-F]{2} | \\.
-    | \[\^?+\]?+(?:\[:.*?:\]|[^]])*+\] | \{[^}]*\} | \(\?[-i]*[:)] | .""",
+    | \[\^?+\]?+(?:\[:[^:]*+:\]|[^]])*+\] | \{[^}]*\} | \(\?[-i]*[:)] | .""",
     re.DOTALL | re.VERBOSE,
 )
-_BRACKET_ITEM = re.compile(rb"(\[:.*?:\])|(.)(?:-(.))?", re.DOTALL)
+_BRACKET_ITEM = re.compile(rb"(\[:[^:]*+(?::\])?)|(.)(?:-(.))?", re.DOTALL)
 _BOUNDS = re.compile(rb"\{([0-9]*)(,?)([0-9]*)\}")
 _SAME_ESCAPES = b"QbBdDwWStnrfa"
 _OTHER_TOKENS = {b"\\<": b"\\b", b"\\>": b"\\b", b"\\e": b"\\x1b", b"\\s": b"[[:space:]]"}
@@ -51,7 +51,7 @@ def searcher(pattern: bytes, *, ignores_case: bool) -> Callable[[bytes], object]
 def _translated(pattern: bytes) -> bytes:
     parts: list[bytes] = []
     depth = groups = 0
-    for token in _TOKEN.findall(pattern):
+    for token in (found[0] for found in _TOKEN.finditer(pattern)):  # it stops at the first unclosed bracket
         if token in _UNFINISHED:
             raise _invalid(_UNFINISHED[token])
         if token[:1] == b"\\" and token[1:].isdigit():
@@ -87,7 +87,7 @@ def _literal(byte: bytes) -> bytes:
 def _brackets(content: bytes) -> bytes:
     parts = [b"[^" if content[:1] == b"^" else b"["]
     for name, first, last in _BRACKET_ITEM.findall(content.removeprefix(b"^")):
-        if name and name[2:-2] not in _CLASSES:
+        if name and not (name.endswith(b":]") and name[2:-2] in _CLASSES):
             raise _invalid("Unknown character class name")
         if last and last < first:
             raise _invalid("Invalid character range")
