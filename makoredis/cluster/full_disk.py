@@ -46,7 +46,7 @@ DELETING = frozenset(
     | {"ZREM", "ZREMRANGEBYLEX", "ZREMRANGEBYRANK", "ZREMRANGEBYSCORE", "XDEL", "XDELEX", "XTRIM"}
     | {"LPOP", "RPOP", "LMPOP", "SPOP", "ZPOPMIN", "ZPOPMAX", "ZMPOP", "XACK", "XACKDEL"}
     | {"BLPOP", "BRPOP", "BLMPOP", "BZPOPMIN", "BZPOPMAX", "BZMPOP"}
-    | {"JSON.DEL", "JSON.FORGET", "TS.DEL", "VREM"}
+    | {"JSON.DEL", "JSON.FORGET", "TS.DEL", "VREM", "ARDEL", "ARDELRANGE"}
 )
 DELETING_FREE_BYTES_MIN = 1 << 20
 """With less free space, deletions are refused too: a write that finds the disk full waits until there is space."""

@@ -39,7 +39,7 @@ _WORDS_PER_KEY: Final = {"MGET": 1, "MSET": 2, "DEL": 1, "UNLINK": 1, "EXISTS": 
 _USING_TIME: Final = frozenset((
     *("SETEX", "PSETEX", "GETEX", "EXPIRE", "PEXPIRE", "EXPIREAT", "PEXPIREAT", "TTL", "PTTL", "RESTORE"),
     *("HSETEX", "HGETEX", "HEXPIRE", "HPEXPIRE", "HEXPIREAT", "HPEXPIREAT", "HTTL", "HPTTL", "OBJECT|IDLETIME"),
-    *("MSETEX", "MAKO.LOAD"),
+    *("MSETEX", "MAKO.LOAD", "INCREX", "XIDMPRECORD"),
     *("XADD", "XREADGROUP", "XCLAIM", "XAUTOCLAIM", "XPENDING", "XGROUP|CREATECONSUMER", "XINFO|CONSUMERS"),
 ))  # fmt: skip
 """The commands whose reply or effect follows the time even if no key expires. So does SET with options."""
