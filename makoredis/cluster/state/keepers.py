@@ -7,12 +7,14 @@ from math import inf
 from makoredis.base.ids import ShardId
 from makoredis.cluster.directory.shard_set import METADATA
 from makoredis.cluster.jobs import WAIT, Jobs, Steps
+from makoredis.cluster.reports import group_name
 from makoredis.cluster.state.budget import ALONE_LOG_BYTES, UNLIMITED, Budget, budget_for
 from makoredis.cluster.state.checkpointer import ShardCheckpointer
 from makoredis.cluster.state.cold_rows import ColdReads
 from makoredis.cluster.state.job_writes import JobQueue
 from makoredis.cluster.state.log_files import LogFiles
 from makoredis.cluster.state.log_retention import LogRetention
+from makoredis.cluster.state.room import megabytes
 from makoredis.cluster.state.snapshots import Snapshots
 from makoredis.storage.disk import DiskState
 
@@ -21,6 +23,8 @@ BACKLOG_PER_DEBT = 2
 CLEANING_BYTES = 32 << 20
 INSTALL_DEBT = 0.5
 """The log grows while a snapshot is installed, and may outrun it."""
+OVERDUE_BACKLOG, OVERDUE_SECONDS = 4, 60.0
+"""Health names a log that has been so many times its due size for so long, without a finished checkpoint."""
 
 
 class Keepers:
@@ -34,6 +38,8 @@ class Keepers:
         self.log_files = log_files
         self.retention = LogRetention(log_files)
         self._finished_at = 0.0
+        self._overdue: dict[ShardId, tuple[int, float]] = {}
+        """For each group with such a backlog: its count of checkpoints, and since when it has had both."""
         self._budget = Budget()
         self.cold_reads = ColdReads()
         self.queue = JobQueue()
@@ -61,6 +67,7 @@ class Keepers:
     def remove(self, shard: ShardId) -> None:
         """Stops those of a shard whose replica is destroyed."""
         snapshots = self.of.pop(shard)
+        self._overdue.pop(shard, None)
         snapshots.close()
         snapshots.checkpointer.pages.close()
 
@@ -75,6 +82,25 @@ class Keepers:
         self.finished_at()
         for snapshots in self.of.values():
             snapshots.checkpointer.pages.is_disk_full = disk is DiskState.FULL or is_refusing
+            self._watch_backlog(snapshots.checkpointer)
+
+    def _watch_backlog(self, checkpointer: ShardCheckpointer) -> None:
+        replica, bytes_max = checkpointer.replica, self._log_bytes_max
+        if replica.log_size.bytes <= OVERDUE_BACKLOG * bytes_max or checkpointer.backlog(bytes_max) <= OVERDUE_BACKLOG:
+            self._overdue.pop(replica.shard, None)
+        elif replica.shard not in self._overdue or self._overdue[replica.shard][0] != checkpointer.count:
+            self._overdue[replica.shard] = checkpointer.count, replica.now()
+
+    def _checkpoint_problem(self, snapshots: Snapshots) -> str:
+        replica = snapshots.checkpointer.replica
+        overdue = self._overdue.get(replica.shard)
+        if snapshots.room.problem or overdue is None or replica.now() < overdue[1] + OVERDUE_SECONDS:
+            return snapshots.room.problem
+        return (
+            f"node {snapshots.checkpointer.store.identity.node_id} has finished no checkpoint of "
+            f"{group_name(replica.shard)} for {replica.now() - overdue[1]:.0f} s, and its log has grown to "
+            f"{megabytes(replica.log_size.bytes)}; check its disk, or write less"
+        )
 
     def wake(self) -> None:
         """The disk has written something of theirs, or a core wants something of a snapshot."""
@@ -173,7 +199,10 @@ class Keepers:
 
     def problems(self) -> list[str]:
         """Returns what health has to say of this node's checkpoints and snapshots."""
-        texts = [[*each.sender.problems(), each.receiver.problem, each.room.problem] for each in self.of.values()]
+        texts = [
+            [*each.sender.problems(), each.receiver.problem, self._checkpoint_problem(each)]
+            for each in self.of.values()
+        ]
         return [text for some in texts for text in some if text]
 
     def is_installing(self) -> bool:
