@@ -204,8 +204,8 @@ class Waiting:
         argv = self._shortened(waiter)
         waiter.is_shortened = argv is not waiter.argv
         session.request.set_commands([waiter.route], [argv])
-        if waiter.is_shortened and session.request.shard_in(self.shards.slots.table):
-            session.request.set_mode(SIGNED)  # so that it is not parked
+        if waiter.is_shortened:
+            session.request.set_mode(SIGNED)  # so that it is not parked, even if its slots move to one shard
         session.request.continue_with(partial(self._on_result, waiter))
         self.router.start(session)
         if waiter.known_by and session.request.state is State.SCHEDULED:
@@ -365,7 +365,8 @@ class Waiting:
     def _recall(self, waiter: BlockedClient) -> None:
         """Ends the wait of a parked request: its next attempt takes it out of the leader's queue."""
         self._begin_try(waiter)
-        self.requests.retry(waiter.session)
+        if waiter.session.request.part is not None:  # else it has failed or was routed again, and its result follows
+            self.requests.retry(waiter.session)
 
     def peer_connected(self, node: int) -> None:
         """Messages to and from a node may have been lost."""
