@@ -471,10 +471,10 @@ class Reactor:
             self.clients.end(session, "internal error")
 
     def _end_with(self, session: Session, error: Error | None) -> None:
-        """Answers an error in place of a session's waiting commands, and closes it when that is sent."""
+        """Answers an error in place of a session's waiting commands, and closes it within the one deadline."""
         if error is not None:
             session.connection.send(encode(error, session.protocol))
-        self.clients.hang_up(session)
+        self.clients.hang_up(session, "an error has ended its input")
         if session.wait.reason is not None and not RULES[session.wait.reason].owes_reply:
             self.clients.release(session)
 
