@@ -416,6 +416,7 @@ SESSION_PARTS = {
     **dict.fromkeys(("Connection", "connection"), ("connection",)),
     **dict.fromkeys(("WaitEntry", "wait"), ("wait",)),
     **dict.fromkeys(("multi", "subscriptions"), ("modes",)),
+    **dict.fromkeys(("Tracking", "tracking", "wanted"), ("caching",)),
     "unsent": ("unsent",),
     "backlog": ("backlog",),
 }

@@ -22,7 +22,7 @@ def client_tracking(server: "Server", session: Session, mode: bytes, *options: b
     if word == b"on":
         _check(session, wanted, prefixes)
         if wanted.is_broadcast:
-            wanted.prefixes = dict.fromkeys(prefixes or (b"",))
+            wanted.prefixes.update(dict.fromkeys(prefixes or (b"",)))
         server.tracking.enable(session, wanted)
     elif word == b"off":
         server.tracking.disable(session)
@@ -33,21 +33,26 @@ def client_tracking(server: "Server", session: Session, mode: bytes, *options: b
 
 def _parse(server: "Server", options: tuple[bytes, ...]) -> tuple[Tracking, list[bytes]]:
     """Returns the prefixes as given, besides."""
-    wanted = Tracking()
+    redirect = 0
     prefixes: list[bytes] = []
     given = set()
     for option, values in each_option(options, _OPTIONS):
         given.add(option)
         if option == b"REDIRECT":
-            if wanted.redirect:
+            if redirect:
                 raise ClientError("ERR A client can only redirect to a single other client")
-            wanted.redirect = int64(values[0])
-            if wanted.redirect not in server.by_id:
+            redirect = int64(values[0])
+            if redirect not in server.by_id:
                 raise ClientError("ERR The client ID you want redirect to does not exist")
         elif option == b"PREFIX":
             prefixes += values
-    wanted.is_broadcast, wanted.no_loop = b"BCAST" in given, b"NOLOOP" in given
-    wanted.opts_in, wanted.opts_out = b"OPTIN" in given, b"OPTOUT" in given
+    wanted = Tracking(
+        redirect=redirect,
+        is_broadcast=b"BCAST" in given,
+        opts_in=b"OPTIN" in given,
+        opts_out=b"OPTOUT" in given,
+        no_loop=b"NOLOOP" in given,
+    )
     return wanted, prefixes
 
 
@@ -103,7 +108,7 @@ def client_caching(server: "Server", session: Session, mode: bytes) -> Reply:
             raise ClientError("ERR CLIENT CACHING NO is only valid when tracking is enabled in OPTOUT mode.")
     else:
         raise SYNTAX_ERROR
-    tracking.is_caching = True
+    tracking.set_caching(True)
     return OK
 
 

@@ -78,7 +78,7 @@ class TrackingTable:
         if session.tracking is not None:
             for prefix in session.tracking.prefixes:
                 wanted.prefixes.setdefault(prefix)
-            wanted.is_caching = session.tracking.is_caching
+            wanted.set_caching(session.tracking.is_caching)
         for prefix in wanted.prefixes:
             if prefix not in self.prefixes:
                 self.prefixes[prefix] = Prefix()
@@ -155,21 +155,14 @@ class TrackingTable:
         tracking = _wishes(session)
         if is_retry:  # a blocking command's last attempt gave the client nothing to keep
             self._forget_keys(session, tracking.provisional)
-        tracking.provisional = []
-        tracking.reading, tracking.stale, tracking.reread = {}, set(), set()
-        tracking.may_change, tracking.meanwhile = False, {}
-        tracking.script_reads, tracking.is_alone, tracking.is_cached = set(), len(commands) == 1, False
-        tracking.written, tracking.asked_ts = _written_by(commands), session.seen_ts
-        tracking.keeps_reads = tracking.no_loop and (
-            tracking.written is None or sum(route.is_write for route, _ in commands) > 1
-        )
+        writes_twice = tracking.no_loop and sum(route.is_write for route, _ in commands) > 1
+        tracking.begin_request(_written_by(commands), session.seen_ts, len(commands) == 1, writes_twice)
         cached = cached or [tracking.caches()] * len(commands)
         if not any(cached):
             return
         for (route, argv), is_cached in zip(commands, cached):
-            tracking.is_cached |= is_cached and route.runs_scripts
             may_change = route.is_write or (route.runs_scripts and "readonly" not in route.row.flags)
-            tracking.may_change |= may_change
+            tracking.note_command(is_cached and route.runs_scripts, may_change)
             if may_change and route.runs_scripts:
                 tracking.stale.update(tracking.reading)  # it need not name what it changes
             if route.row.group == "scripting" or "readonly" in route.row.flags:
@@ -178,9 +171,9 @@ class TrackingTable:
             elif route.is_write and tracking.reading:
                 names_all = route.row.key_specs and not route.kind & TIED
                 written = tracking.reading.keys() & (route.row.keys(argv) if names_all else tracking.reading)
-                tracking.stale |= written
-                tracking.reread -= written
-        tracking.provisional = [key for key in tracking.reading if key not in tracking.stale]
+                tracking.stale.update(written)
+                tracking.reread.difference_update(written)
+        tracking.note_provisional()
 
     def _note_asked(self, session: Session, key: bytes) -> None:
         tracking = _wishes(session)
@@ -200,9 +193,9 @@ class TrackingTable:
         """What the session asked for is as of this timestamp."""
         tracking = _wishes(session)
         if session.wait.reason is not None and self._may_hold_written(session):
-            tracking.awaited_ts = max(tracking.awaited_ts, ts)
+            tracking.hold_reply(ts)
         elif not tracking.awaited_ts:
-            tracking.written = []
+            tracking.release_reply()
         for key in tracking.reading:
             readers = self.keys.get(key)
             if readers is None or session.id not in readers:
@@ -214,7 +207,7 @@ class TrackingTable:
                 self._forget(key, readers, session.id)
                 self._send(session, [key])
         if tracking.reading:
-            tracking.reading = {}
+            tracking.end_reading()
 
     def _may_hold_written(self, session: Session) -> bool:
         """Whether a client has to hear of its own request's changes."""
@@ -242,7 +235,7 @@ class TrackingTable:
                     continue
                 self._send(session, tracking.written)
             if tracking is not None:
-                tracking.awaited_ts, tracking.written = 0, []
+                tracking.release_reply()
             self.clients.reply(session, data)
         return awaited_ts
 
@@ -260,13 +253,13 @@ class TrackingTable:
                     tracking.stale.add(key)  # a later command may change it
         elif row.is_write:
             written = tracking.script_reads.intersection(row.keys(argv)) if row.key_specs else tracking.script_reads
-            tracking.stale |= written
+            tracking.stale.update(written)
             tracking.reread.difference_update(row.keys(argv) if row.key_specs else written)
 
     def script_ended(self, session: Session) -> None:
         """Keys that the script has declared and not read are not its client's to keep."""
         tracking = _wishes(session)
-        keys, tracking.provisional = tracking.provisional, []
+        keys = tracking.take_provisional()
         self._forget_keys(session, [key for key in keys if key not in tracking.script_reads])
 
     def _forget_keys(self, session: Session, keys: Iterable[bytes]) -> None:
@@ -410,7 +403,7 @@ class TrackingTable:
         tracking = _wishes(session)
         target = self.clients.by_id.get(tracking.redirect) if tracking.redirect else session
         if target is None:
-            tracking.is_broken = True
+            tracking.mark_broken()
             if session.protocol >= 3:
                 session.push(encode(Push((b"tracking-redir-broken", tracking.redirect)), 3))
         elif target.protocol >= 3:

@@ -330,7 +330,7 @@ class Router:
                 wanted.append(data)
             session.end_command()
         if session.tracking is not None:
-            session.tracking.is_caching = False
+            session.tracking.set_caching(False)
         session.wait.unmute()
         return b"".join(wanted)
 

@@ -384,5 +384,5 @@ class LateCaching:
     def end(self) -> None:
         """The transaction is over, and with it what CLIENT CACHING was about."""
         if self._has_begun and self.session.tracking is not None:
-            self.session.tracking.is_caching = False
+            self.session.tracking.set_caching(False)
             self.tracking.tell(self.session, self._keys)

@@ -196,9 +196,9 @@ class Waiting:
         waiter.is_woken = False
         if session.tracking is not None:
             # The client was told of the changes since the last try, and would be told of no more.
-            session.tracking.is_caching = waiter.is_caching
+            session.tracking.set_caching(waiter.is_caching)
             self.tracking.asks(session, [(waiter.route, waiter.argv)], is_retry=waiter.blocked is not None)
-            session.tracking.is_caching = False
+            session.tracking.set_caching(False)
         session.request.clear()
         session.wait.restart()
         argv = self._shortened(waiter)

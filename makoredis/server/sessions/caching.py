@@ -54,3 +54,37 @@ class Tracking:
         if self.is_broadcast or (self.opts_in and not is_caching):
             return False
         return not (self.opts_out and is_caching)
+
+    def set_caching(self, is_caching: bool) -> None:
+        self.is_caching = is_caching
+
+    def mark_broken(self) -> None:
+        self.is_broken = True
+
+    def begin_request(self, written: list[bytes] | None, asked_ts: int, is_alone: bool, writes_twice: bool) -> None:
+        """Forgets what is known of the last request."""
+        self.written, self.asked_ts, self.is_alone = written, asked_ts, is_alone
+        self.reading, self.meanwhile, self.provisional = {}, {}, []
+        self.stale, self.reread, self.script_reads = set(), set(), set()
+        self.may_change = self.is_cached = False
+        self.keeps_reads = self.no_loop and (written is None or writes_twice)
+
+    def note_command(self, is_cached_script: bool, may_change: bool) -> None:
+        self.is_cached |= is_cached_script
+        self.may_change |= may_change
+
+    def note_provisional(self) -> None:
+        self.provisional = [key for key in self.reading if key not in self.stale]
+
+    def take_provisional(self) -> list[bytes]:
+        keys, self.provisional = self.provisional, []
+        return keys
+
+    def end_reading(self) -> None:
+        self.reading = {}
+
+    def hold_reply(self, ts: int) -> None:
+        self.awaited_ts = max(self.awaited_ts, ts)
+
+    def release_reply(self) -> None:
+        self.awaited_ts, self.written = 0, []
