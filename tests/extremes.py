@@ -64,7 +64,9 @@ FAMILIES: dict[str, tuple[str, str]] = {
         GETEX {{key}} {_EXPIRY}; MSETEX 1 {{key}} {{word}} {_EXPIRY}""" + """
         APPEND {key} {word}; SETRANGE {key} {size} {word}; INCR|DECR|GETDEL {key}; INCRBY|DECRBY {key} {int}
         INCRBYFLOAT {key} {float}; MSET|MSETNX {key} {word} {key} {int}; DELEX {key} [IFEQ {word}]; DELIFEQ {key} {word}
-        SETBIT {key} {size} 0|1; BITOP AND|OR|XOR {key} {key} {key}
+        INCREX {key} [BYINT {int}] [LBOUND {int}] [UBOUND {int}] [SATURATE] [EX|PX|EXAT|PXAT {time}] [ENX]
+        INCREX {key} BYFLOAT {float} [LBOUND {float}] [UBOUND {float}] [SATURATE] [PERSIST]
+        SETBIT {key} {size} 0|1; BITOP AND|OR|XOR|DIFF|DIFF1|ANDOR|ONE {key} {key} {key}
         BITFIELD {key} [OVERFLOW WRAP|SAT|FAIL] SET|INCRBY {bits} {size} {int}"""),
     "hyperloglog": ("PFADD {key} a", """
         PFADD {key} [{word}] [{int}]; PFMERGE {key} {key} [{key}]; PFCOUNT {key}; PFDEBUG TODENSE {key}"""),
@@ -74,6 +76,10 @@ FAMILIES: dict[str, tuple[str, str]] = {
         LMOVE {key} {key} {side} {side}; LMPOP 1 {key} {side} [COUNT {int}]; BLPOP|BRPOP {key} 0.001
         BRPOPLPUSH {key} {key} 0.001; BLMOVE {key} {key} {side} {side} 0.001; BLMPOP 0.001 1 {key} {side}
         SORT {key} [LIMIT {int} {int}] [GET {word}] ALPHA STORE {key}; RPUSH {key} {many}"""),
+    "array": ("ARINSERT {key} a 1 b", """
+        ARSET {key} {int} {word} [{float}]; ARMSET {key} {int} {word} {int} {int}; ARDEL {key} {int} [{int}]
+        ARDELRANGE {key} {int} {int}; ARINSERT {key} {word} [{float}]; ARRING {key} {size} {word} [{int}]
+        ARSEEK {key} {int}; ARINSERT {key} {many}"""),
     "hash": ("HSET {key} a {int} b {float}", """
         HSET|HMSET|HSETNX {key} {word} {word}; HDEL {key} {word}; HINCRBY {key} {word} {int}
         HINCRBYFLOAT {key} {word} {float}; HEXPIRE|HPEXPIRE|HEXPIREAT|HPEXPIREAT {key} {time} FIELDS 2 a {word}
@@ -100,6 +106,10 @@ FAMILIES: dict[str, tuple[str, str]] = {
         XGROUP CREATECONSUMER|DELCONSUMER {key} g {word}; XGROUP DESTROY {key} {word}; XACK {key} g {id}
         XREADGROUP GROUP g {word} [COUNT {int}] [NOACK] STREAMS {key} >|>|0; XAUTOCLAIM {key} g {word} 0 0 [JUSTID]
         XCLAIM {key} g {word} 0 1-1|2-0|{id} [IDLE|TIME {int}] [RETRYCOUNT {int}] [FORCE] [JUSTID] [LASTID {id}]
+        XNACK {key} g SILENT|FAIL|FATAL IDS 1 1-1|{id} [RETRYCOUNT {int}] [FORCE]
+        XREADGROUP GROUP g {word} CLAIM 0|{int} STREAMS {key} >; XADD {key} IDMP {word} {word} * a b
+        XADD {key} IDMPAUTO {word} * {word} {word}; XIDMPRECORD {key} {word} {word} 1-1|{id}
+        XCFGSET {key} IDMP-DURATION|IDMP-MAXSIZE {size}
         XDELEX {key} [KEEPREF|DELREF|ACKED] IDS 1 {id}; XACKDEL {key} g [KEEPREF|DELREF|ACKED] IDS 1 {id}"""),
     "json": ('JSON.SET {key} $ {"a":[[],1],"n":1e300,"s":"","t":true}', """
         JSON.SET|JSON.MERGE|JSON.MSET|JSON.ARRAPPEND|JSON.STRAPPEND {key} {path} {json}; JSON.SET {key} $ {json}
