@@ -412,7 +412,7 @@ def test_collaborators_arrive_through_constructors() -> None:
 
 SESSION_PARTS = {
     **dict.fromkeys(("Client", "Session", "session", "client", "victim", "target"), ("client", "session")),
-    **dict.fromkeys(("Request", "ClientRequest", "request", "inquiry"), ("request", "client_request")),
+    **dict.fromkeys(("Request", "ClientRequest", "request", "inquiry"), ("steps", "request", "client_request")),
     **dict.fromkeys(("Connection", "connection"), ("connection",)),
     **dict.fromkeys(("WaitEntry", "wait"), ("wait",)),
     **dict.fromkeys(("multi", "subscriptions"), ("modes",)),

@@ -14,7 +14,8 @@ from makoredis.server.lookup.routes import Route
 from makoredis.server.scripts.scripting import Scripting
 from makoredis.server.sessions.caller import ADMITTED, ALL_RIGHTS, Caller
 from makoredis.server.sessions.client_request import ClientRequest
-from makoredis.server.sessions.request import ALONE, NO_COMMANDS, SHARED, WHOLE, Request
+from makoredis.server.sessions.request import ALONE, SHARED, WHOLE, Request
+from makoredis.server.sessions.steps import NO_COMMANDS
 from makoredis.server.users.user import User, user_from
 
 _CHECKED: Final = SCRIPT | OPEN | OTHER

@@ -10,7 +10,8 @@ from makoredis.fastpath.quorum import Tally
 from makoredis.server.lookup.reach import EXEC
 from makoredis.server.lookup.routes import Route
 from makoredis.server.sessions.caller import Caller
-from makoredis.server.sessions.request import NO_STOP, NO_WATCHES, PARKED, Request
+from makoredis.server.sessions.request import NO_STOP, PARKED, Request
+from makoredis.server.sessions.steps import NO_WATCHES
 from makoredis.txn.messages import Part
 
 if TYPE_CHECKING:

@@ -1,24 +1,20 @@
 """A request: consecutive commands of one client that take effect together, and their result.
 
-A request is a sequence of *steps*: a command, or MULTI … EXEC. A step runs whole or not at all. A request may stop
-between two steps; the rest then becomes the client's next request.
+A request may stop between two of its steps; the rest then becomes the client's next request.
 
 A session has at most one request in flight, a `ClientRequest`. Other instances
 are the requests of other nodes' clients, and copies for a stage that may keep one after its client has given up.
 """
 
-from bisect import bisect_right
 from collections.abc import Callable
 from typing import Final
 
 from makoredis.base.record import wire_decoder, wire_encode
 from makoredis.cluster.net.batch_messages import BatchedRequest, Blocked, Notes, Result, Stop, Submit
-from makoredis.data.slot_table import SlotTable
-from makoredis.server.lookup.keys import MESSAGE_KEY, Name, names_of
-from makoredis.server.lookup.reach import EXEC, MESSAGE, MULTI, SELECT
-from makoredis.server.lookup.routes import Route
+from makoredis.server.lookup.reach import SELECT
 from makoredis.server.sessions.caller import Caller
-from makoredis.txn.messages import Part, WatchedKey
+from makoredis.server.sessions.steps import Steps
+from makoredis.txn.messages import Part
 from resp.replies import OK, QUEUED
 
 SHARED: Final = 0
@@ -37,15 +33,15 @@ HOME: Final = 5
 NO_STOP: Final = 0
 PARKED: Final = int(Stop.PARKED)
 """Members of `Stop` that every request is compared with; to look one up is slow."""
-NO_COMMANDS: Final[list[list[bytes]]] = []
-NO_ROUTES: Final[list[Route]] = []
-NO_WATCHES: Final[list[WatchedKey]] = []
 NO_NANOS: Final[list[int]] = []
-"""These are shared, and never changed."""
+"""This is shared, and never changed."""
 
 
-class Request:
-    """The same on the client's node and at the leader."""
+class Request(Steps):
+    """A request is the same on the client's node and at the leader.
+
+    Invariant: `replies` has the replies of the first `count` commands, and `count` ends a step.
+    """
 
     def __init__(self, id: int, database: int, protocol: int, caller: Caller) -> None:
         self.id = id
@@ -57,30 +53,14 @@ class Request:
         self.attempt = 0
         """Only the result of the latest attempt counts: that one may still run, and must not do so behind the client's
         next request."""
-        self.database = database
-        self.protocol = protocol
-        self.caller = caller
         self.seed = 0
         """A script at a position draws its random numbers from this plus the position, in every run; 0: no seed."""
-        self.clear()
+        super().__init__(database, protocol, caller)
 
     def clear(self) -> None:
         """Declares the fields that last for one request, and so forgets the commands and their result."""
-        self.logins: dict[int, Caller] | None = None
-        """For a block with AUTH or HELLO, this has the caller from each position on. It never leaves its node."""
-        self.commands = NO_COMMANDS
-        self.routes = NO_ROUTES
-        """By command. Empty at a leader that does not know all of them."""
-        self.kinds = 0
-        """The kinds of all its commands."""
-        self.is_write = False
+        super().clear()
         self.mode = SHARED
-        self.watches = NO_WATCHES
-        """Keys that must be unchanged for its first EXEC to run."""
-        self.switches: dict[int, tuple[int, int]] | None = None
-        """By position, the database and protocol from there on. It must not change once `context_at` has seen it."""
-        self._sorted_switches: tuple[dict[int, tuple[int, int]], list[int]] | None = None
-        """This has the `switches` that `context_at` has last seen, and their positions."""
         self.scripts: dict[bytes, bytes] | None = None
         """See `Submit.scripts`."""
         self.is_recorded = False
@@ -92,7 +72,6 @@ class Request:
         before each command of the block and before EXEC, with the position and the shard's last timestamp."""
         self.forwarded: BatchedRequest | None = None
         """The form in which it has come from another node."""
-        self._names: list[Name] | None = None
         self.batch: object = None
         """The batch on this node that holds the result of the present attempt."""
         self.replies = b""
@@ -104,32 +83,10 @@ class Request:
         self.sizes: list[int] | None = None
         self.notes: Notes | None = None
 
-    # -- commands
-
-    def set_commands(self, routes: list[Route], commands: list[list[bytes]]) -> None:
-        kinds, is_write = 0, False
-        for route in routes:
-            kinds |= route.kind
-            is_write = is_write or route.may_change
-        self.routes, self.commands, self.kinds, self.is_write, self._names = routes, commands, kinds, is_write, None
-
-    def set_context(self, database: int, protocol: int, caller: Caller) -> None:
-        self.database, self.protocol, self.caller = database, protocol, caller
-
-    def set_caller(self, caller: Caller) -> None:
-        self.caller = caller
-
-    def set_switches(self, switches: dict[int, tuple[int, int]], logins: dict[int, Caller] | None = None) -> None:
-        self.switches, self.logins = switches, logins
-
-    def set_watches(self, watches: list[WatchedKey]) -> None:
-        self.watches = watches
+    # -- how it runs
 
     def set_mode(self, mode: int) -> None:
         self.mode = mode
-
-    def set_write(self, is_write: bool) -> None:
-        self.is_write = is_write
 
     def set_part(self, part: Part) -> None:
         self.part = part
@@ -164,58 +121,6 @@ class Request:
         other.before, other.switches, other.logins = self.before, self.switches, self.logins
         other.forwarded, other.incarnation = self.forwarded, self.incarnation
         return other
-
-    def caller_at(self, position: int) -> Caller:
-        """Returns the caller of a command."""
-        logins = self.logins
-        return self.caller if logins is None else logins[max([at for at in logins if at <= position])]
-
-    def names(self) -> list[Name]:
-        """All keys that the commands name, and the watched ones. The list must not be changed."""
-        names = self._names
-        if names is not None:
-            return names
-        names, database, switches, commands = [], self.database, self.switches, self.commands
-        for at, route in enumerate(self.routes):
-            if switches is not None and at in switches:
-                database = switches[at][0]
-            if route.only_key:
-                names.append((database, commands[at][route.only_key]))
-            elif route.kind != MULTI and route.kind != EXEC:
-                names += names_of(route, commands[at], database)
-        for watch in self.watches:
-            names.append((watch.db, watch.key))
-        if not names and self.kinds & MESSAGE:
-            names.append((self.database, MESSAGE_KEY))
-        self._names = names
-        return names
-
-    def shard_in(self, table: SlotTable) -> int:
-        """The shard of all its keys; 0 if they are in several, or there are none."""
-        shard = 0
-        for _, key in self.names():
-            own = table.shard_of(key)
-            if shard and own != shard:
-                return 0
-            shard = own
-        return shard
-
-    def context_at(self, position: int) -> tuple[int, int]:
-        """The database and the protocol of a command."""
-        switches, known = self.switches, self._sorted_switches
-        if switches is None:
-            return self.database, self.protocol
-        if known is None or known[0] is not switches:
-            known = self._sorted_switches = (switches, sorted(switches))
-        count = bisect_right(known[1], position)
-        return switches[known[1][count - 1]] if count else (self.database, self.protocol)
-
-    def step_end(self, at: int) -> int:
-        """The position behind the step that begins at a command."""
-        if self.routes[at].kind == MULTI:
-            while not self.routes[at].kind & EXEC:
-                at += 1
-        return at + 1
 
     def size(self) -> int:
         """Bytes of all arguments, or of the operation."""
