@@ -43,18 +43,17 @@ def blocking_seconds(row: CommandRow, argv: Sequence[bytes]) -> float | None:
     if "blocking" not in row.flags:
         return None
     if row.group == "stream":
-        seconds = _block_option(argv, 4 if row.name == "XREADGROUP" and argv[1].upper() == b"GROUP" else 1)
+        seconds = _block_option(argv)
     else:
         seconds = parse_double(argv[1] if row.name in ("BLMPOP", "BZMPOP") else argv[-1])
     return seconds if seconds is not None and seconds >= 0 else None
 
 
-def _block_option(argv: Sequence[bytes], first: int) -> float | None:
-    for at in range(first, len(argv) - 1):
-        word = argv[at].upper()
-        if word == b"STREAMS":
-            break
+def _block_option(argv: Sequence[bytes]) -> float | None:
+    """Options come in any order, and a group or consumer may have an option's name."""
+    at, milliseconds = 1, None
+    while at < len(argv) - 1 and (word := argv[at].upper()) != b"STREAMS":
         if word == b"BLOCK":
             milliseconds = parse_integer(argv[at + 1])
-            return None if milliseconds is None else milliseconds / 1000
-    return None
+        at += 3 if word == b"GROUP" else 1
+    return None if milliseconds is None else milliseconds / 1000

@@ -2,6 +2,8 @@
 
 from unittest.mock import patch
 
+import pytest
+
 from tests.sim.cluster.world import World, replies
 
 
@@ -10,8 +12,21 @@ def key_in(world, shard, prefix):
     return next(key for key in (f"{prefix}{n}" for n in range(100)) if slots.shard_of(key.encode()) == shard)
 
 
+@pytest.mark.parametrize("options", ["COUNT 1 GROUP streams c BLOCK 60000", "BLOCK 60000 GROUP streams block"])
+def test_an_outage_closes_a_reader_whatever_its_group_is_called(options):
+    world = World()
+    follower = world.follower()
+    world.ask(follower.id, "CONFIG SET request-timeout-ms 1000", "XGROUP CREATE s streams 0 MKSTREAM")
+    reader = world.send(follower.id, f"XREADGROUP {options} STREAMS s >")
+    world.run(100)
+    world.isolate(follower)
+    world.until(lambda: reader.replies or reader.session.closed_reason)
+    assert reader.session.closed_reason and not reader.replies
+
+
+@patch("makoredis.server.request.in_flight.ends_by_close", lambda row, argv: False)
 def test_a_timeout_in_the_tick_of_the_deadline():
-    """The group's name hides BLOCK from `ends_by_close`, so the deadline ends the parked request with an error."""
+    """With the patch, the deadline ends the parked request with an error."""
     world = World()
     follower = world.follower()
     world.ask(follower.id, "CONFIG SET request-timeout-ms 1000", "XGROUP CREATE s streams 0 MKSTREAM")
