@@ -38,6 +38,7 @@ _KEYS = """
     EXISTS [{m}] | TOUCH [{m}] | MSETNX [{x} 1]; DEL [{x}] | UNLINK [{m}]; MSET [{m} 1] | GETDEL {m}; SET {m} 1
     SET {m} 1; DELEX {m} IFEQ 1; SET {m} 1 | SET {m} 1; DELIFEQ {m} 1; SET {m} 1 | LCS {m} {m}
     RENAMENX {m} {x}; RENAME {x} {m} | MOVE {m} 0; SET {m} 1 | RANDOMKEY | SCAN 0 | SCAN 0 COUNT 100 | KEYS *:1
+    INCREX {m} BYINT 5 LBOUND 0
     OBJECT IDLETIME {m} | OBJECT REFCOUNT {m} | SET {m} 1 EX 9999 | SETEX {m} 9999 1 | PSETEX {m} 9999999 1
     MSETEX {n} [{m} 1] EX 9999 | GETEX {m} EX 9999 | EXPIRE {m} 9999 | PEXPIRE {m} 9999999; PERSIST {m}
     EXPIREAT {m} 9999999999 | PEXPIREAT {m} 9999999999000 | TTL {m} | PTTL {m} | EXPIRETIME {m} | PEXPIRETIME {m}
@@ -103,6 +104,7 @@ _STREAM = """
     XGROUP SETID big g {a}; XREADGROUP GROUP g c COUNT {n} STREAMS big >; XACK big g <{i}-1>
     [XADD big {u}-1 f x;] XDEL big [{u}-1] | [XADD big {u}-1 f x;] XDELEX big IDS {n} [{u}-1]
     XCLAIM big g c 0 [{i}-1] FORCE JUSTID; XACKDEL big g ACKED IDS {n} [{i}-1]
+    XNACK big g FAIL IDS {n} [{i}-1] FORCE | XCFGSET big IDMP-MAXSIZE 100 | XIDMPRECORD big p {u} {i}-1
     XADD big MAXLEN ~ {size} * [{m} x] | XADD big * f x; XTRIM big MAXLEN {size}
 """
 _COUNTER = "PFCOUNT big | PFCOUNT big ten | PFADD big [{m}] | PFMERGE to big ten | PFADD new [{m}]; DEL new"
