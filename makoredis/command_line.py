@@ -130,6 +130,8 @@ def _run_node(words: list[str], options: argparse.Namespace, file: FileConfig) -
     in_file = {NodeId(each.id): labels_of(each) for each in file.nodes}
     _override(options, file, node)
     _locate_data(options, file, node)
+    given_dir = node.dir
+    _choose_own_directory(options, file, node, claims=False)
     _check_recovery(options)
     workers.check_no_save_points(configure(options, file, node), options.workers)
     if options.check_config:
@@ -138,6 +140,8 @@ def _run_node(words: list[str], options: argparse.Namespace, file: FileConfig) -
         config, _ = configured(options, file, node, placeholder)
         print(f"the configuration is valid\n{describe(file, node, config)}", end="")
         return 0
+    node.dir = given_dir
+    _choose_own_directory(options, file, node, claims=True)  # only now, so that a refused start writes nothing
     directory = Path(configure(options, file, node).directory)
     damage = os.environ.pop(DAMAGE_VARIABLE, "")
     count = options.workers = workers.worker_count(directory, options.workers)  # before a repair moves them
@@ -391,10 +395,14 @@ def _locate_data(options: argparse.Namespace, file: FileConfig, node: NodeConfig
         each.dir, each.previous_dir = expanded(each.dir), each.previous_dir and expanded(each.previous_dir)
     if options.dir is None and not options.check_config:
         node.dir = volume_or(directory_in_use(file, node), file)
+
+
+def _choose_own_directory(options: argparse.Namespace, file: FileConfig, node: NodeConfig, *, claims: bool) -> None:
+    """Changes `dir` if it has the data of a server with another redis.conf. Raises: ConfigError, OSError."""
     if file.path is None and names_files(options.redis_conf):
         config = configure(options, file, node)
         if (first := Path(config.directory)).name == DEFAULT_DIRECTORY:
-            own = own_directory(first, config.table, is_named=options.names_data, claims=not options.check_config)
+            own = own_directory(first, config.table, is_named=options.names_data, claims=claims)
             node.dir = node.dir if own == first else str(own)
 
 
