@@ -3,13 +3,15 @@
 import argparse
 import sys
 from collections.abc import Callable
-from contextlib import suppress
+from contextlib import closing, suppress
 
 from makoredis.admin.common import connection_options
 from makoredis.admin.common.client import await_node
 from makoredis.admin.common.progress import write_quietly
-from makoredis.admin.common.wire import Address, Failed, Refused
-from makoredis.admin.from_redis.replica_feed import info_of
+from makoredis.admin.common.wire import Address, Failed, Refused, Wire, plain
+from makoredis.admin.from_redis.replica_feed import INFO_SECONDS, info_fields
+from makoredis.admin.loader.target import as_dict
+from resp.replies import Error
 
 _CONSEQUENCE = "clients that choose their key names by CLUSTER INFO, such as JuiceFS, will miss their data"
 
@@ -68,8 +70,13 @@ def compare_kind(source: str, target: Address, *, is_cluster: bool) -> None:
 
 
 def _is_cluster(address: Address) -> bool | None:
-    """Reads INFO, because a single makoredis records a CLUSTER INFO. None: it does not say. Raises: Refused."""
-    info = info_of(address)
-    if "cluster_enabled" not in info:
-        return None
-    return info["cluster_enabled"] == "1" and info.get("shows_cluster", "yes") == "yes"
+    """Returns None if the server does not say. Raises: Refused.
+
+    A single makoredis would record a CLUSTER INFO, and the user of a standby's source may not send INFO.
+    """
+    with closing(Wire(address, INFO_SECONDS)) as wire:
+        (status,) = wire.ask_all([(b"MAKO", b"STATUS", b"LOCAL")])
+        if isinstance(status, Error):
+            return {"0": False, "1": True}.get(info_fields(wire.ask(b"INFO")).get("cluster_enabled", ""))
+        mode = as_dict(plain(wire.ask(b"HELLO"))).get("mode")
+    return bool(mode == "cluster" and as_dict(plain(status)).get("shows_cluster", "yes") == "yes")

@@ -309,7 +309,9 @@ def test_ctrl_c_warns_of_a_source_that_is_still_written_to(tmp_path, pair):
         assert stop(process, signal.SIGINT) == 0 and "is still written to" in process.output()
     a.client().set("brief", 1, px=1000)
     with following(tmp_path, a, b, "--replace", "--verify") as process:
-        assert stop(process, signal.SIGINT) == 0 and "warning" not in process.output()
+        assert stop(process, signal.SIGINT) == 0
+        (warning,) = (line for line in process.output().splitlines() if "warning" in line)
+        assert "looks like a cluster" in warning
 
 
 def test_users_follow_on_request(tmp_path, pair):
