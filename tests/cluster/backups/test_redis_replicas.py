@@ -98,12 +98,14 @@ def run_random_commands(replica, node, seed, between=lambda: None, only=""):
 
 @pytest.fixture
 def own_version(monkeypatch):
-    """The option for the Redis on the PATH. The commands have deadlines of fields only if that takes them."""
+    """The option for the Redis on the PATH. The commands have deadlines of fields and arrays only if it takes them."""
     from tests.compat import test_replay_every_write as module
 
     version = max(each for each in REPLICA_VERSIONS if each <= "{}.{}".format(*ON_THE_PATH))
     if version < "7.4":
         monkeypatch.setattr(module, "START", [line for line in module.START if not line.startswith("HPEXPIRE")])
+    if version < "8.8":
+        monkeypatch.setattr(module, "START", [line for line in module.START if not line.startswith("ARINSERT")])
     return "--replica-version", version
 
 

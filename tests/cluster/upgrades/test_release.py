@@ -135,7 +135,7 @@ def released(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFa
         write_round(leader, ROUNDS - 1)
         data = read_all(leader)
         backup_fields = set(key_paths(makoctl(release, leader, "backup", folder / "backup"), ""))
-    assert {reply for name, reply in data.items() if name[-1] == "TYPE"} == set(READS)
+    assert {reply for name, reply in data.items() if name[-1] == "TYPE"} == set(READS) - {b"array"}  # from level 9
     return Released(commit, release, cluster.use(None), folder / "backup", data, interfaces, backup_fields)
 
 
