@@ -42,6 +42,7 @@ def stop(world, *processes):
 @pytest.mark.parametrize("factor", [0, 3])
 @pytest.mark.parametrize("stopped", [1, 2])
 def test_the_other_nodes_clients_do_not_wait(factor, stopped):
+    """A request waits for up to three ticks of 50 ms, by their phase, and for no election."""
     world = Placed(3, 3, factor, spreads_leaders=True)
     world.wait(lambda: len(world.leader_counts()) == 3)
     watched, _ = Looping(world.node(3)), Looping(world.node(stopped))
@@ -49,7 +50,7 @@ def test_the_other_nodes_clients_do_not_wait(factor, stopped):
     stop(world, world.node(stopped))
     assert world.is_led()
     world.run(700)
-    assert watched.longest_ms < 120 and {*replies(watched)} == {"OK"}
+    assert watched.longest_ms < 170 and {*replies(watched)} == {"OK"}
 
 
 def test_no_leadership_returns_to_a_node_that_is_slow_to_stop():

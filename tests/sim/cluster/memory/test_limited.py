@@ -42,15 +42,16 @@ def test_replicas_end_just_within_the_limit(seed, policy):
     driver.run(play)
 
 
-@pytest.mark.parametrize(("delay_ms", "least"), [(0, 0.95), (10, 0.95), (30, 0.9)])
-def test_the_share_of_a_late_leader_is_not_freed_by_the_others_too(delay_ms, least):
-    """At 30 ms the late node has seen the others' evictions before it first divides the excess."""
+@pytest.mark.parametrize("phase_ms", [0, 17, 34])
+@pytest.mark.parametrize("delay_ms", [0, 10, 30])
+def test_the_share_of_a_late_leader_is_not_freed_by_the_others_too(delay_ms, phase_ms):
+    """The data ends 1 to 7 % below the limit, by the phase of the ticks. A share that is freed twice costs 20 %."""
     world = SpreadWorld()
     for tag in "abc":
         assert world.ask(1, "MSET " + " ".join(f"{{{tag}}}{at} {'x' * 500}" for at in range(200))) == "OK"
-    world.run(500)
+    world.run(500 + phase_ms)
     world.slow = dict.fromkeys(((1, 3), (2, 3), (3, 1), (3, 2)), delay_ms * MS)
     assert world.ask(1, f"CONFIG SET maxmemory {STARTUP_BYTES + ROOM} maxmemory-policy allkeys-random") == "OK"
     world.run(2000)
     sizes = [process.server.eviction.counted_bytes() - STARTUP_BYTES for process in world.up()]
-    assert all(least * ROOM < size <= ROOM for size in sizes), sizes
+    assert all(0.9 * ROOM < size <= ROOM for size in sizes), sizes
