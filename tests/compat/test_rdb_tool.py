@@ -116,8 +116,10 @@ def test_a_file_of_redis_is_imported(makoredis_server: ServerProcess, client: re
         time.sleep(0.05)
         expected = contents(real)
     status, text = run("import", tmp_path / "dump.rdb", "--port", makoredis_server.port)
-    assert (status, text.split(" imported")[0]) == (0, "3,012 keys and 1 function libraries"), text
+    *warnings, outcome = text.strip().splitlines()
+    assert (status, outcome.split(" imported")[0]) == (0, "3,012 keys and 1 function libraries"), text
     ours = client.client()
+    assert ["like a cluster" in each for each in warnings] == [True] * ours.info()["cluster_enabled"]
     assert contents(ours) == expected
     assert client.fcall("hello", 0) == b"hello"
 
