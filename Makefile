@@ -28,7 +28,7 @@ QUICK := tests/test_tidy.py tests/golden tests/unit tests/compat/test_strings.py
 	tests/crash/test_kill.py tests/cluster/replication/test_three_replicas.py
 
 .DEFAULT_GOAL := help
-.PHONY: help setup run dist test test-all test-quick test-shards test-long check format docs bench performance sim chaos soak spec java clean
+.PHONY: help setup run dist test test-all test-quick test-shards test-long check format docs bench performance screenshot sim chaos soak spec java clean
 .PHONY: release-check lane-short-servers lane-short-simulations lane-clusters lane-servers lane-simulations
 
 help: ## Shows this list
@@ -121,14 +121,19 @@ format: $(VENV)/.tools ## Sorts imports and applies the linter's safe fixes
 docs: setup ## Writes the generated pages of docs/ anew
 	$(RUN) -m tools.gen_commands
 	$(RUN) -m tools.gen_configuration
+	$(RUN) -m tools.gen_performance
 
 bench: setup ## Measures side by side with a real redis-server
 	$(RUN) -m makobench compare $(ARGS)
 
-performance: setup ## Measures for up to an hour and generates docs/performance.md; needs an idle machine
+performance: setup ## Measures for about 20 minutes, and writes the figures of docs/performance.md and the README; needs an idle machine
 	rm -rf build/performance
-	-$(RUN) -m makobench suite --out build/performance $(ARGS)
+	-$(RUN) -m makobench suite --out build/performance --checkout . --minutes 21 $(ARGS)
+	$(if $(findstring --only,$(ARGS)),,-$(RUN) -m tools.screenshot)
 	$(RUN) -m tools.gen_performance build/performance
+
+screenshot: setup ## Writes docs/console.png; needs Chromium
+	$(RUN) -m tools.screenshot
 
 sim: $(if $(findstring --sources,$(ARGS)),$(VENV)/.tools,setup) ## Runs simulated clusters with random faults for MINUTES=30, or SEED= again (ARGS='--kind cluster')
 	$(RUN) -m tests.sim $(if $(SEED),--seed $(SEED)) $(if $(MINUTES),--minutes $(MINUTES)) $(ARGS)

@@ -8,7 +8,7 @@ In reading order:
 * `workloads/`: what to load, what to send, and what must hold afterwards.
 * `driver`: closed and open loops in worker processes. `servers`: the servers that makobench starts itself.
 * `run`: load, measure, check. `results`: what a run records. `report`, `plots`: tables and pictures of results.
-* `suite`: the runs behind docs/performance.md. `scale`, `quota`: more nodes and cores.
+* `suite`: the runs behind docs/performance.md. `followers`: their lag. `scale`, `quota`: more nodes and cores.
 * `size`, `watch`: much data, and what operations on it cost.
 * `sustained`: the cost of writes over whole checkpoint cycles. `volume`: a simulated slower disk.
 * `soak`: a long load with faults, and whether a node's needs keep rising.

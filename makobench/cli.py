@@ -173,7 +173,10 @@ def _suite(given: Namespace) -> bool:
     given.out.mkdir(parents=True, exist_ok=True)
     if any(given.out.iterdir()):
         raise BenchError(f"{given.out} is not empty; a suite's results must come from one run")
-    return Suite(given.out, given.makoredis, given.command, given.quick, given.minutes, given.only).run()
+    if not given.checkout and (needy := {"simulated", "compiler"} & {*given.only}):
+        raise BenchError(f"--only {min(needy)} needs --checkout")
+    suite = Suite(given.out, given.makoredis, given.command, given.quick, given.minutes, given.only, given.checkout)
+    return suite.run()
 
 
 def _size(given: Namespace) -> bool:

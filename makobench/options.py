@@ -19,7 +19,7 @@ from makobench.scale import PARTS
 from makobench.servers import REDIS_DURABILITY, installed_makoctl, installed_makoredis
 from makobench.size import SHAPES
 from makobench.steady import DEPLOYMENTS, JOBS
-from makobench.suite import DISKS
+from makobench.suite import EXPERIMENTS
 from makobench.sweep import SIZES
 from makobench.workloads import WORKLOADS
 from makobench.workloads.base import Workload
@@ -50,7 +50,9 @@ def parser() -> argparse.ArgumentParser:
     suite.add_argument("--out", type=Path, metavar="DIR", required=True, help="a new or empty directory")
     suite.add_argument("--quick", action="store_true", help="tiny runs, which only show that everything works")
     suite.add_argument("--minutes", type=_number(float, 0), default=60.0, help="skip what is left after" + _DEFAULT)
-    suite.add_argument("--only", choices=[DISKS], default="", help="this experiment instead of all")
+    suite.add_argument("--only", nargs="+", choices=EXPERIMENTS, default=[], help="these experiments instead of all")
+    text = "the project's sources, which the experiments `simulated` and `compiler` need"
+    suite.add_argument("--checkout", type=Path, metavar="DIR", help=text)
     _add_program(suite)
 
     sustained = commands.add_parser("sustained", help="the cost of writes with their checkpoints, beside redis-server")

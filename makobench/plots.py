@@ -79,6 +79,19 @@ def plot_throughput(results: Sequence[Result], axis: str, path: Path) -> Path:
     return path
 
 
+def plot_overload(curves: dict[str, list[Result]], path: Path) -> Path:
+    with _picture(path, "overload", AXES["clients"], "requests per second") as axes:
+        for label, found in curves.items():
+            rates = [each.transactions_per_second for each in found]
+            axes.plot([each.clients for each in found], rates, marker="o", label=label)
+        positions = sorted({each.clients for found in curves.values() for each in found})
+        axes.set_xscale("log")
+        axes.minorticks_off()
+        axes.set_xticks(positions, [f"{position:,}" for position in positions])
+        axes.set_ylim(0, 1.05 * axes.get_ylim()[1])
+    return path
+
+
 def plot_latency(results: Sequence[Result], path: Path) -> Path:
     tails = [10 ** (step / 20) for step in range(61)]
     with _picture(path, f"{results[0].workload}: latency distribution", "percentile", "latency, ms") as axes:

@@ -2,6 +2,7 @@
 
 from collections import Counter
 from contextlib import contextmanager
+from functools import partial
 from types import SimpleNamespace
 
 import pytest
@@ -10,10 +11,10 @@ from msgspec.structs import replace
 from makobench import quiet, results, run, suite
 from makobench.driver import Tally
 from makobench.results import Result
-from makobench.servers import Deployment
-from makobench.suite import LAYOUTS, REDIS, ROUNDS_FOLDER, Suite
+from makobench.servers import REPLICATED_REDIS, Deployment
+from makobench.suite import DISKS, HEADLINE, REDIS, Suite
 from makobench.target import Target
-from tools.gen_performance import ROOT, Page
+from tools.performance_figures import Figures
 
 
 def result(rate, /, **changes):
@@ -60,14 +61,16 @@ def test_the_suite_alternates_and_reports_medians_of_three(monkeypatch, tmp_path
         found = result(0, server=deployment.name, workload=workload.name, options=dict(vars(workload)))
         found = replace(found, clients=load.clients, in_flight=load.in_flight, shards=deployment.shards)
         found = replace(found, execution=deployment.execution, round_trip_ms=deployment.round_trip_ms)
-        found = replace(found, sync_ms=deployment.sync_ms, rate=load.rate)
+        found = replace(found, sync_ms=deployment.sync_ms, rate=load.rate, seconds=load.seconds)
         events.append(found)
         repeats[setting := (repr(found), load.seconds)] += 1
-        return replace(found, transactions_per_second=(900, 100, 400)[repeats[setting] - 1]), Tally()
+        return replace(found, transactions_per_second=(900, 100, 400)[(repeats[setting] - 1) % 3]), Tally()
 
     monkeypatch.setattr(suite, "start_redis", start)
     monkeypatch.setattr(suite, "start_makoredis", start)
-    monkeypatch.setattr(suite, "bytes_per_key", lambda *_: {})
+    monkeypatch.setattr(suite, "start_replicated_redis", partial(start, REPLICATED_REDIS))
+    for name in ("_measure_memory", "_measure_followers", "_soak"):
+        monkeypatch.setattr(Suite, name, lambda _: None)
     monkeypatch.setattr(suite, "wait_until_quiet", lambda *_: events.append("wait"))
     monkeypatch.setattr(run, "_database", lambda _: SimpleNamespace(write=lambda *_: None))
     monkeypatch.setattr(run, "_measure", measure)
@@ -76,17 +79,13 @@ def test_the_suite_alternates_and_reports_medians_of_three(monkeypatch, tmp_path
 
     assert Suite(tmp_path, [], "makobench suite", False, 5).run()
     assert events[::2] == ["wait"] * len(events[1::2])
-    assert [each.server for each in events[1::2] if each.in_flight == 16] == [REDIS, *LAYOUTS] * 3
-    reported = Page(tmp_path, tmp_path).measured
-    assert set(reported) == {"tpcc", "geo", "applications", "disks", "failover", "micro"}
-    for experiment, found in reported.items():
-        assert {each.transactions_per_second for each in found} == {400}
-        assert len(results.read(tmp_path / experiment / ROUNDS_FOLDER)) == 3 * len(found)
-
-
-def test_the_template_has_the_pages_separate_measurements():
-    """`make performance` would drop a figure that was added to the page alone."""
-    paths = ROOT / "tools/performance.template", ROOT / "docs/performance.md"
-    template, page = (path.read_text(encoding="utf-8").split("## More nodes")[1].splitlines() for path in paths)
-    for wanted, line in zip(template, page, strict=True):
-        assert "$" in wanted or line == wanted
+    first = [each.server for each in events[1::2] if each.workload == "ycsb-b"][:24]
+    assert first == [*HEADLINE] * 6 and events[1].server == REDIS
+    figures = Figures(tmp_path, tmp_path)
+    assert set(figures.measured) == {"tpcc", "geo", "applications", "disks", "failover", "micro", "overload"}
+    found, rounds = (
+        [each for each in kept[DISKS] if each.server in HEADLINE and each.clients == 50]
+        for kept in (figures.measured, figures.rounds)
+    )
+    assert {(each.transactions_per_second, each.seconds) for each in found} == {(400, 5)}
+    assert len(rounds) == 3 * len(found) == 72
