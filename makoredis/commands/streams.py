@@ -69,7 +69,7 @@ class AddOptions:
         self.sequence: int | None = None
         self.fields_at = 1
         self.producer = b""
-        """Of IDMP or IDMPAUTO; empty without them."""
+        """The producer is named by IDMP or IDMPAUTO, and is empty without them."""
         self.idempotent_id = b""
         """Empty for IDMPAUTO."""
         self.is_replayed = False

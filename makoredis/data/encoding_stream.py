@@ -141,7 +141,7 @@ def _encoded(
 
 
 def encode_outline(stream: Stream) -> bytes:
-    """The same without entries, pending or not, and without its producers' records."""
+    """Encodes a stream without its entries, pending or not, and without its producers' records."""
     groups = [
         _GroupImage(
             name,

@@ -24,7 +24,7 @@ CLEANING_BYTES = 32 << 20
 INSTALL_DEBT = 0.5
 """The log grows while a snapshot is installed, and may outrun it."""
 OVERDUE_BACKLOG, OVERDUE_SECONDS = 4, 60.0
-"""Health names a log that has been so many times its due size for so long, without a finished checkpoint."""
+"""Health names a log that stays above this multiple of its due size for this time, while no checkpoint ends."""
 
 
 class Keepers:

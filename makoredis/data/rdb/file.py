@@ -229,13 +229,13 @@ class FileWriter:
         self._flush_if_large()
 
     def put_payload(self, db: int, key: bytes, payload: bytes, deadline_ms: int) -> None:
-        """The same with what DUMP answers: it has the same type and value, in the same form."""
+        """Writes a key from a reply to DUMP, which has the type and the value in the file's form."""
         self._begin_key(db, key, payload[0], deadline_ms)
         self._writer.raw(payload[1:-FOOTER_BYTES])
         self._flush_if_large()
 
     def put_pieces(self, db: int, key: bytes, type: int, pieces: Iterable[bytes], deadline_ms: int) -> None:
-        """The same with what `steps.value_pieces` gives."""
+        """Writes a key from the pieces that `steps.value_pieces` gives."""
         self._begin_key(db, key, type, deadline_ms)
         for piece in pieces:
             self._writer.raw(piece)

@@ -130,7 +130,7 @@ class Reactor:
         """By file descriptor, all whose sockets are open."""
         self.flush_queue: list[Connection] = []
         self._watched_sessions: list[Session] = []
-        """Those that have sent something since the last `check_clients`, or whose connections are not settled."""
+        """These sessions have sent something since the last `check_clients`, or their connections are not settled."""
         self._active_since = 0.0
         """No client that may time out has been idle since an earlier time."""
         self.visit_seconds: float = VISIT_SECONDS
@@ -145,7 +145,7 @@ class Reactor:
         """How long each turn with input took, without the slice behind it."""
         self._watched: dict[int, Callable[[int], None]] = {}
         self._of_peers: set[int] = set()
-        """Those of them that are known to be no listener for clients."""
+        """These descriptors are known not to be listeners for clients."""
         self.doors = Doors(self, config, stats, dispatcher.acl)
 
     def watch(self, fd: int, events: int, on_event: Callable[[int], None]) -> None:

@@ -64,7 +64,7 @@ class Requests:
         self.parked_elsewhere: set[int] = set()
         """The sessions whose requests wait for keys at another node, by id."""
         self._stalled: list[Session] = []
-        """Those whose requests the next tick retries."""
+        """The next tick retries the requests of these sessions."""
         self._leaderships: dict[int, tuple[int, int]] = {}
         """By shard, the reachable leader and its term at the last tick that had a request to look at."""
         self._shard_set_version = -1

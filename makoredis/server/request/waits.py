@@ -46,7 +46,7 @@ class Waiting(Job):
         self.needs_sync = owner.needs_sync(disks)
         """Whether what was acknowledged is not on the disks yet, and has to be."""
         self.known = owner.majority(needs_sync=self.needs_sync)
-        """So many have it in any case: what a client has been told is on the disks of a majority."""
+        """This number of replicas has the writes in any case, because an acknowledged write is on a majority."""
         self.read_ts = seen_ts if disks is None and replicas > 0 and owner.node.levels.active >= READ_FLOOR else 0
         """The timestamp that the replicas' readers have to see; 0 if that does not count."""
         self.question = 0

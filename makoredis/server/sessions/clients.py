@@ -118,7 +118,7 @@ class ClientTable:
             wait.job.recall()
 
     def close_now(self, session: Session, reason: str) -> None:
-        """The same for a request whose time is over, or that must not be retried. Only a known result is still sent."""
+        """Closes a session whose request has timed out or must not be retried. Only a known result is still sent."""
         request = session.request
         if request.state is State.IDLE and request.count > 0:
             self.close(session, reason)

@@ -3,7 +3,7 @@
 The `sender` reads a checkpoint, and the `receiver` installs it from a `spool`. Both are jobs
 (`makoredis.cluster.jobs`), so requests are served in between.
 
-Left out: resuming a transfer after a restart of either side. It begins anew.
+A transfer starts again from its beginning after a restart of either side.
 """
 
 from makoredis.cluster.state.checkpointer import ShardCheckpointer

@@ -86,7 +86,7 @@ class SnapshotSender:
         return len({*self._outgoing, *self._waiting})
 
     def keys_sent(self, node: int) -> int:
-        """Of the snapshot that is on its way to a node."""
+        """Returns how many keys of the snapshot in transit have been sent to a node."""
         return sum(transfer.stream.key_count for transfer in self._outgoing.values() if transfer.to == node)
 
     def debt(self) -> float:
@@ -168,7 +168,7 @@ class SnapshotSender:
             if transfer is None:
                 self.request(request)
                 return False
-        # A store that was opened anew, because the disk was full, has lost its frozen views.
+        # A store that was reopened, because the disk was full, has lost its frozen views.
         is_usable = self.store.is_open and not self._is_disputed()
         if transfer is None or not is_usable or transfer.engine is not self.store.engine:
             self.host.core.chunks_unavailable(request.transfer)
