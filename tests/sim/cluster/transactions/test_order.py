@@ -312,6 +312,7 @@ def test_long_values_on_a_slow_link_arrive_and_keep_nobody_waiting(world, sent, 
     """Each takes over two seconds. One that also writes holds the watermarks, so only other keys' writes go on."""
     size = 3 << 20
     world.ask(1, f"SETRANGE a {size - 1} x", f"SETRANGE c {size - 1} x")
+    world.run(100)  # the script borrows its values from the replicas of node 1
     world.message_us, world.window_bytes = 9000, 12_000
     terms = [world.participant(shard).epoch for shard in (1, 2, 3)]
     reader = world.send(1, *sent)
