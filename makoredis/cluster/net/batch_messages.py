@@ -109,7 +109,7 @@ class Notes(Wire):
     notices: list[tuple[int, bytes, bytes, int]] = field(default_factory=list)
     """Messages that no shard has logged, because the commands changed nothing."""
     awaited: list[tuple[int, bytes]] = field(default_factory=list)
-    """Keys that it has changed outside a batch, and that blocked clients wait for."""
+    """It has changed these keys, and blocked clients that may wait for them were not served in its transaction."""
     long_ranges: list[tuple[int, bytes]] = field(default_factory=list)
     """The node that has each, and its placeholder in the replies."""
     definitions_ts: int = 0

@@ -28,7 +28,7 @@ from makoredis.server.execute.loop import Execution
 from makoredis.server.execute.operations import AWAIT_TRIES
 from makoredis.server.execute.performing import Performer
 from makoredis.server.execute.replayable import is_independent, is_whole, record_of
-from makoredis.server.execute.waiters import Waiter, Waiters, queue_of
+from makoredis.server.execute.waiters import Try, Waiter, Waiters, queue_of
 from makoredis.server.execute.wire import requests_in
 from makoredis.server.lookup.keys import Name, lock_on_all, locks_on
 from makoredis.server.notify.pubsub import PubSub
@@ -299,7 +299,7 @@ class Leader:
                 requests.append(request)
                 execution.run(request)
         if requests:
-            self._commit(execution, batch.of(requests), None)
+            self._commit(execution, batch.of(requests))
             replica = self.shards.replicas[batch.shard]
             assert replica.fast is not None
             votes = [
@@ -366,15 +366,12 @@ class Leader:
             requests = batch.requests
             execution = self._begin(participant, is_write=is_write)
             execution.awaited_shards = awaited if len(requests) > 1 else None
-            tries: dict[Request, list[Gate]] | None = None
             count, is_slow = 0, False
             for request in requests:
                 execution.run(request)
                 if request.blocked_on is not None:
                     self._park(participant, batch, request)
                     execution.waiters = self._waiters_of(participant)
-                if execution.tries is not None:
-                    tries = {**(tries or {}), request: execution.tries}
                 count += 1
                 is_slow = request.stop != NO_STOP and self._was_slow(request)
                 if is_slow or execution.is_full():
@@ -383,9 +380,9 @@ class Leader:
                 for request in requests[count:]:
                     request.set_result(b"", 0, NO_NANOS, NO_STOP)
             if is_slow or count == len(requests):
-                self._commit(execution, batch, tries)
+                self._commit(execution, batch)
                 return
-            self._commit(execution, batch.of(requests[:count]), tries)
+            self._commit(execution, batch.of(requests[:count]))
             batch = batch.of(requests[count:])
             if is_write and (participant.is_synchronous or participant.order.due is not None):
                 _hand_back(batch)  # their keys may be locked now, or the place's timestamp is used up
@@ -422,12 +419,8 @@ class Leader:
             execution.waiters = self._waiters_of(participant)
         return execution
 
-    def _commit(self, execution: Execution, batch: Batch, tries: dict[Request, list[Gate]] | None) -> None:
-        """Logs a transaction with its results, and has them wait until they are final.
-
-        Args:
-            tries: what else some results wait for (`Execution.tries`).
-        """
+    def _commit(self, execution: Execution, batch: Batch) -> None:
+        """Logs a transaction with its results, and has them wait until they are final."""
         participant, access = execution.leader(), execution.access
         in_place, pending = participant.in_place, participant.pending
         if execution.watching is not None:
@@ -436,21 +429,16 @@ class Leader:
         is_logged = len(access.effects) > 0 or len(access.notices) > 0 or batch.now_ms != 0
         if is_logged or (pending.has_bound and _must_log(execution, batch)):
             participant.clock.observe(batch.ts)
-            gate, ts = self._log(execution, batch, is_held=tries is not None), participant.executed_ts
+            gate, ts = self._log(execution, batch), participant.executed_ts
         elif pending.is_settled() and len(participant.order.places) == 0:
             ts = participant.settled_ts()
         else:
             names = _names(execution, batch)
             gate, ts = in_place.gate_of(names), in_place.ts_of(names)
-        if tries is None:
-            batch.wait_at(gate, ts)
-        else:
-            rest = batch.of([request for request in batch.requests if request not in tries])
-            for request, gates in tries.items():
-                closed = [each for each in (gate, *gates) if each is not None and not each.is_open]
-                batch.of([request]).wait_at(JointGate(closed) if closed else None, ts)
-            if rest.requests:
-                rest.wait_at(gate, ts)
+        batch.wait_at(gate, ts)
+        if execution.tries is not None:
+            for tried in execution.tries:
+                tried.woken_ts = max(tried.woken_ts, ts)
         if execution.served is None:
             return
         for waiter in execution.served:
@@ -460,7 +448,7 @@ class Leader:
                 in_place.add_answer(RequestRecord(*waiter.origin, waiter.sequence, waiter.sequence - 1, served.replies))
             Batch(self, waiter.node, waiter.origin[0], batch.shard, [served]).wait_at(gate, ts)
 
-    def _log(self, execution: Execution, batch: Batch, *, is_held: bool) -> Gate:
+    def _log(self, execution: Execution, batch: Batch) -> Gate:
         participant, requests = execution.leader(), batch.requests
         in_place, has_bound = participant.in_place, participant.pending.has_bound
         needs_names = has_bound or participant.is_synchronous or len(participant.order.places) > 0
@@ -469,9 +457,9 @@ class Leader:
             one = requests[0]
             return in_place.commit(names, RequestRecord(batch.incarnation, one.id, one.sequence, 0, one.logged()))
         # A standalone node's single shard never retries a write whose reply waits only for its own entry. One of
-        # several may end its epoch (`in_doubt`), and so may one whose reply is held for a woken client's try.
+        # several may end its epoch (`in_doubt`).
         is_alone = not self.node.is_replicated and len(self.shards.replicas) == 1
-        may_retry = execution.is_write and (is_held or has_bound or not is_alone)
+        may_retry = execution.is_write and (has_bound or not is_alone)
         return in_place.commit(names, None, _logged(batch) if may_retry else None, len(requests))
 
     def turn_away(self, gates: list[Gate]) -> None:
@@ -559,7 +547,7 @@ class Leader:
             participant = waiters.participant
             if participant.awaited.ready and self.serving(shard) is participant and not self.needs_checks(participant):
                 self._serve_waiters(participant)
-            tries: list[Gate] = []
+            tries: list[Try] = []
             while participant.awaited.ready:
                 ready, participant.awaited.ready = participant.awaited.ready, {}
                 for name in ready:
@@ -570,7 +558,7 @@ class Leader:
         execution = self._begin(participant, is_write=True)
         waiters = execution.waiters = self._waiters_of(participant)
         execution.serve_waiters()
-        self._commit(execution, Batch(self, self.shards.node, 0, ShardId(participant.shard), []), None)
+        self._commit(execution, Batch(self, self.shards.node, 0, ShardId(participant.shard), []))
         waiters.follow_ended(execution.tries or [])
 
     def tick(self) -> None:

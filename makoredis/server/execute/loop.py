@@ -28,7 +28,7 @@ from makoredis.server.execute.bounds import BY_SHA1, Bounds
 from makoredis.server.execute.handlers import INTERNAL_ERROR, Handlers, as_sent
 from makoredis.server.execute.limits import LOGGED_BYTES_MAX
 from makoredis.server.execute.operations import RunPart
-from makoredis.server.execute.waiters import Waiter, Waiters
+from makoredis.server.execute.waiters import Try, Waiter, Waiters
 from makoredis.server.execute.watching import Watching
 from makoredis.server.lookup.keys import Name
 from makoredis.server.lookup.reach import (
@@ -51,7 +51,6 @@ from makoredis.server.sessions.caller import Caller, NeedsConnection
 from makoredis.server.sessions.request import NO_STOP, SIGNED, Request
 from makoredis.server.stats import lookups
 from makoredis.server.stats.counters import reply_of
-from makoredis.txn.gate import Gate
 from makoredis.txn.shard.awaited import AwaitedKeys
 from makoredis.txn.shard.participant import Participant
 from makoredis.txn.shard.pending import NO_SHARDS
@@ -105,8 +104,8 @@ class Execution:
         """Keys that were touched beside those that the requests name."""
         self.served: list[Waiter] | None = None
         """Their requests have the results."""
-        self.tries: list[Gate] | None = None
-        """Open when the clients that the last request has woken have tried their commands."""
+        self.tries: list[Try] | None = None
+        """These gates open when the clients that this transaction has woken have tried their commands."""
         self.watching: Watching | None = None
         self._reply_bytes = 0
         self._total_bytes_max: int = limits.REPLY_BYTES_MAX
@@ -229,7 +228,6 @@ class Execution:
             or request.before is not None
             or (not self.is_shared and (self.refusal is not None or self.handlers.conditions.notes_misses))
         )  # fmt: skip
-        self.tries = None
         request.set_result(b"", 0, nanos, NO_STOP)
         return nanos
 
@@ -499,24 +497,27 @@ class Execution:
         if self.waiters is None or request.mode == SIGNED:  # the waiters' changes are not those of its client
             request.own_notes().awaited.extend(awaited.ready)
             return False
-        is_rare, has_woken = self._is_rare, self.serve_waiters()
+        is_rare, woken_for = self._is_rare, self.serve_waiters()
         self._is_rare = is_rare
         self._select(request, at)
-        return not has_woken
+        if woken_for:
+            request.own_notes().awaited.extend(woken_for)
+        return not woken_for
 
-    def serve_waiters(self) -> bool:
-        """Serves the clients whose keys have changed. Returns whether one was woken instead."""
-        waiters, awaited, tries = self.waiters, self.awaited, self.tries or []
+    def serve_waiters(self) -> list[Name]:
+        """Serves the clients whose keys have changed. Returns the keys for which one was woken instead."""
+        waiters, awaited, tries, woken_for = self.waiters, self.awaited, self.tries or [], list[Name]()
         assert waiters is not None
-        try_count = len(tries)
         while awaited.ready:
             ready, awaited.ready = awaited.ready, {}
             for name in ready:
-                tries += waiters.serve(name, self._try_parked)
+                if woken := waiters.serve(name, self._try_parked):
+                    tries += woken
+                    woken_for.append(name)
             awaited.note(self.access.effects[self._noted_count :])
             self._noted_count = len(self.access.effects)
         self.tries = tries or None
-        return len(tries) > try_count
+        return woken_for
 
     def _try_parked(self, waiter: Waiter, request: Request) -> Stop:
         """Runs a parked request. DECLINED: its node has to try it."""

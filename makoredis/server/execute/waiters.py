@@ -4,9 +4,9 @@ A waiter is one of two kinds:
 
 * *Parked*: all its keys are in this shard. The leader has its request and runs it right behind the change.
 * *Registered*: its command needs other shards, or its client's node. The leader wakes that node, keeps an element back
-  for it, and holds the pusher's reply, and the waiters behind it, until the node has tried the command. If a change
-  has something for those too, the reply waits for their tries in turn. Waiters for the same keys are woken together,
-  one for each element, so that their tries share a transaction.
+  for it, and holds the waiters behind it until the node has tried the command. The pusher is answered meanwhile, and
+  its next command waits for that try, and for those of the further waiters that its change has something for. Waiters
+  for the same keys are woken together, one for each element, so that their tries share a transaction.
 
 A parked request that takes something is run only within its timeout, and while its node's lease is fresh. Otherwise its
 client may be gone, so the waiter becomes a registered one, and keeps its place (docs/adr/0215).
@@ -194,9 +194,9 @@ class Waiters:
             if count and (node in silent or not self.leases.is_present(NodeId(node))):
                 self.dismiss_node(node)
 
-    def serve(self, name: Name, try_parked: TryParked) -> list[Gate]:
+    def serve(self, name: Name, try_parked: TryParked) -> list[Try]:
         """Serves or wakes the waiters of a key that has changed. Returns the `tried` gates of those it has woken."""
-        participant, tries = self.participant, list[Gate]()
+        participant, tries = self.participant, list[Try]()
         table = participant.space.slot_table
         for kind, queue in list(self._queues.get(name, {}).items()):
             if table is not None and table.shard_of(name[1]) != participant.shard:
@@ -205,11 +205,11 @@ class Waiters:
                 self._serve_queue(name, kind, queue, try_parked, tries)
         return tries
 
-    def follow_ended(self, successors: list[Gate]) -> None:
+    def follow_ended(self, successors: list[Try]) -> None:
         """Opens the tries that are over, or has them wait for those to which they have passed on."""
         ended, self.ended = self.ended, []
         for tried in ended:
-            behind = [each for each in successors if isinstance(each, Try) and each.number <= tried.last_number]
+            behind = [each for each in successors if each.number <= tried.last_number]
             for each in behind:
                 each.last_number = min(each.last_number, tried.last_number)
             if behind:
@@ -224,7 +224,7 @@ class Waiters:
         return [gate for gate in gates if gate is not None and gate.woken_ts >= since_ts]
 
     def _serve_queue(
-        self, name: Name, kind: str, queue: OrderedDict[Origin, Waiter], try_parked: TryParked, tries: list[Gate]
+        self, name: Name, kind: str, queue: OrderedDict[Origin, Waiter], try_parked: TryParked, tries: list[Try]
     ) -> None:
         served: list[Waiter] = []
         dismissed: list[Waiter] = []
@@ -282,7 +282,7 @@ class Waiters:
         databases = self.participant.space.databases
         return [name for name in waiter.names if databases[name[0]].stored(name[1]) is not None]
 
-    def _wake(self, waiter: Waiter, key: bytes | None = None) -> Gate:
+    def _wake(self, waiter: Waiter, key: bytes | None = None) -> Try:
         self.send(waiter.node, WakeWaiter(self.participant.shard, *waiter.origin, key))
         if waiter.tried is None:
             waiter.tried = Try(waiter.number, self._count, self.participant.clock.last, self.participant.now_us)

@@ -14,7 +14,7 @@ from typing import Final
 
 from makoredis.base.errors import ClientError
 from makoredis.base.ids import NodeId
-from makoredis.base.levels import AGREED_ORDER, CHAINED_TRIES
+from makoredis.base.levels import AGREED_ORDER
 from makoredis.cluster.directory.shard_set import METADATA
 from makoredis.cluster.net.batch_messages import BatchAnswered, BatchRecorded, Stop
 from makoredis.cluster.node import Node
@@ -24,7 +24,6 @@ from makoredis.server.crossshard.member import Group, Member
 from makoredis.server.crossshard.scheduler import Scheduler
 from makoredis.server.execute.leader import Batch, Leader
 from makoredis.server.execute.limits import COMMANDS_MAX, KEPT_REPLY_BYTES_MAX
-from makoredis.server.execute.operations import AWAIT_TRIES
 from makoredis.server.execute.snapshot_reads import SnapshotReads
 from makoredis.server.lookup.keys import names_of
 from makoredis.server.lookup.reach import (
@@ -39,6 +38,7 @@ from makoredis.server.lookup.reach import (
 from makoredis.server.lookup.routes import NO_REPLY, Route
 from makoredis.server.notify.tracking import TrackingTable
 from makoredis.server.request.accounts import Accounts
+from makoredis.server.request.delays.tries import Tries
 from makoredis.server.request.homes import Homes
 from makoredis.server.request.in_flight import Requests
 from makoredis.server.request.long_replies import LongReplies
@@ -67,7 +67,6 @@ FETCHED_STEPS_MAX: Final = 64
 
 _MODES: Final = {Path.BATCH: SHARED, Path.SIGNED: SIGNED, Path.ALONE: ALONE, Path.WHOLE: WHOLE}
 _PLAIN_PORT: Final = Port.PLAIN
-_MOVES: Final = frozenset(("BLMOVE", "BRPOPLPUSH"))
 _ON_CONNECTION: Final = SELECT | WATCH | UNWATCH
 
 
@@ -103,6 +102,7 @@ class Router:
         self.slots = node.shards.slots
         self.scripting = leader.handlers.scripting
         self.paths = Paths(node, conditions, snapshot)
+        self.tries = Tries(requests)
         self.homes = Homes(node, self.scripting, scheduler.home_last)
         self.hold: Callable[[Session], bool] | None = None
         """While values may be on disk: whether a READONLY session has to wait for some, until `resume`."""
@@ -292,7 +292,7 @@ class Router:
             self.note_ts(session, ts)
         if request.observe is not None:
             request.observe(self.node.now() - session.wait.began)
-        if request.notes is not None and (self.metadata.follows_up(session) or self._awaits_tries(session)):
+        if request.notes is not None and (self.metadata.follows_up(session) or self.tries.take_notes(session)):
             return
         then = request.then
         if then is not None:
@@ -333,24 +333,6 @@ class Router:
             session.tracking.set_caching(False)
         session.wait.unmute()
         return b"".join(wanted)
-
-    def _awaits_tries(self, session: Session) -> bool:
-        """Has a request wait until the clients that it may have woken have tried their commands, as a leader's batch
-        does by itself. Returns whether there are any; the request ends again then."""
-        request = session.request
-        names, table = request.own_notes().awaited, self.slots.table
-        is_try = request.routes[0].kind == BLOCKING
-        names = [] if is_try and request.routes[0].name not in _MOVES else names  # a pop wakes nobody
-        has_own_commands = request.before is not None  # clients are served behind its block's last command
-        if not names or has_own_commands or self.node.levels.active < (CHAINED_TRIES if is_try else AGREED_ORDER):
-            return False
-        shard, end = table.shard_of(names[0][1]), partial(self.requests.end, session)
-        since_ts = session.seen_ts if is_try else 0  # a client that was woken earlier may be waiting for this one
-        own = [name for name in names if table.shard_of(name[1]) == shard]
-        part = Part(AWAIT_TRIES, [], after_ts=since_ts, names=own)
-        names[:] = [name for name in names if table.shard_of(name[1]) != shard]
-        self.requests.ask(session, shard, part, lambda reply: end(), end, follows_commit=True)
-        return True
 
     def note_ts(self, session: Session, ts: int) -> None:
         """What a session is answered is as of this timestamp."""

@@ -43,6 +43,8 @@ class Session(Client):
         """What goes behind a reply that is not known yet; None: it need not."""
         self.on_reply: Callable[[bytes], None] | None = None
         """Gets the next reply, even one that CLIENT REPLY hides (`acl.audit`)."""
+        self.after_reply: Callable[[], None] | None = None
+        """This is called once the present request is answered, before the next command begins."""
         self.closing_reason: str | None = None
         """Why the server is closing it (`ClientTable.close`)."""
         self.closed_reason: str | None = None
@@ -122,6 +124,9 @@ class Session(Client):
         if on_reply is not None:
             on_reply(data)
 
+    def follow_reply(self, after_reply: Callable[[], None] | None) -> None:
+        self.after_reply = after_reply
+
     def push(self, data: bytes) -> None:
         """Sends something that belongs to no request (a message, an invalidation), behind the replies so far."""
         if self.closing_reason is not None:
@@ -157,6 +162,7 @@ class Session(Client):
 
     def end(self, reason: str) -> None:
         self.closed_reason = self.closing_reason or reason
+        self.after_reply = None
         self.request.take_back()
         self.request.continue_with(None)
         self.request.belong_to(None)
