@@ -181,6 +181,7 @@ class Tls:
         if has_authorities:
             of_caller = _context(ssl.PROTOCOL_TLS_SERVER, settings, own)
             of_caller.verify_mode = ssl.CERT_REQUIRED
+            of_caller.num_tickets = 0  # no node resumes a session, and keepalives must not queue behind a record
             if settings.client_certificate:
                 own = (settings.client_certificate, settings.client_key, settings.client_key_password)
             of_called = _context(ssl.PROTOCOL_TLS_CLIENT, settings, own)

@@ -46,9 +46,17 @@ def nodes(authority: Authority) -> Iterator[tuple[TlsSocket, TlsSocket]]:
     tls.load(settings(authority), has_peers=True)
     with socket.create_server(("127.0.0.1", 0)) as listener:
         caller = socket.create_connection(listener.getsockname())
+        caller.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)  # as the transport does
         called, _ = listener.accept()
     with tls.of_called(caller) as calling, tls.of_caller(called) as answering:
         yield calling, answering
+
+
+def test_nothing_follows_a_handshake_between_nodes(nodes):
+    """A keepalive behind an unread session ticket would reach TLS, and end the connection."""
+    while nodes[0].shake() | nodes[1].shake():
+        select.select(nodes, [], [], 0.01)
+    assert select.select(nodes, [], [], 0.1)[0] == []
 
 
 def test_a_handshake_in_steps(nodes: tuple[TlsSocket, TlsSocket]) -> None:
