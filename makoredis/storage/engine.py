@@ -78,6 +78,8 @@ BATCH_BYTES = 256 << 10
 """A batch of `row_batches` ends with the row that reaches this size."""
 HISTORY_BYTES = 4 << 20
 """A renewal is due when `LOG` and `MANIFEST` have grown by this much, and doubled. That takes about 8 GB of writes."""
+UNPINNED_ROWS, UNPINNED_BYTES = 4096, 4 << 20
+"""`unpinned_scan` reads at most about so much with one iterator."""
 _BOUND_BYTES = 32
 """The steps of a compaction are bounded by keys of this length."""
 _LAST_KEY = b"\xff" * _BOUND_BYTES
@@ -198,6 +200,27 @@ def ops_size(ops: Ops) -> int:
     for key, value in ops:
         size += len(key) + (0 if value is None else len(value))
     return size
+
+
+def unpinned_scan(reader: Reader, start: bytes, stop: bytes) -> Iterator[tuple[bytes, bytes]]:
+    """Scans a long range that nothing writes meanwhile. One iterator would keep every table that is replaced."""
+    is_last = False
+    while not is_last:
+        rows, is_last = _leading_rows(reader, start, stop)
+        yield from rows
+        start = start if is_last else rows[-1][0] + b"\0"
+
+
+def _leading_rows(reader: Reader, start: bytes, stop: bytes) -> tuple[Rows, bool]:
+    """Returns some rows, and whether the range ends with them. A compiled generator would keep the loop's iterator."""
+    rows: Rows = []
+    size = 0
+    for row in reader.scan(start, stop):
+        rows.append(row)
+        size += len(row[1])
+        if len(rows) >= UNPINNED_ROWS or size >= UNPINNED_BYTES:
+            return rows, False
+    return rows, True
 
 
 class _MappedErrors:

@@ -23,7 +23,7 @@ from makoredis.base.ids import Index, ShardId, Term
 from makoredis.base.marks import rare_branch
 from makoredis.base.record import record, wire_decoder, wire_encode
 from makoredis.consensus.types import Entry, EntryKind, HardState
-from makoredis.storage.engine import Op, Ops, Reader
+from makoredis.storage.engine import Op, Ops, Reader, unpinned_scan
 from makoredis.storage.errors import Damaged
 from makoredis.storage.layout import (
     describe_key,
@@ -202,7 +202,7 @@ def load_log(reader: Reader, shard: ShardId, after: int = 0, take: Callable[[Ent
     place = reader.place
     previous = log.terms.term_at(log.base_index)
     expected = log.base_index + 1
-    for key, value in reader.scan(*shard_range(b"l", shard)):
+    for key, value in unpinned_scan(reader, *shard_range(b"l", shard)):
         index = log_key_index(key)
         if index < expected:
             rare_branch("log: an interrupted truncation is swept")

@@ -47,7 +47,7 @@ from makoredis.storage.blocks import (
     names_in,
     read_blocks,
 )
-from makoredis.storage.engine import OP_OVERHEAD_BYTES, Engine, Getter, Ops, Reader, Snapshot
+from makoredis.storage.engine import OP_OVERHEAD_BYTES, Engine, Getter, Ops, Reader, Snapshot, unpinned_scan
 from makoredis.storage.errors import Damaged
 from makoredis.storage.key_filter import KeyFilter
 from makoredis.storage.layout import checkpoint_key, describe_key, prefix_end, seal, shard_range, unseal
@@ -228,8 +228,8 @@ class StateTable:
         Args:
             is_cold: gives summaries in place of values, and references in place of pages.
         """
-        rows = self._decoded(reader, reader.scan(*self.span(b"s")), is_joined=is_joined, is_cold=is_cold)
-        stored = read_blocks(([each] for each in reader.scan(*self.span(BLOCK_TABLE))), reader.place)
+        rows = self._decoded(reader, unpinned_scan(reader, *self.span(b"s")), is_joined=is_joined, is_cold=is_cold)
+        stored = read_blocks(([each] for each in unpinned_scan(reader, *self.span(BLOCK_TABLE))), reader.place)
         yield from self._noted(merged(stored, rows))
         self._is_loaded = True
 

@@ -313,3 +313,16 @@ def test_a_damaged_checkpoint_row_is_refused(store: Store) -> None:
     write(store, [[(key, value[:-1] + bytes([value[-1] ^ 1]))]])
     with pytest.raises(Damaged, match="shard 2, checkpoint: checksum mismatch"):
         load_checkpoint(store.engine, SHARD)
+
+
+def test_loading_keeps_no_table_that_a_compaction_has_replaced(store):
+    rows = [row(b"%05d" % number, 5, bytes(1000)) for number in range(10_000)]
+    checkpoint(store, rows, 5)
+    store.compact()
+    size = store.disk_bytes()[0]
+    loading = StateTable(store.engine, SHARD).rows(store.engine)
+    first = next(loading)
+    store.write_ops([(b"s", None), (b"t", None)], sync=False)  # a table that overlaps all rows
+    store.compact()
+    assert store.disk_bytes()[0] < 1.2 * size
+    assert [first, *loading] == rows
