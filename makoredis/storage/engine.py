@@ -39,7 +39,7 @@ from makoredis.base.errors import StorageError
 from makoredis.storage.bad_sectors import BAD_PAGES
 from makoredis.storage.compaction_guard import CompactionGuard
 from makoredis.storage.errors import Damaged, DirectoryRefused, DiskFull, FilesDeleted
-from makoredis.storage.leveldb import binding
+from makoredis.storage.leveldb import binding, close_without_gil
 from makoredis.storage.pins import Pins
 from makoredis.storage.replaced_tables import release_tables
 from makoredis.storage.searches import Searcher
@@ -78,6 +78,8 @@ BATCH_BYTES = 256 << 10
 """A batch of `row_batches` ends with the row that reaches this size."""
 HISTORY_BYTES = 4 << 20
 """A renewal is due when `LOG` and `MANIFEST` have grown by this much, and doubled. That takes about 8 GB of writes."""
+MERGED_TABLES_MIN = 4
+"""With so many unmerged tables LevelDB begins to merge them, which is the longest of its compactions."""
 UNPINNED_ROWS, UNPINNED_BYTES = 4096, 4 << 20
 """`unpinned_scan` reads at most about so much with one iterator."""
 _BOUND_BYTES = 32
@@ -452,23 +454,23 @@ class LevelDbEngine:
         return file_bytes(os.path.join(self.place, "LOG")) + sum(file_bytes(str(each.path)) for each in self._manifests)
 
     def is_renewal_due(self) -> bool:
-        """Writes wait for a renewal's flush, so it is put off to a quiet moment, until the files have grown twice."""
+        """A renewal waits for a moment with little to replay and no long compaction to repeat, but not for ever."""
         opened = self._opened_history_bytes
         excess = (self._history_bytes() - opened) / max(HISTORY_BYTES, opened)
         if excess < 1 or self.damage():
             return False
-        return excess > 2 or (self.buffered_bytes() < self._buffer_bytes // 4 and not self.is_writing_table())
+        has_little_to_replay = self.buffered_bytes() < self._buffer_bytes // 4
+        return excess > 2 or (has_little_to_replay and self.unmerged_tables() < MERGED_TABLES_MIN)
 
     def renew(self) -> bool:
         if self._is_used():
             return False
-        self.flush()  # closing would wait for LevelDB's thread with the interpreter's lock
         try:
             with self._calls:
                 self._is_renewing = True  # before the look: a reader counts itself before it reads this
                 if self._is_used():
                     return False
-            self._db.close()
+            close_without_gil(self._db)  # it abandons a compaction, for which a flush would wait
             self._open(create=False)
         except StorageError:
             self._is_closing = True
@@ -477,7 +479,6 @@ class LevelDbEngine:
             with self._calls:
                 self._is_renewing = False
                 self._calls.notify_all()
-        self._wal.sync()
         return True
 
     def _is_used(self) -> bool:
@@ -512,9 +513,10 @@ class LevelDbEngine:
 
     def scan(self, start: bytes, stop: bytes) -> Generator[tuple[bytes, bytes], None, None]:
         last_key, known_pages = start, len(BAD_PAGES)
-        with self._errors, self._pins.held():
+        with self._errors, self._pins.held() as at_end:
             self._await_renewal()
             rows = self._db.iterator(start=start, verify_checksums=True, fill_cache=False)
+            at_end.callback(rows.close)  # also if the scan is abandoned: a renewal must find no iterator
             try:
                 for row in rows:
                     self._errors.check_pages(known_pages)

@@ -6,7 +6,7 @@ This module must not be compiled: mypyc skips the `finally` of a generator that 
 import os
 import threading
 from collections.abc import Iterator
-from contextlib import contextmanager, suppress
+from contextlib import ExitStack, contextmanager, suppress
 from io import FileIO
 
 from makoredis.storage.wal import WriteAheadLog
@@ -23,8 +23,8 @@ class Pins:
         """The iterators that are open."""
 
     @contextmanager
-    def held(self) -> Iterator[None]:
-        """For as long as an iterator is open that was made just now."""
+    def held(self) -> Iterator[ExitStack]:
+        """Counts an iterator that is made just now. The stack's callbacks run before the count falls."""
         own: list[FileIO] = []
         with suppress(OSError):  # only the measurement suffers
             for log in self._wal.files():
@@ -34,7 +34,8 @@ class Pins:
             self._files.update(own)
             self.count += 1
         try:
-            yield
+            with ExitStack() as at_end:
+                yield at_end
         finally:
             with self._lock:
                 self.count -= 1

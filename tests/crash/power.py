@@ -89,6 +89,8 @@ class Moment:
     durable: Nodes
     present: Nodes
     promised: object
+    keeps_synced_tables: bool = False
+    """The sync of a table makes its directory entry durable too, as on ext4 and XFS. LevelDB's flushes rely on that."""
 
     def outcomes(self, rng: Random) -> Iterator[tuple[str, Tree]]:
         """What a cut may leave, each with its name."""
@@ -96,12 +98,18 @@ class Moment:
             for entries, keeps in (("kept", 1.0), ("lost", 0.0), ("kept in some directories", 0.5)):
                 yield f"data {name}, entries {entries}", self._left(self.root, lose, keeps, rng)
 
+    def killed(self) -> Tree:
+        """Returns what a kill leaves, which is everything."""
+        return self._left(self.root, lambda old, new, rng: new, 1.0, Random())
+
     def _left(self, inode: int, lose: Callable[[bytes, bytes, Random], bytes], keeps: float, rng: Random):
         new = self.present[inode]
         old = self.durable.get(inode, type(new)())
         if isinstance(new, bytes):
             return new if new == old else lose(old, new, rng)
         entries = new if rng.random() < keeps else old
+        if self.keeps_synced_tables:
+            entries = entries | {name: at for name, at in new.items() if name.endswith(".ldb") and at in self.durable}
         return {name: self._left(each, lose, keeps, rng) for name, each in sorted(entries.items())}
 
 
