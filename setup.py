@@ -39,7 +39,7 @@ HOT = {
     "makoredis/data/rdb": "lzf listpack reader writer module encode decode payload crc64 decode_stream encode_stream "
     "old_packs",
     "makoredis/data/values": "list hash set sorted_set ranking scan_dict stream stream_group bloom_bits "
-    "cuckoo_buckets centroids stream_node frozen field_index page packed list_blocks packed_index "
+    "cuckoo_buckets centroids stream_node frozen page packed list_blocks packed_index "
     "block_lengths scan_index",
     "makoredis/consensus": "state raft ready log replication progress quorum follower reads heartbeat dispatch support "
     "retention",
@@ -65,7 +65,7 @@ HOT = {
     "stats/slow_commands net/acceptor net/reactor notify/feed notify/source notify/stream scripts/scripting "
     "acl/control settings/admission commands/transactions lookup/reach state/topology memory/victims",
     "makoredis/server/execute": "bounds definitions handlers leader loop performing snapshot_reads values waiters "
-    "watching wire",
+    "watching wire looks",
     "makoredis/server/request": "* delays/* -metadata",
     "makoredis/server/crossshard": "* -escalation",
 }

@@ -116,6 +116,10 @@ SCRIPT_SEEDS: Final = 9
 """A request carries the seed of its scripts' random numbers."""
 SHOWN_CLUSTER: Final = 9
 """The nodes share the parameter `shows-cluster`."""
+LIBRARY_DIGEST: Final = 9
+"""A request that calls functions carries one digest of all libraries."""
+SHARD_LOOKS: Final = 9
+"""The shards answer the searches, selections of time series, SCAN and RANDOMKEY of a block or script."""
 
 LEVEL_MAX: Final = 9
 """CONTRIBUTING.md says how to add a level."""

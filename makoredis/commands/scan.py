@@ -32,6 +32,9 @@ SCAN_TAKES = frozenset((b"TYPE",))
 def scan(access: Access, cursor: bytes, *options: bytes) -> list[Any]:
     start = parse_cursor(cursor)
     chosen = parse_scan_options(options, SCAN_TAKES)
+    if access.leaves_looks_to_shards(access.number):
+        reply: list[Any] = access.look_at_shards(access.number, [b"SCAN", cursor, *options])
+        return reply
     access.walk(chosen.pattern)
     following, keys = _scan_slots(access, start, chosen)
     if chosen.matches is not None:
@@ -104,6 +107,9 @@ def keys(access: Access, pattern: bytes) -> list[bytes]:
 
 @command("RANDOMKEY", "Returns a random key name from the database.")
 def randomkey(access: Access) -> bytes | None:
+    if access.leaves_looks_to_shards(access.number):
+        found: bytes | None = access.look_at_shards(access.number, [b"RANDOMKEY"])
+        return found
     database = access.database
     # On a replica expired keys stay until the leader's deletion arrives, hence the limit.
     for _ in range(_RANDOM_TRIES if access.is_replica else database.size):

@@ -8,7 +8,7 @@ transaction is final, not before.
 
 from collections.abc import Callable, Iterable, Sequence
 from random import Random
-from typing import Final
+from typing import Any, Final
 
 from makoredis.base.clock import HybridClock
 from makoredis.base.errors import ClientError, TooLarge
@@ -346,6 +346,14 @@ class Access:
         Args:
             kind: the type of values that will be looked at on the way; None: only names are wanted.
         """
+
+    def leaves_looks_to_shards(self, number: int) -> bool:
+        """Returns whether a command on all keys of a database has to use `look_at_shards`."""
+        return False
+
+    def look_at_shards(self, number: int, words: Sequence[bytes], definition: Any = None) -> Any:
+        """Returns the reply of such a command, which may concern a search index. Raises: ClientError."""
+        raise NotImplementedError
 
     def build_key_order(self, count: int = BUILD_STEP_KEYS) -> bool:
         """Adds up to about `count` keys to the database's ordered index. Returns whether it is complete."""

@@ -57,6 +57,9 @@ def question(name: str, summary: str, find: Find, show: Show, found: Any) -> Non
     def run(access: Access, index: bytes, *arguments: bytes) -> Reply:
         definition = index_asked(name, access.space.catalog, index)
         words = with_dialect(name, arguments, access.space.config.search_dialect)
+        if access.leaves_looks_to_shards(0):
+            reply: Reply = access.look_at_shards(0, [name.encode(), index, *words], definition)
+            return reply
         return show(definition, words, [find(access, definition, words)], asker_of(access))
 
 

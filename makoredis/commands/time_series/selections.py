@@ -1,6 +1,6 @@
 """TS.QUERYINDEX, TS.QUERYLABELS, TS.MGET, TS.MRANGE and TS.MREVRANGE: series that are found by their labels.
 
-There is no index: all keys of the database are looked at. What is found (`find`) and how it is shown (`show`) are
+There is no index: all series of the database are looked at. What is found (`find`) and how it is shown (`show`) are
 apart, so that each shard can do the first, and one node the second for all of them.
 """
 
@@ -290,4 +290,7 @@ def mrevrange(access: Access, *words: bytes) -> Reply:
 
 def _answer(access: Access, name: str, words: tuple[bytes, ...]) -> Reply:
     selection = parse(name, words)
+    if access.leaves_looks_to_shards(access.number):
+        reply: Reply = access.look_at_shards(access.number, [name.encode(), *words])
+        return reply
     return show(selection, find(access, selection), access.protocol)

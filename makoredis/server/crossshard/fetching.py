@@ -14,12 +14,13 @@ from typing import Final
 from makoredis.base import console
 from makoredis.base.clock import HybridClock
 from makoredis.base.errors import ClientError, Fatal, Unreadable
-from makoredis.base.levels import SCRIPT_TIME, STREAM_READERS
+from makoredis.base.levels import SCRIPT_TIME, SHARD_LOOKS, STREAM_READERS
 from makoredis.base.record import changed, from_wire_text, wire_encode
 from makoredis.cluster.full_disk import refusal_for
 from makoredis.cluster.node import Node
 from makoredis.commands.search.questions import QUESTIONS
 from makoredis.commands.streams_read import readers_in
+from makoredis.commands.time_series.selections import SELECTIONS
 from makoredis.data.effects import Effect
 from makoredis.data.slot_table import SlotTable
 from makoredis.data.values.stream_group import Reader
@@ -29,7 +30,9 @@ from makoredis.server.crossshard.member import Group, Member, Needs
 from makoredis.server.crossshard.parts import Missing
 from makoredis.server.crossshard.workspace import NAMES_MAX, Scratch
 from makoredis.server.execute.handlers import INTERNAL_ERROR, Handlers
+from makoredis.server.execute.looks import for_shard
 from makoredis.server.execute.operations import Fetch, Surveyed, decode_surveyed
+from makoredis.server.execute.performing import answer
 from makoredis.server.execute.snapshot_reads import SnapshotReads
 from makoredis.server.execute.values import survey
 from makoredis.server.lookup.keys import Name, divide, lock_on_all, locks_on, ranges_of, wants_names
@@ -49,6 +52,9 @@ RUNS_MAX = 32
 """How often a command is repeated because it touched keys that it had not named; then it locks whole shards."""
 WHOLE_RUNS_MAX: Final = 2
 """The limit is lower for runs that lock whole shards anyway, because new keys may arrive between any two."""
+UNANSWERED_RUNS_MAX: Final = 4
+"""When this many runs have come to looks that the shards had not answered, the next one gets all keys' names."""
+_LEFT_TO_SHARDS: Final = SELECTIONS | {"SCAN", "RANDOMKEY"}
 RUN_NAMES: Final = 50
 """A run costs about as much as fetching so many keys, beside those that it locks."""
 
@@ -94,7 +100,8 @@ class Fetching:
         request, needs = member.request, Needs()
         member.needs = needs
         for at, route in enumerate(request.routes) if request.kinds & (CENSUS | OTHER) else ():
-            if route.reach is Reach.EVERYTHING:
+            is_left = route.name in QUESTIONS or route.name in _LEFT_TO_SHARDS  # its first run says what it asks
+            if route.reach is Reach.EVERYTHING and not (is_left and self.node.levels.active >= SHARD_LOOKS):
                 database = request.context_at(at)[0]
                 needs.walks = needs.walks or set()
                 needs.ranges.update(dict.fromkeys(ranges_of(route.row, request.commands[at], database)))
@@ -111,6 +118,10 @@ class Fetching:
         if missing.needs_all_shards():
             needs.ranges.update(missing.ranges)
             needs.walks = missing.walks | (needs.walks or set())
+        needs.asked = missing.asked
+        needs.unanswered_runs += missing.lacks_answers and not missing.is_building
+        if needs.unanswered_runs >= UNANSWERED_RUNS_MAX and missing.lacks_answers:
+            needs.walks = {each.look.database for each in missing.asked.values()} | (needs.walks or set())
         needs.runs -= missing.is_building  # waiting for an index is no reason to escalate
 
     def needs_shards(self, member: Member) -> bool:
@@ -147,7 +158,14 @@ class Fetching:
             return None
         if needs.walks is not None:
             views = [snapshot.view(shard) for shard in self.shards.snapshot.local]
-            values.surveys = [survey(view, needs.walks, [*needs.ranges]) for view in views]
+            looks = for_shard(needs.asked.values(), (), needs.seed)
+            values.surveys = [
+                changed(
+                    survey(view, needs.walks, [*needs.ranges]),
+                    looked=[answer(self.handlers, view, each) for each in looks],
+                )
+                for view in views
+            ]
         if needs.is_escalated:
             values.read_other = snapshot.read_any
         return values
@@ -206,6 +224,8 @@ class Fetching:
             known_ts = self.borrowing.known_ts(shard) if may_borrow else 0
             fetch = Fetch(names, no_touch, writes, known_ts, walks, [*needs.ranges], needs.is_escalated)
             fetch = fetch if readers is None else changed(fetch, readers=readers)
+            if len(needs.asked) > 0:
+                fetch = changed(fetch, looks=for_shard(needs.asked.values(), names, needs.seed))
             locks = whole + locks_on(names, is_exclusive=writes)
             parts[shard] = Part(wire_encode(fetch), locks, first.watched(names), after_ts)
         return parts
@@ -278,6 +298,8 @@ class Fetching:
         rng = self.node.rng if needs.walks is None else Random(needs.seed)
         ranges = dict(zip(needs.ranges, zip(*[each.ranges for each in values.surveys])))
         scratch = Scratch(self.node, self.handlers, names, values, rng, self.snapshot.guess, ranges)
+        if len(needs.asked) > 0:
+            scratch.access.answers = dict(zip(needs.asked, zip(*[each.looked for each in values.surveys])))
         scratch.access.count_receivers = self.pubsub.count_receivers
         scratch.access.read_clock(clock, self.clock.wall_us)
         self.scripting.hold()

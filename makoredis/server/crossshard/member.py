@@ -6,6 +6,7 @@ from typing import TYPE_CHECKING, Any, Final
 from makoredis.data.slot_table import SlotTable
 from makoredis.server.crossshard.parts import Missing
 from makoredis.server.crossshard.window import Entry
+from makoredis.server.execute.operations import Asked
 from makoredis.server.lookup.keys import Name, Wanted
 from makoredis.server.sessions.client_request import State
 from makoredis.server.sessions.request import Request
@@ -37,6 +38,9 @@ class Needs:
         """Of commands on all keys: the databases of which all keys' names are needed; None: no such commands."""
         self.ranges: dict[Wanted, None] = {}
         """The ordered ranges that every shard has to send; only with `walks`."""
+        self.asked: dict[bytes, Asked] = {}
+        """The looks that every shard has to answer; only with `walks`."""
+        self.unanswered_runs = 0
         self.missing: Missing | None = None
         """What its last run has lacked."""
         self.set_version = 0

@@ -13,6 +13,7 @@ from makoredis.base.errors import BadValue
 from makoredis.data.keyspace import Database
 from makoredis.data.values import Value
 from makoredis.server.execute.loop import Undeclared
+from makoredis.server.execute.operations import Asked
 from makoredis.server.lookup.keys import Name, Wanted
 
 
@@ -26,26 +27,31 @@ class Missing:
         self.walks: set[int] = set()
         """Databases of which all keys' names are wanted."""
         self.ranges: dict[Wanted, None] = {}
+        self.asked: dict[bytes, Asked] = {}
+        """All looks that the run has left to the shards, which the next one will take again."""
+        self.lacks_answers = False
         self.is_building = False
-        """Whether a shard has yet to complete its ordered index."""
+        """Whether a shard has yet to complete its ordered index, or a search index."""
         self.looks = 0
         """How often a key was looked for that was not fetched."""
 
     def clear(self) -> None:
         self.names, self.sizes, self.walks, self.ranges, self.is_building, self.looks = {}, False, set(), {}, False, 0
+        self.asked, self.lacks_answers = {}, False
 
     def with_names(self, names: dict[Name, None]) -> "Missing":
         """A copy for other keys, without `looks`."""
         other = Missing()
         other.names, other.sizes, other.is_building = names, self.sizes, self.is_building
         other.walks, other.ranges = set(self.walks), dict(self.ranges)
+        other.asked, other.lacks_answers = dict(self.asked), self.lacks_answers
         return other
 
     def __bool__(self) -> bool:
         return bool(self.names) or self.needs_all_shards()
 
     def needs_all_shards(self) -> bool:
-        return bool(self.sizes or self.walks or self.ranges)
+        return bool(self.sizes or self.walks or self.ranges or self.lacks_answers)
 
 
 class Part(Database):

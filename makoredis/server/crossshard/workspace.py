@@ -13,13 +13,16 @@ Several runs may follow each other, of different clients. Large values are not c
 done here can be taken back.
 """
 
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Sequence
+from functools import partial
 from random import Random
+from typing import Any
 
-from makoredis.base.levels import ORDINALS, USE_COUNTS
+from makoredis.base.levels import ORDINALS, SHARD_LOOKS, USE_COUNTS
 from makoredis.base.record import changed
 from makoredis.cluster.node import Node
 from makoredis.commands.glob import matcher
+from makoredis.commands.search.questions import asker_of
 from makoredis.data.access import Access, row_of
 from makoredis.data.copying import copy_value
 from makoredis.data.effects import Delete, Effect, ExchangeDatabases, FlushDatabase, Ordinal, PutValue, Undo
@@ -34,8 +37,9 @@ from makoredis.server.crossshard.parts import Missing, Part, Whole
 from makoredis.server.execute import limits
 from makoredis.server.execute.definitions import is_change, lent, note_changes
 from makoredis.server.execute.handlers import Handlers
+from makoredis.server.execute.looks import Answers, asked_by, is_behind, joined, name_of
 from makoredis.server.execute.loop import Execution, Undeclared
-from makoredis.server.execute.operations import Surveyed
+from makoredis.server.execute.operations import Look, Surveyed
 from makoredis.server.execute.ranges import Ranges, is_building, merged_range
 from makoredis.server.execute.values import NAMED_VALUES, WEIGHT_MIN, Stored
 from makoredis.server.lookup.keys import Name
@@ -49,6 +53,8 @@ LOOKS_MIN = 12_000
 only, so a loop may have no end that has one in truth."""
 LOOKS_PER_KEY = 3
 """Or so often for every key that was fetched: what lacks many keys finds them in few runs."""
+LOOKS_UNANSWERED_MAX = 256
+"""A run that has looked so often for something that it lacks ends at its next unanswered look at all keys."""
 GUESS_LENGTH_MAX = 1_000_000
 """Bytes or elements of the small values that a run may guess: copying them takes time."""
 Guess = Callable[[Name], Stored | None]
@@ -92,7 +98,7 @@ class _ScratchAccess(Access):
 
     __slots__ = (
         "_applied", "_fetched", "_guess", "_guess_length_left", "_home", "_keep_alive", "_looks", "_looks_max",
-        "_missing", "_ranges", "_read_other", "_walked", "use_counts",
+        "_missing", "_ranges", "_read_other", "_walked", "answers", "use_counts",
     )  # fmt: skip
 
     def __init__(
@@ -126,6 +132,8 @@ class _ScratchAccess(Access):
         """Databases, and patterns of keys whose names the run was told there."""
         self.use_counts: dict[Name, int] | None = None
         """The known LFU counters, by the names that were fetched. It is None if effects carry no counters."""
+        self.answers: Answers | None = None
+        """It is None if the shards cannot be asked."""
 
     def select(self, number: int) -> None:
         _open(self.space, number)
@@ -234,6 +242,29 @@ class _ScratchAccess(Access):
                 self._look(self.database.id, key)
         elif not self.database.is_emptied:
             self._missing.names.update({(origin, key): None for key in keys if (origin, key) not in self._fetched})
+
+    def leaves_looks_to_shards(self, number: int) -> bool:
+        """The shards know nothing of a run's changes of definitions and of whole databases."""
+        if self.answers is None or self._read_other is not None or isinstance(self.space.by_id[number], Whole):
+            return False
+        return all(effect.key is not None for effect in self.effects)
+
+    def look_at_shards(self, number: int, words: Sequence[bytes], definition: Any = None) -> Any:
+        missing, name = self._missing, words[0].decode()
+        asked = asked_by(self.in_database(number), Look(number, [*words], definition=definition), len(missing.asked))
+        key = name_of(asked)
+        missing.asked[key] = asked
+        parts = None if self.answers is None else self.answers.get(key)
+        if parts is not None and any(part.is_partial for part in parts):
+            missing.walks.add(number)  # a compaction's source is in another shard
+            raise Undeclared
+        if parts is not None and not is_behind(parts):
+            return joined(name, asked.look, parts, partial(asker_of, self), self.rng)
+        missing.lacks_answers, missing.is_building = True, missing.is_building or parts is not None
+        missing.looks += 1
+        if missing.looks > LOOKS_UNANSWERED_MAX:
+            raise Undeclared
+        return [b"0", []] if name == "SCAN" else None if name == "RANDOMKEY" else []
 
     def key_range(self, wanted: KeyRange) -> list[Row]:
         database, missing = self.database, self._missing
@@ -362,6 +393,8 @@ class Scratch:
         self.access = _ScratchAccess(
             self.space, rng, set(names), self.missing, guess, values.read_other, values.home, node.keep_alive, ranges
         )
+        if node.levels.active >= SHARD_LOOKS:
+            self.access.answers = {}
         if config.config.counts_uses and node.levels.active >= USE_COUNTS:
             self.access.use_counts = values.use_counts.copy()
         for (database, key), (value, deadline_ms) in values.rows.items():

@@ -89,6 +89,8 @@ class Fetch(Wire, tag=2):
     """Of a loan: whether the results are a refusal, in place of a large value that would have to be sent whole."""
     readers: list[Reader] | None = None
     """If given, a stream that is sent needs no other groups and consumers; from feature level 6 on."""
+    looks: "list[Asked]" = field(default_factory=list)
+    """Only with `walks`; from feature level 9 on."""
 
 
 class Look(Wire, tag=3):
@@ -153,6 +155,15 @@ class Fetched(Wire):
     """The key's counter under an LFU policy; from feature level 6 on."""
 
 
+class Asked(Wire):
+    """A look within a transaction (`looks`). Its first word is the command's own name."""
+
+    look: Look
+    own: list[Fetched]
+    """The keys that the transaction sees otherwise; one without a value does not exist."""
+    seed: int
+
+
 class Looked(Wire):
     """Keys, a number (a size, a cursor), or the error text of a look at a whole shard."""
 
@@ -214,6 +225,8 @@ class Surveyed(Wire):
     """The last time that TIME has given a script on this shard's keys; from feature level 4 on."""
     changed: list[WatchedKey] = field(default_factory=list)
     """Of `Fetch.watches`."""
+    looked: list[Looked] = field(default_factory=list)
+    """For each of `Fetch.looks`."""
 
 
 Operation = RunPart | RunOnDefinitions | Fetch | Look | Expire | Nothing | Log | Administer

@@ -6,6 +6,7 @@ Either sees the keyspace of its shard alone, so its sender has made sure that it
 import traceback
 from collections.abc import Callable
 from functools import partial
+from random import Random
 from typing import Any, Final
 
 from makoredis.base import console
@@ -18,6 +19,7 @@ from makoredis.cluster.node import Node
 from makoredis.commands.search.questions import QUESTIONS
 from makoredis.commands.time_series.selections import SELECTIONS, find, parse
 from makoredis.data.access import Access
+from makoredis.data.effects import Delete, PutValue
 from makoredis.data.slot_table import POSITION_MAX
 from makoredis.data.values import Hash
 from makoredis.server.execute import limits
@@ -26,6 +28,7 @@ from makoredis.server.execute.handlers import INTERNAL_ERROR, Handlers, as_sent
 from makoredis.server.execute.loop import Execution
 from makoredis.server.execute.operations import (
     Administer,
+    Asked,
     Expire,
     Fetch,
     Fetched,
@@ -40,6 +43,7 @@ from makoredis.server.execute.operations import (
 )
 from makoredis.server.execute.values import delta_of, fetch, has_large, survey
 from makoredis.server.execute.wire import requests_in
+from makoredis.server.lookup.routes import Route
 from makoredis.server.notify.pubsub import PubSub
 from makoredis.server.scripts.libraries import SameLibraries
 from makoredis.server.sessions.caller import ADMITTED, SERVER
@@ -250,6 +254,7 @@ class Performer:
             return Surveyed(values, refusal, awaited, shown_us=shown_us, changed=failed)
         delta = delta_of(shards, access, operation.known_ts) if operation.wants_delta else None
         found = survey(access, operation.walks, operation.ranges)
+        found = changed(found, looked=[answer(self.handlers, access, each) for each in operation.looks])
         values = self._with_use_counts(access, fetch(shards, access, keys))
         return changed(found, values=values, refusal=refusal, awaited=awaited, delta=delta, shown_us=shown_us)
 
@@ -299,13 +304,30 @@ def _failed(operation: object, error: Error) -> bytes:
     return wire_encode(Looked([], 0, error.text.decode("latin-1"))) if type(operation) is Look else b""
 
 
-def look(handlers: Handlers, access: Access, operation: Look) -> Looked:
+def answer(handlers: Handlers, access: Access, asked: Asked) -> Looked:
+    """Takes a transaction's look at one shard, which has the transaction's own keys meanwhile."""
+    space, operation = access.space, asked.look
+    view = Access(space, Random(asked.seed), operation.database, access.now_ms)
+    db = view.database.id
+    try:
+        for row in asked.own:
+            if row.encoded or view.database.stored(row.key) is not None:
+                effect = PutValue(db, row.key, row.encoded) if row.encoded else Delete(db, row.key)
+                view.undo.append(effect.apply(space))
+                view.effects.append(effect)
+        return look(handlers, view, operation, handlers.routes.by_name[operation.words[0].decode()])
+    finally:
+        view.rollback()
+
+
+def look(handlers: Handlers, access: Access, operation: Look, route: Route | None = None) -> Looked:
     """Runs DBSIZE, KEYS, RANDOMKEY, SCAN, a selection of time series or a question to an index on one shard."""
     access.is_replica = access.may_await_index = True
     access.select(operation.database)
     started = monotonic()
+    catalog, access.space.catalog = access.space.catalog, handlers.scripting.node.definitions().catalog
     try:
-        looked = _look(handlers, access, operation)
+        looked = _look(handlers, access, operation, route or handlers.routes.find(operation.words))
     except ClientError as error:
         error.__traceback__ = None  # a constant would keep the frames of every call
         looked = Looked([], 0, to_wire_text(as_sent(error, operation.words).text))
@@ -316,12 +338,13 @@ def look(handlers: Handlers, access: Access, operation: Look) -> Looked:
     except Exception:  # noqa: BLE001 - a read has changed nothing, so its failure must not end the node
         console.log("error", f"a command failed:\n{traceback.format_exc()}")
         looked = Looked([], 0, INTERNAL_ERROR.text.decode())
+    finally:
+        access.space.catalog = catalog
     return changed(looked, micros=int((monotonic() - started) * 1e6))
 
 
-def _look(handlers: Handlers, access: Access, operation: Look) -> Looked:
+def _look(handlers: Handlers, access: Access, operation: Look, route: Route) -> Looked:
     words = operation.words
-    route = handlers.routes.find(words)
     if operation.definition is not None:
         return Looked([], 0, found=wire_encode(QUESTIONS[route.name].find(access, operation.definition, words[2:])))
     if route.name in SELECTIONS:

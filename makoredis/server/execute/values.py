@@ -9,6 +9,7 @@ from makoredis.data.excerpts import encode_excerpt
 from makoredis.data.keyspace import Keyspace, kind_of
 from makoredis.data.paging import exceeds_memory
 from makoredis.data.values import MODULE_TYPES, Array, Hash, List, Set, SortedSet, Stream, Value
+from makoredis.data.values.module import BYTES_PER_ELEMENT
 from makoredis.data.values.stream_group import Reader
 from makoredis.server.execute.operations import Delta, Difference, Fetched, Names, Surveyed
 from makoredis.server.execute.ranges import read_ranges
@@ -42,9 +43,16 @@ def stored_in(space: Keyspace, name: Name) -> Stored | None:
     return None if value is None else (value, database.expires.get(name[1], 0))
 
 
+def _payload_bytes(value: Value) -> int:
+    """Returns the length of a collection's elements. Few long ones take as long to send as many short ones."""
+    if isinstance(value, (Hash, Set, SortedSet, Array)):
+        return value.payload_bytes
+    return value.resident_bytes if isinstance(value, (List, Stream)) else 0
+
+
 def difference(participant: Participant, number: int, key: bytes, value: Value, known_ts: int) -> Difference | None:
     """What a leader answers in place of a value to who has its shard up to `known_ts`; None: the value."""
-    elements = weight(value)
+    elements = max(weight(value), _payload_bytes(value) // BYTES_PER_ELEMENT)
     known = participant.changes_since(number, key, known_ts) if elements >= WEIGHT_MIN else None
     if known is None:
         return None

@@ -11,9 +11,7 @@ are part of the group that every node has; the shards are told them with each qu
 """
 
 import traceback
-from bisect import bisect_right
 from functools import partial
-from itertools import accumulate
 from typing import Any
 
 from makoredis.base import console
@@ -25,15 +23,15 @@ from makoredis.commands.databases import flushed_definitions
 from makoredis.commands.scan import SCAN_TAKES
 from makoredis.commands.scan_options import parse_scan_options
 from makoredis.commands.search.definitions import options_of_drop, what_to_drop
-from makoredis.commands.search.engine import BEHIND, engine_of
+from makoredis.commands.search.engine import engine_of
 from makoredis.commands.search.questions import QUESTIONS, Asker, index_asked, with_dialect
-from makoredis.commands.time_series.selections import SELECTIONS, parse, show
+from makoredis.commands.time_series.selections import SELECTIONS
 from makoredis.data.effects import DeleteDefinition, Effect
-from makoredis.data.sampling import random_place
 from makoredis.data.slot_table import POSITION_MAX, position_of
 from makoredis.search.catalog import index_entry
 from makoredis.server.execute.definitions import seen_dictionaries, seen_version
 from makoredis.server.execute.handlers import INTERNAL_ERROR, Handlers
+from makoredis.server.execute.looks import is_behind, joined
 from makoredis.server.execute.operations import Look, Looked, RunPart, decode_looked, decode_voted
 from makoredis.server.execute.wire import message_of
 from makoredis.server.lookup.keys import lock_on_all
@@ -183,7 +181,7 @@ class AllKeys:
         return self.snapshot.has_all() if is_all else all(map(self.snapshot.has_all, shards))
 
     def _reply(self, session: Session, route: Route, argv: list[bytes], operation: Look, parts: list[Looked]) -> None:
-        if any(part.error.startswith(BEHIND) for part in parts):
+        if is_behind(parts):
             session.wait.restart()  # the index is being built, which is progress
             self.router.requests.begin(session)
             self.router.retry_later(session, partial(self._look, session, route, argv))
@@ -192,7 +190,8 @@ class AllKeys:
             self.router.start_command(session, route, argv)
             return
         try:
-            reply: Raw | ClientError = Raw(encode(self._joined(session, route, operation, parts), session.protocol))
+            found = joined(route.name, operation, parts, partial(self._asker, session), self.node.rng)
+            reply: Raw | ClientError = Raw(encode(found, session.protocol))
         except ClientError as error:
             reply = error
         except Fatal:
@@ -202,26 +201,8 @@ class AllKeys:
             reply = ClientError(INTERNAL_ERROR.text.decode())
         self.answer(session, route, argv, reply, max([part.micros for part in parts], default=0))
 
-    def _joined(self, session: Session, route: Route, operation: Look, parts: list[Looked]) -> Any:
-        """One reply of what the shards have found. Raises: ClientError."""
-        for part in parts:
-            if part.error:
-                raise ClientError(from_wire_text(part.error))
-        if operation.definition is not None:
-            question = QUESTIONS[route.name]
-            asker = Asker(session.protocol, self.clock.now_ms, engine_of(self.node.definitions()).kept)
-            answers = [question.decode(part.found) for part in parts]
-            return question.show(operation.definition, operation.words[2:], answers, asker)
-        if route.name == "DBSIZE":
-            return sum(part.number for part in parts)
-        if route.name in SELECTIONS:
-            series = [each for part in parts for each in part.series]
-            return show(parse(route.name, operation.words[1:]), series, session.protocol)
-        if route.name == "KEYS":
-            return [key for part in parts for key in part.keys]
-        found = [part for part in parts if part.keys]
-        ends = list(accumulate([max(1, part.number) for part in found]))
-        return found[bisect_right(ends, random_place(self.node.rng, ends[-1]))].keys[0] if found else None
+    def _asker(self, session: Session) -> Asker:
+        return Asker(session.protocol, self.clock.now_ms, engine_of(self.node.definitions()).kept)
 
     def answer(self, session: Session, route: Route, argv: list[bytes], reply: Any, micros: int) -> None:
         """Sends a reply, or a ClientError. Counts the slowest shard's time: they all work at once."""

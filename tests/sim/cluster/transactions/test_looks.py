@@ -1,0 +1,98 @@
+"""The shards answer a transaction's commands on all keys, with what the transaction has changed before."""
+
+from random import Random
+
+import pytest
+
+from makoredis.server.execute import values
+from tests.sim.cluster.spread import SpreadWorld
+from tests.sim.cluster.world import World
+
+INDEX = "FT.CREATE i PREFIX 1 d SCHEMA n NUMERIC SORTABLE"
+SEARCH = "FT.SEARCH i * SORTBY n"
+CHANGES = [
+    "HSET d{k} n {n}", "HSET d{k} n {n}", "HINCRBY d{k} other 1", "DEL d{k}", "SET d{k} 1", "EXPIRE d{k} 1000",
+    "HEXPIRE d{k} 1000 FIELDS 1 n", "RENAME d{k} e{k}", "MOVE d{k} 1", "TS.ADD t{k} {n} 1 LABELS of all", "DEL t{k}",
+]  # fmt: skip
+LOOKS = [SEARCH, "SCAN 0 COUNT 100", "SCAN 0 COUNT 100 TYPE hash", "TS.MGET FILTER of=all"]
+
+
+@pytest.fixture
+def world(monkeypatch):
+    """No shard can send the names of its keys."""
+    monkeypatch.setattr(values, "_names", None)
+    return SpreadWorld()
+
+
+def block(world, *lines, before=()):
+    return world.ask(1, *before, "MULTI", *lines, "EXEC")
+
+
+def script(text):
+    return ["EVAL", text, "0"]
+
+
+def test_a_look_in_a_block_equals_one_behind_it(world):
+    rng = Random(1)
+    world.ask(1, INDEX)
+    for round in range(60):
+        changes = [rng.choice(CHANGES).format(k=rng.randrange(6), n=10 * round + at) for at in range(round % 4)]
+        look = rng.choice(LOOKS)
+        before = world.ask(1, look)
+        first, *_, last = block(world, look, *changes, look, before=["READONLY"] * (round % 8 == 0))
+        pairs = [(first, before), (last, world.ask(1, look))]
+        for inside, outside in pairs:
+            assert sorted(inside[1]) == sorted(outside[1]) if "SCAN" in look else inside == outside, (look, changes)
+
+
+def test_the_shards_keep_nothing_of_a_block_that_is_rolled_back(world):
+    world.ask(1, INDEX, "HSET d1 n 1", "HSET d2 n 2", "EXPIRE d1 1000")
+    before = world.ask(1, SEARCH)
+    block(world, "MAKO ATOMIC", "HSET d3 n 3", "HSET d1 n 4", "DEL d2", SEARCH, "INCR d1")
+    assert world.ask(1, SEARCH) == before and world.ask(1, "TTL d1") > 0 and world.ask(1, "DBSIZE") == 2
+
+
+def test_the_pages_of_a_scan_have_each_key_once(world):
+    keys = [f"k{number}" for number in range(200)]
+    world.ask(1, *[f"SET {key} 1" for key in keys])
+    cursor, found = "0", []
+    while cursor != "0" or not found:
+        [(cursor, page)] = block(world, f"SCAN {cursor} COUNT 7")
+        assert len(page) < 30
+        found += page
+    assert sorted(found) == sorted(keys)
+
+
+def test_a_script_uses_the_random_keys_of_all_shards(world):
+    world.ask(1, "MSET a a b b c c")
+    text = "return {redis.call('GET', redis.call('RANDOMKEY')), redis.call('RANDOMKEY')}"
+    drawn = {tuple(world.ask(1, script(text))) for _ in range(40)}
+    assert {first for first, _ in drawn} == {"a", "b", "c"} and len(drawn) > 6
+    assert block(world, "DEL a b", "RANDOMKEY", "DEL c", "RANDOMKEY")[1::2] == ["c", None]
+
+
+def test_a_script_that_scans_to_the_end_gets_all_names():
+    world = SpreadWorld()
+    world.ask(1, *[f"SET k{number} 1" for number in range(200)])
+    step = "local page = redis.call('SCAN', cursor, 'COUNT', 2) cursor, count = page[1], count + #page[2]"
+    assert world.ask(1, script(f"local cursor, count = '0', 0 repeat {step} until cursor == '0' return count")) == 200
+
+
+def test_a_script_that_writes_something_else_in_each_run_finds_it():
+    world = SpreadWorld()
+    world.ask(1, INDEX)
+    write = "local time = redis.call('TIME') redis.call('HSET', 'd1', 'n', time[1] .. time[2])"
+    assert world.ask(1, script(f"{write} return redis.call('FT.SEARCH', 'i', '*', 'NOCONTENT')")) == [1, "d1"]
+
+
+def test_a_block_waits_for_an_index_that_is_being_built(world):
+    world.ask(1, script("for n = 1, 3000 do redis.call('HSET', 'd{a}' .. n, 'n', n) end return 1"))
+    assert world.ask(1, INDEX, "MULTI", "HSET d0 n 0", "FT.SEARCH i * LIMIT 0 0", "EXEC") == [1, [3001]]
+
+
+@pytest.mark.parametrize("shards", [1, 3])
+def test_a_spell_check_finds_its_dictionary(shards):
+    world, check = World(1, 3, shards=shards), "FT.SPELLCHECK i rewd TERMS INCLUDE words"
+    world.until(world.is_led)
+    world.ask(1, "FT.CREATE i SCHEMA t TEXT", "FT.DICTADD words reed")
+    assert [world.ask(1, check)] == block(world, check) == [[["TERM", "rewd", [["0", "reed"]]]]]
