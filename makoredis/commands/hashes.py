@@ -32,8 +32,8 @@ _VALUE_NOT_A_FLOAT = ClientError("ERR hash value is not a float")
 _OVERFLOW = ClientError("ERR increment or decrement would overflow")
 _AMOUNT_INFINITE = ClientError("ERR value is NaN or Infinity")
 _NOVALUES = frozenset((b"NOVALUES",))
-_LISTED_MAX = 128
-"""Picking from a hash of so many fields lists them; a larger one gets an index."""
+_LISTED_PER_PICK = 64
+"""A hash is listed if it has at most this many fields for each that is picked. A larger one uses its index."""
 
 
 @command("HSET", "Creates or modifies the value of a field in a hash.")
@@ -238,10 +238,15 @@ def _pick(access: Access, value: Hash, count: int) -> list[bytes]:
     rng = access.rng
     if value.packed_bytes and -count < size:
         return [value.name_at(rank) for rank in random_places(rng, size, count)]
-    if size <= _LISTED_MAX or value.packed_bytes:
+    if size <= _LISTED_PER_PICK * abs(count) or value.packed_bytes:
         return random_items(rng, value.names(), count)
     index = value.indexed()
-    return [index.pick(rng) for _ in range(-count)] if count < 0 else index.sample(rng, count)
+    if count < 0:
+        return [index.pick(rng) for _ in range(-count)]
+    chosen: dict[bytes, None] = {}
+    while len(chosen) < count:
+        chosen[index.pick(rng)] = None
+    return list(chosen)
 
 
 @command("HSCAN", "Iterates over fields and values of a hash.")

@@ -4,7 +4,7 @@ A collection's memory is its packed bytes, or else `base + overhead * length + p
 and the constants are those of CPython's objects. The figure depends on the content alone, so an undo restores it and
 replicas agree. Only pages and the deleted entries in a stream's nodes differ between replicas.
 
-Left out: the indexes that HSCAN and HRANDFIELD build for a large hash.
+Left out: the index that a scan or HRANDFIELD builds for a collection below `SCAN_INDEXED_FROM` elements.
 """
 
 from typing import Final

@@ -3,8 +3,8 @@
 A small hash is one byte string (`packed`, `packed_index`), and any other a plain dict.
 The form follows the content in both directions.
 
-What only some hashes need hangs beside it: an index of the fields for random choice, made when first asked for, one
-for scans (`scan_index`), and the deadlines of fields (HEXPIRE).
+What only some hashes need hangs beside it: an index of the fields for scans and random choice (`scan_index`), and the
+deadlines of fields (HEXPIRE).
 """
 
 from collections.abc import Iterable
@@ -15,7 +15,6 @@ from mypy_extensions import i16, i32, i64, mypyc_attr
 from makoredis.data.config import DataConfig
 from makoredis.data.deadlines import Deadlines
 from makoredis.data.tables import is_due, shrink, total_length
-from makoredis.data.values.field_index import FieldIndex
 from makoredis.data.values.packed import (
     check_distinct,
     checked_texts,
@@ -75,12 +74,11 @@ def _flat(fields: dict[bytes, bytes]) -> list[bytes]:
 
 
 class _Indexes:
-    """The fields once more, for `Hash.indexed` and for `Hash.scan`, and sums over the dict. A packed hash has none."""
+    """The fields once more, for `Hash.indexed`, and sums over the dict. A packed hash has none."""
 
     def __init__(self) -> None:
         self.payload_bytes = 0
         self.shared_count = 0
-        self.order: FieldIndex | None = None
         self.places: ScanIndex | None = None
 
 
@@ -208,31 +206,18 @@ class Hash:
             self._indexes = _Indexes()
         return self._indexes
 
-    @property
-    def index(self) -> FieldIndex | None:
-        return None if self._indexes is None else self._indexes.order
-
-    def set_index(self, index: FieldIndex) -> None:
-        if self._indexes is not None:
-            self._indexes.order = index
-
-    def indexed(self) -> FieldIndex:
-        """The index of the fields; effects keep it up to date from the first call on, unless the hash is packed."""
-        if self._table is None:
-            return FieldIndex(self.names())
+    def indexed(self) -> ScanIndex:
+        """Returns the index of the fields of a hash that is not packed."""
         indexes = self._own_indexes()
-        if indexes.order is None:
-            indexes.order = FieldIndex(self.fields)
-        return indexes.order
+        if indexes.places is None:
+            indexes.places = ScanIndex(self.fields)
+        return indexes.places
 
     def scan(self, cursor: int, count: int) -> tuple[int, list[bytes]]:
         """Some fields and the next cursor (0 = done), as `ScanDict.scan`: the same cursor on every replica."""
         if self._table is None:
             return Finder(self._packed, i64(self._count), 2).scan(cursor, count)
-        indexes = self._own_indexes()
-        if indexes.places is None:
-            indexes.places = ScanIndex(self.fields)
-        return indexes.places.scan(cursor, count)
+        return self.indexed().scan(cursor, count)
 
     def without(self, fields: Iterable[bytes]) -> "Hash":
         """A copy that lacks some fields, for reading what a replica may not delete yet."""
@@ -285,7 +270,7 @@ class Hash:
         return self._encoding != _HASHTABLE
 
     def assign(self, fields: dict[bytes, bytes]) -> None:
-        """Takes over a dict in place of all fields. The index for random choice is not told."""
+        """Takes over a dict in place of all fields."""
         payload = _payload_bytes(fields)
         if fits(len(fields), PACKED_FIELDS_MAX, payload):
             self._packed = with_index(pack(_flat(fields)), len(fields), list(fields))
@@ -444,8 +429,6 @@ class Hash:
 
     def _note_new(self, table: dict[bytes, bytes], field: bytes) -> None:
         indexes = self._own_indexes()
-        if indexes.order is not None:
-            indexes.order.add(field)
         if indexes.places is not None:
             indexes.places.add(field)
         elif len(table) >= SCAN_INDEXED_FROM:
@@ -484,8 +467,6 @@ class Hash:
             shrink(table)
         indexes.payload_bytes -= len(field) + len(value)
         indexes.shared_count -= int(len(value) < 2)
-        if indexes.order is not None:
-            indexes.order.remove(field)
         if indexes.places is not None:
             indexes.places.remove(field)
         return value

@@ -1,4 +1,4 @@
-"""The names of a large hash or set by ranges of their CRC-32, for scans with the cursors of `ScanDict`.
+"""The names of a large hash or set by ranges of their CRC-32, for random choice and for `ScanDict`'s scans.
 
 Those types keep their elements in another order, so this index lies beside them and holds only references. It grows and
 shrinks by one bucket at a time, as in linear hashing (Litwin, VLDB '80), so it is never built again.
@@ -8,11 +8,13 @@ one half of its range. With n leaves, these are the buckets n to 2n - 1.
 """
 
 from collections.abc import Collection
+from random import Random
 from typing import Any, Final
 from zlib import crc32
 
 from mypy_extensions import i64
 
+from makoredis.data.sampling import random_place
 from makoredis.data.values.scan_dict import scan_keys
 
 SCAN_INDEXED_FROM: Final = 2048
@@ -21,6 +23,8 @@ NAME_BYTES: Final = 14
 """What the index takes for each name."""
 _LOAD: Final = 24
 """A bucket is split when the buckets have more names on average, and two are joined below half of that."""
+_PLACES: Final = 4 * _LOAD
+"""A bucket that is about to be split has half as many names. Only colliding names make a longer one."""
 _HASHES: Final = 1 << 32
 _NO_LEAF: Final[list[bytes]] = []
 _crc32: Final[Any] = crc32
@@ -76,6 +80,15 @@ class ScanIndex:
         if count > 1 and 2 * self._size < _LOAD * count:
             buckets[count - 1] = buckets.pop() + buckets.pop()
             self._note_depth()
+
+    def pick(self, rng: Random) -> bytes:
+        """Returns one of its names, each with the same chance. It must not be empty."""
+        count = len(self._buckets) >> 1
+        while True:
+            place = random_place(rng, count * _PLACES)
+            names = self._buckets[count + place // _PLACES]
+            if place % _PLACES < len(names):
+                return names[random_place(rng, len(names))]
 
     def scan(self, cursor: int, count: int) -> tuple[int, list[bytes]]:
         """Returns what `scan_keys` does for all names, but reads only those near the cursor."""

@@ -156,9 +156,7 @@ def _content(value: object) -> object:
         assert value.text_bytes == len(json_text.encode(value.root))
         return encode_value(value)
     assert isinstance(value, Hash)
-    if value.index is not None:
-        assert len(set(value.index.order)) == len(value.index.order)
-        assert set(value.index.order) - value.index.dead == value.fields.keys()
+    assert sorted(value.scan(0, len(value))[1]) == sorted(value.fields)
     deadlines = {} if value.deadlines is None else dict(value.deadlines.by_name)
     assert deadlines.keys() <= value.fields.keys()
     return Fields(list(value.fields.items()), value.encoding(DataConfig()) == b"hashtable"), deadlines

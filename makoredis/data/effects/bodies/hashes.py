@@ -8,7 +8,6 @@ from makoredis.data.effects.declaring import applies
 from makoredis.data.effects.hashes import HashDelete, HashExpire, HashSet
 from makoredis.data.keyspace import Keyspace
 from makoredis.data.values import Hash
-from makoredis.data.values.field_index import FieldIndex
 
 _ORDERED_MAX: Final = 128
 """Packed hashes, and others up to this size, get back their order of fields when a removal is undone.
@@ -63,11 +62,7 @@ def hash_delete(effect: HashDelete, space: Keyspace) -> Undo:
     if len(effect.fields) == len(value):
         return remove_key(database, effect.key)
     order = value.names() if value.packed_bytes == 0 and len(value) <= _ORDERED_MAX else []
-    removed = value.take(effect.fields)
-    index = value.index
-    if index is not None:
-        value.set_index(index.compacted())
-    return _PutBackFields(effect.db, effect.key, removed, order, None if index is value.index else index)
+    return _PutBackFields(effect.db, effect.key, value.take(effect.fields), order)
 
 
 @applies(HashExpire)
@@ -132,27 +127,17 @@ class _RestoreDeadlines:
 
 
 class _PutBackFields:
-    """Inverse of HashDelete: (field, value, deadline, rank), the former order if it matters, and a replaced index."""
+    """Inverse of HashDelete: (field, value, deadline, rank), and the former order if it matters."""
 
-    def __init__(
-        self,
-        db: int,
-        key: bytes,
-        removed: list[tuple[bytes, bytes, int, int]],
-        order: list[bytes],
-        index: FieldIndex | None,
-    ) -> None:
+    def __init__(self, db: int, key: bytes, removed: list[tuple[bytes, bytes, int, int]], order: list[bytes]) -> None:
         self.db = db
         self.key = key
         self.removed = removed
         self.order = order
-        self.index = index
 
     def apply(self, space: Keyspace) -> None:
         database = space.by_id[self.db]
         value = _hash_at(space, self.db, self.key)
-        if self.index is not None:
-            value.set_index(self.index)
         for field, old, deadline, rank in self.removed:
             value.put_back(field, old, deadline, rank)
             if deadline:
