@@ -92,7 +92,7 @@ def _value_bytes(value: Value, samples: int, config: DataConfig) -> int:
     if isinstance(value, bytes | bytearray):
         return _string_value_bytes(value, encoding_of(value, config))
     if isinstance(value, Stream):
-        return _stream_bytes(value)
+        return _stream_bytes(value, samples)
     if isinstance(value, Array):
         return _OBJECT + _ARRAY + _ARRAY_SLICE * len(value.slices()) + 8 * len(value) + value.payload_bytes
     if isinstance(value, ModuleValue):
@@ -159,8 +159,12 @@ def _extrapolated(
     return sum(sizes) * length // len(sizes) if sizes else 0
 
 
-def _stream_bytes(value: Stream) -> int:
-    size = _STREAM + sum(_STREAM_NODE + allocated(node.listpack_bytes()) for node in value.nodes)
-    for group in value.groups.values():
-        size += _GROUP + _CONSUMER * len(group.consumers) + _PENDING_ENTRY * len(group.pending)
-    return size
+def _stream_bytes(value: Stream, samples: int) -> int:
+    """As in Redis, the first nodes stand for all but the last one, which is seldom full."""
+    nodes, sums = value.nodes, value.sums
+    size = _STREAM + _GROUP * len(value.groups) + _CONSUMER * sums.consumers + _PENDING_ENTRY * sums.pending
+    if len(nodes) == 0:
+        return size
+    sizes = [allocated(node.listpack_bytes()) for node in islice(nodes, min(samples, len(nodes) - 1))]
+    size += sum(sizes) * (len(nodes) - 1) // max(1, len(sizes)) + allocated(nodes[-1].listpack_bytes())
+    return size + _STREAM_NODE * len(nodes)

@@ -122,7 +122,8 @@ def _as_they_are(access: Access, value: Sortable, start: int, stop: int, is_desc
     if value is None or start >= stop:
         return []
     if isinstance(value, Set):
-        return value.listed(access.space.config)[start:stop]
+        config = access.space.config
+        return value.listed(config)[start:stop] if value.encoding(config) == b"intset" else value.between(start, stop)
     length = len(value)
     first, last = (length - stop, length - start) if is_descending else (start, stop)
     chosen = value.slice(first, last) if isinstance(value, List) else value.members(first, last)

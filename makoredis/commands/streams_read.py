@@ -5,10 +5,8 @@ it would never see anything. XREADGROUP is also woken when a key goes or a group
 error that running it gives.
 """
 
-from itertools import islice
-
 from makoredis.base.errors import ClientError
-from makoredis.commands.arguments import SYNTAX_ERROR, int64, timeout_in_ms
+from makoredis.commands.arguments import INT64_MAX, SYNTAX_ERROR, int64, timeout_in_ms
 from makoredis.commands.long_ranges import check_stream, delivered_bytes_max, delivered_count
 from makoredis.commands.registry import WouldBlock, command
 from makoredis.commands.stream_arguments import entries_reply, entry_reply, no_group, strict_id
@@ -124,10 +122,23 @@ def _idle(access: Access, stream: Stream, group: Group, request: _Request) -> li
     """What CLAIM takes over: entries that nobody has acknowledged for long enough, released and older ones first."""
     if request.idle_ms_min is None:
         return []
-    pending = group.pending.entries
-    latest_ms = access.now_ms - request.idle_ms_min
-    due = [(each.delivered_ms, each.release, id) for id, each in pending.items() if each.delivered_ms <= latest_ms]
-    return list(islice((id for _, _, id in sorted(due) if stream.find(id) is not None), request.count or None))
+    return _oldest(stream, group, request.count, access.now_ms - request.idle_ms_min)
+
+
+def _oldest(stream: Stream, group: Group, count: int, latest_ms: int) -> list[StreamId]:
+    """Returns the oldest pending entries that still exist and were delivered by a time; all if `count` is 0."""
+    found: list[StreamId] = []
+    rank = 0
+    while ids := group.oldest_ids(rank):
+        rank += len(ids)
+        for id in ids:
+            if group.pending.entries[id].delivered_ms > latest_ms:
+                return found
+            if stream.find(id) is not None:
+                found.append(id)
+                if len(found) == count:
+                    return found
+    return found
 
 
 def _next_idle_ms(access: Access, request: _Request) -> int:
@@ -138,8 +149,8 @@ def _next_idle_ms(access: Access, request: _Request) -> int:
     for key in request.keys:
         stream = access.stream(key)
         assert stream is not None
-        pending = stream.groups[request.group].pending.entries
-        times += [entry.delivered_ms for id, entry in pending.items() if stream.find(id) is not None]
+        group = stream.groups[request.group]
+        times += [group.pending.entries[id].delivered_ms for id in _oldest(stream, group, 1, INT64_MAX)]
     return min(times) + request.idle_ms_min if times else 0
 
 

@@ -11,6 +11,7 @@ from typing import Final
 import msgspec
 
 from makoredis.data.tables import is_due, shrink
+from makoredis.data.values.ranking import Ranking
 
 UNKNOWN_READ = -1
 """`entries_read` when it cannot be told how far into the stream a group is."""
@@ -23,6 +24,10 @@ _GROUP_BYTES: Final = 500
 _CONSUMER_BYTES: Final = 440
 _PENDING_BYTES: Final = 210
 """The memory of a group, of a consumer and of a pending entry."""
+_RANKED_FROM: Final = 1024
+"""A group with this many pending entries also keeps them in the order of delivery, until it has half as many."""
+_RANKED_BYTES: Final = 80
+_RANKS_PER_READ: Final = 32
 _SLACK = 8
 _INSERTED_MAX = 64
 """Sorting everything, which is nearly in order, takes no longer than inserting more ids than this."""
@@ -47,6 +52,11 @@ class Pending(msgspec.Struct, frozen=True, gc=False):
 def released(delivery_count: int, release: int) -> Pending:
     """Returns a pending entry that belongs to no consumer."""
     return Pending(b"", 0, delivery_count, release)
+
+
+def _tie_breaker(id: int, pending: Pending) -> bytes:
+    """Returns what orders the entries that were delivered at one time. It ends with the id."""
+    return ((pending.release & 0xFFFFFFFFFFFFFFFF) << 128 | id).to_bytes(24, "big")
 
 
 class PendingList:
@@ -180,7 +190,8 @@ class GroupSums:
         self.pending = 0
 
     def memory_bytes(self, group_count: int) -> int:
-        return _GROUP_BYTES * group_count + _CONSUMER_BYTES * self.consumers + _PENDING_BYTES * self.pending
+        each = _PENDING_BYTES + (_RANKED_BYTES if self.pending >= _RANKED_FROM else 0)
+        return _GROUP_BYTES * group_count + _CONSUMER_BYTES * self.consumers + each * self.pending
 
 
 class Group:
@@ -196,7 +207,7 @@ class Group:
         last_release: at least the highest `Pending.release`. It is not stored, and may differ between replicas.
     """
 
-    __slots__ = ("consumers", "entries_read", "last_id", "last_release", "pending", "released_count", "sums")
+    __slots__ = ("_ranks", "consumers", "entries_read", "last_id", "last_release", "pending", "released_count", "sums")
 
     def __init__(self, last_id: int, entries_read: int = UNKNOWN_READ) -> None:
         self.last_id = last_id
@@ -206,6 +217,38 @@ class Group:
         self.sums = GroupSums()
         self.released_count = 0
         self.last_release = 0
+        self._ranks: Ranking | None = None
+
+    def oldest_ids(self, start: int) -> list[int]:
+        """Returns some pending ids from a rank on, by their time of delivery, release and id. Empty at the end."""
+        ranks = self._ranks
+        if ranks is None:
+            if start >= len(self.pending):
+                return []
+            keys = sorted([(each.delivered_ms, each.release, id) for id, each in self.pending.entries.items()])
+            return [key[2] for key in keys[start:]]
+        stop = min(start + _RANKS_PER_READ, len(ranks))
+        return [int.from_bytes(each[8:], "big") for each in ranks.members(start, stop)] if start < stop else []
+
+    def _put_pending(self, id: int, pending: Pending) -> None:
+        ranks, entries = self._ranks, self.pending.entries
+        if ranks is not None:
+            old = entries.get(id)
+            if old is not None:
+                ranks.remove(float(old.delivered_ms), _tie_breaker(id, old))
+            ranks.add(float(pending.delivered_ms), _tie_breaker(id, pending))
+        self.pending.put(id, pending)
+        if ranks is None and len(entries) >= _RANKED_FROM:
+            pairs = sorted([(float(each.delivered_ms), _tie_breaker(other, each)) for other, each in entries.items()])
+            self._ranks = Ranking([pair[0] for pair in pairs], [pair[1] for pair in pairs])
+
+    def _remove_pending(self, id: int) -> Pending | None:
+        old = self.pending.remove(id)
+        if old is not None and self._ranks is not None:
+            self._ranks.remove(float(old.delivered_ms), _tie_breaker(id, old))
+            if 2 * len(self.pending) < _RANKED_FROM:
+                self._ranks = None
+        return old
 
     def released_ids(self) -> list[int]:
         """Returns the ids of the entries that belong to no consumer, in the order of their release."""
@@ -218,7 +261,7 @@ class Group:
         """Adds a consumer under a new name, with the entries that are pending for it."""
         self.consumers[name] = consumer
         for id, pending in consumer.pending.entries.items():
-            self.pending.put(id, pending)
+            self._put_pending(id, pending)
         self.sums.consumers += 1
         self.sums.pending += len(consumer.pending)
 
@@ -228,7 +271,7 @@ class Group:
         if is_due(len(self.consumers)):
             shrink(self.consumers)
         for id in consumer.pending.entries:
-            self.pending.remove(id)
+            self._remove_pending(id)
         self.sums.consumers -= 1
         self.sums.pending -= len(consumer.pending)
         return consumer
@@ -240,7 +283,7 @@ class Group:
             self.sums.pending += 1
         elif old.consumer != pending.consumer or old.release or pending.release:
             self._disown(id, old)
-        self.pending.put(id, pending)
+        self._put_pending(id, pending)
         if pending.release:
             self.released_count += 1
             self.last_release = max(self.last_release, pending.release)
@@ -250,7 +293,7 @@ class Group:
 
     def remove(self, id: int) -> Pending | None:
         """Removes a pending entry. Returns what was there."""
-        old = self.pending.remove(id)
+        old = self._remove_pending(id)
         if old is not None:
             self._disown(id, old)
             self.sums.pending -= 1
