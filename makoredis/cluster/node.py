@@ -372,6 +372,10 @@ class Node(Host):
         """The committed function libraries and index definitions, in a keyspace without keys. Only to be read."""
         return self._definitions.of(self.shards.definitions)
 
+    def library_digests(self) -> tuple[list[bytes], list[bytes]]:
+        """Returns the two forms of `Submit.libraries`, the older one first."""
+        return self._definitions.digests_of(self.definitions().libraries)
+
     def adopt_definitions(self, copy: Definitions) -> None:
         """A node whose replica gets none has fetched them from the metadata leader."""
         self._definitions.adopt(copy.libraries, copy.catalog, copy.ts)

@@ -18,6 +18,10 @@ def index_entry(name: bytes) -> bytes:
     return _INDEX + name
 
 
+def is_index_entry(entry: bytes) -> bool:
+    return entry.startswith(_INDEX)
+
+
 def dictionary_entry(name: bytes) -> bytes:
     """Under which name a dictionary's terms are stored."""
     return _DICTIONARY + name

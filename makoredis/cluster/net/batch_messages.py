@@ -56,7 +56,8 @@ class Submit(Wire, tag=28):
     scripts: dict[bytes, bytes] | None = None
     """Texts by the SHA1 that EVALSHA names; each node has its own script cache."""
     libraries: list[bytes] | None = None
-    """If functions are called, the sorted SHA1 of the sender's libraries. The leader must have the same."""
+    """If functions are called, the sorted SHA1 of the sender's libraries; from feature level 9 on, the SHA1 of those.
+    The leader must have the same."""
     now_ms: int = 0
     """If the other voters get the requests too (`RecordBatch`), the time in their records."""
 

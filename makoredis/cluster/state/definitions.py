@@ -1,5 +1,6 @@
 """The function libraries and index definitions that a node's clients see."""
 
+from hashlib import sha1
 from typing import Final
 
 from makoredis.cluster.directory.shard_set import METADATA
@@ -12,6 +13,10 @@ CHANGES: Final = (PutLibrary, DeleteLibrary, PutDefinition, DeleteDefinition)
 """The effects on them, which are each other's inverses."""
 
 
+def _digest(content: bytes) -> bytes:
+    return sha1(content, usedforsecurity=False).digest()
+
+
 class CommittedDefinitions:
     """A copy of the metadata group's state without what its leader has executed and may still roll back."""
 
@@ -21,6 +26,15 @@ class CommittedDefinitions:
         self._ts = 0
         self.copy_ts = 0
         """Of the last copy from the metadata leader. It counts until this node's own replica is as new."""
+        self._digested: dict[bytes, bytes] | None = None
+        self._digests: tuple[list[bytes], list[bytes]] = ([], [])
+
+    def digests_of(self, libraries: dict[bytes, bytes]) -> tuple[list[bytes], list[bytes]]:
+        """Returns the sorted digests of the copy's libraries, and the digest of those. A change makes a new dict."""
+        if libraries is not self._digested:
+            each = self._digests[0] if libraries == self._digested else sorted(map(_digest, libraries.values()))
+            self._digested, self._digests = libraries, (each, [_digest(b"".join(each))])
+        return self._digests
 
     def adopt(self, libraries: dict[bytes, bytes], catalog: dict[bytes, bytes], ts: int) -> None:
         """Takes the metadata leader's state."""

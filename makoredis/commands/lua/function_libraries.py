@@ -62,6 +62,8 @@ class LibraryTable:
         """By lower-case name."""
         self._failure = ""
         """Why a stored library could not be loaded at the last attempt; empty if all could."""
+        self.is_partial = False
+        """Whether the last `synchronize` may have left libraries out that nobody has called yet."""
 
     @property
     def function_count(self) -> int:
@@ -72,24 +74,26 @@ class LibraryTable:
         function = self._functions.get(name.lower())
         if function is not None and stored.get(function.library.name) is function.library.source:
             return function
-        self.synchronize(stored, host)
+        self.synchronize(stored, host, name.lower())
+        if name.lower() not in self._functions:  # a library may compute its functions' names
+            self.synchronize(stored, host)
         function = self._functions.get(name.lower())
         if function is None and self._failure:
             raise ClientError(f"ERR Function not found, and {self._failure}")
         return function
 
-    def synchronize(self, stored: Mapping[bytes, bytes], host: Host) -> None:
-        """Drops libraries that are not stored any more, and loads those that are new.
+    def synchronize(self, stored: Mapping[bytes, bytes], host: Host, mentioned: bytes = b"") -> None:
+        """Drops libraries that are not stored any more, and loads the new ones whose source has a lower-case text.
 
         A library may fail here although another node has accepted it, as when it tests `redis.REDIS_VERSION`. It is
         then left out until the next call.
         """
-        self._failure = ""
+        self._failure, self.is_partial = "", len(mentioned) > 0
         for library in list(self.libraries.values()):
             if stored.get(library.name) is not library.source:
                 self._unlink(library)
         for name, source in stored.items():
-            if name not in self.libraries:
+            if name not in self.libraries and mentioned in source.lower():
                 try:
                     self._link(self._create(name, source, host))
                 except ClientError as error:

@@ -15,8 +15,8 @@ from makoredis.cluster.jobs import repeat
 from makoredis.cluster.node import Node
 from makoredis.commands.search.engine import SearchEngine, engine_of
 from makoredis.data.access import Access
-from makoredis.search.catalog import definitions
-from makoredis.search.definition import Definition
+from makoredis.search.catalog import is_index_entry
+from makoredis.search.definition import Definition, decode_definition
 from makoredis.server.execute.held import Held, resume
 from makoredis.server.execute.leader import Batch, Leader
 from makoredis.server.sessions.request import Request
@@ -37,6 +37,7 @@ class Indexing:
         self._catalog: dict[bytes, bytes] = {}
         """As it was when `_definitions` were read from it."""
         self._definitions: list[Definition] = []
+        self._decoded: dict[bytes, Definition] = {}
         self._held: dict[int, deque[Held]] = {}
         """By shard, the writers that wait for room; no queue is empty."""
         self._run_count = 0
@@ -51,8 +52,7 @@ class Indexing:
         if not catalog and not self._held and all(space.changes is None for space in spaces):
             return False
         if catalog != self._catalog:
-            self._catalog = dict(catalog)
-            self._definitions = list(definitions(catalog))
+            self._take(catalog)
         self.leader.throttle = self._hold if self._definitions else None
         engines = deque(map(engine_of, spaces))
         self._run_count += 1
@@ -60,6 +60,14 @@ class Indexing:
         has_more = any(map(self._work, sorted(engines, key=SearchEngine.is_urgent, reverse=True)))
         self._is_urgent = bool(self._held) or any(map(SearchEngine.is_urgent, engines))
         return self._release() or has_more
+
+    def _take(self, catalog: dict[bytes, bytes]) -> None:
+        """Decodes the definitions that have changed. The engines compare their indexes only with a new list."""
+        known, self._catalog = self._decoded, dict(catalog)
+        contents = [content for entry, content in catalog.items() if is_index_entry(entry)]
+        if contents != list(known):
+            self._decoded = {each: known.get(each) or decode_definition(each) for each in contents}
+            self._definitions = list(self._decoded.values())
 
     def _work(self, engine: SearchEngine) -> bool:
         """Returns whether the slice is over before a keyspace's indexes are current."""

@@ -1,11 +1,10 @@
 """Requests as they travel to a leader. Only a request that leaves its node gets this form."""
 
 from functools import lru_cache
-from hashlib import sha1
 from typing import Final
 
 from makoredis.base.errors import ClientError
-from makoredis.base.levels import FORWARDED_CLIENTS, HOME_LAST, SCRIPT_SEEDS
+from makoredis.base.levels import FORWARDED_CLIENTS, HOME_LAST, LIBRARY_DIGEST, SCRIPT_SEEDS
 from makoredis.cluster.net.batch_messages import BatchedRequest, RequestOptions, Submit
 from makoredis.commands.guards import UNKNOWN_SCRIPT
 from makoredis.server.execute.bounds import BY_SHA1
@@ -54,7 +53,7 @@ def message_of(
         )
     # A node without libraries may rely on the leader's only if no call can fall back to running here.
     is_compared = has_functions and (node.is_member() or not node.shards.slots.sole_shard())
-    libraries = _library_digests(scripting) if is_compared else None
+    libraries = node.library_digests()[node.levels.active >= LIBRARY_DIGEST] if is_compared else None
     return Submit(shard, term, node.incarnation, after_ts, sent, scripts or None, libraries, now_ms)
 
 
@@ -62,7 +61,7 @@ def requests_in(scripting: Scripting, message: Submit) -> list[Request]:
     """The inverse of `message_of`. A request has no routes, and is declined, if this node does not know all of its
     commands or its caller, or if it calls functions and the libraries differ."""
     table = scripting.routes
-    is_outdated = message.libraries is not None and message.libraries != _library_digests(scripting)
+    is_outdated = message.libraries is not None and message.libraries not in scripting.node.library_digests()
     is_forwarded = message.incarnation != scripting.node.incarnation
     requests: list[Request] = []
     for sent in message.requests:
@@ -134,16 +133,6 @@ def _calls_functions(request: Request) -> bool:
     return request.kinds & SCRIPT != 0 and any(route.name.startswith("FCALL") for route in request.routes)
 
 
-def _library_digests(scripting: Scripting) -> list[bytes]:
-    """Equal on nodes that have the same libraries of functions."""
-    return sorted([_digest(source) for source in scripting.node.definitions().libraries.values()])
-
-
 @lru_cache(maxsize=256)
 def _user_with(permissions: tuple[bytes, ...]) -> User:
     return user_from(b"", list(permissions))
-
-
-@lru_cache(maxsize=256)
-def _digest(source: bytes) -> bytes:
-    return sha1(source, usedforsecurity=False).digest()

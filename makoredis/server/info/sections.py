@@ -168,6 +168,8 @@ def _cold_values(server: "Server") -> Lines:
 def _script_memory(server: "Server") -> Lines:
     """One interpreter runs scripts and functions, and keeps their text too."""
     engine = server.scripting.engine
+    if engine.libraries.is_partial and server.scripting.run_of_now is None:
+        engine.synchronize(server.scripting.definitions_access())
     used = server.census.script_bytes.get()
     return {
         "used_memory_vm_eval": used,
