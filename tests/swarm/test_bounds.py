@@ -1,7 +1,9 @@
 """The bounds on work, waits, overload and remains. The default run has a sample, and the release check all of it."""
 
+import re
 import shutil
 from fnmatch import fnmatchcase
+from pathlib import Path
 
 import pytest
 
@@ -52,6 +54,12 @@ def test_every_sampled_scene_and_every_exception_exists():
     assert {*SAMPLE} <= {f"{site}: {weight}" for site, weight in work.SCENES}
     for pattern in (each for row in work.exceptions() for each in row.scenes):
         assert any(fnmatchcase(name, pattern) for name in names), pattern
+
+
+def test_the_manual_shows_the_same_exceptions():
+    manual = (Path(__file__).parents[2] / "docs/limits.md").read_text()
+    table = manual.partition("## Costs that grow")[2].partition("\n## ")[0]
+    assert re.findall(r"(?m)^\| .* \| (.*) \|$", table)[1:] == [row.reason for row in work.exceptions()]
 
 
 @pytest.mark.parametrize("seed", [pytest.param(seed, marks=pytest.mark.release) for seed in range(100)])

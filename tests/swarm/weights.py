@@ -21,6 +21,13 @@ LARGE, SMALL = "1:{a}", "1:{b}"
 LONG_BYTES = 900
 BATCH = 500
 GENERIC = ("deletions", "renames", "dumps", "deadlines")
+FURTHER_LINES = {
+    "": ["FCALL count 1 <string>", "ACL SETUSER new on", "SCAN 0", "RANDOMKEY", "DBSIZE"],
+    "hash": ["HRANDFIELD <hash> <count>|-5"],
+    "set": ["SORT <set> BY nosort LIMIT 0 5"],
+    "stream": ["XREADGROUP GROUP g d COUNT 2 CLAIM 0|99999 STREAMS <stream> >", "MEMORY USAGE <stream>"],
+}
+"""These lines are always measured, by `Weight.kind`. The grammar lacks those that the random test cannot check."""
 
 
 class Weight(NamedTuple):

@@ -42,7 +42,7 @@ from tests.swarm.commands import SECTIONS, TYPES, Commands, is_definition, names
 from tests.swarm.model import name_of
 from tests.swarm.plan import draw
 from tests.swarm.replies import Error, new_reader
-from tests.swarm.weights import GENERIC, LARGE, SMALL, WEIGHTS, Words, commands_of
+from tests.swarm.weights import FURTHER_LINES, GENERIC, LARGE, SMALL, WEIGHTS, Words, commands_of
 
 SITES = {"one node": (1, 1), "a follower": (3, 1), "shards": (3, 3)}
 """Each deployment has its numbers of nodes and shards."""
@@ -73,6 +73,7 @@ FORMS = ("alone", "pipeline", "MULTI", "WATCH", "script")
 """Each form but the first also uses a key of another shard."""
 _OTHER_KEY = b"1:{c}other"
 _INDEX = "FT.CREATE i SCHEMA text TEXT n NUMERIC tag TAG"
+_LIBRARY = b"#!lua name=count\nredis.register_function('count', function(keys) return #keys end)"
 _SOURCE = str(Path(makoredis.__file__).parent)
 
 
@@ -323,10 +324,11 @@ class Growth(NamedTuple):
     commands: list[str]
     reason: str
 
-    def covers(self, scene: str, words: Words) -> bool:
-        text = b" ".join([*words, b""]).decode("latin-1")
+    def covers(self, scene: str, case: Case) -> bool:
+        text = b" ".join([*case.words, b""]).decode("latin-1")
         is_its_scene = any(fnmatchcase(scene, each) for each in self.scenes)
-        return is_its_scene and any(fnmatchcase(text, f"{each} *") for each in self.commands)
+        is_its_form = f"({case.form})" in self.commands
+        return is_its_scene and (is_its_form or any(fnmatchcase(text, f"{each} *") for each in self.commands))
 
 
 @cache
@@ -345,14 +347,15 @@ class Scene:
         scenes = [each for each in SCENES if not shards or (shards > 1) == (each[0] == "shards")]
         self.site, self.name = scene or Random(seed // len(scenes)).sample(scenes, len(scenes))[seed % len(scenes)]
         self.clock = Clock()
-        self.weight, self.is_timed, self.maker = WEIGHTS[self.name], is_timed, _Maker(seed, WEIGHTS[self.name].kind)
+        self.weight, self.is_timed = WEIGHTS[self.name], is_timed
+        self.maker = _Maker(Random(f"{seed} {self.site} {self.name}").getrandbits(32), self.weight.kind)
         self.cases = [each._replace(then=self.weight.then) for each in self._draw_cases() if re.search(only, str(each))]
         lines = [line for name in self.weight.sections for line in SECTIONS[name]]
         creators = [line[2:] for line in lines if line[0] == "+"]
         creators = [line for line in creators if not line.startswith(("DEL", "PEXPIRE"))] + ["ZADD <prefix>lex 0,1"]
         self._growers = [line for line in creators if f"<{self.weight.kind}>" in line]
         self._first = [words for prefix in (LARGE, SMALL) for words in self.maker.create(creators, prefix, 6)]
-        self._first += commands_of(_INDEX) * bool(self.weight.then)
+        self._first += [[b"FUNCTION", b"LOAD", _LIBRARY], *commands_of(_INDEX) * bool(self.weight.then)]
         self._first += commands_of(f"XGROUP CREATE {LARGE}stream g 0") + Case([b"GET", b"a"], "", "script").requests()
 
     def story(self) -> str:
@@ -364,7 +367,7 @@ class Scene:
         generic = [line for name in self.weight.sections for line in SECTIONS[name] if kind and name in GENERIC]
         lines = lines + rng.sample(generic, len(generic) // 3) if kind else rng.sample(lines, len(lines))
         yield Case([])
-        for line in lines if kind else lines[:OTHER_LINES_MAX]:
+        for line in (lines if kind else lines[:OTHER_LINES_MAX]) + FURTHER_LINES.get(kind, []):
             variants = list(self.maker.variants(line, (LARGE + kind).encode() if kind else b""))
             for words in variants if kind else rng.sample(variants, min(2, len(variants))):
                 name = name_of(words)
@@ -400,7 +403,7 @@ class Scene:
         if case.is_read() and little["logged"] > self._idle["logged"]:
             yield f"a read is logged: {little['logged']} bytes"
         scenes = [f"{self.site}: {name}" for name in (self.name, *self.weight.parts)]
-        if any(each.covers(scene, case.words) for each in exceptions() for scene in scenes):
+        if any(each.covers(scene, case) for each in exceptions() for scene in scenes):
             return
         much = site.measure(case, self.is_timed)
         idle = self._idle if case.words else Counter[str]()
