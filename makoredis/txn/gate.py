@@ -36,13 +36,17 @@ class JointGate(Gate):
 
     def __init__(self, parts: Sequence[Gate]) -> None:
         super().__init__()
-        self.parts = parts
+        self.parts = list(parts)
+        """This has at least those that are closed."""
         for part in parts:
             part.waiters.append(self)
 
     def release(self) -> None:
         """One of the parts has opened."""
-        if not self.is_open and all(part.is_open for part in self.parts):
+        parts = self.parts
+        while len(parts) > 0 and parts[-1].is_open:
+            parts.pop()
+        if not self.is_open and len(parts) == 0:
             self.open()
 
 

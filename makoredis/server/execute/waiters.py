@@ -111,6 +111,10 @@ class Waiters:
         self._queues: dict[Name, dict[str, OrderedDict[Origin, Waiter]]] = {}
         self._woken: dict[Origin, Waiter] = {}
         """Those whose `tried` is closed."""
+        self._tries: dict[Name, dict[Try, None]] = {}
+        """This has their gates by key."""
+        self._joint_tries: dict[Name, Gate] = {}
+        """The pushers of a key share one gate for all its tries, until another waiter is woken."""
         self._count = 0
         self.ended: list[Try] = []
         """Tries that are over. `follow_ended` opens them, once the waiters behind them have been looked at."""
@@ -218,10 +222,17 @@ class Waiters:
                 tried.open()
 
     def tries_on(self, names: list[Name], since_ts: int) -> list[Gate]:
-        """The `tried` gates of the waiters of these keys that are woken now, if that was not before a timestamp."""
-        among = set(names)
-        gates = [waiter.tried for waiter in self._woken.values() if not among.isdisjoint(waiter.names)]
-        return [gate for gate in gates if gate is not None and gate.woken_ts >= since_ts]
+        """Returns gates for the waiters of these keys that are woken now, if that was not before a timestamp."""
+        gates: list[Gate] = []
+        for name in names:
+            tries = self._tries.get(name)
+            if tries is not None and since_ts:
+                gates += [each for each in tries if each.woken_ts >= since_ts]
+            elif tries is not None:
+                if name not in self._joint_tries:
+                    self._joint_tries[name] = JointGate(list(tries))
+                gates.append(self._joint_tries[name])
+        return gates
 
     def _serve_queue(
         self, name: Name, kind: str, queue: OrderedDict[Origin, Waiter], try_parked: TryParked, tries: list[Try]
@@ -287,6 +298,9 @@ class Waiters:
         if waiter.tried is None:
             waiter.tried = Try(waiter.number, self._count, self.participant.clock.last, self.participant.now_us)
             self._woken[waiter.origin] = waiter
+            for name in waiter.names:
+                self._tries.setdefault(name, {})[waiter.tried] = None
+                self._joint_tries.pop(name, None)
         return waiter.tried
 
     def _pass_on(self, waiter: Waiter) -> None:
@@ -299,3 +313,8 @@ class Waiters:
         if tried is not None:
             del self._woken[waiter.origin]
             self.ended.append(tried)
+            for name in set(waiter.names):
+                del self._tries[name][tried]
+                if not self._tries[name]:
+                    delete(self._tries, name)
+                    self._joint_tries.pop(name, None)

@@ -240,7 +240,7 @@ class Requests:
         request.fail(encode(error, session.protocol))
         self.end(session)
 
-    def _drop_if_abandoned(self, session: Session) -> bool:
+    def drop_if_abandoned(self, session: Session) -> bool:
         """Ends the request of a client that has shut down its side, with all behind it, if it has waited too long."""
         if session.connection.peer is SENDING or session.wait.reason is not Wait.REPLY:
             return False
@@ -264,7 +264,7 @@ class Requests:
             if session.request.state is not State.SCHEDULED:
                 self._retry_if_moved(session)
             elif session.connection.peer is not SENDING and not self.is_led(session.request.names()):
-                self._drop_if_abandoned(session)
+                self.drop_if_abandoned(session)
 
     def is_led(self, names: list[Name]) -> bool:
         """Returns whether the leaders of some keys are heard. That is a hint, on which no deadline depends."""
@@ -280,7 +280,7 @@ class Requests:
         state = request.state
         is_asked = state is State.SENT or state is State.PARKED
         has_moved = is_asked and (request.leader, request.term) != self.shards.leaders.of(ShardId(request.shard))
-        if (has_moved or state is State.UNSENT) and not self._drop_if_abandoned(session):
+        if (has_moved or state is State.UNSENT) and not self.drop_if_abandoned(session):
             if session.closing_reason is not None and request.part is None:
                 request.set_part(WAS_IT_EXECUTED)  # its client may count on having been closed
             self.retry(session)
@@ -296,7 +296,7 @@ class Requests:
             state = request.state
             if state is State.SCHEDULED:
                 if session.connection.peer is not SENDING and self._is_cut_off(session):
-                    self._drop_if_abandoned(session)
+                    self.drop_if_abandoned(session)
             elif state is State.IDLE or state is State.QUEUED or state is State.ENDED:
                 continue
             elif request.shard != METADATA and shards.slots.set.is_removed(request.shard):
@@ -306,7 +306,7 @@ class Requests:
                     strays.append(session)
             else:
                 is_taken = state is not State.UNSENT and shards.leaders.is_there(session.request.leader)
-                if is_taken or not self._drop_if_abandoned(session):
+                if is_taken or not self.drop_if_abandoned(session):
                     self._retry_if_moved(session)
         self.fences.tick()
         return strays

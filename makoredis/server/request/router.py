@@ -38,7 +38,7 @@ from makoredis.server.lookup.reach import (
 from makoredis.server.lookup.routes import NO_REPLY, Route
 from makoredis.server.notify.tracking import TrackingTable
 from makoredis.server.request.accounts import Accounts
-from makoredis.server.request.delays.tries import Tries
+from makoredis.server.request.delays.tries import awaits_tries
 from makoredis.server.request.homes import Homes
 from makoredis.server.request.in_flight import Requests
 from makoredis.server.request.long_replies import LongReplies
@@ -102,7 +102,6 @@ class Router:
         self.slots = node.shards.slots
         self.scripting = leader.handlers.scripting
         self.paths = Paths(node, conditions, snapshot)
-        self.tries = Tries(requests)
         self.homes = Homes(node, self.scripting, scheduler.home_last)
         self.hold: Callable[[Session], bool] | None = None
         """While values may be on disk: whether a READONLY session has to wait for some, until `resume`."""
@@ -292,7 +291,7 @@ class Router:
             self.note_ts(session, ts)
         if request.observe is not None:
             request.observe(self.node.now() - session.wait.began)
-        if request.notes is not None and (self.metadata.follows_up(session) or self.tries.take_notes(session)):
+        if request.notes is not None and (self.metadata.follows_up(session) or awaits_tries(self.requests, session)):
             return
         then = request.then
         if then is not None:

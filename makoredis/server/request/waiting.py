@@ -104,6 +104,9 @@ class BlockedClient(Job):
     def forget(self) -> None:
         self.owner.forget(self.session)
 
+    def has_waited(self) -> bool:
+        return len(self.known_by) > 0
+
     def has_alarm(self, when_ms: int) -> bool:
         return when_ms == self.deadline_ms or (self.blocked is not None and when_ms == self.blocked.again_ms)
 

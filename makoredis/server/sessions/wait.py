@@ -93,6 +93,10 @@ class Job:
     def forget(self) -> None:
         """Is called when the session is closed before the command has ended."""
 
+    def has_waited(self) -> bool:
+        """Returns whether it is a blocking command that leaders have had in their queues."""
+        return False
+
     def has_alarm(self, when_ms: int) -> bool:
         """Returns whether it still wants to be woken at a time that it has passed to `WaitTable.set_alarm`."""
         return False

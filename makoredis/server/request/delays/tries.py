@@ -2,7 +2,7 @@
 
 Redis serves a blocked client right behind the push. One that waits for keys of several shards is only woken, and its
 try may need those shards. The push is answered without them. Its session then asks the leaders of the changed keys to
-respond when the tries have ended, and runs nothing until they have.
+respond when the tries have ended. It runs nothing until they have, but for at most one election timeout.
 """
 
 from collections.abc import Callable
@@ -16,48 +16,82 @@ from makoredis.server.lookup.reach import BLOCKING
 from makoredis.server.request.in_flight import Requests
 from makoredis.server.sessions.connection import OPEN
 from makoredis.server.sessions.session import Session
+from makoredis.server.sessions.wait import Job
 from makoredis.txn.messages import Part
 
 _MOVES: Final = frozenset(("BLMOVE", "BRPOPLPUSH"))
 
 
-class Tries:
-    """Has this node's sessions wait for the tries of the clients that they have woken."""
+class _Hold(Job):
+    """A session that was answered waits for the tries on some keys, in one shard after the other."""
 
-    def __init__(self, requests: Requests) -> None:
+    def __init__(self, requests: Requests, session: Session, names: list[Name]) -> None:
         self._requests = requests
-        self._node = requests.node
-        self._clients = requests.clients
+        self._session = session
+        self._names = names
+        self._ends_ms = 0
 
-    def take_notes(self, session: Session) -> bool:
-        """Looks at the keys whose waiters a request has woken. Returns whether it has to wait; it ends again then.
-
-        Only a blocking move waits before its reply. It may be a try itself, and another session waits for its end.
-        """
-        request = session.request
-        names, level = request.own_notes().awaited, self._node.levels.active
-        if names and request.routes[0].name in _MOVES and level >= CHAINED_TRIES:
-            # A client that was woken earlier may be waiting for this one.
-            self._ask(session, names, session.seen_ts, partial(self._requests.end, session))
-            return True
-        if names and request.routes[0].kind != BLOCKING and level >= AGREED_ORDER:  # a pop wakes nobody
-            session.follow_reply(partial(self._hold, session, list(names)))
-        return False
-
-    def _hold(self, session: Session, names: list[Name]) -> None:
-        """Has a session that was answered wait for the tries in one shard, and then in the next."""
-        if session.connection.phase is not OPEN or not names:
+    def begin(self) -> None:
+        requests, session = self._requests, self._session
+        if session.connection.phase is not OPEN:
             return
-        go_on = partial(self._clients.reply, session, b"")
-        session.follow_reply(partial(self._hold, session, names))
-        session.request.continue_with(go_on)  # an error of the operation is no reply to any command
-        self._ask(session, names, 0, go_on)
+        settings = requests.node.settings
+        seconds = min(settings.election_ticks * settings.tick_seconds, requests.config.request_timeout_seconds / 2)
+        self._ends_ms = requests.leader.clock.steady_ms + int(1000 * seconds)
+        session.request.continue_with(self.recall)  # an error of the operation is no reply to any command
+        self._go_on()
+        session.wait.set_job(self)
+        requests.waits.set_alarm(session, self._ends_ms)
 
-    def _ask(self, session: Session, names: list[Name], since_ts: int, then: Callable[[], None]) -> None:
-        """Asks the leader of the first key, and removes the keys of its shard from `names`."""
-        table = self._node.shards.slots.table
-        shard = table.shard_of(names[0][1])
-        own = [name for name in names if table.shard_of(name[1]) == shard]
-        names[:] = [name for name in names if table.shard_of(name[1]) != shard]
-        part = Part(AWAIT_TRIES, [], after_ts=since_ts, names=own)
-        self._requests.ask(session, shard, part, lambda reply: then(), then, follows_commit=True)
+    def _go_on(self) -> None:
+        if self._names:
+            _ask(self._requests, self._session, self._names, 0, self._go_on, follows_commit=False)
+        else:
+            self.recall()
+
+    def recall(self) -> None:
+        self._session.request.take_back()
+        self._requests.clients.reply(self._session, b"")
+
+    def has_alarm(self, when_ms: int) -> bool:
+        return when_ms == self._ends_ms
+
+    def on_alarm(self, when_ms: int) -> None:
+        if not self._requests.drop_if_abandoned(self._session):
+            self.recall()
+
+
+def awaits_tries(requests: Requests, session: Session) -> bool:
+    """Looks at the keys whose waiters a request has woken. Returns whether its reply waits; it ends again then.
+
+    Only a move that was itself woken does that, because its pusher's next command waits for its end.
+    """
+    request, levels, job = session.request, requests.node.levels, session.wait.job
+    names = request.own_notes().awaited
+    if not names or (request.routes[0].kind == BLOCKING and request.routes[0].name not in _MOVES):
+        return False  # a pop wakes nobody
+    if job is not None and job.has_waited() and levels.active >= CHAINED_TRIES:
+        # A client that was woken earlier may be waiting for this one.
+        _ask(requests, session, names, session.seen_ts, partial(requests.end, session), follows_commit=True)
+        return True
+    if levels.active >= AGREED_ORDER or all(each.level_max >= AGREED_ORDER for each in levels.programs().values()):
+        session.follow_reply(_Hold(requests, session, list(names)).begin)
+    return False
+
+
+def _ask(
+    requests: Requests,
+    session: Session,
+    names: list[Name],
+    since_ts: int,
+    then: Callable[[], None],
+    *,
+    follows_commit: bool,
+) -> None:
+    """Asks the leader of the first key, and removes the keys of its shard from `names`."""
+    table = requests.shards.slots.table
+    shard = table.shard_of(names[0][1])
+    own = [name for name in names if table.shard_of(name[1]) == shard]
+    names[:] = [name for name in names if table.shard_of(name[1]) != shard]
+    part = Part(AWAIT_TRIES, [], after_ts=since_ts, names=own)
+    requests.ask(session, shard, part, lambda reply: then(), then, follows_commit=follows_commit)

@@ -83,7 +83,7 @@ def test_nobody_times_out_beside_an_element_that_it_has_not_looked_for(world: Sp
     line_up(world, 1, "BLPOP c a 0", "BLPOP a 0")
     assert world.participant(2).locks.try_lock("somebody", [KeyLock(0, b"c", True)])
     hasty = world.send(1, "RPUSH a 0 1 2", "BLPOP a 0.01")
-    world.run(450)  # the push is acknowledged when the first waiter has had its time
+    world.run(450)  # the pop begins when the first waiter has had its time
     assert replies(hasty) == [3, ["a", "1"]]
 
 

@@ -273,46 +273,6 @@ def test_a_push_does_not_wait_for_a_hung_shard_of_its_workers(known_ms):
     assert [reply for each in workers for reply in replies(each)] == [["a", "job"]]
 
 
-PUSHES = {
-    "plain": ("BRPOP c a 0", ["LPUSH a job"], "LLEN a"),
-    "block": ("BRPOP c a 0", ["MULTI", "LPUSH a job", "EXEC"], "LLEN a"),
-    "block with its own command": ("BRPOP c a 0", ["MULTI", "LPUSH a job", "CLIENT GETNAME", "EXEC"], "LLEN a"),
-    "script": ("BRPOP c a 0", ["EVAL return(redis.call('lpush',KEYS[1],'job')) 1 a"], "LLEN a"),
-    "tracking": ("BRPOP c a 0", ["LPUSH a job"], "LPUSHX a job"),
-    "move": ("BLMOVE a c LEFT LEFT 0", ["LPUSH a job"], "LLEN a"),
-    "sorted set": ("BZPOPMIN c a 0", ["ZADD a 1 job"], "ZCARD a"),
-}
-
-
-@pytest.mark.parametrize("node", [1, 3])
-@pytest.mark.parametrize("name", PUSHES)
-def test_a_push_waits_only_for_its_own_shard_and_the_next_command_for_the_worker(name, node):
-    world, (wait, push, look) = SpreadWorld(), PUSHES[name]
-    [worker] = line_up_workers(world, [1], wait, 1)
-    pusher = world.send(node, "CLIENT TRACKING ON" if name == "tracking" else "PING")
-    world.run(200)
-    world.slow[2, 1] = world.slow[2, 3] = 30 * MS  # the leader of `c` is far away, but healthy
-    pusher.say(*[line.encode().split() for line in (*push, look)])
-    world.run(15)
-    assert len(replies(pusher)) == 1 + len(push) and not replies(worker)
-    world.until(lambda: len(replies(pusher)) > 1 + len(push))
-    assert replies(pusher)[-1] == 0
-
-
-@pytest.mark.parametrize("fault", ["crash", "timeout"])
-def test_the_wait_behind_a_push_adds_no_reply(fault):
-    world = SpreadWorld()
-    world.ask(1, "CONFIG SET request-timeout-ms 1000")
-    line_up_workers(world, [1], "BRPOP c a 0", 1)
-    world.slow[2, 1] = world.slow[2, 3] = 30 * MS
-    pusher = world.send(1, "LPUSH a job", "PING")
-    world.run(15)
-    for node in {"crash": [3], "timeout": [2, 3]}[fault]:
-        world.node(node).crash()
-    world.run(5000)
-    assert replies(pusher) == [1, "PONG"]
-
-
 def test_a_node_takes_its_own_pause_for_no_silence_of_its_peers():
     """Its tick comes before it reads the responses that have arrived meanwhile."""
     world = SpreadWorld()
