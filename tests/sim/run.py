@@ -20,7 +20,7 @@ from itertools import count, islice, takewhile
 from math import inf
 from typing import NamedTuple
 
-from tests.sim.cluster import bystanders, waits
+from tests.sim.cluster import bystanders, traffic, waits
 from tests.sim.cluster.system import IS_COMPILED, System
 from tests.sim.compiled import use_sources
 from tests.sim.marks import all_marks, recording
@@ -31,6 +31,7 @@ from tests.swarm.excuses import HARMLESS, IMPATIENT, LARGE, MILD, REFUSING
 from tests.swarm.plan import EVENTS
 
 BOUNDS = {"bystanders": bystanders.AnySeed, "waits": waits.Waits, "overload": waits.Overload, "work": work.Scene}
+BOUNDS |= {"traffic": traffic.Traffic}
 """Each of these takes a seed and a number of shards, and has `run`, `story` and `clock`."""
 KINDS = ("swarm", "model", "cluster", *BOUNDS)
 SWARM_WEIGHT = 2 * (len(KINDS) - 1)

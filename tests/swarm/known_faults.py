@@ -2,7 +2,7 @@
 
 The faults go into a copy of the tree, which runs uncompiled. Those of the simulation are in place together, so one
 search serves all. A failing seed counts for a fault if it fails with that one alone, and passes without it.
-The search mixes the random test with the checks of the bounds on work, waits and overload.
+The search mixes the random test with the checks of the bounds on work, waits, overload and traffic.
 """
 
 import argparse
@@ -22,7 +22,7 @@ from tools.server_command import ROOT
 
 TABLE = Path(__file__).with_suffix(".txt")
 SEARCH = "import sys; from tests.swarm.known_faults import search; search(sys.argv[1], *map(int, sys.argv[2:]))"
-KINDS = ("swarm", "work", "waits", "work", "work", "waits") * 4 + ("overload",)
+KINDS = ("swarm", "work", "waits", "work", "work", "waits") * 4 + ("overload", "traffic", "traffic")
 """Simulated seeds take these kinds in turn, which gives the random test about half of the time."""
 
 

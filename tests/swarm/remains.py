@@ -11,7 +11,8 @@ from types import FrameType, FunctionType, ModuleType
 from typing import Any
 
 from makoredis.cluster.membership.members import notes_of
-from makoredis.storage.layout import key_shard
+from makoredis.cluster.state.snapshots.receiver import RECEIVING_FILE
+from makoredis.storage.layout import key_shard, log_key
 from tests.swarm.connection import ask
 
 STORMS = 2
@@ -70,6 +71,22 @@ def _remains(own: Any, nodes: list[Any]) -> list[str]:
                 each.ts < min(snapshot.ts, each.complete_to) for each in snapshot.local.values()
             ),
         }
+    return [name for name, is_found in found.items() if is_found] + disk_remains(own.process)
+
+
+def disk_remains(process: Any) -> list[str]:
+    """Returns what a quiet node still has of snapshots, and of the log that a checkpoint should have replaced."""
+    keepers, bytes_max = process.node.keepers, process.settings.log_bytes_per_checkpoint
+    checkpointers = [each for each in keepers.checkpointers() if not each.replica.is_volatile]
+    # After a crash between a checkpoint and its truncation, only the next checkpoint truncates the log.
+    ends = [(each.replica, each.saved_index if each.written_bytes else 0) for each in checkpointers]
+    replaced = [log_key(replica.shard, max(end, replica.log.base_index, 1) - 1) for replica, end in ends]
+    found = {
+        "a file of a snapshot": any(process.folder.glob(f"{RECEIVING_FILE}*")),
+        "a snapshot that is being sent": any(each.sender.active_count for each in keepers.of.values()),
+        "a checkpoint that is due": any(each.backlog(bytes_max) > 1 for each in checkpointers),
+        "log that a checkpoint holds": not keepers.retention.holds and any(map(process.rows.by_key.get, replaced)),
+    }
     return [name for name, is_found in found.items() if is_found]
 
 

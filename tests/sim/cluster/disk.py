@@ -136,8 +136,10 @@ class SimulatedDisk(DiskThread[Any]):
 
     def _begin(self) -> None:
         if not self._writing and not self._queue.empty():
-            while not self._queue.empty():
+            size = 0
+            while not self._queue.empty() and size < self.process.write_bytes_max:
                 self._writing.append(self._queue.get())
+                size += getattr(self._writing[-1], "size", 0)
             clock = self.process.world.clock
             clock.after(self.process.rng.randint(*self.process.disk_us), partial(self._finish_when_due, clock.now))
 

@@ -65,6 +65,8 @@ class Process:
         """From an event to the turn that handles it."""
         self.disk_us = (100, 2_000)
         """How long a write takes."""
+        self.write_bytes_max = inf
+        """One write takes about this much from the queue."""
         self.skew_us = 0
         """How far its wall clock is ahead."""
         self.free_bytes = FREE_BYTES
