@@ -65,6 +65,15 @@ def is_plain(transaction):
     return not any(is_random_write(words) or uses_all_keys(name_of(words)) for words in transaction.commands)
 
 
+def own_keys(pipeline):
+    """Returns the keys of a pipeline, or none if it may use others than it names."""
+    commands = [words for each in pipeline for words in each.commands]
+    rows = [*map(row_of, commands)]
+    is_named = all(row.key_specs and row.names_all_keys and row.group != "timeseries" for row in rows)
+    is_named &= all(each.form in ("alone", "multi", "watch", "atomic") for each in pipeline)
+    return [key for row, words in zip(rows, commands) for key in row.keys(words)] if is_named else []
+
+
 def ends_watches(words):
     """As in Redis, PFCOUNT stores its estimate in the key."""
     return row_of(words).is_write or name_of(words) == "PFCOUNT"
@@ -251,7 +260,7 @@ class Client:
                 rivals = [rival for other in pipelines if other is not pipeline for rival in other]
                 each.has_rival = any(ends_watches(words) for rival in rivals for words in rival.commands)
                 self._prepare(each, is_wide=is_wide)
-        tasks = [self.driver.spawn(self._exchange, pipeline, at) for at, pipeline in enumerate(pipelines)]
+        tasks = [self.driver.spawn(self._exchange, each, at, len(pipelines) == 1) for at, each in enumerate(pipelines)]
         if self._settle([each for task in tasks for each in task.get()], families) and is_wide:
             self.check_indexes()
             shared.is_exclusive = False
@@ -350,7 +359,7 @@ class Client:
             return [[b"SCRIPT", b"LOAD", SCRIPT], [b"EVALSHA" + suffix, sha1(SCRIPT).hexdigest().encode(), *rest]]
         return [[b"EVAL" + suffix, SCRIPT, *rest]]
 
-    def _exchange(self, pipeline, number):
+    def _exchange(self, pipeline, number, is_alone=False):
         """Sends transactions on one connection, and returns those that were sent."""
         connection, now, rng = self._connection(number), self.driver.now, self.rng
         is_guarded = any(each.form == "once" for each in pipeline)  # a stored reply keeps its protocol
@@ -369,7 +378,7 @@ class Client:
         for at, each in enumerate(pipeline):
             each.connection, each.number, each.sent = connection, at, now()
             words += hellos[at] + (self._silenced(requests[at]) if each.is_silent else requests[at])
-        connection.send(words, "segments" in self.plan and rng)
+        connection.send(words, "segments" in self.plan and rng, own_keys(pipeline) if is_alone else ())
         if is_last := "half-close" in self.plan and rng.random() < 0.1 and not any(map(may_block, pipeline)):
             connection.shut_down()
         self._hear(connection, pipeline, hellos, requests)
@@ -526,7 +535,7 @@ class Client:
         batch = self._exchange([fill], 1) + waiter.get()
         if wait.replies == [None]:
             if fill.replies and fill.answered < wait.sent + BLOCK_SECONDS / 2:
-                self.excuses.require("pop that timed out unserved", wait.sent, batch)
+                self.excuses.require("pop that timed out unserved", wait.sent, batch, wait.connection)
             wait.commands = []
         self.run.succeeded["wakes"] += bool(wait.commands and wait.replies)
         self._settle(batch, families)

@@ -36,6 +36,8 @@ class Connection:
         self._unread, self.encoded = bytearray() if keeps_bytes else None, None
         """With `keeps_bytes`, this has the bytes of the last reply."""
         self.opened, self.is_shut_down = node.driver.now(), False
+        self._requests, self._has_heard, self._own_keys = [], False, ()
+        """These are the requests that were sent together last, and whether a reply has come since."""
         try:
             self.socket = node.connect(PATIENCE_SECONDS)
         except OSError:
@@ -46,9 +48,18 @@ class Connection:
     def __repr__(self):
         return f"node {self.node.id}"
 
-    def send(self, requests, rng=None):
-        """Sends some requests. With random numbers they arrive in several segments, which end anywhere."""
-        data = b"".join(encode_command(each.encode().split() if isinstance(each, str) else each) for each in requests)
+    def send(self, requests, rng=None, own_keys=()):
+        """Sends some requests. With random numbers they arrive in several segments, which end anywhere.
+
+        Args:
+            own_keys: all of their keys, if no other request can have locked them.
+        """
+        self._own_keys = own_keys
+        requests = [each.encode().split() if isinstance(each, str) else each for each in requests]
+        self._requests, self._has_heard = [*self._requests * (not self._has_heard), *requests], False
+        if self.node.driver.deadlines:
+            self.node.driver.deadlines.count_commands(requests)
+        data = b"".join(map(encode_command, requests))
         ends = [0, *sorted(rng.randrange(len(data)) for _ in range(rng.randrange(4) if rng else 0)), len(data)]
         try:
             for start, end in pairwise(ends if self.socket is not None else ()):
@@ -80,12 +91,21 @@ class Connection:
                 raise Unavailable(f"{self}: {refusal.text}")
         return self._next_reply(seconds)
 
+    def _read(self, seconds):
+        deadlines, is_over = self.node.driver.deadlines, False
+        if deadlines and not seconds:
+            deadlines.expect_reply(self.node, self._requests, self._own_keys, lambda: is_over)
+        try:
+            self.socket.settimeout(seconds or PATIENCE_SECONDS)
+            return self.socket.recv(1 << 18)
+        finally:
+            is_over = True
+
     def _next_reply(self, seconds):
+        self._has_heard = True
         while (reply := self._reader.gets()) is ...:
             try:
-                if self.socket is not None:
-                    self.socket.settimeout(seconds or PATIENCE_SECONDS)
-                data = self.socket and self.socket.recv(1 << 18)
+                data = self.socket and self._read(seconds)
             except TimeoutError:
                 assert seconds, f"a request does not finish: at {self}"
                 return ...

@@ -189,7 +189,8 @@ class Member:
                 self._exchange([form, *further])
         except Unavailable as error:
             self.session.close()
-            self.excuses.require("lost connection", self.session.opened, error)
+            session = None if self.session.is_caching else self.session  # any lost node may close a cache
+            self.excuses.require("lost connection", self.session.opened, error, session)
 
     def read_behind_ping(self, node: Any, seconds: float) -> None:
         """Sends PING, and a read some time later. A node that hangs in the turn of the first then finds both."""

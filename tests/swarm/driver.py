@@ -22,6 +22,8 @@ class Driver:
         self.may_be_finalized = "old-release" not in plan
         self.folder = Path(tempfile.mkdtemp(prefix=f"makoredis-{plan.driver}-{plan.seed}-"))
         self._numbers = count(1)
+        self.deadlines = None
+        """Only the first cluster of a simulation has `Deadlines`."""
         self.sites = [self]
         self.leaving = set()
         """These are the ids of the nodes that an operator has begun to remove."""
@@ -29,7 +31,7 @@ class Driver:
     def open_site(self, plan):
         """Returns the driver of a second cluster, which shares this one's clock, tasks and folder."""
         self.sites.append(site := copy(self))
-        site.plan, site.nodes, site.may_be_finalized = plan, [], True
+        site.plan, site.nodes, site.may_be_finalized, site.deadlines = plan, [], True, None
         site.found_beside()
         return site
 
@@ -40,6 +42,10 @@ class Driver:
     def has_elected_since(self, seconds):
         """Returns whether a leader may have changed. Among real processes, a busy machine can always cause that."""
         return self.plan.has("nodes", "workers", "grow", "full-disk", "add-shard")
+
+    def has_had_outage(self, node, since):
+        """Returns whether a fault may have touched some shard, or a node. None stands for any node."""
+        return True
 
     def has_lagged(self, node, since):
         """Returns whether a node's replicas may have been several seconds old."""

@@ -54,6 +54,11 @@ def both(*causes: Cause) -> Cause:
     return lambda run, request: all(cause(run, request) for cause in causes)
 
 
+def _touched(run: Any, request: Request) -> bool:
+    """In the simulation, only a fault that has touched the request's node or some shard counts."""
+    return run.driver.has_had_outage(request.connection and request.connection.node, request.sent)
+
+
 def _failover(run: Any, request: Request) -> bool:
     return run.driver.has_elected_since(request.sent - (1 if "nodes" in run.plan else 0.1))
 
@@ -88,7 +93,7 @@ def _new_history(run: Any, request: Request) -> bool:
     return run.has_new_history
 
 
-_OUTAGE = either(during(), _failover)
+_OUTAGE = either(both(during(), _touched), _failover)
 _GIVEN_UP = both(either(_OUTAGE, _short_timeout), _may_give_up)
 _MAY_RETRY = either(_may_give_up, rows(*LARGE, "empty-disk"))
 _OWN_KEYS = ("once", "crowd-resends", "subscribers", "leases", "census")
@@ -99,7 +104,7 @@ _LOST_LOG = rows(
 REFUSALS: dict[str, Cause] = {
     "CLUSTERDOWN": _GIVEN_UP,
     "TRYAGAIN": both(_OUTAGE, _MAY_RETRY),
-    "LOADING": during(),
+    "LOADING": both(during(), _touched),
     "STALE": both(_OUTAGE, _may_lag),
     "needs feature level": rows("old-release"),
     "OOM": rows("maxmemory"),
@@ -169,6 +174,9 @@ class Excuses:
         yield
         self._running[event] -= 1
         self._ended[event] = self.run.driver.now()
+
+    def running(self) -> set[str]:
+        return {*+self._running}
 
     def has_met(self, events: tuple[str, ...], since: float) -> bool:
         """Returns whether one of some events, or else any harmful one, has been under way since a time."""

@@ -93,7 +93,7 @@ class Queues:
             if reply is ... and end == inf:
                 reply = self._await_last_job(connection, keys)
         except Unavailable as error:
-            run.excuses.require("lost connection", connection.opened, error)
+            run.excuses.require("lost connection", connection.opened, error, connection)
             is_calm = False
         if isinstance(reply, (bytes, list)):
             self._check_sleepers(self.jobs.get(int(reply if is_move else reply[1])))

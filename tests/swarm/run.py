@@ -21,6 +21,7 @@ from tests.swarm.clients import Clients
 from tests.swarm.connection import Connection, Unavailable, ask, read_all
 from tests.swarm.contents import RELATIVE_MS
 from tests.swarm.crowd import Crowd
+from tests.swarm.deadlines import Deadlines
 from tests.swarm.events import When
 from tests.swarm.excuses import Excuses
 from tests.swarm.faults import FAULTS, OF_ONE_NODE
@@ -78,6 +79,8 @@ class Run:
     def play(self):
         """Raises: AssertionError."""
         self.history.referee = self.driver.begin()
+        if self.plan.driver == "sim":
+            self.driver.deadlines = Deadlines(self)
         self.await_health()
         if "workers" in self.plan:  # the first worker answers while the others still load
             self.insist(lambda: all("ready on" in node.output() for node in self.nodes()), "all workers are ready")

@@ -59,6 +59,7 @@ from tests.swarm.excuses import STALE_SECONDS
 from tests.swarm.forced import FORCED, force
 from tests.swarm.levels import LevelChecker
 from tests.swarm.limits import set_limit
+from tests.swarm.outages import RECOVERY_SECONDS
 from tests.swarm.quorums import Quorums
 from tests.swarm.strangers import stranger_for
 from tests.swarm.tasks import Event, Program, Task, substitute_threads
@@ -249,13 +250,13 @@ class Node:
         self.driver, self.process, self.role, self.id = driver, process, role, process.id
         self.is_old, self.planted, self.sockets = not driver.may_be_finalized, None, {}
         self.peer_address = ":".join(map(str, process.settings.listen or ()))
-        self._log_ends, self.starting = {}, None
+        self._log_ends, self.starting, self.stopping = {}, None, None
         self.elected_at, self._led = 0, set()
         self.caught_up_at, self._is_displaced = inf, False
         self.lagged_at, self._fresh_at = -inf, 0
         self._levels = LevelChecker(self) if "old-release" in driver.plan else None
         self._clock_ms = process.stalled_us = 0
-        self.pause, self.resume = process.pause, process.resume
+        self.resume = process.resume
         self._restarts, self._turns_to_skip, self._is_replaced = RestartChecker(process), 0, False
         self._row_times, rng = RowTimeChecker(process), driver.plan.rng(f"node {self.id}")
         process.disk_us = rng.choice(((100, 2_000), (1_000, 10_000)))
@@ -384,7 +385,9 @@ class Node:
         if self.is_up:
             for space in self.process.node.spaces():
                 check_counts(space)
+            self.driver.note_faults()
             self.process.crash()
+            self.driver.note_faults()
             self.caught_up_at = inf
         for each in list(self.sockets):
             each.end()
@@ -398,6 +401,7 @@ class Node:
     def stop(self):
         if self.is_up:
             server, stopped = self.process.server, Event()
+            self.stopping = server
             self.process.deliver(lambda: Stopping(server, stopped.set).begin())
             while self.is_up and self.process.server is server and not stopped.wait(0.05):
                 continue
@@ -416,12 +420,18 @@ class Node:
 
     # -- faults
 
+    def pause(self):
+        self.process.pause()
+        self.driver.note_faults()
+
     def delay_syncs(self, ms):
         self.process.rows.delay_us = 1000 * ms
+        self.driver.note_faults()
 
     def limit_disk(self, free_bytes):
         self.process.free_bytes = processes.FREE_BYTES if free_bytes is None else free_bytes
         self.process.rows.is_full = free_bytes == 0
+        self.driver.note_faults()
 
     def set_clock(self, ms):
         self._clock_ms = ms
@@ -572,6 +582,14 @@ class Simulated(Driver):
     def has_elected_since(self, seconds):
         return self.elected_at >= seconds or not self.is_led()
 
+    def has_had_outage(self, node, since):
+        if not self.deadlines:
+            return True
+        self.note_faults()
+        outages = self.deadlines.outages
+        last = max(outages.until(node and node.id) - RECOVERY_SECONDS, outages.changed_at)
+        return last > since - self.aftermath_seconds
+
     def has_lagged(self, node, since):
         return node.lagged_at >= since or node.lags()
 
@@ -624,6 +642,13 @@ class Simulated(Driver):
         network.slow[way] = int((seconds or 0) * 1e6)
         if seconds is None:
             network.cut(way, is_noticed=network.rng.random() < 0.7 and may_reset and sender in self.nodes)
+        if self.deadlines and seconds != 0:
+            self.deadlines.outages.note_link(way, is_cut=seconds is None)
+
+    def note_faults(self):
+        """Has the outages see a fault that may be over before their next look."""
+        if self.deadlines:
+            self.deadlines.outages.look()
 
     def set_window(self, size):
         """Limits what may be in flight between two nodes. None lifts the limit."""
@@ -655,6 +680,8 @@ class Simulated(Driver):
 
     def break_link(self, sender, to):
         sender.process.hang_up(to.id)
+        if self.deadlines:
+            self.deadlines.outages.note_link((sender.id, to.id), is_cut=False)
 
     def logs(self):
         return {node.id: node.process.lines for node in self.nodes}

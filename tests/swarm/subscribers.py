@@ -1,12 +1,21 @@
 """Publishers, subscribers and caching clients that come and go. `tests.feed_history` judges what they have heard."""
 
 from functools import partial
+from math import inf
 from random import Random
 from typing import Any
 
-from tests.feed_history import NOTIFY, Cache, History, Peer, Publisher, Subscriber
+from tests.feed_history import NOTIFY, Cache, History, Peer, Publication, Publisher, Subscriber
 from tests.swarm.connection import Connection, Unavailable, ask
 from tests.swarm.contents import Contents
+
+
+def _is_owed(peer: Peer, sent: Publication) -> bool:
+    """Returns whether a client still has to hear of a publication."""
+    if isinstance(peer, Subscriber):
+        is_due = (sent.writes if peer.of_keys else sent.publishes) and (peer.confirmed or inf) < sent.began
+        return peer.is_open and is_due and sent.name not in peer.heard
+    return peer.is_open and isinstance(peer, Cache) and sent.writes and sent.name in peer.missing
 
 
 class Subscribers:
@@ -35,9 +44,24 @@ class Subscribers:
         while self.run.load.pause(self.rng, 0.1):
             self.run.driver.sleep(self.rng.uniform(0.001, 0.02))
             if peer.is_open:
-                connection.send(peer.next_requests())
+                connection.send(requests := peer.next_requests())
+                if requests and isinstance(peer, Publisher) and self.run.driver.deadlines:
+                    self._expect_publication(peer)
             else:
                 peer, connection = self._connect(kind, 0.05)
+
+    def _expect_publication(self, peer: Publisher) -> None:
+        """Expects a publication to be answered, and then to reach each client that listens for it."""
+        deadlines, number = self.run.driver.deadlines, peer.count
+        sent = self.history.publications[peer.name(number)]
+
+        def is_answered() -> bool:
+            for each in [*self.history.subscribers, *self.history.caches] if sent.acknowledged else ():
+                if _is_owed(each, sent):
+                    deadlines.expect(f"{sent} at a listener", lambda each=each: not _is_owed(each, sent))
+            return not (peer.is_open and peer.unanswered and peer.count == number)
+
+        deadlines.expect(f"the reply to {sent}", is_answered)
 
     def _connect(self, kind: Any, seconds: float) -> tuple[Peer, Connection]:
         self.run.driver.sleep(seconds * self.rng.random())
@@ -51,6 +75,8 @@ class Subscribers:
         except Unavailable:
             connection.close()
         peer = kind(self.history, self.rng)
+        if isinstance(peer, Subscriber) and self.run.driver.deadlines:
+            self.run.driver.deadlines.expect("a subscription", lambda: peer.confirmed or not peer.is_open)
         connection.send([each for each in peer.first_requests() if each is not NOTIFY])
         self.run.driver.spawn(self._listen, peer, connection)
         return peer, connection

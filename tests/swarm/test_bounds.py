@@ -1,4 +1,4 @@
-"""The bounds on work, waits, overload and remains. The default run has a sample, and the release check all of it."""
+"""The bounds on work, waits, overload, traffic and remains. The default run has a sample, the release check all."""
 
 import re
 import shutil
@@ -7,13 +7,20 @@ from pathlib import Path
 
 import pytest
 
+from makoredis.cluster.state.job_writes import QUEUE_BYTES_MAX, JobWrites
+from makoredis.consensus import replication
+from makoredis.consensus.raft import Raft
 from makoredis.data.values.list import List
 from makoredis.server.server import Server
 from tests.sim.cluster.system import System
+from tests.sim.cluster.traffic import MIB, Traffic
 from tests.sim.cluster.waits import FAULTS, Group, Overload, Waits
-from tests.swarm import work
+from tests.swarm import simulated, work
+from tests.swarm.connection import Connection, ask
+from tests.swarm.deadlines import Deadlines
 from tests.swarm.hunt import play
 from tests.swarm.plan import draw
+from tests.swarm.run import Run
 from tests.swarm.weights import WEIGHTS
 
 SAMPLE = ["one node: zset, with holes", "one node: pending entries, with one old entry", "a follower: lex, new"]
@@ -80,6 +87,63 @@ def test_a_failover_that_takes_too_long_is_noticed():
     run._endure = lambda victim: (run.drawn.update(election_ms=500), endure(victim))
     with pytest.raises(AssertionError, match="waits too long beside a fault"):
         run.run()
+
+
+def beside_a_dead_node(act, *, leads):
+    """Kills one of three nodes of the random test, and calls a function with the run, that node and another."""
+
+    def scene():
+        driver.begin()
+        run.await_health()
+        driver.deadlines = Deadlines(run)
+        driver.sleep(10)
+        victim = next(each for each in driver.nodes if each.process.group(1).is_leader == each.leads() == leads)
+        with run.excuses.playing("kill"):
+            victim.kill()
+            driver.sleep(0.1)
+            act(run, victim, next(each for each in driver.nodes if each.is_up))
+
+    plan = draw(1, "sim", "strings,nodes=3", is_exact=True)
+    run = Run(plan, driver := simulated.Simulated(plan))
+    driver.run(scene)
+
+
+@pytest.mark.parametrize("leads", [False, True])
+def test_only_a_dead_leader_excuses_an_outage_at_another_node(leads):
+    def check(run, victim, other):
+        now = run.driver.now()
+        assert run.excuses.applies("lost connection", now, Connection(victim))
+        assert run.excuses.applies("lost connection", now, Connection(other)) == leads
+        assert ask(other, "SET key 1") == b"OK"
+
+    beside_a_dead_node(check, leads=leads)
+
+
+def test_the_random_test_notices_a_slow_election(monkeypatch, settings=simulated.node_settings):
+    monkeypatch.setattr(simulated, "node_settings", lambda plan: settings(plan) | {"election_ticks": 100})
+    with pytest.raises(AssertionError, match="late without a cause"):
+        beside_a_dead_node(lambda run, _, other: ask(other, "SET key 1"), leads=True)
+
+
+@pytest.mark.parametrize("seed", [0, *(pytest.param(seed, marks=pytest.mark.release) for seed in range(1, 20))])
+def test_replicas_get_and_keep_what_they_need(seed):
+    Traffic(seed).run()
+
+
+@pytest.mark.release
+@pytest.mark.parametrize(
+    ("owner", "name", "wrong", "spell", "problem"),
+    [
+        (replication, "_skip_to", lambda *_: False, "crash", "far more than it lacks"),
+        (Raft, "wants_snapshot", lambda _: True, "crash", "a file of a snapshot"),
+        (JobWrites, "has_room", lambda own, *_: own._disk.queued_bytes <= QUEUE_BYTES_MAX, "slow disk", "outgrows"),
+    ],
+)
+def test_excess_traffic_and_remains_on_a_disk_are_noticed(monkeypatch, owner, name, wrong, spell, problem):
+    monkeypatch.setattr(owner, name, wrong)
+    with pytest.raises(AssertionError, match=problem):
+        for seed in range(20):
+            Traffic(seed, spells=[spell] * 3, log_bytes_keep=4096, log_bytes_per_checkpoint=32 * MIB).run()
 
 
 @pytest.mark.release
