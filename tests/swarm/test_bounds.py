@@ -53,7 +53,7 @@ def test_a_request_costs_what_it_touches(site, weight, is_timed):
 def test_a_copy_of_a_whole_value_is_noticed(monkeypatch, end=List.end):
     monkeypatch.setattr(List, "end", lambda value, left: (list(value), end(value, left))[1])
     with pytest.raises(AssertionError, match="a cost grows: lines"):
-        work.Scene(1, scene=("one node", "list, new"), only="^'RPOP ", is_timed=False).run()
+        work.Scene(1, scene=("one node", "list, new"), only="^'B?[LR]POP", is_timed=False).run()
 
 
 def test_every_sampled_scene_and_every_exception_exists():

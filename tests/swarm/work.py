@@ -409,7 +409,8 @@ class Scene:
         idle = self._idle if case.words else Counter[str]()
 
         def growth(name: str) -> float:
-            return (much[name] - idle[name]) / max(1, max(0, little[name] - idle[name]) + SLACK[name], idle[name] / 2)
+            slack = SLACK[name] + little["reply"] * (name in ("sent", "logged"))  # only some paths log the reply
+            return (much[name] - idle[name]) / max(1, max(0, little[name] - idle[name]) + slack, idle[name] / 2)
 
         allowed = GROWTH_MAX
         if case.words and max(map(growth, SLACK)) > allowed:
