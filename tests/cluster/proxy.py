@@ -14,6 +14,7 @@ class Proxy:
     def __init__(self, target_port: int) -> None:
         self.target_port = target_port
         self.delay_seconds = 0.0
+        self.passed_bytes = 0
         self.is_cut = False
         """Existing connections stand still, as behind a broken switch, and no new one comes about."""
         self._sockets: list[socket.socket] = []
@@ -57,6 +58,7 @@ class Proxy:
     def _pass_on(self, source: socket.socket, sink: socket.socket) -> None:
         try:
             while data := source.recv(CHUNK_BYTES):
+                self.passed_bytes += len(data)
                 while self.is_cut:
                     time.sleep(0.01)
                 if self.delay_seconds:

@@ -11,9 +11,18 @@ import pytest
 from tests.cluster.archiving import ctl
 from tests.cluster.processes import ROOT, Cluster, wait_for
 from tests.cluster.release import LAST_RELEASE, UpgradableCluster, extract_release
-from tests.cluster.replication.test_snapshots import SMALL_LOG, are_cut, snapshots_installed, write, write_until_cut
+from tests.cluster.replication.test_snapshots import (
+    SMALL_LOG,
+    are_cut,
+    keys_of,
+    snapshots_installed,
+    write,
+    write_until_cut,
+)
 
 MB = 10**6
+TMPFS_BYTES_MAX = 2000 * MB
+"""A larger disk is an ext4 image, which takes no memory."""
 needs_root = pytest.mark.skipif(os.geteuid() != 0, reason="only root can mount a small file system")
 
 
@@ -22,8 +31,14 @@ def disks(folder, size, count=3):
     with ExitStack() as mounts:
         for place in (folder / f"n{number + 1}" for number in range(count)):
             place.mkdir()
-            if subprocess.run(["mount", "-t", "tmpfs", "-o", f"size={size}", "tmpfs", place]).returncode:
-                pytest.skip("cannot mount a tmpfs here")
+            words = ["-t", "tmpfs", "-o", f"size={size}", "tmpfs"]
+            if size > TMPFS_BYTES_MAX:
+                image = place.with_suffix(".ext4")
+                subprocess.run(["mkfs.ext4", "-q", "-m0", "-Tlargefile", image, f"{size >> 10}k"], check=True)
+                mounts.callback(image.unlink)
+                words = ["-o", "loop", image]
+            if subprocess.run(["mount", *words, place]).returncode:
+                pytest.skip("cannot mount a file system here")
             mounts.callback(subprocess.run, ["umount", "-l", place], check=True)
         yield
 
@@ -74,7 +89,9 @@ def test_small_changes_beside_large_values_are_saved_on_a_tight_disk(tmp_path):
 @needs_root
 @pytest.mark.long
 def test_the_disks_of_the_manual_take_a_checkpoint_a_backup_and_a_returning_follower(tmp_path):
-    data_mb, log_mb = 400, 300  # the shop's 1,500 and 1,000 would take 20 GB of memory on three tmpfs
+    """`MAKOREDIS_SIZING_MB=1500` runs it with the manual's own figures, which needs 15 GB of disk space."""
+    data_mb = int(os.environ.get("MAKOREDIS_SIZING_MB", "400"))
+    log_mb = min(1000, data_mb * 3 // 4)
     text = (ROOT / "docs/production.md").read_text()
     assert "twice the size of the data" in text and "Add 1 GB for the log" in text and "0.4 GB of reserves" in text
     with disks(tmp_path, (2 * data_mb + log_mb + 400) * MB), Cluster(tmp_path).start() as cluster:
@@ -88,7 +105,7 @@ def test_the_disks_of_the_manual_take_a_checkpoint_a_backup_and_a_returning_foll
         ctl("-p", leader.port, "backup", tmp_path / "backup")
         (tmp_path / "backup").unlink()
         cluster.start(late)
-        wait_for(lambda: snapshots_installed(late), "the snapshot is installed", 120)
+        wait_for(lambda: snapshots_installed(late), "the snapshot is installed", 0.3 * data_mb)
         leader.client().set("last", 1)
         cluster.wait_until_shown(lambda client: (client.get("last"), client.getrange("large7", 0, 0)), (b"1", b"b"))
         assert not any("refuses writes" in node.output() for node in cluster.nodes)
@@ -141,6 +158,25 @@ def test_a_full_checkpoint_that_barely_fits_on_all_nodes_moves_no_leader(tmp_pat
             time.sleep(0.1)
             assert leader.client().set("small", 2)
         assert leader.info("raft")["raft_term"] == term
+
+
+@pytest.mark.release
+def test_a_former_leader_is_sent_only_the_end_of_a_long_log(tmp_path):
+    with Cluster(tmp_path, proxied=True).start() as cluster:
+        old = cluster.leader()
+        write(old, 0, 250, size=100_000)
+        old.kill()
+        write(cluster.leader(), 250, 60, size=100_000)
+        for node in cluster.running():  # a start leaves the log on the disk
+            node.kill()
+        cluster.start(*(node for node in cluster.nodes if node is not old))
+        inbound = [proxy for (_, called), proxy in cluster.proxies.items() if called is old]
+        before = sum(proxy.passed_bytes for proxy in inbound)
+        cluster.start(old)
+        wait_for(lambda: keys_of(old) == 310, "the former leader has caught up")
+        received = sum(proxy.passed_bytes for proxy in inbound) - before
+        print(received)
+        assert 6 * MB < received < 13 * MB and not snapshots_installed(old)
 
 
 @pytest.mark.release
