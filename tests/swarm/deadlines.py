@@ -31,13 +31,13 @@ CHANGE_SECONDS = 2.0
 CHECKPOINT_PAUSES = 5
 """What waits for a slow checkpoint may take so many of its longest pauses."""
 ATTEMPTS_MAX, SPARE_ATTEMPTS = 4, 100
-"""Between two outages, the coordinators may take the first number of attempts per command, and the second in all."""
+"""In a storm's calm, the coordinators may take the first number of attempts per command, and the second in all."""
 LOCAL = ("MULTI", "EXEC", "DISCARD", "UNWATCH", "SELECT", "PING", "ECHO", "HELLO", "AUTH", "READONLY", "READWRITE")
 LOCAL += ("CLIENT|REPLY", "MAKO|ATOMIC", "MAKO|ONCE", "MAKO|RESTORE", "EVAL", "EVAL_RO", "SCAN", "DBSIZE", "KEYS")
 """These commands may have no keys, and yet wait for no other node than leaders."""
 UNBOUNDED = ("WAIT", "SAVE", "MEMORY|PURGE")
 MOVES = ("reshard", "busy-key", "add-shard", "remove-shard", "first_shards")
-RETRYING = ("restore", "import", "standby", "old-release", "queues")
+RETRYING = ("archive", "standby", "old-release", "queues")
 """With these rows, tools or woken workers begin transactions that no counted command explains."""
 
 
@@ -111,7 +111,8 @@ class Deadlines:
         now, before, nodes = self.driver.now(), self._attempts, self.driver.nodes
         self._attempts = {each.id: each.process.node.shards.coordinator.attempts for each in nodes if each.is_up}
         self._attempts_left -= sum(self._attempts.values()) - sum(before.values())
-        if self.outages.until(None) > now or self.run.plan.has(*MOVES, *RETRYING):
+        is_counted = self.run.load.is_on and not (self.run.excuses.running() or self.run.plan.has(*MOVES, *RETRYING))
+        if not is_counted or self.outages.until(None) > now:
             self._attempts_left = SPARE_ATTEMPTS + ATTEMPTS_MAX * commands
         assert self._attempts_left >= 0, f"requests take many attempts without a fault: until {now:.3f}"
 

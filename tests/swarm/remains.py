@@ -25,6 +25,8 @@ BOUNDED = {
     **dict.fromkeys(("Knowledge.closed", "Replica.facts", "Watermark.closed"), "tracker.FACTS_MAX"),
     "Proposals._logged": "tracker.FACTS_MAX",
     **dict.fromkeys(("GoneSessions._by_incarnation", "ClosedSessions._closed"), "sessions.INCARNATIONS_MAX"),
+    **dict.fromkeys(("ScriptCache._by_sha", "ScriptCache._by_body", "ScriptCache._evaluated"), "scripts.EVALUATED_MAX"),
+    "DefinitionTimes._changes": "definition_times.CHANGES_MAX",
     "Stats.errors": "counters.ERROR_CODES_MAX",
     "AclLog.entries": "acllog-max-len",
 }
