@@ -109,7 +109,8 @@ def check_repeats(run: Any) -> None:
 
 
 def _rising(counts: list[Counter[str]]) -> dict[str, list[int]]:
-    lengths = {name: [each[name] for each in counts] for name in counts[-1] if name not in BOUNDED}
+    bounded = {*BOUNDED, *(name.partition(".")[0] for name in BOUNDED)}  # a compiled class hides its fields' names
+    lengths = {name: [each[name] for each in counts] for name in counts[-1] if name not in bounded}
     return {name: each for name, each in lengths.items() if all(b - a >= STORMS for a, b in pairwise(each))}
 
 
