@@ -32,6 +32,7 @@ from contextlib import AbstractContextManager, ExitStack, contextmanager, suppre
 from functools import partial
 from itertools import islice, pairwise
 from pathlib import Path
+from time import monotonic
 from typing import TYPE_CHECKING, Final, Protocol, cast
 
 from makoredis.base import console
@@ -43,6 +44,7 @@ from makoredis.storage.leveldb import binding, close_without_gil
 from makoredis.storage.pins import Pins
 from makoredis.storage.replaced_tables import release_tables
 from makoredis.storage.searches import Searcher
+from makoredis.storage.torn import is_sound
 from makoredis.storage.wal import AppendedFile, WriteAheadLog, file_bytes, names_in
 
 if TYPE_CHECKING:
@@ -78,6 +80,8 @@ BATCH_BYTES = 256 << 10
 """A batch of `row_batches` ends with the row that reaches this size."""
 HISTORY_BYTES = 4 << 20
 """A renewal is due when `LOG` and `MANIFEST` have grown by this much, and doubled. That takes about 8 GB of writes."""
+DRAIN_SECONDS = 0.05
+"""A renewal waits this long for the reads in progress, while new ones wait for it."""
 MERGED_TABLES_MIN = 4
 """With so many unmerged tables LevelDB begins to merge them, which is the longest of its compactions."""
 UNPINNED_ROWS, UNPINNED_BYTES = 4096, 4 << 20
@@ -219,7 +223,7 @@ def _leading_rows(reader: Reader, start: bytes, stop: bytes) -> tuple[Rows, bool
     size = 0
     for row in reader.scan(start, stop):
         rows.append(row)
-        size += len(row[1])
+        size += len(row[0]) + len(row[1])
         if len(rows) >= UNPINNED_ROWS or size >= UNPINNED_BYTES:
             return rows, False
     return rows, True
@@ -463,13 +467,18 @@ class LevelDbEngine:
         return excess > 2 or (has_little_to_replay and self.unmerged_tables() < MERGED_TABLES_MIN)
 
     def renew(self) -> bool:
-        if self._is_used():
+        if self._pins.count > 0 or self._guard.is_compacting:
             return False
+        if not all(map(is_sound, self._wal.files())):
+            self.flush()  # the write buffer has the only whole copy, and closing drops it
         try:
             with self._calls:
                 self._is_renewing = True  # before the look: a reader counts itself before it reads this
-                if self._is_used():
-                    return False
+                ends = monotonic() + DRAIN_SECONDS
+                while self._is_used():
+                    if self._pins.count > 0 or monotonic() > ends:
+                        return False
+                    self._calls.wait(0.001)  # the end of a `get` has no signal
             close_without_gil(self._db)  # it abandons a compaction, for which a flush would wait
             self._open(create=False)
         except StorageError:
@@ -502,8 +511,11 @@ class LevelDbEngine:
     def get(self, key: bytes) -> bytes | None:
         known_pages = len(BAD_PAGES)
         self._gets.append(None)
-        try:
+        while self._is_renewing:
+            self._gets.pop()
             self._await_renewal()
+            self._gets.append(None)
+        try:
             with self._errors:
                 value = self._db.get(key, verify_checksums=True)
         finally:

@@ -97,6 +97,17 @@ def misses_first_log(directory: Path, number: int) -> bool:
     return number not in numbers and 0 < number < max(numbers, default=0)
 
 
+def is_sound(path: Path) -> bool:
+    """Returns whether a log that nothing appends to has only whole records, or is gone."""
+    try:
+        log = LogFile(path, checks_records=True, checks_all=True)
+    except OSError as error:
+        return isinstance(error, FileNotFoundError)
+    for _ in log.records():
+        pass
+    return not (log.is_torn or log.is_damaged or log.is_cut_short or log.has_bad_sector)
+
+
 class SoundWrites:
     """The records of the write-ahead logs, up to the first bad one or gap: what a crash just before that would leave.
 

@@ -81,6 +81,33 @@ def test_a_view_or_a_scan_puts_it_off(store):
     assert engine.renew()
 
 
+def test_constant_reads_do_not_put_it_off(store):
+    engine, is_over = store.engine, threading.Event()
+
+    def read():
+        while not is_over.is_set():
+            with engine.kept_open():
+                engine.get(b"first")
+
+    readers = [threading.Thread(target=read) for _ in range(4)]
+    for reader in readers:
+        reader.start()
+    count = sum(time.sleep(0.01) or engine.renew() for _ in range(20))
+    is_over.set()
+    for reader in readers:
+        reader.join()
+    assert count >= 5
+
+
+def test_damage_in_the_write_ahead_log_loses_nothing(store):
+    store.write_ops([(b"row%d" % number, b"x" * 1000) for number in range(10)], sync=True)
+    [log] = store.directory.database_path.glob("*.log")
+    with log.open("r+b") as file:
+        os.pwrite(file.fileno(), b"?", 5000)
+    store.renew()
+    assert len(list(store.engine.scan(b"row", b"rox"))) == 10
+
+
 def test_a_damaged_manifest_ends_no_node(store):
     for number in range(4):  # the check of the files compares only the manifest's end
         store.write_ops([(b"row%d" % number, b"")], sync=True)
