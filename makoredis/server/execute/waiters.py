@@ -58,8 +58,9 @@ def is_exact(queue: str) -> bool:
 class Try(Gate):
     """Opens when a woken client's node has tried its command, and those have been served that waited behind it."""
 
-    def __init__(self, number: int, last_number: int, woken_ts: int, woken_us: int) -> None:
+    def __init__(self, number: int, last_number: int, woken_ts: int, woken_us: int, due: list["Try"]) -> None:
         super().__init__()
+        self._due = due
         self.number = number
         """That of its waiter."""
         self.last_number = last_number
@@ -70,7 +71,7 @@ class Try(Gate):
         """Of the keys that had something for it, when they first had."""
 
     def release(self) -> None:
-        self.open()
+        self._due.append(self)  # opening it here would recurse along the whole chain
 
 
 class Waiter:
@@ -118,6 +119,8 @@ class Waiters:
         self._count = 0
         self.ended: list[Try] = []
         """Tries that are over. `follow_ended` opens them, once the waiters behind them have been looked at."""
+        self._due: list[Try] = []
+        """These tries are over, and so are all to which they have passed on."""
 
     def add(self, waiter: Waiter) -> None:
         """Queues a waiter. A client that is there already for the same keys keeps its place."""
@@ -219,7 +222,9 @@ class Waiters:
             if behind:
                 JointGate(behind).waiters.append(tried)
             else:
-                tried.open()
+                tried.release()
+        while len(self._due) > 0:
+            self._due.pop().open()
 
     def tries_on(self, names: list[Name], since_ts: int) -> list[Gate]:
         """Returns gates for the waiters of these keys that are woken now, if that was not before a timestamp."""
@@ -296,7 +301,8 @@ class Waiters:
     def _wake(self, waiter: Waiter, key: bytes | None = None) -> Try:
         self.send(waiter.node, WakeWaiter(self.participant.shard, *waiter.origin, key))
         if waiter.tried is None:
-            waiter.tried = Try(waiter.number, self._count, self.participant.clock.last, self.participant.now_us)
+            participant = self.participant
+            waiter.tried = Try(waiter.number, self._count, participant.clock.last, participant.now_us, self._due)
             self._woken[waiter.origin] = waiter
             for name in waiter.names:
                 self._tries.setdefault(name, {})[waiter.tried] = None

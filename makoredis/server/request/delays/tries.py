@@ -2,13 +2,14 @@
 
 Redis serves a blocked client right behind the push. One that waits for keys of several shards is only woken, and its
 try may need those shards. The push is answered without them. Its session then asks the leaders of the changed keys to
-respond when the tries have ended. It runs nothing until they have, but for at most one election timeout.
+respond when the tries have ended. It runs nothing until they have, unless a leader is lost or they take too long.
 """
 
 from collections.abc import Callable
 from functools import partial
 from typing import Final
 
+from makoredis.base.ids import ShardId
 from makoredis.base.levels import AGREED_ORDER, CHAINED_TRIES
 from makoredis.server.execute.operations import AWAIT_TRIES
 from makoredis.server.lookup.keys import Name
@@ -19,6 +20,8 @@ from makoredis.server.sessions.session import Session
 from makoredis.server.sessions.wait import Job
 from makoredis.txn.messages import Part
 
+LOOK_MS: Final = 100
+"""A waiting session checks this often whether the leader is still heard."""
 _MOVES: Final = frozenset(("BLMOVE", "BRPOPLPUSH"))
 
 
@@ -29,19 +32,21 @@ class _Hold(Job):
         self._requests = requests
         self._session = session
         self._names = names
-        self._ends_ms = 0
+        self._alarm_ms = self._ends_ms = 0
 
     def begin(self) -> None:
         requests, session = self._requests, self._session
         if session.connection.phase is not OPEN:
             return
-        settings = requests.node.settings
-        seconds = min(settings.election_ticks * settings.tick_seconds, requests.config.request_timeout_seconds / 2)
-        self._ends_ms = requests.leader.clock.steady_ms + int(1000 * seconds)
+        self._ends_ms = requests.leader.clock.steady_ms + int(1000 * requests.config.request_timeout_seconds / 2)
         session.request.continue_with(self.recall)  # an error of the operation is no reply to any command
         self._go_on()
         session.wait.set_job(self)
-        requests.waits.set_alarm(session, self._ends_ms)
+        self._set_alarm()
+
+    def _set_alarm(self) -> None:
+        self._alarm_ms = min(self._ends_ms, self._requests.leader.clock.steady_ms + LOOK_MS)
+        self._requests.waits.set_alarm(self._session, self._alarm_ms)
 
     def _go_on(self) -> None:
         if self._names:
@@ -54,10 +59,12 @@ class _Hold(Job):
         self._requests.clients.reply(self._session, b"")
 
     def has_alarm(self, when_ms: int) -> bool:
-        return when_ms == self._ends_ms
+        return when_ms == self._alarm_ms
 
     def on_alarm(self, when_ms: int) -> None:
-        if not self._requests.drop_if_abandoned(self._session):
+        if when_ms < self._ends_ms and self._requests.shards.leaders.answers(ShardId(self._session.request.shard)):
+            self._set_alarm()
+        elif not self._requests.drop_if_abandoned(self._session):
             self.recall()
 
 

@@ -90,6 +90,18 @@ def test_many_pushers_cost_as_much_each_as_few(monkeypatch, release=JointGate.re
     assert len(releases) < 10 * len(pushers)
 
 
+@pytest.mark.parametrize("wait", ["BRPOP {{c}}x {{a}}{number} a 0", "BLMOVE a c LEFT LEFT 0"])
+def test_the_next_command_follows_a_long_chain_of_tries(wait):
+    """Each worker is woken when the one before it has tried: its keys differ, or it has failed."""
+    world = SpreadWorld()
+    world.ask(1, "SET c string")
+    workers = [world.send(1, wait.format(number=number)) for number in range(300)]
+    world.run(500)
+    count = len(workers) if "BRPOP" in wait else 1
+    assert world.ask(3, ["LPUSH", "a", *map(str, range(count))], "LLEN a") == ("BLMOVE" in wait)
+    assert sum(bool(each.replies) for each in workers) >= 299
+
+
 @pytest.mark.parametrize(("level", "push"), [(2, "LPUSH a job"), (3, "BLMOVE {a}in a LEFT LEFT 0")])
 def test_the_order_holds_before_an_upgrade_is_finalized(monkeypatch, level, push):
     world = SpreadWorld(level_max=level)
