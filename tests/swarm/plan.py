@@ -63,6 +63,7 @@ CONDITIONS = [
     "redis.conf",
     "crowd",
     "nodes",
+    "listeners",
 ]
 """These rows decide whether others are possible."""
 
@@ -256,6 +257,7 @@ def impossible(plan):
         ),
         (not plan.has("shards", "workers", "add-shard"), "It needs several shards.", "busy-key late-writes"),
         ("log_keep_bytes" not in plan, "A log may grow until it has the bytes that are kept.", "repeats"),
+        (plan.has("listeners", "standby"), "Its storms follow the last check of listeners and standbys.", "repeats"),
         ("crowd" not in plan, "It needs the crowd.", " ".join(MANNERS)),
         ("chase" in plan, "A chase has one storm, and only short faults.", "long-faults repeats"),
         ("redis.conf" not in plan or "workers" in plan or is_volatile, "It needs a dump.rdb.", "dump-file"),

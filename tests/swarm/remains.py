@@ -13,6 +13,7 @@ from typing import Any
 from makoredis.cluster.membership.members import notes_of
 from makoredis.cluster.state.snapshots.receiver import RECEIVING_FILE
 from makoredis.storage.layout import key_shard, log_key
+from makoredis.txn.dedup.table import RequestTable
 from tests.swarm.connection import ask
 
 STORMS = 2
@@ -27,6 +28,8 @@ BOUNDED = {
     **dict.fromkeys(("GoneSessions._by_incarnation", "ClosedSessions._closed"), "sessions.INCARNATIONS_MAX"),
     **dict.fromkeys(("ScriptCache._by_sha", "ScriptCache._by_body", "ScriptCache._evaluated"), "scripts.EVALUATED_MAX"),
     "DefinitionTimes._changes": "definition_times.CHANGES_MAX",
+    **dict.fromkeys(("Coordinator._free_sessions", "RequestTable.sessions"), "window.IN_FLIGHT_MAX"),
+    "RequestTable.latest": "window.IN_FLIGHT_MAX",
     "Stats.errors": "counters.ERROR_CODES_MAX",
     "AclLog.entries": "acllog-max-len",
 }
@@ -127,6 +130,8 @@ def holdings(process: Any) -> Counter[str]:
         seen.add(id(value))
         if isinstance(value, _CONTAINERS) and getattr(value, "maxlen", None) is None:
             found[name] += max(0, len(value) - 1)
+        if isinstance(value, RequestTable):  # only its coordinators' sessions may stay
+            found["answers to clients"] += value.client_count()
         parts = (value.__closure__ or ()) if isinstance(value, FunctionType) else gc.get_referents(value)
         if type(value).__module__.startswith(("makoredis.", "tests.")):
             name, own = type(value).__name__, getattr(value, "__dict__", {})
