@@ -244,7 +244,9 @@ class _Block:
 
     def _make_request(self, conditions: list[bytes]) -> None:
         owner, session, by_name = self.owner, self.session, self.owner.handlers.routes.by_name
-        has_definitions = any(is_routed(each, owner.node) for each, _ in self.queued if each.reach is Reach.DEFINITIONS)
+        on_definitions = [each for each, _ in self.queued if each.reach is Reach.DEFINITIONS]
+        has_definitions = any(is_routed(each, owner.node) for each in on_definitions)
+        keeps_definitions = len(on_definitions) > 0 and not self._may_change()
         routes, commands = [by_name["MULTI"]], [[b"MULTI"]]
         seen: Client = session
         switches = {0: (session.database, session.protocol)}
@@ -261,7 +263,8 @@ class _Block:
                 needs_place = has_own
             else:
                 self._own[at] = None
-                has_own = has_own or route.name not in _NEEDS_NO_PLACE
+                is_fixed = keeps_definitions and route.reach is Reach.DEFINITIONS
+                has_own = has_own or not (is_fixed or route.name in _NEEDS_NO_PLACE)
                 subscribes = subscribes or route.name in _SUBSCRIBES
                 if route.name in _CHANGES_SESSION:
                     seen = _behind(seen, route, argv)
@@ -278,6 +281,9 @@ class _Block:
             session.request.set_switches(switches, logins)
         if has_own:
             session.request.interleave(self._before, needs_place or subscribes)
+
+    def _may_change(self) -> bool:
+        return any(route.may_change and is_routed(route, self.owner.node) for route, _ in self.queued)
 
     def _is_in_request(self, route: Route, has_definitions: bool) -> bool:
         if route.kind == GUARD or (has_definitions and route.reach is Reach.DEFINITIONS):

@@ -153,6 +153,7 @@ READS = {
     "time": "GET a / TTL c",
     "script": "EVAL_RO return{redis.call('GET',KEYS[1]),redis.call('GET',KEYS[2])} 2 a c",
     "watch": "WATCH a c / MULTI / GET a / GET c / EXEC",
+    "definitions": "MULTI / FT._LIST / GET a / GET c / EXEC",
     "streams": "READONLY / XREAD STREAMS {a}s {c}s 0 0",
     "values": "MGET a c / SUNION {a}s {c}s / DBSIZE",
 }
