@@ -255,8 +255,10 @@ class _ScratchAccess(Access):
         key = name_of(asked)
         missing.asked[key] = asked
         parts = None if self.answers is None else self.answers.get(key)
-        if parts is not None and any(part.is_partial for part in parts):
-            missing.walks.add(number)  # a compaction's source is in another shard
+        is_partial = parts is not None and any(part.is_partial for part in parts)  # a compaction's source is elsewhere
+        if is_partial or sum([len(each.own) for each in missing.asked.values()]) > NAMES_MAX:
+            missing.asked.clear()
+            missing.walks.add(number)
             raise Undeclared
         if parts is not None and not is_behind(parts):
             return joined(name, asked.look, parts, partial(asker_of, self), self.rng)

@@ -4,7 +4,8 @@ from random import Random
 
 import pytest
 
-from makoredis.server.execute import values
+from makoredis.server.crossshard import workspace
+from makoredis.server.execute import performing, values
 from tests.sim.cluster.spread import SpreadWorld
 from tests.sim.cluster.world import World
 
@@ -83,6 +84,15 @@ def test_a_script_that_writes_something_else_in_each_run_finds_it():
     world.ask(1, INDEX)
     write = "local time = redis.call('TIME') redis.call('HSET', 'd1', 'n', time[1] .. time[2])"
     assert world.ask(1, script(f"{write} return redis.call('FT.SEARCH', 'i', '*', 'NOCONTENT')")) == [1, "d1"]
+
+
+def test_many_searches_between_writes_send_a_bounded_number_of_keys(monkeypatch, apply=performing.answer):
+    world, sent = SpreadWorld(), []
+    monkeypatch.setattr(workspace, "NAMES_MAX", 100)
+    monkeypatch.setattr(performing, "answer", lambda *words: sent.extend(words[-1].own) or apply(*words))
+    world.ask(1, INDEX)
+    lines = [line for number in range(30) for line in (f"HSET d{number} n 1", "FT.SEARCH i * LIMIT 0 0")]
+    assert block(world, *lines)[1::2] == [[count] for count in range(1, 31)] and len(sent) <= 100
 
 
 def test_a_block_waits_for_an_index_that_is_being_built(world):
