@@ -327,8 +327,8 @@ class Growth(NamedTuple):
     def covers(self, scene: str, case: Case) -> bool:
         text = b" ".join([*case.words, b""]).decode("latin-1")
         is_its_scene = any(fnmatchcase(scene, each) for each in self.scenes)
-        is_its_form = f"({case.form})" in self.commands
-        return is_its_scene and (is_its_form or any(fnmatchcase(text, f"{each} *") for each in self.commands))
+        patterns = [each.removesuffix(f" ({case.form})") for each in self.commands]
+        return is_its_scene and any(fnmatchcase(text, f"{each} *") for each in patterns)
 
 
 @cache
