@@ -55,6 +55,8 @@ LOOKS_PER_KEY = 3
 """Or so often for every key that was fetched: what lacks many keys finds them in few runs."""
 LOOKS_UNANSWERED_MAX = 256
 """A run that has looked so often for something that it lacks ends at its next unanswered look at all keys."""
+ASKED_BYTES_MAX = 1 << 20
+"""Each look repeats the keys that the run has changed. Beyond this, fetching all names is the cheaper way."""
 GUESS_LENGTH_MAX = 1_000_000
 """Bytes or elements of the small values that a run may guess: copying them takes time."""
 Guess = Callable[[Name], Stored | None]
@@ -256,7 +258,7 @@ class _ScratchAccess(Access):
         missing.asked[key] = asked
         parts = None if self.answers is None else self.answers.get(key)
         is_partial = parts is not None and any(part.is_partial for part in parts)  # a compaction's source is elsewhere
-        if is_partial or sum([len(each.own) for each in missing.asked.values()]) > NAMES_MAX:
+        if is_partial or sum(map(len, missing.asked)) - len(key) > ASKED_BYTES_MAX:
             missing.asked.clear()
             missing.walks.add(number)
             raise Undeclared
@@ -340,7 +342,7 @@ class _ScratchAccess(Access):
         return True
 
     def lacking(self) -> int:
-        return len(self._missing.names)
+        return len(self._missing.names) + int(self._missing.lacks_answers)
 
     def has_looked(self) -> bool:
         """Whether no command has changed a key behind this view's back, perhaps one that was not fetched."""

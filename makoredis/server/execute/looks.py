@@ -19,7 +19,7 @@ from makoredis.data.access import Access
 from makoredis.data.encoding import encode_value
 from makoredis.data.sampling import random_place
 from makoredis.data.slot_table import position_of
-from makoredis.data.values import Document, Hash, TimeSeries
+from makoredis.data.values import Array, Document, Hash, List, ModuleValue, Set, SortedSet, Stream, TimeSeries, Value
 from makoredis.server.execute.operations import Asked, Fetched, Look, Looked
 
 Answers = dict[bytes, Sequence[Looked]]
@@ -42,7 +42,7 @@ def asked_by(access: Access, look: Look, number: int) -> Asked:
     if definition is not None:
         keys, kinds = {key for key in keys if key.startswith(tuple(definition.prefixes))}, (Hash, Document)
     elif name == "SCAN" and b"TYPE" in map(bytes.upper, look.words):
-        kinds = (object,)
+        kinds = (ModuleValue, Array)
     own = [Fetched(look.database, key, _shown(access, key, kinds), 0) for key in sorted(keys)]
     return Asked(look, own, number if name == "RANDOMKEY" else 0)
 
@@ -52,12 +52,26 @@ def _shown(access: Access, key: bytes, kinds: tuple[type, ...]) -> bytes:
     if isinstance(value, Hash) and value.deadlines is not None:
         value = Hash(dict(access.unexpired(value).fields))
         value = value if len(value) > 0 else None
-    return b"" if value is None else encode_value(value if isinstance(value, kinds) else b"")
+    return b"" if value is None else encode_value(value if isinstance(value, kinds) else _stand_in(value))
+
+
+def _stand_in(value: Value) -> Value:
+    """Returns a small value, which has the same type if that is one of the core types."""
+    if isinstance(value, List):
+        return List([b""])
+    if isinstance(value, Set):
+        return Set([b""])
+    if isinstance(value, SortedSet):
+        return SortedSet({b"": 0.0})
+    if isinstance(value, Hash):
+        return Hash({b"": b""})
+    return Stream() if isinstance(value, Stream) else b""
 
 
 def for_shard(looks: Iterable[Asked], names: Iterable[tuple[int, bytes]], seed: int) -> list[Asked]:
     """Returns the looks for the shard that has some of the transaction's keys."""
     here = set(names)
+    seed += 1  # the coordinator picks a shard with the seed itself
     return [
         changed(each, own=[row for row in each.own if (row.database, row.key) in here], seed=seed + each.seed)
         for each in looks

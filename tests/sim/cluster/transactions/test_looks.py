@@ -1,11 +1,13 @@
 """The shards answer a transaction's commands on all keys, with what the transaction has changed before."""
 
+import time
 from random import Random
 
 import pytest
 
-from makoredis.server.crossshard import workspace
+from makoredis.server.crossshard import fetching, workspace
 from makoredis.server.execute import performing, values
+from makoredis.server.scripts.scripting import Scripting
 from tests.sim.cluster.spread import SpreadWorld
 from tests.sim.cluster.world import World
 
@@ -72,6 +74,43 @@ def test_a_script_uses_the_random_keys_of_all_shards(world):
     assert block(world, "DEL a b", "RANDOMKEY", "DEL c", "RANDOMKEY")[1::2] == ["c", None]
 
 
+def test_a_block_can_draw_every_key(world):
+    world.ask(1, *[f"SET k{number} 1" for number in range(18)])
+    assert len({block(world, "RANDOMKEY")[0] for _ in range(120)}) > 15
+
+
+def test_a_script_that_loops_on_a_missing_answer_is_ended(world, monkeypatch):
+    began = time.perf_counter()
+    monkeypatch.setattr(Scripting, "running_seconds", lambda scripting: time.perf_counter() - began)
+    monkeypatch.setattr(Scripting, "_become_busy", lambda *_: pytest.fail("the script is still running"))
+    world.ask(1, INDEX, "HSET d1 n 1", "HSET d2 n 2")
+    began = time.perf_counter()
+    count = "local total, n = redis.call('FT.SEARCH', 'i', '*', 'LIMIT', 0, 0)[1], 0"
+    assert world.ask(1, script(f"{count} while n ~= total do n = n + 1 end return n")) == 2
+
+
+def sent_bytes(monkeypatch, encode=fetching.wire_encode):
+    sizes = []
+    monkeypatch.setattr(fetching, "wire_encode", lambda fetch: sizes.append(len(data := encode(fetch))) or data)
+    return sizes
+
+
+@pytest.mark.parametrize(
+    ("kind", "write"), [("list", "RPUSH a"), ("set", "SADD a"), ("zset", "ZADD a 1"), ("hash", "HSET a f")]
+)
+def test_a_scan_for_a_type_sends_no_value(world, monkeypatch, kind, write):
+    sizes = sent_bytes(monkeypatch)
+    replies = block(world, f"{write} {'x' * 10_000}", "XADD c * f v", f"SCAN 0 TYPE {kind}", "SCAN 0 TYPE stream")
+    assert replies[2:] == [["0", ["a"]], ["0", ["c"]]] and sum(sizes) < 2000
+
+
+def test_a_block_does_not_send_its_documents_with_each_of_many_searches(monkeypatch):
+    world, sizes = SpreadWorld(), sent_bytes(monkeypatch)
+    world.ask(1, INDEX)
+    lines = [line for n in range(50) for line in (f"HSET d{n} n 1 body {'x' * 10_000}", "FT.SEARCH i * LIMIT 0 0")]
+    assert block(world, *lines)[-1] == [50] and sum(sizes) < 2_000_000
+
+
 def test_a_script_that_scans_to_the_end_gets_all_names():
     world = SpreadWorld()
     world.ask(1, *[f"SET k{number} 1" for number in range(200)])
@@ -88,7 +127,7 @@ def test_a_script_that_writes_something_else_in_each_run_finds_it():
 
 def test_many_searches_between_writes_send_a_bounded_number_of_keys(monkeypatch, apply=performing.answer):
     world, sent = SpreadWorld(), []
-    monkeypatch.setattr(workspace, "NAMES_MAX", 100)
+    monkeypatch.setattr(workspace, "ASKED_BYTES_MAX", 1000)
     monkeypatch.setattr(performing, "answer", lambda *words: sent.extend(words[-1].own) or apply(*words))
     world.ask(1, INDEX)
     lines = [line for number in range(30) for line in (f"HSET d{number} n 1", "FT.SEARCH i * LIMIT 0 0")]
