@@ -189,7 +189,7 @@ class Fetching:
     def expected_us(self, member: Member) -> int:
         """About how long a request holds its locks."""
         needs = member.own_needs()
-        if needs.is_escalated:
+        if needs.is_escalated and (len(member.names) > NAMES_MAX or self._remote_key_count() > FEW_NAMES):
             return PATIENCE_MAX_US
         walked = 0
         for number in needs.walks or ():

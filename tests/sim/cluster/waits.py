@@ -47,6 +47,8 @@ SEVERAL_SHARDS = {
     "queue": "BLPOP Ajobs Bjobs 0",
 }
 ALL_KEYS = {"scan": "SCAN 0 COUNT 1000", "size": "DBSIZE", "purge": "EVAL purge 0", "keys": "MULTI; KEYS none; EXEC"}
+LOCKS_ALL_KEYS = ("purge", "keys")
+"""A fault may leave such a transaction undecided, and then it has the keys of every other client."""
 KINDS = ONE_SHARD | SEVERAL_SHARDS | ALL_KEYS | {"producer": "RPUSH Ajobs 1"}
 """`A` and `B` are keys of two shards, `HOT` is always the same key, and `EACH` is a key of each shard."""
 COMPANIONS = {"queue": ["producer"], "purge": ["new keys"], "hot key and list": ["hot key", "move"]}
@@ -212,6 +214,7 @@ class Waits:
         elections, further_ms = FAULTS[fault]
         excused_ms = elections * self.drawn["election_ms"] + further_ms + WAIT_MS
         spares_bystanders = fault != "cut link" and (len(self.shards) > 1 or world.leader() is not victim)
+        spares_bystanders &= all(each.kind not in LOCKS_ALL_KEYS for each in self.drawn["groups"])
         for client in self.clients:
             client.pause_us *= 3
         if self.rng.random() < 0.7 and victim.node.shards.coordinator.attempts:

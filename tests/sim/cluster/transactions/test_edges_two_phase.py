@@ -124,9 +124,22 @@ def test_a_transaction_over_twelve_shards_logs_at_most_twice_the_bytes_of_its_wr
     assert 120 * len(value) < mset <= 2 * sets and 120 * len(value) < scripted <= 2 * sets
 
 
+@pytest.mark.parametrize("fault", ["crash", "pause"])
+def test_the_lost_node_of_a_small_escalated_script_blocks_no_shard_for_long(fault, monkeypatch):
+    monkeypatch.setattr("makoredis.server.crossshard.fetching.RUNS_MAX", 0)
+    world = SpreadWorld()
+    world.send(1, ["EVAL", TRANSFER, "2", "b", "c"])
+    world.until(lambda: world.participant(2).prepared)
+    getattr(world.node(1), fault)()
+    writer = world.send(2, "SET {c}other 1")
+    world.until(lambda: replies(writer))
+    assert replies(writer) == ["OK"] and writer.waited_ms() < 2000
+
+
 @pytest.mark.parametrize("is_repeated", [True, False])
 def test_a_lost_abort_of_an_escalated_script_blocks_no_shard_for_long(is_repeated, monkeypatch):
     monkeypatch.setattr("makoredis.server.crossshard.fetching.RUNS_MAX", 0)
+    monkeypatch.setattr("makoredis.server.crossshard.fetching.FEW_NAMES", -1)  # as if it had to copy many keys
     if not is_repeated:
         monkeypatch.setattr(Timeouts, "due_aborts", lambda self, now_us: [])
     world = SpreadWorld()
