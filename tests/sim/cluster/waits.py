@@ -47,8 +47,8 @@ SEVERAL_SHARDS = {
     "queue": "BLPOP Ajobs Bjobs 0",
 }
 ALL_KEYS = {"scan": "SCAN 0 COUNT 1000", "size": "DBSIZE", "purge": "EVAL purge 0", "keys": "MULTI; KEYS none; EXEC"}
-LOCKS_ALL_KEYS = ("purge", "keys")
-"""A fault may leave such a transaction undecided, and then it has the keys of every other client."""
+LOCKS_ALL_KEYS = ("size", "purge", "keys")
+"""If its coordinator is lost, such a transaction stays undecided for a while, and has every other client's keys."""
 KINDS = ONE_SHARD | SEVERAL_SHARDS | ALL_KEYS | {"producer": "RPUSH Ajobs 1"}
 """`A` and `B` are keys of two shards, `HOT` is always the same key, and `EACH` is a key of each shard."""
 COMPANIONS = {"queue": ["producer"], "purge": ["new keys"], "hot key and list": ["hot key", "move"]}
@@ -214,7 +214,7 @@ class Waits:
         elections, further_ms = FAULTS[fault]
         excused_ms = elections * self.drawn["election_ms"] + further_ms + WAIT_MS
         spares_bystanders = fault != "cut link" and (len(self.shards) > 1 or world.leader() is not victim)
-        spares_bystanders &= all(each.kind not in LOCKS_ALL_KEYS for each in self.drawn["groups"])
+        spares_bystanders &= all(one.group.kind not in LOCKS_ALL_KEYS for one in self.clients if one.process is victim)
         for client in self.clients:
             client.pause_us *= 3
         if self.rng.random() < 0.7 and victim.node.shards.coordinator.attempts:
