@@ -30,13 +30,13 @@ import threading
 from collections.abc import Callable, Generator, Iterable, Iterator, Sequence
 from contextlib import AbstractContextManager, ExitStack, contextmanager, suppress
 from functools import partial
-from itertools import islice, pairwise
+from itertools import islice
 from pathlib import Path
-from time import monotonic
 from typing import TYPE_CHECKING, Final, Protocol, cast
 
 from makoredis.base import console
 from makoredis.base.errors import StorageError
+from makoredis.base.uptime import monotonic
 from makoredis.storage.bad_sectors import BAD_PAGES
 from makoredis.storage.compaction_guard import CompactionGuard
 from makoredis.storage.errors import Damaged, DirectoryRefused, DiskFull, FilesDeleted
@@ -44,6 +44,7 @@ from makoredis.storage.leveldb import binding, close_without_gil
 from makoredis.storage.pins import Pins
 from makoredis.storage.replaced_tables import release_tables
 from makoredis.storage.searches import Searcher
+from makoredis.storage.split_keys import split_keys
 from makoredis.storage.torn import is_sound
 from makoredis.storage.wal import AppendedFile, WriteAheadLog, file_bytes, names_in
 
@@ -503,7 +504,7 @@ class LevelDbEngine:
 
         Releases that took LevelDB snapshots may have left such rows. The new deletion shadows both tables.
         """
-        keys = _split_keys(self._db.get_property(b"leveldb.sstables") or b"")
+        keys = split_keys(self._db.get_property(b"leveldb.sstables") or b"")
         deletions: Ops = [(key, None) for key in keys if self.get(key) is None]
         if deletions:
             self._write(deletions, (), sync=True)
@@ -772,25 +773,10 @@ class LevelDbEngine:
         self._wal.close()
 
 
-_TABLE_LINE = re.compile(rb"^ \d+:\d+\['(.*)' @ \d+ : \d \.\. '(.*)' @ \d+ : \d\]$")
 _TABLE_NUMBER = re.compile(rb"^ (\d+):\d+\[", re.MULTILINE)
 _TABLE_FILE = re.compile(r"\d+\.ldb")
 _BAD_TABLE = re.compile(r"\.ldb: (Invalid argument|No such file|Input/output error)")
 """How LevelDB reports a table that is cut off, missing or unreadable."""
-_ESCAPE = re.compile(rb"\\x([0189a-f][0-9a-f]|7f)")
-
-
-def _split_keys(listing: bytes) -> list[bytes]:
-    """The keys that end one table and begin the next, in LevelDB's listing of its tables."""
-    keys: list[bytes] = []
-    for first, second in pairwise([_TABLE_LINE.match(line) for line in listing.split(b"\n")]):
-        if first is not None and second is not None and first[2] == second[1]:
-            keys.append(_ESCAPE.sub(_unescaped, first[2]))
-    return keys
-
-
-def _unescaped(escape: re.Match[bytes]) -> bytes:
-    return bytes([int(escape[1], 16)])
 
 
 @contextmanager
