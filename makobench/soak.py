@@ -49,6 +49,13 @@ class Service(App):
     name = "soak"
     is_repeatable = False
 
+    def rows(self) -> Iterator[Request]:
+        """The rankings and tags begin full, because the load would take hours to fill them."""
+        yield from super().rows()
+        members = [word for number in range(500) for word in (number, f"m{number}")]
+        yield from (command("", "ZADD", f"{PREFIX}z:{number}", *members) for number in range(min(100, self.keys)))
+        yield from (command("", "SADD", f"{PREFIX}t:{user}", *range(20)) for user in range(self.keys))
+
     def requests(self, stream: int) -> Iterator[Request]:
         usual, jobs, events = super().requests(stream), f"{PREFIX}jobs", f"{PREFIX}events"
         for number in count():
