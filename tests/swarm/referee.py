@@ -48,6 +48,8 @@ class Referee:
             return None
         if name == "PEXPIRE" and int(words[2]) < RELATIVE_MS:
             return None
+        if name == "XADD" and not {b"IDMP", b"IDMPAUTO"}.isdisjoint(words):
+            return None  # Redis 7 takes the option for an id; tests/compat compares it with Redis 8
         loads = [
             [b"RESTORE", key, b"%d" % database.expires.get(key), dump(value, model.space.config, 0), b"ABSTTL"]
             for key in keys
