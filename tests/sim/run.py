@@ -26,12 +26,14 @@ from tests.sim.compiled import use_sources
 from tests.sim.marks import all_marks, recording
 from tests.sim.txn.run import Simulation
 from tests.swarm import hunt, work
+from tests.swarm.commands import SECTIONS
 from tests.swarm.events import When
 from tests.swarm.excuses import HARMLESS, IMPATIENT, LARGE, MILD, REFUSING
 from tests.swarm.plan import EVENTS
+from tests.swarm.run import WORKLOADS
 
 BOUNDS = {"bystanders": bystanders.AnySeed, "waits": waits.Waits, "overload": waits.Overload, "work": work.Scene}
-BOUNDS |= {"traffic": traffic.Traffic}
+BOUNDS |= {"traffic": traffic.Traffic, "sequences": waits.Sequences, "roamers": bystanders.Roamers}
 """Each of these takes a seed and a number of shards, and has `run`, `story` and `clock`."""
 KINDS = ("swarm", "model", "cluster", *BOUNDS)
 SWARM_WEIGHT = 2 * (len(KINDS) - 1)
@@ -41,6 +43,7 @@ _HARSH = [name for name, event in EVENTS.items() if name not in HARMLESS + MILD 
 _STRICT = ",".join(f"-{name}" for name in (*IMPATIENT, *LARGE, *REFUSING, *_HARSH, "long-faults"))
 """This excludes the rows that widen the excuses for errors. A preset may name some of them again behind it."""
 _UPGRADES = f"{_STRICT},nodes=3|3|4|5,crowd,old-release,upgrade,step-back,finalize,late-step-back"
+_CALM = ",".join(f"-{name}" for name in (*EVENTS, *WORKLOADS, "chase", "long-faults", "listeners", "repeats"))
 PRESETS = {
     "swarm": "",
     "chase": "chase",
@@ -83,6 +86,7 @@ PRESETS = {
     "mixed-listening": "nodes=3,witness,observer,listeners",
     "cold": f"{_PLACED},crowd,cold-values=always",
     "cold-foretold": "cold-values=always",
+    "tour": f"{_STRICT},{_CALM},{','.join(SECTIONS)},several-databases,-tags,nodes=|3,shards=|3|3|3,tour",
 }
 MINUTES = 30
 

@@ -10,6 +10,7 @@ from tests.swarm.connection import Unavailable, ask, try_to_ask
 from tests.swarm.crowd import disaster
 from tests.swarm.events import Events, When
 from tests.swarm.settings import EDITABLE, MUTABLE, SETTINGS, roles
+from tests.swarm.tours import Tour
 
 ACTIONS = Events()
 NODES_MAX, SHARDS_MAX = 6, 5
@@ -41,6 +42,11 @@ def many_checkpoints(run, rng):
             ask(node, "BGREWRITEAOF")
         if run.wait(lambda: not run.load.is_on, rng.expovariate(1 / pause)):
             break
+
+
+@ACTIONS.row(0.03, When.REST)
+def tour(run, rng):
+    Tour(run, rng).play()
 
 
 @ACTIONS.row(0.05)

@@ -189,6 +189,13 @@ class Client:
                 break
         self.disconnect()
 
+    def send_alone(self, db, commands):
+        """Sends some commands in any form, while no other client does anything."""
+        form = self.rng.choice([*self.forms, *["alone"] * len(self.forms)])
+        self.shared.active_count += 1
+        self._send_batch([[Transaction(db, [words], form) for words in commands]])
+        self.shared.active_count -= 1
+
     def check_indexes(self):
         """An index is a copy too, so it has to find what the model's does. No other client may be writing."""
         if "search" in self.plan and not (self.shared.are_indexes_stale or self.evicts):

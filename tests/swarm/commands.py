@@ -194,6 +194,15 @@ class Commands:
         self.long_share, self.spread = 0, FILL_COUNT
         return [self.expand(FILLS[section], family) for _ in range(FILL_COUNT)]
 
+    def focus_on_few_keys(self, section):
+        """Has all commands use three keys of each type. Returns the lines that create them, and those of a section."""
+        self.refocus()
+        self.name_count, self.spread, self.long_share = 3, self.rng.choice((2, 6)), self.long_share / 10
+        typed = section if section in TYPED else self.rng.choice([*filter(self.plan.has, TYPED)])
+        creators = [line[2:] for line in SECTIONS[typed] if line[0] == "+" and not _defines(line)]
+        self.types = types_in(creators)
+        return creators, [line.removeprefix("+ ") for line in SECTIONS[section] if not _defines(line)]
+
     def _draw_lines(self, section):
         rng, lines = self.rng, [line for line in SECTIONS[section] if not _defines(line)]
         share = rng.choice((0.1, 0.3, 1))

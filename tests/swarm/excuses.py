@@ -22,7 +22,7 @@ class Request(NamedTuple):
 Cause = Callable[[Any, Request], bool]
 """A cause takes the run and the request."""
 HARMLESS = ("backup", "export", "sync", "full-backup", "snapshot", "many-checkpoints", "look", "verify", "config-set")
-HARMLESS += ("restart-tool", "standby-faults")
+HARMLESS += ("restart-tool", "standby-faults", "tour")
 """These events excuse nothing."""
 KILLS = ("kill", "power-cut", "lost-tail", "lost-entries", "stranger", "empty-disk")
 MILD = (*KILLS, "pause", "partition", "isolate", "slow-link", "narrow-link", "broken-link", "skew", "transfer")

@@ -2,10 +2,11 @@
 
 The faults go into a copy of the tree, which runs uncompiled. Those of the simulation are in place together, so one
 search serves all. A failing seed counts for a fault if it fails with that one alone, and passes without it.
-The search mixes the random test with the checks of the bounds on work, waits, overload and traffic.
+The search divides its time between the random test and the checks of the bounds, whatever their seeds cost.
 """
 
 import argparse
+import json
 import os
 import random
 import re
@@ -14,16 +15,16 @@ import subprocess
 import sys
 import tempfile
 from importlib.util import cache_from_source
-from itertools import count
 from pathlib import Path
 from typing import NamedTuple
 
 from tools.server_command import ROOT
 
 TABLE = Path(__file__).with_suffix(".txt")
-SEARCH = "import sys; from tests.swarm.known_faults import search; search(sys.argv[1], *map(int, sys.argv[2:]))"
-KINDS = ("swarm", "work", "waits", "work", "work", "waits") * 4 + ("overload", "traffic", "traffic")
-"""Simulated seeds take these kinds in turn, which gives the random test about half of the time."""
+SEARCH = "import sys; from tests.swarm.known_faults import search; search(sys.argv[1])"
+SHARES = {"tour": 14, "work": 30, "sequences": 6, "roamers": 1, "bystanders": 2, "traffic": 6, "waits": 9}
+SHARES |= {"swarm": 29, "overload": 3}
+"""Each kind of `make sim` has its percentage of the time."""
 
 
 class Fault(NamedTuple):
@@ -38,25 +39,32 @@ def read_faults(table=TABLE):
     return [Fault(*each) for each in re.findall(r"(?m)^\[(\S+)\] (\S+) (\S+)\n- (.*)\n\+ (.*)$", table.read_text())]
 
 
-def search(driver, first, seconds):
-    """Runs at least one seed. Prints the last one, the seconds that all have taken, and its problem."""
+def search(task):
+    """Runs seeds until one fails or the time is over, and at least one. Prints the last, and how far each kind is.
+
+    The task is JSON: a driver, the next seed and the spent seconds of each kind, and the seconds in all.
+    """
     from tests.sim import run
     from tests.swarm import hunt, plan
 
-    def spent():
+    driver, seeds, spent, seconds = json.loads(task)
+
+    def now():
         times = os.times()
         return sum(times[:4]) if driver == "sim" else times.elapsed  # real nodes are not this process's children
 
-    def problem_of(seed):
-        if driver != "sim" or (kind := KINDS[seed % len(KINDS)]) == "swarm":
-            return hunt.play(plan.draw(seed, driver)).kind()
+    def problem_of(kind, seed):
+        if kind in run.PRESETS:
+            return hunt.play(plan.draw(seed, driver, run.PRESETS[kind])).kind()
         problems = run.run(seed, kind, argparse.Namespace(shards=None)).problems
-        return "".join(f"{kind}: {' '.join(each.split())[:300]}" for each in problems[:1])
+        return "".join(" ".join(each.split())[:300] for each in problems[:1])
 
-    began = spent()
-    for seed in count(first):
-        if (kind := problem_of(seed)) or spent() - began >= seconds:
-            return print(seed, round(spent() - began), kind, sep="\t")
+    while True:
+        kind, began = min(seeds, key=lambda each: spent.get(each, 0) / SHARES[each]), now()
+        problem = problem_of(kind, seed := seeds[kind])
+        seeds[kind], spent[kind] = seed + 1, spent.get(kind, 0) + now() - began
+        if problem or sum(spent.values()) >= seconds:
+            return print(json.dumps([kind, seed, problem, seeds, spent]))
 
 
 class Tree:
@@ -68,7 +76,7 @@ class Tree:
             shutil.copytree(ROOT / name, folder / name)
         (folder / ".git").symlink_to(ROOT / ".git")
 
-    def search(self, faults, first, seconds=0):
+    def search(self, faults, seeds, spent, seconds):
         self._paths |= {each.path for each in faults}
         for path in self._paths:
             text = (ROOT / path).read_text()
@@ -76,41 +84,49 @@ class Tree:
                 text = text.replace(each.right, each.wrong)
             (self.folder / path).write_text(text)
             Path(cache_from_source(self.folder / path)).unlink(missing_ok=True)
-        command = [sys.executable, "-c", SEARCH, self.driver, str(first), str(seconds)]
+        command = [sys.executable, "-c", SEARCH, json.dumps([self.driver, seeds, spent, seconds])]
         environment = os.environ | {"PYTHONPATH": str(self.folder)}
         output = subprocess.check_output(command, cwd=self.folder, env=environment, text=True)
-        seed, seconds, kind = output.splitlines()[-1].split("\t")
-        return int(seed), int(seconds), kind
+        return json.loads(output.splitlines()[-1])
 
-    def blame(self, faults, seed):
+    def problem(self, faults, kind, seed):
+        return self.search(faults, {kind: seed}, {}, 0)[2]
+
+    def blame(self, faults, kind, seed):
         """Returns a fault that alone makes a failing seed fail, and its problem then; or None."""
         for part in (faults[: len(faults) // 2], faults[len(faults) // 2 :]):
-            kind = part and self.search(part, seed)[2]
-            if kind and (found := (part[0], kind) if len(part) == 1 else self.blame(part, seed)):
+            problem = part and self.problem(part, kind, seed)
+            if problem and (found := (part[0], problem) if len(part) == 1 else self.blame(part, kind, seed)):
                 return found
         return None
 
 
 def measure(faults, seconds):
     """Prints when each of some faults is found. Returns whether all are."""
-    seed = first = random.SystemRandom().randrange(10**9)
-    spent = 0
+    from tests.swarm.work import SCENES
+
+    first = random.SystemRandom().randrange(10**6) * len(SCENES)  # the scenes begin with the first of their order
+    seeds, spent = dict.fromkeys(SHARES if faults[0].driver == "sim" else ["swarm"], first), {}
+
+    def progress():
+        return f"{sum(seeds.values()) - first * len(seeds)} seeds and {sum(spent.values()):.0f} s"
+
     with tempfile.TemporaryDirectory() as folder:
         tree = Tree(Path(folder), faults[0].driver)
-        while faults and spent < seconds:
-            seed, taken, kind = tree.search(faults, seed + 1, seconds - spent)
-            spent += taken
-            if not kind:
+        while faults and sum(spent.values()) < seconds:
+            kind, seed, problem, seeds, spent = tree.search(faults, seeds, spent, seconds)
+            if not problem:
                 continue
-            if own := tree.search([], seed)[2]:
-                print(f"seed {seed} of {tree.driver} also fails without a fault: {own}", flush=True)
-            elif found := tree.blame(faults, seed):
-                print(f"{found[0].name}: found after {seed - first} seeds and {spent} s: {found[1]}", flush=True)
+            name = f"seed {seed} of {kind if tree.driver == 'sim' else tree.driver}"
+            if own := tree.problem([], kind, seed):
+                print(f"{name} also fails without a fault: {own}", flush=True)
+            elif found := tree.blame(faults, kind, seed):
+                print(f"{found[0].name}: found after {progress()}, by {name}: {found[1]}", flush=True)
                 faults = [each for each in faults if each != found[0]]
             else:
-                print(f"seed {seed} of {tree.driver} has failed, but with no fault alone: {kind}", flush=True)
+                print(f"{name} has failed, but with no fault alone: {problem}", flush=True)
     for fault in faults:
-        print(f"{fault.name}: not found in {seed - first} seeds and {spent} s", flush=True)
+        print(f"{fault.name}: not found in {progress()}", flush=True)
     return not faults
 
 

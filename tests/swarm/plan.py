@@ -200,7 +200,7 @@ def impossible(plan):
         (
             plan.driver == "chaos",
             "It looks into the program's memory.",
-            "chase pause-in-turn late-step-back late-writes every-checkpoint repeats",
+            "chase pause-in-turn late-step-back late-writes every-checkpoint repeats tour",
         ),
         (plan.driver == "chaos", "Only the last release is built.", "old-level"),
         (plan.driver == "chaos", "It needs simulated sockets.", "slow-sockets narrow-link"),

@@ -101,7 +101,7 @@ class Run:
             self._check_copies()
             for name in self.rows(When.REST):
                 rng = self.plan.rng(f"{name} {number}")
-                is_drawn = rng.random() < 0.6 or (name in RECOVERY and not number)
+                is_drawn = rng.random() < 0.6 or (name in (*RECOVERY, "tour") and not number)
                 if is_drawn and not self.driver.is_over_budget():
                     self.play_event(name, rng)
                     self._rest()

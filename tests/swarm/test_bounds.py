@@ -4,6 +4,7 @@ import re
 import shutil
 from fnmatch import fnmatchcase
 from pathlib import Path
+from random import Random
 
 import pytest
 
@@ -12,9 +13,11 @@ from makoredis.consensus import replication
 from makoredis.consensus.raft import Raft
 from makoredis.data.values.list import List
 from makoredis.server.server import Server
+from tests.sim.cluster.bystanders import Roamers
 from tests.sim.cluster.system import System
 from tests.sim.cluster.traffic import MIB, Traffic
-from tests.sim.cluster.waits import FAULTS, Group, Overload, Waits
+from tests.sim.cluster.waits import FAULTS, Group, Overload, Sequences, Waits
+from tests.sim.run import PRESETS
 from tests.swarm import simulated, work
 from tests.swarm.connection import Connection, ask
 from tests.swarm.deadlines import Deadlines
@@ -37,7 +40,7 @@ def _end_the_simulation():
 
 def scenes():
     for site, weight in work.SCENES:
-        name = f"{site}-{weight}".replace(",", "").replace(" ", "_")
+        name = f"{site}-{weight}".replace(",", "").replace("'", "").replace(" ", "_")
         yield pytest.param(site, weight, True, id=name, marks=pytest.mark.release)
         if f"{site}: {weight}" in SAMPLE:
             yield pytest.param(site, weight, False, id=f"counted-{name}")
@@ -56,6 +59,12 @@ def test_a_copy_of_a_whole_value_is_noticed(monkeypatch, end=List.end):
         work.Scene(1, scene=("one node", "list, new"), only="^'B?[LR]POP", is_timed=False).run()
 
 
+def test_a_search_meets_every_scene_once_and_long_lives_first():
+    order = work.in_order(work.SCENES, Random(1))
+    assert sorted(order) == sorted(work.SCENES)
+    assert {("one node", f"{name}, with holes") for name in ("list", "hash", "pending entries")} < {*order[:15]}
+
+
 def test_every_sampled_scene_and_every_exception_exists():
     names = [f"{site}: {weight}" for site in work.SITES for weight in WEIGHTS]
     assert {*SAMPLE} <= {f"{site}: {weight}" for site, weight in work.SCENES}
@@ -72,6 +81,20 @@ def test_the_manual_shows_the_same_exceptions():
 @pytest.mark.parametrize("seed", [pytest.param(seed, marks=pytest.mark.release) for seed in range(100)])
 def test_no_request_waits_too_long(seed):
     Waits(seed).run()
+
+
+@pytest.mark.release
+@pytest.mark.parametrize("seed", range(16))
+@pytest.mark.parametrize("kind", [Sequences, Roamers])
+def test_earlier_requests_of_a_client_do_not_harm_its_later_ones(kind, seed):
+    kind(seed).run()
+
+
+@pytest.mark.release
+@pytest.mark.parametrize("seed", range(12))
+def test_a_tour_finds_nothing_wrong(seed):
+    result = play(draw(seed, "sim", PRESETS["tour"]))
+    assert not result.problem and result.succeeded["tour"], result.story
 
 
 @pytest.mark.sample(1)

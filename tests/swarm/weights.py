@@ -45,6 +45,8 @@ class Weight(NamedTuple):
     """It is the sum of these weights."""
     then: str = ""
     """This command follows each measured one, and does the work that was put off."""
+    own: Callable[[int], list[Words]] = lambda count: []
+    """It returns commands on the elements of an amount. Those of the grammar often miss, and then do little."""
 
 
 class Elements(NamedTuple):
@@ -94,6 +96,19 @@ LIVES: dict[str, Callable[[range], range]] = {
     "with one old entry": lambda numbers: numbers[1:-5],
 }
 """Each life returns the elements that have been removed again."""
+PASTS = {
+    "a pop that blocks in a pipeline": "INCR A; BLPOP Anone 0.01; INCR A",
+    "a pop over two shards": "BLPOP Anone Bnone 0.01",
+    "a long reply": "SETRANGE Along 3000000 x; GET Along; GET Along; GET Along; DEL Along",
+    "errors": "INCR A; NOSUCH; SET A; LPOP A; MULTI; NOSUCH; EXEC; INCR A",
+    "a failed WATCH": "WATCH A B; INCR A; MULTI; INCR B; EXEC",
+    "several shards": "INCR A; MSET A 1 B 1; RENAME A B; KEYS none; INCR A",
+    "an undeclared key": "INCR A; EVAL \"return redis.call('INCR', ARGV[1])\" 1 A B; INCR A",
+    "other modes": "READONLY; GET A; INCR A; READWRITE; CLIENT TRACKING ON; GET A; CLIENT TRACKING OFF; WAIT 0 0",
+}
+"""A connection has once sent one of these pipelines. `A` and `B` begin keys of two shards."""
+PRESENTS = ("INCR A", "GET A", "MSET A 1 B 1")
+"""Long pipelines of these commands then cost what they do on a new connection."""
 _RELOAD = b"return redis.call('RESTORE', KEYS[1], 0, redis.call('DUMP', KEYS[1]), 'REPLACE')"
 _FIRST_NUMBER = 100_000
 
@@ -127,6 +142,14 @@ def _add_elements(row: Elements, key: str, life: str, length: int, count: int) -
         yield [b"EVAL", _RELOAD, b"1", key.encode()]
 
 
+def _on_elements(row: Elements, key: str, life: str, length: int, count: int) -> list[Words]:
+    """Returns commands that add an element, and that remove the first, a middle and the last one."""
+    numbers = range(_FIRST_NUMBER, _FIRST_NUMBER + count)
+    left = sorted({*numbers}.difference(LIVES[life](numbers) if life in LIVES else ()))
+    lines = [(row.remove, left[at]) for at in (0, len(left) // 2, -1)] + [(row.add, numbers.stop)]
+    return [next(_repeated(line.replace("KEY", key), range(at, at + 1), length)) for line, at in lines]
+
+
 def _of_elements() -> Iterator[tuple[str, Weight]]:
     for name, row in ELEMENTS.items():
         kind = row.kind or name
@@ -136,7 +159,9 @@ def _of_elements() -> Iterator[tuple[str, Weight]]:
             add = partial(_add_elements, row, LARGE + kind, life, length)
             own = tuple(each for each in sections if each != "search")
             much = int(row.much * (row.long_share if length else 1))
-            yield f"{name}, {life}", Weight(much, own + GENERIC * (kind != "lex"), add, kind=kind)
+            weight = Weight(much, own + GENERIC * (kind != "lex"), add, kind=kind)
+            on_elements = partial(_on_elements, row, LARGE + kind, life, length)
+            yield f"{name}, {life}", weight._replace(own=on_elements) if row.remove else weight
     for kind in sorted({*TYPES.split()} - {*ELEMENTS, "number"}):
         sections = tuple(each for each in TYPED if kind in types_in(SECTIONS[each]))
         yield f"{kind}, created", Weight(10_000, sections + GENERIC, kind=kind)
@@ -181,6 +206,7 @@ WEIGHTS = {
     "documents": Weight(5000, ("search", "hashes"), _numbered("HSET old# text grey n -#9 tag old"), **_SEARCH),
     "words of a document": Weight(10_000, ("search", "hashes", "deadlines"), _article, kind="hash", **_SEARCH),
     "other series": Weight(3000, ("time-series",), _numbered("TS.CREATE old# LABELS of others")),
+    "the connection's past": Weight(100, ()),
     "workers of a list": _waiters("list", "lists", "BLPOP"),
     "workers of a sorted set": _waiters("zset", "sorted-sets", "BZPOPMIN"),
 }

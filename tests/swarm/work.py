@@ -22,7 +22,7 @@ from collections.abc import Callable, Iterable, Iterator
 from contextlib import ExitStack
 from fnmatch import fnmatchcase
 from functools import cache
-from itertools import islice, product
+from itertools import islice, product, zip_longest
 from pathlib import Path
 from random import Random
 from typing import Any, NamedTuple
@@ -42,7 +42,7 @@ from tests.swarm.commands import SECTIONS, TYPES, Commands, is_definition, names
 from tests.swarm.model import name_of
 from tests.swarm.plan import draw
 from tests.swarm.replies import Error, new_reader
-from tests.swarm.weights import FURTHER_LINES, GENERIC, LARGE, SMALL, WEIGHTS, Words, commands_of
+from tests.swarm.weights import FURTHER_LINES, GENERIC, LARGE, PASTS, PRESENTS, SMALL, WEIGHTS, Words, commands_of
 
 SITES = {"one node": (1, 1), "a follower": (3, 1), "shards": (3, 3)}
 """Each deployment has its numbers of nodes and shards."""
@@ -54,10 +54,12 @@ SCENES = [
     if name not in _PARTS and (site == "one node" or name.partition(", ")[2] in ("", "new", "created"))
 ]
 """A value's history costs the same in every deployment. The parts of a sum help to find which of them is costly."""
+_CORE = ("string", "list", "hash", "set", "zset", "stream", "pending entries", "keys", "the connection's past")
 GROWTH_MAX = 3
 ATTEMPTS_MAX = 3
 LINES_MAX = 500_000
-"""Counting is slow, so it ends here."""
+"""Counting is slow, so it ends here. In a drawn scene it ends early for a command that Redis lets grow further."""
+PIPELINE_LENGTH, PIPELINES_TO_RECOVER = 60, 3
 SLACK = {"lines": 0, "allocated": 50_000, "sent": 500, "logged": 500, "cpu": 150}
 """Each measure has what is added to its value beside little, in lines, bytes or microseconds."""
 WINDOW_MS = 60
@@ -82,10 +84,16 @@ class Case(NamedTuple):
     greeting: str = ""
     form: str = "alone"
     then: str = ""
+    past: str = ""
+    lighter: Words | None = None
+    """Beside little, this command stands in for one that names an element of the weight."""
 
     def __str__(self) -> str:
         text = " ".join(word[:40].decode("latin-1") for word in self.words) or "nothing"
-        return f"{text!a} ({' '.join([self.greeting, self.form]).strip()})"
+        return f"{text!a} ({' '.join([self.greeting, self.form]).strip()}){f' after {self.past}' * bool(self.past)}"
+
+    def beside_little(self) -> "Case":
+        return self._replace(words=self.lighter or self.words, past="")
 
     def is_read(self) -> bool:
         return bool(self.words) and "readonly" in (row := TABLE[name_of(self.words)]).flags and row.name != "PFCOUNT"
@@ -98,6 +106,7 @@ class Case(NamedTuple):
             return [[b"EVAL_RO" if self.is_read() else b"EVAL", SCRIPT, b"%d" % len(keys), *keys, *arguments]]
         block = [[b"MULTI"], self.words, other, [b"EXEC"]]
         forms = {"alone": [self.words], "pipeline": block[1:3], "MULTI": block, "WATCH": [[b"WATCH", other[1]], *block]}
+        forms["long pipeline"] = [self.words] * PIPELINE_LENGTH
         return forms[self.form] + commands_of(self.then) if self.words else []
 
 
@@ -171,6 +180,10 @@ class _Client(Connection):
         self.process.world.until(self.is_answered)
 
 
+def _on_two_shards(text: str) -> list[Words]:
+    return commands_of(re.sub(r"\b([AB])(?=[a-z]*\b)", lambda found: LARGE if found[1] == "A" else SMALL, text))
+
+
 def _batches(commands: Iterable[Words]) -> Iterator[list[Words]]:
     batch, size = [], 0
     for words in commands:
@@ -216,16 +229,22 @@ class _Site:
             _Client(self.process).send(requests)
         world.run_until((world.clock.now // 10**6 + 2) * 10**6 + 330 * MS)  # periodic work has one phase in all sites
 
-    def measure(self, case: Case, is_timed: bool, window_ms: int = 0) -> Counter[str]:
-        return _in_a_fork(lambda: self._measure(case, is_timed, window_ms or (WINDOW_MS if case.words else IDLE_MS)))
+    def measure(self, case: Case, is_timed: bool, window_ms: int = 0, lines_max: int = LINES_MAX) -> Counter[str]:
+        window_ms = window_ms or (WINDOW_MS if case.words else IDLE_MS)
+        return _in_a_fork(lambda: self._measure(case, is_timed, window_ms, lines_max))
 
-    def _measure(self, case: Case, is_timed: bool, window_ms: int) -> Counter[str]:
+    def _measure(self, case: Case, is_timed: bool, window_ms: int, lines_max: int) -> Counter[str]:
         client, requests, costs = _Client(self.process), case.requests(), Counter[str]()
         client.ask(commands_of(GREETINGS[case.greeting] or "PING"))
+        if case.form == "long pipeline":
+            later_us = self.world.clock.now + 10**6
+            for pipeline in [_on_two_shards(PASTS.get(case.past, "PING")), *[requests] * PIPELINES_TO_RECOVER]:
+                client.ask(pipeline)
+            self.world.run_until(later_us)
         coordinators = [each.node.shards.coordinator for each in self.world.up()]
         costs.subtract(reply=client.heard_bytes, attempts=sum(each.attempts for each in coordinators))
         with ExitStack() as stack:
-            _count(stack, costs)
+            _count(stack, costs, lines_max)
             client.send(requests)
             self.world.run(window_ms)
         costs.update(reply=client.heard_bytes, attempts=sum(each.attempts for each in coordinators))
@@ -239,14 +258,14 @@ class _Site:
         return costs
 
 
-def _count(stack: ExitStack, costs: Counter[str], send: Any = PeerSocket.send, write: Any = Rows.write) -> None:
+def _count(stack: ExitStack, costs: Counter[str], lines_max: int) -> None:
     """Adds the lines and allocations of all nodes, and the bytes that they send to each other and log, to `costs`."""
-    lines = 0
+    lines, send, write = 0, PeerSocket.send, Rows.write
 
     def on_line(frame: Any, event: str, argument: object) -> Any:
         nonlocal lines
         lines += 1
-        if lines == LINES_MAX:
+        if lines == lines_max:
             end()
         return on_line
 
@@ -337,6 +356,24 @@ def exceptions() -> list[Growth]:
     return [Growth(scenes.split("; "), commands.split("; "), reason) for scenes, commands, reason in rows]
 
 
+def in_order(scenes: list[tuple[str, str]], rng: Random) -> list[tuple[str, str]]:
+    """Returns all scenes so that a short search meets many kinds of work.
+
+    One node is cheap, so each subject comes there first, after a long life if it has one. Every third scene is a
+    cluster's, and those of the core types and of the connections come first.
+    """
+
+    def rank(scene: tuple[str, str]) -> tuple[bool, ...]:
+        subject, _, life = scene[1].partition(", ")
+        if scene[0] != "one node":
+            return subject not in _CORE and bool(WEIGHTS[scene[1]].kind), scene[0] != "shards"
+        return life != ("with holes" if f"{subject}, with holes" in WEIGHTS else life and "new"), subject not in _CORE
+
+    ranked = sorted(rng.sample(scenes, len(scenes)), key=rank)
+    lone, clusters = ([each for each in ranked if (each[0] == "one node") == is_lone] for is_lone in (True, False))
+    return [each for turn in zip_longest(lone[::2], lone[1::2], clusters) for each in turn if each]
+
+
 class Scene:
     """One run. A seed chooses the commands' arguments and forms, and also the scene unless that is given."""
 
@@ -345,9 +382,9 @@ class Scene:
     ) -> None:
         """`only` is a regular expression for the commands that are measured."""
         scenes = [each for each in SCENES if not shards or (shards > 1) == (each[0] == "shards")]
-        self.site, self.name = scene or Random(seed // len(scenes)).sample(scenes, len(scenes))[seed % len(scenes)]
+        self.site, self.name = scene or in_order(scenes, Random(seed // len(scenes)))[seed % len(scenes)]
         self.clock = Clock()
-        self.weight, self.is_timed = WEIGHTS[self.name], is_timed
+        self.weight, self.is_timed, self.is_drawn = WEIGHTS[self.name], is_timed, not scene
         self.maker = _Maker(Random(f"{seed} {self.site} {self.name}").getrandbits(32), self.weight.kind)
         self.cases = [each._replace(then=self.weight.then) for each in self._draw_cases() if re.search(only, str(each))]
         lines = [line for name in self.weight.sections for line in SECTIONS[name]]
@@ -367,12 +404,17 @@ class Scene:
         generic = [line for name in self.weight.sections for line in SECTIONS[name] if kind and name in GENERIC]
         lines = lines + rng.sample(generic, len(generic) // 3) if kind else rng.sample(lines, len(lines))
         yield Case([])
-        for line in (lines if kind else lines[:OTHER_LINES_MAX]) + FURTHER_LINES.get(kind, []):
+        further = FURTHER_LINES.get(kind, []) if self.weight.sections else []
+        for line in (lines if kind else lines[:OTHER_LINES_MAX]) + further:
             variants = list(self.maker.variants(line, (LARGE + kind).encode() if kind else b""))
             for words in variants if kind else rng.sample(variants, min(2, len(variants))):
                 name = name_of(words)
                 is_plain = is_definition(name) or "noscript" in TABLE[name].flags or self.site == "one node"
                 yield Case(words) if is_plain else Case(words, rng.choice(["", *GREETINGS]), rng.choice(FORMS))
+        for few, many in zip(self.weight.own(self.weight.much // 100), self.weight.own(self.weight.much)):
+            yield Case(many, lighter=few)
+        for present, past in product(PRESENTS, PASTS) if not self.weight.sections else ():
+            yield Case(*_on_two_shards(present), form="long pipeline", past=past)
 
     def _contents(self, count: int) -> tuple[list[Words], list[list[Words]]]:
         """Returns the commands that add an amount of the weight, and those of each further client."""
@@ -391,21 +433,25 @@ class Scene:
             self._redis = cache(lambda: [_Redis(stack, *each) for each in contents])
             site = _Site(self.site, *contents[0])
             self._idle = site.measure(Case([]), False, WINDOW_MS)
-            little = [site.measure(case, self.is_timed) for case in self.cases]
+            little = dict[str, Counter[str]]()
+            for case in map(Case.beside_little, self.cases):
+                little[repr(case)] = little.get(repr(case)) or site.measure(case, self.is_timed)
             site = _Site(self.site, *contents[1])
-            found = ((case, each) for case, was in zip(self.cases, little) for each in self._judge(site, case, was))
+            pairs = ((case, little[repr(case.beside_little())]) for case in self.cases)
+            found = ((case, each) for case, was in pairs for each in self._judge(site, case, was))
             place = f"on {self.site}, beside {self.name}"
             return [f"{problem}: {case} {place}" for case, problem in islice(found, PROBLEMS_MAX)]
 
     def _judge(self, site: _Site, case: Case, little: Counter[str]) -> Iterator[str]:
-        if little["attempts"] > ATTEMPTS_MAX:
+        if little["attempts"] > ATTEMPTS_MAX * (PIPELINE_LENGTH if case.past else 1):
             yield f"a lone request takes many attempts: {little['attempts']}"
         if case.is_read() and little["logged"] > self._idle["logged"]:
             yield f"a read is logged: {little['logged']} bytes"
         scenes = [f"{self.site}: {name}" for name in (self.name, *self.weight.parts)]
         if any(each.covers(scene, case) for each in exceptions() for scene in scenes):
             return
-        much = site.measure(case, self.is_timed)
+        lines_max = 2 * GROWTH_MAX * max(little["lines"], self._idle["lines"]) if self.is_drawn else LINES_MAX
+        much = site.measure(case, self.is_timed, lines_max=min(lines_max, LINES_MAX))
         idle = self._idle if case.words else Counter[str]()
 
         def growth(name: str) -> float:
@@ -413,9 +459,11 @@ class Scene:
             return (much[name] - idle[name]) / max(1, max(0, little[name] - idle[name]) + slack, idle[name] / 2)
 
         allowed = GROWTH_MAX
-        if case.words and max(map(growth, SLACK)) > allowed:
-            few, many = (each.microseconds(case.words) for each in self._redis())
+        if case.words and not case.past and max(map(growth, SLACK)) > allowed:
+            few, many = map(_Redis.microseconds, self._redis(), (case.beside_little().words, case.words))
             allowed *= max(1, many / few if few else 0, much["reply"] / little["reply"])
+        if much["lines"] == lines_max < LINES_MAX and allowed * (little["lines"] - idle["lines"]) < LINES_MAX:
+            much = site.measure(case, self.is_timed)
         for _ in range(3):
             if growth("cpu") > allowed:
                 much["cpu"] = min(much["cpu"], site.measure(case, is_timed=True)["cpu"])

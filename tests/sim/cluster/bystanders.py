@@ -4,6 +4,8 @@ The seed draws the deployment, the fault, the clients' requests and how hot thei
 nodes may use the lost shard meanwhile, with keys of their own. Two limits of a watermark apply to these *users*
 (docs/protocol.md, "Limits"): their round trips to a slow node delay it, and a lost home holds it back for a while.
 A *neighbour* of the bystanders uses only their shards, but shares its keys with a user on another node.
+Bystanders that have *roamed* have used all shards until shortly before the fault. They pause while it begins, because a
+request that shares a group commit with a user at that moment may wait for the election.
 """
 
 from random import Random
@@ -39,11 +41,15 @@ class Client(Connection):
     def __init__(self, world, process, keys, kinds):
         super().__init__(ClientSocket(process, self._hear))
         self.world, self.keys, self.kinds, self.reader = world, keys, kinds, hiredis.Reader()
-        self.answered = self.longest_us = 0
+        self.answered = self.longest_us = self.resumes_us = 0
         self._send()
 
     def _send(self):
-        rng = self.world.rng
+        rng, clock = self.world.rng, self.world.clock
+        if clock.now < self.resumes_us:
+            self.sent_us = self.resumes_us
+            clock.after(self.resumes_us - clock.now + rng.randint(1, 20 * MS), self._send)
+            return
         commands = REQUESTS[rng.choice(self.kinds)](*map(rng.choice, rng.sample(self.keys, 2)))
         self.due, self.sent_us = len(commands), self.world.clock.now
         self.say(*commands)
@@ -76,6 +82,7 @@ class World:
             "users": rng.choice((0, 4)),
             "kinds": ["block", *rng.sample(sorted(REQUESTS), rng.randint(0, 3))],
             "has_neighbour": seed % 3 == 0,
+            "have_roamed": False,
         } | focus
         self.kinds, size = self.drawn["kinds"], self.drawn["size"]
         self.cluster = Cluster(seed, size, shards=size, replication_factor=self.drawn["factor"], spreads_leaders=True)
@@ -100,8 +107,15 @@ class World:
             Client(self, nodes[0], shared[:-1], self.kinds)
             Client(self, cluster.leader(used[1]), [shared[0], shared[-1]], ["block"])
         has_users = self.drawn["users"] or self.drawn["has_neighbour"]
+        own = clients[0].keys
+        for client in clients if self.drawn["have_roamed"] else ():
+            client.keys = self._keys("bystander", shards)
         cluster.run(100)
         usual = self._rate(clients, 300)
+        if self.drawn["have_roamed"]:
+            for client in clients:
+                client.keys, client.resumes_us = own, self.clock.now + 250 * MS
+            cluster.run(100)
         self._fail(victim)
         rate = self._rate(clients, FAULT_MS)
         waited_ms = max(client.waited_us() for client in clients) // MS
@@ -112,7 +126,7 @@ class World:
             return
         wait_ms_max = WAIT_MS_MAX_BESIDE_USERS if has_users else WAIT_MS_MAX
         assert waited_ms <= wait_ms_max, f"a bystander has waited for {waited_ms} ms"
-        if not (has_users and self.drawn["fault"] == "slow"):
+        if not (has_users and self.drawn["fault"] == "slow") and not self.drawn["have_roamed"]:
             assert rate >= RATE_SHARE_MIN * usual, f"the bystanders have {rate / usual:.2f} of their rate"
 
     def _keys(self, prefix, shards):
@@ -138,3 +152,11 @@ class AnySeed(World):
     """One run, with the bounds that every seed must keep."""
 
     may_share_a_wait = True
+
+
+class Roamers(World):
+    """One run with bystanders that have roamed, beside users that go on."""
+
+    def __init__(self, seed, shards=None, **focus):
+        usual = {"have_roamed": True, "has_neighbour": False, "users": 4, "factor": 3, "kinds": ["block", "read"]}
+        super().__init__(seed, shards, **usual | {"fault": ("hang", "crash")[seed % 2]} | focus)

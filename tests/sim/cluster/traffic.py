@@ -20,6 +20,8 @@ SLACK_BYTES = 3 * MIB
 """A leader may send a message or two before it hears where a follower's log ends."""
 QUEUED_BYTES = 100 * MIB
 """A slow disk's log grows by this much while a checkpoint passes through the full queue several times."""
+SHORT_ENTRIES, CATCH_UP_MESSAGES_MAX = 100, 25
+"""A replica that lacks this many short entries gets at most this many messages, and one for each heartbeat."""
 SPELLS = ("crash", "crash", "crash", "isolate", "isolate", "hang", "slow disk")
 
 
@@ -39,7 +41,7 @@ class Traffic:
             "log_bytes_keep": rng.choice((4096, 4096, 4096, 2 * MIB, 64 * MIB)),
             "log_bytes_per_checkpoint": rng.choice((4, 16, 32, 32)) * MIB,
         } | focus
-        self.received, self.events = Counter[int](), list[str]()
+        self.received, self.messages, self.events = Counter[int](), Counter[int](), list[str]()
 
     def story(self) -> str:
         return f"{self.drawn}: {'; '.join(self.events)}"
@@ -57,10 +59,12 @@ class Traffic:
             self.events.append(f"{spell} of node {victim.id}")
             self._slow_down(victim) if spell == "slow disk" else self._keep_away(victim, spell)
             self._rest()
+        self._catch_up_behind_a_new_leader()
 
     def _count_at(self, process: Any) -> None:
         def count(step: Any, sender: int, message: Consensus) -> None:
             self.received[process.id] += len(message.encoded)
+            self.messages[process.id] += 1
             step(sender, message)
 
         receivers = process.node.inbox.receivers
@@ -131,6 +135,33 @@ class Traffic:
         sent, allowed = self.received[victim.id], attempts * (1.2 * lacking + data_bytes) + SLACK_BYTES
         self.events.append(f"it lacks {lacking} bytes and gets {sent} of {allowed:.0f}")
         assert sent <= allowed, f"a returning replica is sent far more than it lacks: {sent} bytes for {lacking}"
+
+    def _catch_up_behind_a_new_leader(self) -> None:
+        """A new leader has to find the end of the victim's log, which may have entries that were never committed."""
+        world, rng = self.world, self.rng
+        world.isolate(victim := world.member(leads=rng.random() < 0.5))
+        others = [each for each in world.up() if each is not victim]
+        for _ in range(SHORT_ENTRIES // 2 * _leads(victim)):
+            world.send(victim.id, "SET lost 1")
+            world.run(2)
+        for _ in range(SHORT_ENTRIES):
+            client = world.send(max(others, key=_leads).id, "SET short 1")
+            world.until(lambda client=client: client.replies)
+            client.close()
+        successor, leader = sorted(others, key=_leads)
+        if rng.random() < 0.5:
+            leader.deliver(partial(leader.group(1).transfer_leadership, successor.id))
+        else:
+            self._restart(leader)
+        world.run(2000)
+        world.until(lambda: any(map(_leads, others)))
+        index, began_us = max(each.group(1).applied_index for each in others), self.clock.now
+        self.messages.clear()
+        world.heal()
+        world.until(lambda: victim.group(1).applied_index >= index)
+        sent, allowed = self.messages[victim.id], CATCH_UP_MESSAGES_MAX + (self.clock.now - began_us) // (50 * MS)
+        self.events.append(f"node {victim.id} catches up with {sent} messages of {allowed}")
+        assert sent <= allowed, f"a catch-up takes many round trips: {sent} messages for {SHORT_ENTRIES} entries"
 
     def _slow_down(self, victim: Any) -> None:
         """The others commit without the victim, so its queue stays full."""

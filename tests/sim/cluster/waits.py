@@ -51,6 +51,15 @@ LOCKS_ALL_KEYS = ("size", "purge", "keys")
 """If its coordinator is lost, such a transaction stays undecided for a while, and has every other client's keys."""
 KINDS = ONE_SHARD | SEVERAL_SHARDS | ALL_KEYS | {"producer": "RPUSH Ajobs 1"}
 """`A` and `B` are keys of two shards, `HOT` is always the same key, and `EACH` is a key of each shard."""
+TIMED = (
+    "BLPOP|BRPOP|BZPOPMIN|BZPOPMAX KEYS SECONDS",
+    "BLPOP|BRPOP|BZPOPMIN|BZPOPMAX KEYS SECONDS",
+    "BLMOVE KEYS LEFT RIGHT SECONDS",
+    "BLMPOP SECONDS 2 KEYS LEFT",
+    "BZMPOP SECONDS 2 KEYS MIN",
+    "XREAD BLOCK MS STREAMS KEYS $ $",
+)
+TIMEOUTS_MS = (20, 20, 150, 150, 1200)
 COMPANIONS = {"queue": ["producer"], "purge": ["new keys"], "hot key and list": ["hot key", "move"]}
 """A kind brings the clients whose keys it needs."""
 GREETINGS = ("PING", "PING", "CLIENT TRACKING ON", "CLIENT NO-TOUCH ON")
@@ -95,6 +104,9 @@ class Client(Connection):
         names = {"HOT": keys[0][0], "EACH": " ".join(each[0] for each in keys), "cache:NEW": f"cache:{rng.random()}"}
         names |= {name + end: key + end for name, key in zip("AB", (one, other)) for end in ("", "list", "jobs")}
         self.text = " ".join(names.get(word, word) for word in KINDS[self.group.kind].replace(";", " ;").split())
+        self._say_text()
+
+    def _say_text(self) -> None:
         commands = [[_SCRIPTS.get(word, word).encode() for word in each.split()] for each in self.text.split(";")]
         self.queues = [word for word in self.text.split() if word.endswith("jobs")]
         self.due, self.sent_us = len(commands), self.run.clock.now
@@ -113,10 +125,14 @@ class Client(Connection):
             elif self.queues:
                 run.note_job(*((reply[0], -1) if isinstance(reply, list) else (self.queues[0], 1)))
             self.due -= 1
+            self._check(reply)
             if not self.due:
                 run.answered[self.group.kind] += 1
                 if not self.is_leaving:
                     run.clock.after(run.rng.randint(1, 2 * self.pause_us), self._send)
+
+    def _check(self, reply: Any) -> None:
+        """A plain client takes any reply."""
 
     def waiting_since_us(self) -> int:
         """A worker waits only while one of its queues has a job."""
@@ -125,6 +141,66 @@ class Client(Connection):
             filled = [run.filled_us[each] for each in self.queues if run.jobs[each] > 0]
             return max(self.sent_us, min(filled, default=run.clock.now))
         return self.sent_us if self.due else run.clock.now
+
+
+class Sleeper(Client):
+    """Repeats a blocking command on empty keys, with one argument changed each time. It has to end at its timeout."""
+
+    line, timeout_ms, pair = "", 0, ("", "")
+
+    def _send(self) -> None:
+        rng, keys = self.run.rng, [f"{key}none{at}" for each in self.keys for key in each for at in "12"]
+        change = rng.choice(("timeout", "timeout", "timeout", "order", "keys", "command")) if self.line else ""
+        if change in ("", "command"):
+            self.line = " ".join(rng.choice(each.split("|")) for each in rng.choice(TIMED).split())
+        if change in ("", "timeout"):
+            self.timeout_ms = rng.choice(TIMEOUTS_MS)
+        if change in ("", "keys", "order"):
+            self.pair = self.pair[::-1] if change == "order" else rng.sample(keys, 2)
+        blanks = {"KEYS": " ".join(self.pair), "SECONDS": str(self.timeout_ms / 1000), "MS": str(self.timeout_ms)}
+        self.text = " ".join(blanks.get(word, word) for word in self.line.split())
+        self._say_text()
+
+    def _check(self, reply: Any) -> None:
+        waited_ms = (self.run.clock.now - self.sent_us) / MS
+        assert waited_ms >= self.timeout_ms - 1, f"a timeout passes early: after {waited_ms} ms for {self.text}"
+        assert reply is None or not self.line, f"an empty key has something: {reply} for {self.text}"
+
+    def waiting_since_us(self) -> int:
+        return super().waiting_since_us() + self.timeout_ms * MS
+
+
+class Optimist(Client):
+    """Reads a counter under WATCH, beside a write in the same pipeline, and then adds to it in a block."""
+
+    key, seen, round = "", None, 0
+
+    def _send(self) -> None:
+        rng, self.round = self.run.rng, self.round + 1
+        if self.round % 2:
+            self.key = rng.choice(rng.choice(self.keys)) + "watched"
+            write = f"SET {self.key}{self.session.id}-{self.process.id}-{self.round} 1 NX PX 60000"
+            read = f"WATCH {self.key}; GET {self.key}"
+            self.text = rng.choice((f"{read}; {write}", f"{read}; {write}", f"{write}; {read}", read))
+        else:
+            other = f"INCR {rng.choice(rng.choice(self.keys))}; " * (rng.random() < 0.3)
+            self.text = f"MULTI; {other}INCR {self.key}; EXEC"
+        self._say_text()
+
+    def _check(self, reply: Any) -> None:
+        name = self.text.split(";")[-1 - self.due].split()[0] if self.round else ""
+        if isinstance(reply, hiredis.ReplyError):
+            self.is_leaving = True
+        elif name == "GET":
+            self.seen = int(reply or 0)
+        elif name == "SET":
+            assert reply == "OK", f"a write has run twice: {self.text}"
+        elif name == "EXEC" and reply is not None:
+            assert reply[-1] == self.seen + 1, f"an update is lost under WATCH: {self.seen}, then {reply}"
+
+
+CLIENTS = {"timed": Sleeper, "optimistic": Optimist}
+"""The clients of these kinds make their own requests, and check the replies."""
 
 
 class Waits:
@@ -168,10 +244,11 @@ class Waits:
         tags = _tags(shard_of, self.shards)
         shards = [each for each in self.shards if not (group.is_apart and world.leader(each) is victim)] or [1]
         keys = [[f"{{{tags[each]}}}{group.is_apart:d}-{at}" for at in range(group.keys)] for each in shards]
-        for key in (key for each in keys for key in each) if "list" in KINDS[group.kind] else ():
+        for key in (key for each in keys for key in each) if "list" in KINDS.get(group.kind, "") else ():
             world.ask(1, f"RPUSH {key}list" + " 1" * 100)
-        nodes = [each for each in world.up() if each is not victim or not (group.is_apart or group.kind == "queue")]
-        clients = [Client(self, self.rng.choice(nodes), group, keys, pause_us) for _ in range(group.size)]
+        avoids_victim, new = group.is_apart or group.kind in ("queue", "timed"), CLIENTS.get(group.kind, Client)
+        nodes = [each for each in world.up() if each is not victim or not avoids_victim]
+        clients = [new(self, self.rng.choice(nodes), group, keys, pause_us) for _ in range(group.size)]
         self.clients += clients
         return clients
 
@@ -232,6 +309,32 @@ class Waits:
         victim.rows.delay_us = 0
         victim.resume() if victim.is_up else victim.start()
         self._watch(AFTERMATH_MS, excused_ms)
+
+
+class Sequences(Waits):
+    """One run with clients whose requests depend on their last ones. At its end, links break again and again.
+
+    These clients always have a request under way, so each break has some of them sent a second time.
+    """
+
+    BREAKS = 25
+
+    def _draw_groups(self) -> list[Group]:
+        rng = self.rng
+        others = Group(rng.choice([each for each in SEVERAL_SHARDS if each != "queue"]), 2, pause_ms=30)
+        return [Group("timed", 6), Group("optimistic", 6, rng.choice(GREETINGS), rng.choice((1, 3))), others]
+
+    def run(self) -> None:
+        """Raises: AssertionError."""
+        super().run()
+        elections, further_ms = FAULTS["cut link"]
+        for client in self.clients:
+            client.pause_us = client.group.pause_ms * MS * client.group.size
+        for _ in range(self.BREAKS):
+            one, other = self.rng.sample(self.world.up(), 2)
+            one.hang_up(other.id)
+            other.hang_up(one.id)
+            self._watch(self.rng.choice((100, 200, 300)), elections * self.drawn["election_ms"] + further_ms)
 
 
 def _tags(shard_of: Any, shards: range) -> dict[int, int]:
