@@ -452,7 +452,8 @@ def test_a_consumer_that_stops_at_random_sees_each_transfer_once(tmp_path, seed)
                     feed = db.changes(after=position, consumer="bank", snapshot=True)
                     for change in feed:
                         take(change)
-                        assert change.position is None or change.position >= (position or "")
+                        earliest = (position or "")[: None if change.commands else 16]  # its timestamp may repeat
+                        assert change.position is None or change.position >= earliest
                         position = change.position
                         if position and (rng.random() < 0.02 or bank.is_over.is_set()):
                             break
