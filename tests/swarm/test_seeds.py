@@ -52,8 +52,8 @@ def test_a_seed_repeats_exactly():
     assert check(plan)[3:] == check(plan)[3:]
 
 
-def first_failure(rows):
-    results = (play(draw(seed, "sim", rows, is_exact=True)) for seed in range(40))
+def first_failure(rows, first=0):
+    results = (play(draw(seed, "sim", rows, is_exact=True)) for seed in range(first, first + 40))
     return next(each for each in results if each.problem)
 
 

@@ -60,6 +60,7 @@ FIRST_SEEDS_ON_REAL_CORES = {
     "forget-what-clients-saw": 25,
     "ignore-remote-watermark": 2,
     "pass-locks": 2,
+    "row-past-vote": 108,
     "unlock-early": 2,
 }
 IN_SCENARIOS = {"invert-timestamps", "invert-by-read", "release-early", "run-uncovered", "commit-in-newer-epoch"}
