@@ -25,8 +25,10 @@ _CONSUMER_BYTES: Final = 440
 _PENDING_BYTES: Final = 210
 """The memory of a group, of a consumer and of a pending entry."""
 _RANKED_FROM: Final = 1024
-"""A group with this many pending entries also keeps them in the order of delivery, until it has half as many."""
-_RANKED_BYTES: Final = 80
+"""A group that CLAIM reads with this many pending entries keeps them by age, until it has half as many.
+
+Other groups do not pay for that index. It is not counted, because the count must be the same on all replicas.
+"""
 _RANKS_PER_READ: Final = 32
 _SLACK = 8
 _INSERTED_MAX = 64
@@ -190,8 +192,7 @@ class GroupSums:
         self.pending = 0
 
     def memory_bytes(self, group_count: int) -> int:
-        each = _PENDING_BYTES + (_RANKED_BYTES if self.pending >= _RANKED_FROM else 0)
-        return _GROUP_BYTES * group_count + _CONSUMER_BYTES * self.consumers + each * self.pending
+        return _GROUP_BYTES * group_count + _CONSUMER_BYTES * self.consumers + _PENDING_BYTES * self.pending
 
 
 class Group:
@@ -221,7 +222,10 @@ class Group:
 
     def oldest_ids(self, start: int) -> list[int]:
         """Returns some pending ids from a rank on, by their time of delivery, release and id. Empty at the end."""
-        ranks = self._ranks
+        ranks, entries = self._ranks, self.pending.entries
+        if ranks is None and len(entries) >= _RANKED_FROM:
+            pairs = sorted([(float(each.delivered_ms), _tie_breaker(other, each)) for other, each in entries.items()])
+            ranks = self._ranks = Ranking([pair[0] for pair in pairs], [pair[1] for pair in pairs])
         if ranks is None:
             if start >= len(self.pending):
                 return []
@@ -238,9 +242,6 @@ class Group:
                 ranks.remove(float(old.delivered_ms), _tie_breaker(id, old))
             ranks.add(float(pending.delivered_ms), _tie_breaker(id, pending))
         self.pending.put(id, pending)
-        if ranks is None and len(entries) >= _RANKED_FROM:
-            pairs = sorted([(float(each.delivered_ms), _tie_breaker(other, each)) for other, each in entries.items()])
-            self._ranks = Ranking([pair[0] for pair in pairs], [pair[1] for pair in pairs])
 
     def _remove_pending(self, id: int) -> Pending | None:
         old = self.pending.remove(id)
