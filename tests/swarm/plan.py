@@ -282,6 +282,7 @@ def impossible(plan):
             "Below feature level 7, the log lacks the order of a series and its compactions.",
             "changes standby standby-faults",
         ),
+        (plan.driver == "chaos" and "alone" in plan, "A survivor admits new nodes only by --join.", "add replace"),
         (nodes == 1, "A standalone server raises its level when it starts.", "step-back finalize late-step-back"),
         ("durability" in plan, "This durability may lose acknowledged writes then, as `blackout` allows.", "power-cut"),
         (plan["durability"] != "interval", "It needs `durability: interval`.", "blackout"),
