@@ -20,7 +20,7 @@ WAIT_SECONDS = 1.0
 COMMAND_SECONDS, COMMAND_MESSAGES = 0.02, 6
 """A request may also wait for each command that is under way, which takes this time and so many message delays."""
 COMMAND_BYTES = 200
-"""So many bytes of a request count as another command."""
+"""A request counts as one more command for each multiple of this size."""
 SLOW_ROWS = {"replication_factor": 1, "standby": 2, "maxmemory": 2, "long-values": 2, "large-collections": 2}
 SLOW_ROWS |= {"forced-tie": 3, "forced-damaged-snapshot": 3, "forced-forgotten-snapshot": 3}
 """With these rows, anything may take so many seconds longer. A planner moves leaders at any moment, for example."""
