@@ -40,7 +40,7 @@ HOT = {
     "old_packs",
     "makoredis/data/values": "list hash set sorted_set ranking scan_dict stream stream_group bloom_bits "
     "cuckoo_buckets centroids stream_node frozen page packed list_blocks packed_index "
-    "block_lengths scan_index",
+    "block_lengths scan_index set_scan",
     "makoredis/consensus": "state raft ready log replication progress quorum follower reads heartbeat dispatch support "
     "retention",
     "makoredis/commands": "strings lists hashes sets sorted_sets sorted_set_pops expiry scripting arguments counters "

@@ -37,6 +37,10 @@ INDEXED_FROM: Final = 57
 PAIRS_INDEXED_FROM: Final = 137
 """A pair's mark takes a byte of its own, which adds a seventh to a pair of ids."""
 SHORT_BYTES_MAX: Final = 10
+BELOW_MARK_BITS: Final = 22
+_MIXED_MAX: Final = (1 << 30) - 1
+_FACTOR: Final = 0x278DDE0B
+_PRIME: Final = 1_073_741_789
 _STEP: Final = 16
 _CHARACTERS: Final = [chr(mark) for mark in range(256)]
 _crc32: Final = crc32
@@ -54,7 +58,7 @@ def _is_indexed(count: i64, width: i64) -> bool:
 def _mix(data: bytes, at: i64, end: i64) -> i64:
     mixed: i64 = 0
     while at < end:
-        mixed = (mixed + data[at]) * 11 & 255
+        mixed = (mixed + data[at]) * _FACTOR & _MIXED_MAX
         at += 1
     return mixed
 
@@ -73,6 +77,23 @@ def set_item(member: bytes) -> tuple[bytes, i64]:
     if 0 <= last < SHORT_BYTES_MAX:
         return BYTE[last] + member[:last], (member[last] + _mix(member, 0, last)) & 255
     return entry_of(member) if last >= 0 else b"\x7f\0\0", mark_of(member)
+
+
+def set_hash(member: bytes) -> i64:
+    """Returns 30 bits, of which the highest eight are the member's mark. Cursors depend on them, across releases."""
+    parsed = integer_of(member)
+    if parsed is not None:
+        number: i64 = parsed
+        high = number >> 8
+        mark, mixed = (number & 255) + high % 251, high % _PRIME * _FACTOR & _MIXED_MAX
+    elif 0 < len(member) <= SHORT_BYTES_MAX:
+        last: i64 = len(member) - 1
+        mixed = _mix(member, 0, last)
+        mark = member[last] + mixed
+    else:
+        checksum: i64 = _crc32(member)
+        return checksum >> 2
+    return (mark & 255) << BELOW_MARK_BITS | mixed >> 8
 
 
 def set_member_at(data: bytes, at: i64, mark_at: i64) -> bytes:
@@ -183,7 +204,7 @@ class Finder:
             marks, at = bytearray(count), i64(0)
             for rank in range(count):
                 end = end_of(data, at)
-                offsets[rank], marks[rank] = at, _mix(data, at, end)
+                offsets[rank], marks[rank] = at, _mix(data, at, end) & 255
                 at = skip(data, end, width - 1)
             self._marks = marks.decode("latin1")
 
@@ -191,7 +212,7 @@ class Finder:
         if len(self._marks) == 0 or len(name) >> 16:
             return find_text(self._data, name, self._width == 2, len(self._data))
         entry = entry_of(name)
-        return self.find_entry(entry, mark_of(name) if self._offsets is None else _mix(entry, 0, len(entry)))
+        return self.find_entry(entry, mark_of(name) if self._offsets is None else _mix(entry, 0, len(entry)) & 255)
 
     def find_entry(self, entry: bytes, mark: i64) -> tuple[i64, i64]:
         data, marks, offsets, character = self._data, self._marks, self._offsets, _CHARACTERS[mark]
@@ -202,6 +223,10 @@ class Finder:
                 return at, rank
             rank = marks.find(character, rank + 1)
         return -1, 0
+
+    def next_rank(self, mark: i64, first: i64) -> i64:
+        """Returns the lowest rank from `first` on that has a mark, or -1."""
+        return self._marks.find(_CHARACTERS[mark], first)
 
     def scan(self, cursor: int, count: int) -> tuple[int, list[bytes]]:
         """Returns what `scan_keys` does for the names of all pairs, but reads only those near the cursor."""

@@ -1,4 +1,4 @@
-"""The names of a large hash or set by ranges of their CRC-32, for random choice and for `ScanDict`'s scans.
+"""The names of a large hash or set by ranges of a 32-bit hash, for random choice and for `ScanDict`'s scans.
 
 Those types keep their elements in another order, so this index lies beside them and holds only references. It grows and
 shrinks by one bucket at a time, as in linear hashing (Litwin, VLDB '80), so it is never built again.
@@ -48,7 +48,11 @@ class ScanIndex:
         """Makes a hash the number of a bucket on the lowest level."""
         self._note_depth()
         for name in names:
-            self._buckets[self._leaf(_crc32(name))].append(name)
+            self._buckets[self._leaf(self.hash_of(name))].append(name)
+
+    def hash_of(self, name: bytes) -> i64:
+        checksum: i64 = _crc32(name)
+        return checksum
 
     def _note_depth(self) -> None:
         self._shift = 33 - (len(self._buckets) - 1).bit_length()
@@ -57,10 +61,16 @@ class ScanIndex:
         at = (hashed | _HASHES) >> self._shift
         return at if at < len(self._buckets) else at >> 1
 
+    def bucket_at(self, hashed: i64) -> tuple[list[bytes], i64, i64]:
+        """Returns the bucket of a hash, which must not be changed, and the start and the end of its range."""
+        at = self._leaf(hashed)
+        shift = self._shift if at == (hashed | _HASHES) >> self._shift else self._shift + 1
+        return self._buckets[at], (at << shift) - _HASHES, ((at + 1) << shift) - _HASHES
+
     def add(self, name: bytes) -> None:
         """Adds a name that is not there."""
         buckets = self._buckets
-        buckets[self._leaf(_crc32(name))].append(name)
+        buckets[self._leaf(self.hash_of(name))].append(name)
         self._size += 1
         count = len(buckets) >> 1
         if self._size > _LOAD * count:
@@ -69,12 +79,12 @@ class ScanIndex:
             buckets.append([])
             self._note_depth()
             for each in names:
-                buckets[self._leaf(_crc32(each))].append(each)
+                buckets[self._leaf(self.hash_of(each))].append(each)
 
     def remove(self, name: bytes) -> None:
         """Removes a name that is there."""
         buckets = self._buckets
-        buckets[self._leaf(_crc32(name))].remove(name)
+        buckets[self._leaf(self.hash_of(name))].remove(name)
         self._size -= 1
         count = len(buckets) >> 1
         if count > 1 and 2 * self._size < _LOAD * count:
@@ -95,11 +105,12 @@ class ScanIndex:
         names: list[bytes] = []
         position, wanted = cursor, count
         while position < _HASHES:
-            before, at = len(names), int(self._leaf(position))
-            names += self._buckets[at]
+            before = len(names)
+            bucket, _, end = self.bucket_at(position)
+            names += bucket
             if position == cursor:
                 wanted += len(names)  # they may be before the cursor
             elif wanted <= before < len(names):  # the last bucket has the next cursor
                 break
-            position = ((at + 1) << (33 - at.bit_length())) - _HASHES
+            position = int(end)
         return scan_keys(names, cursor, count)

@@ -8,7 +8,6 @@ An intset is sorted for replies only: all releases must agree on the places.
 
 from collections.abc import Iterable, Iterator
 from typing import Final
-from zlib import crc32
 
 from mypy_extensions import i32, i64, mypyc_attr
 
@@ -40,19 +39,14 @@ from makoredis.data.values.packed_index import (
     set_number_at,
     with_marks,
 )
-from makoredis.data.values.scan_dict import scan_keys
-from makoredis.data.values.scan_index import SCAN_INDEXED_FROM, ScanIndex
+from makoredis.data.values.scan_index import SCAN_INDEXED_FROM
+from makoredis.data.values.set_scan import HASHES, MemberIndex, PackedMembers, scan_members
 from resp.numbers import integer_text
 
 PACKED_MEMBERS_MAX: Final = 1100
 """As for the fields of a hash."""
 _SEARCH_COST: Final = 2
 """A search takes about as long as putting this many members into a table."""
-
-_FIRST_CURSOR: Final = 1 << 30
-_DROPPED_BITS: Final = 2
-"""A cursor is `_FIRST_CURSOR` plus a CRC-32 without its lowest bits, so it fits a signed 32-bit integer. In 0.8.0 and
-earlier it is a place, and one beyond the end restarts the scan."""
 
 _UNKNOWN: Final = 0
 _INTSET: Final = 1
@@ -100,14 +94,14 @@ class _Table:
     def __init__(self, members: list[bytes]) -> None:
         self.members = members
         self.positions: dict[bytes, int] = {member: at for at, member in enumerate(members)}
-        self.index = ScanIndex(members) if len(members) >= SCAN_INDEXED_FROM else None
+        self.index = MemberIndex(members) if len(members) >= SCAN_INDEXED_FROM else None
 
     def note_new(self, member: bytes) -> None:
         """Has the scan index follow a member that was just added."""
         if self.index is not None:
             self.index.add(member)
         elif len(self.members) >= SCAN_INDEXED_FROM:
-            self.index = ScanIndex(self.members)
+            self.index = MemberIndex(self.members)
 
 
 @mypyc_attr(acyclic=True)
@@ -244,28 +238,26 @@ class Set:
     def scan(self, cursor: int, count: int) -> tuple[int, list[bytes]]:
         """Returns about `count` members and the cursor to go on with; 0 begins and ends.
 
-        The order is that of `ScanDict.scan`, so a cursor also holds for a set that replaces this one. A scan that an
-        earlier release has begun goes on by places, from the last to the first. Members only move to lower ones.
+        A cursor is `HASHES` plus a hash, so it fits a signed 32-bit integer. In 0.8.0 and earlier it is a place, and
+        one beyond the end restarts the scan. A scan that such a release has begun goes on by places, from the last to
+        the first. Members only move to lower ones.
         """
         if cursor == 0 and len(self) <= count:
             return 0, self.between(0, len(self))
-        if 0 < cursor < _FIRST_CURSOR:
+        if 0 < cursor < HASHES:
             end = min(cursor, len(self))
             start = max(end - count, 0)
             return start, self.between(start, end)
-        following, members = self._scan_from(max(0, cursor - _FIRST_CURSOR) << _DROPPED_BITS, count)
-        while following and following >> _DROPPED_BITS == crc32(members[-1]) >> _DROPPED_BITS:
-            following, more = self._scan_from(following, 1)  # no cursor lies between these
-            members += more
-        return following and _FIRST_CURSOR + (following >> _DROPPED_BITS), members
+        following, members = scan_members(self._ranges(), min(max(0, cursor - HASHES), HASHES), count)
+        return HASHES + following if following < HASHES else 0, members
 
-    def _scan_from(self, hashed: int, count: int) -> tuple[int, list[bytes]]:
+    def _ranges(self) -> MemberIndex | PackedMembers:
         table = self._table
         if table is None:
-            return scan_keys(self.members, hashed, count)
+            return PackedMembers(self._packed, i64(self._count))
         if table.index is None:
-            table.index = ScanIndex(table.members)
-        return table.index.scan(hashed, count)
+            table.index = MemberIndex(table.members)
+        return table.index
 
     def encoding(self, config: DataConfig) -> bytes:
         """What OBJECT ENCODING answers. Once converted upwards, a set stays so until it is created anew."""
