@@ -88,6 +88,8 @@ class Scheduler:
         """Of the groups that could be shared."""
         self._divisions: dict[Group, Division] = {}
         self._behind_fences: list[Member] = []
+        self.behind_indexes: list[Member] = []
+        """These requests wait for a search index, and start again at the next tick."""
         self._begun: dict[Group, None] = {}
         """The groups that the coordinator has, until their verdicts are taken."""
         self._operations: set[Operation] = set()
@@ -155,6 +157,9 @@ class Scheduler:
         for member in members:
             if member.is_live():
                 self._enter(member)
+        members, self.behind_indexes = self.behind_indexes, []
+        for member in members:
+            self._start(member)
 
     def postpone(self, delays_us: dict[int, int]) -> None:
         """Moves the deadlines of transactions as far as those of their requests have moved, by session id."""
@@ -367,6 +372,8 @@ class Scheduler:
             member.is_overdue = False
         if len(member.names) > PIPELINE_NAMES_MAX and request.step_end(0) < len(request.routes):
             self._split(member)
+        elif missing.is_building and missing.lacks_answers:  # a job builds it, whereas runs build an ordered index
+            self.behind_indexes.append(member)
         elif len(member.names) > NAMES_PER_TURN or missing.is_building:
             self.clients.defer(partial(self._start, member))
         else:

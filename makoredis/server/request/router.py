@@ -573,7 +573,8 @@ class Router:
 
     def is_waiting(self) -> bool:
         """Whether a client waits for something that needs ticks."""
-        return bool(self._later) or self.requests.is_asking() or self.scheduler.home_last.has_guests()
+        is_paused = len(self._later) > 0 or len(self.scheduler.behind_indexes) > 0
+        return is_paused or self.requests.is_asking() or self.scheduler.home_last.has_guests()
 
     def tick(self) -> None:
         later, self._later = self._later, []

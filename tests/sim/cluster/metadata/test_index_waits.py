@@ -3,6 +3,7 @@
 import pytest
 
 from makoredis.commands.search import engine
+from makoredis.server.crossshard.workspace import Scratch
 from tests.sim.cluster.world import World, replies
 
 COUNT = 300
@@ -90,3 +91,17 @@ def test_only_writers_of_documents_wait_for_an_index_that_stands_still(monkeypat
     world.run(1000)
     assert [replies(each) for each in writers] == [[1]] * 50
     assert world.ask(node, SEARCH) == [50]
+
+
+@pytest.mark.parametrize("mode", ["READWRITE", "READONLY"])
+def test_a_block_over_several_shards_retries_once_in_a_tick(monkeypatch, mode, run=Scratch.run):
+    world, runs = World(shards=3), []
+    with monkeypatch.context() as patch:
+        patch.setattr(engine.SearchEngine, "work", lambda *arguments: False)
+        world.ask(1, *writes(), CREATE)
+        patch.setattr(Scratch, "run", lambda *arguments: runs.append(run(*arguments)))
+        client = world.send(1, mode, "MULTI", SEARCH, "EXEC")
+        world.run(1000)
+    assert 2 < len(runs) < 5 + 1 / world.node(1).settings.tick_seconds
+    world.run(2000)
+    assert replies(client)[-1] == [[COUNT]]
