@@ -83,8 +83,7 @@ def disk_remains(process: Any) -> list[str]:
     """Returns what a quiet node still has of snapshots, and of the log that a checkpoint should have replaced."""
     keepers, bytes_max = process.node.keepers, process.settings.log_bytes_per_checkpoint
     checkpointers = [each for each in keepers.checkpointers() if not each.replica.is_volatile]
-    # After a crash between a checkpoint and its truncation, only the next checkpoint truncates the log.
-    ends = [(each.replica, each.saved_index if each.written_bytes else 0) for each in checkpointers]
+    ends = [(each.replica, each.saved_index) for each in checkpointers]
     replaced = [log_key(replica.shard, max(end, replica.log.base_index, 1) - 1) for replica, end in ends]
     found = {
         "a file of a snapshot": any(process.folder.glob(f"{RECEIVING_FILE}*")),

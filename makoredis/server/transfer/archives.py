@@ -544,7 +544,8 @@ class Archives:
 
     def tick(self) -> None:
         retention, now = self._retention, self._node.now()
-        if now < self._look_due or not (retention.holds or self._saved.holds or self._files.sizes):
+        is_first = not self._look_due  # a crash may have come between a checkpoint and the truncation of its log
+        if now < self._look_due or not (is_first or retention.holds or self._saved.holds or self._files.sizes):
             return
         self._look_due = now + LOOK_SECONDS
         committed_ts = self._committed_ts()
