@@ -182,9 +182,12 @@ class Fetching:
         """Whether a request that is alone runs when its locks are gone: it only reads, but they cover whole shards.
 
         An escalated one reads the local replicas, so it has to run under its locks even if it only reads. It commits
-        through the logs then, too: the lease that would confirm a read does not outlast a long run."""
-        needs = member.own_needs()
-        return not member.request.is_write and needs.walks is not None and not needs.is_escalated
+        through the logs then, too: the lease that would confirm a read does not outlast a long run.
+        One that reads definitions keeps its locks as well, or it could see newer ones than its keys."""
+        needs, request = member.own_needs(), member.request
+        if request.is_write or needs.walks is None or needs.is_escalated:
+            return False
+        return not any(route.reach is Reach.DEFINITIONS for route in request.routes)
 
     def expected_us(self, member: Member) -> int:
         """About how long a request holds its locks."""

@@ -1,15 +1,15 @@
 """Decides whether a request has to run on its client's node. The router and every attempt ask here."""
 
 from makoredis.base.levels import HOME_LAST
-from makoredis.server.lookup.reach import CENSUS, OPEN, OTHER, SCRIPT
-from makoredis.server.sessions.request import HOME, SHARED
+from makoredis.server.lookup.reach import CENSUS, OPEN, OTHER, SCRIPT, Reach
+from makoredis.server.sessions.request import HOME, SHARED, Request
 from makoredis.server.sessions.session import Session
 from makoredis.server.state.conditions import Conditions
 
 
 def needs_connection(conditions: Conditions, session: Session) -> bool:
     """Returns whether a session's request needs more than the caller that travels with it."""
-    if session.request.is_interleaved:
+    if session.request.is_interleaved or (session.request.kinds & OTHER and _needs_own_node(session.request)):
         return True
     if not session.request.kinds & (SCRIPT | OPEN):
         return False
@@ -20,3 +20,8 @@ def needs_connection(conditions: Conditions, session: Session) -> bool:
     # A declined script has often met a denial, which its own node logs. Leaders before 0.8.0 check only in these modes.
     is_bounded = session.request.mode in (SHARED, HOME) and not session.request.kinds & (OPEN | CENSUS | OTHER)
     return not is_bounded or conditions.node.levels.active < HOME_LAST
+
+
+def _needs_own_node(request: Request) -> bool:
+    """Returns whether a block only reads, and also reads definitions. Another node would take it for a write."""
+    return not request.is_write and any(route.reach is Reach.DEFINITIONS for route in request.routes)

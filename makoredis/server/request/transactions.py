@@ -4,6 +4,7 @@ The block's commands on keys, messages and definitions are one request. Its *own
 the server, run on the client's node in their place among the others: the loop calls back before each command. So a
 block with such a command before its last one on keys, or with a subscription, runs on this node: at the leader if that
 is here, else in a workspace. An own command cannot be rolled back, so it runs once, however often the request does.
+Reads of definitions are own commands only in a block that looks at no key, because both have to see one moment.
 
 A block with MAKO ONCE is never just refused for lack of room, or failed by a watched key: its client would conclude
 that it has had no effect, although an earlier copy may have committed. It is sent with conditions that cannot hold, so
@@ -152,7 +153,7 @@ class Transactions:
         self._check_guards(session, queued, conditions)
         if self.handlers.conditions.monitors.sessions:
             self._show(session, [*queued, (self.handlers.routes.by_name["EXEC"], session.last_command)])
-        block = _Block(self, session, queued, conditions)
+        block = _Block(self, session, queued, conditions, is_watched=len(watches) > 0)
         if session.tracking is not None:
             self.router.tracking.asks(session, [each for each in queued if each[0].is_on_keys()])
         if not block.places and not watches and not conditions:
@@ -191,7 +192,7 @@ class Transactions:
     def _replay(self, session: Session, queued: Queued, key: bytes, error: ClientError | None) -> None:
         """Answers a block from its record. Without one, the reply is the error, or else null."""
         session.request.clear()
-        block = _Block(self, session, queued, _never(key))
+        block = _Block(self, session, queued, _never(key), is_watched=False)
 
         def answered() -> None:
             if error is not None and block.outcome() in NULLS:
@@ -225,7 +226,9 @@ class Transactions:
 class _Block:
     """One EXEC, from its request to the array of its replies."""
 
-    def __init__(self, owner: Transactions, session: Session, queued: Queued, conditions: list[bytes]) -> None:
+    def __init__(
+        self, owner: Transactions, session: Session, queued: Queued, conditions: list[bytes], *, is_watched: bool
+    ) -> None:
         self.owner = owner
         self.session = session
         self.queued = queued
@@ -240,13 +243,12 @@ class _Block:
         self._done = 0
         """The own commands before this position have run."""
         self._caching = LateCaching(owner.router.tracking, session)
-        self._make_request(conditions)
+        self._make_request(conditions, is_watched)
 
-    def _make_request(self, conditions: list[bytes]) -> None:
+    def _make_request(self, conditions: list[bytes], is_watched: bool) -> None:
         owner, session, by_name = self.owner, self.session, self.owner.handlers.routes.by_name
-        on_definitions = [each for each, _ in self.queued if each.reach is Reach.DEFINITIONS]
-        has_definitions = any(is_routed(each, owner.node) for each in on_definitions)
-        keeps_definitions = len(on_definitions) > 0 and not self._may_change()
+        has_definitions = any(each.reach is Reach.DEFINITIONS for each, _ in self.queued)
+        has_definitions = has_definitions and (is_watched or len(conditions) > 0 or self._has_request())
         routes, commands = [by_name["MULTI"]], [[b"MULTI"]]
         seen: Client = session
         switches = {0: (session.database, session.protocol)}
@@ -263,8 +265,7 @@ class _Block:
                 needs_place = has_own
             else:
                 self._own[at] = None
-                is_fixed = keeps_definitions and route.reach is Reach.DEFINITIONS
-                has_own = has_own or not (is_fixed or route.name in _NEEDS_NO_PLACE)
+                has_own = has_own or route.name not in _NEEDS_NO_PLACE
                 subscribes = subscribes or route.name in _SUBSCRIBES
                 if route.name in _CHANGES_SESSION:
                     seen = _behind(seen, route, argv)
@@ -276,14 +277,19 @@ class _Block:
             last, words = owner.handlers.routes.conditional_exec, [CONDITIONAL_EXEC, *conditions]
             switches[len(routes)] = (session.database, seen.protocol)
         session.request.set_commands([*routes, last], [*commands, words])
+        if has_definitions and not any(map(self._may_change, session.request.routes)):
+            session.request.set_write(False)
         if self._own:
             session.request.set_mode(ALONE)
             session.request.set_switches(switches, logins)
         if has_own:
             session.request.interleave(self._before, needs_place or subscribes)
 
-    def _may_change(self) -> bool:
-        return any(route.may_change and is_routed(route, self.owner.node) for route, _ in self.queued)
+    def _has_request(self) -> bool:
+        return any(self._is_in_request(route, False) for route, _ in self.queued)
+
+    def _may_change(self, route: Route) -> bool:
+        return route.may_change and (route.reach is not Reach.DEFINITIONS or is_routed(route, self.owner.node))
 
     def _is_in_request(self, route: Route, has_definitions: bool) -> bool:
         if route.kind == GUARD or (has_definitions and route.reach is Reach.DEFINITIONS):

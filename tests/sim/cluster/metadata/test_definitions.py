@@ -88,3 +88,68 @@ def test_a_removed_node_calls_the_library_that_it_has_just_replaced() -> None:
     client.say(load(2), [b"FCALL", b"f", b"0"])
     world.until(lambda: len(replies(client)) == 4)
     assert replies(client) == ["one", 1, "one", 2]
+
+
+@pytest.mark.parametrize("shards", [1, 3])
+@pytest.mark.parametrize("lines", ["FT._LIST / GET a", "GET a / FT._LIST", "FT._LIST / DBSIZE", "INCR a / FT._LIST"])
+def test_a_block_reads_keys_and_definitions_at_one_moment(shards, lines):
+    world = World(shards=shards)
+    keeper, other, reader = world.node(1), world.node(2), world.node(3)
+    for group in range(shards + 1):
+        world.transfer(keeper if group else other, group)
+    world.run(1000)
+    world.slow[keeper.id, reader.id] = 150_000
+    block = world.send(reader.id, "MULTI", *lines.split(" / "), "EXEC")
+    world.run(20)
+    writer = world.send(other.id, "INCR a", "FT.CREATE i SCHEMA t TEXT")
+    world.run(3000)
+    names, value = replies(block)[-1][:: 1 if lines.startswith("FT") else -1]
+    is_first = replies(writer)[0] == 2 if "INCR" in lines else not value
+    assert replies(writer)[1] == "OK" and not (is_first and names)
+
+
+def test_a_watched_block_reads_definitions_while_its_keys_are_unchanged():
+    world = SpreadWorld()
+    world.transfer(world.node(2), 0)
+    world.run(1000)
+    block = world.send(1, "WATCH a")
+    world.run(100)
+    world.slow[3, 1] = 150_000
+    block.say([b"MULTI"], [b"FT._LIST"], [b"EXEC"])
+    world.run(20)
+    world.send(2, "INCR a", "FT.CREATE i SCHEMA t TEXT")
+    world.run(3000)
+    assert replies(block)[-1] in (None, [[]])
+
+
+@pytest.mark.parametrize("shards", [1, 3])
+@pytest.mark.parametrize("leads", [False, True])
+def test_a_block_that_reads_definitions_logs_nothing(shards, leads):
+    world = World(shards=shards)
+    node, load = world.member(leads=leads).id, ["FUNCTION", "LOAD", LIBRARY % 1]
+    world.ask(node, "SET a 1", "FT.CREATE i SCHEMA t TEXT", load, "ACL SETUSER few on nopass ~* +@all")
+    world.run(3000)
+    before, libraries = [each.last_index for each in logs(world)], world.ask(node, "FUNCTION LIST")
+    for start in ([], ["READONLY"], ["WATCH b"], ["CLIENT TRACKING ON"], ["AUTH few any"]):
+        reply = world.ask(node, *start, "MULTI", "FT._LIST", "GET a", "SELECT 1", "FUNCTION LIST", "DBSIZE", "EXEC")
+        assert reply == [["i"], "1", "OK", libraries, 0]
+    assert world.ask(node, "WATCH a", "MULTI", "FT._LIST", "EXEC") == [["i"]]
+    assert world.ask(node, "MULTI", "FT._LIST", "EXEC NX b") == [["i"]]
+    world.run(1500)
+    assert [each.last_index for each in logs(world)] == before
+
+
+def logs(world):
+    return [each.log for each in world.node(1).node.shards.replicas.values()]
+
+
+def test_a_block_reads_definitions_when_its_other_commands_are_denied():
+    world = SpreadWorld()
+    world.ask(1, "FT.CREATE i SCHEMA t TEXT", "ACL SETUSER few on nopass ~* +@all")
+    clients = [world.send(node, "AUTH few any", "MULTI", "FT._LIST", "GET a") for node in NODES]
+    world.run(100)
+    world.ask(1, "ACL SETUSER few -get")
+    for client in clients:
+        client.say([b"EXEC"])
+    world.run(500)
+    assert all(names == ["i"] and "NOPERM" in str(error) for names, error in (replies(each)[-1] for each in clients))
