@@ -23,7 +23,6 @@ from makoredis.commands.databases import flushed_definitions
 from makoredis.commands.scan import SCAN_TAKES
 from makoredis.commands.scan_options import parse_scan_options
 from makoredis.commands.search.definitions import options_of_drop, what_to_drop
-from makoredis.commands.search.engine import engine_of
 from makoredis.commands.search.questions import QUESTIONS, Asker, index_asked, with_dialect
 from makoredis.commands.time_series.selections import SELECTIONS
 from makoredis.data.effects import DeleteDefinition, Effect
@@ -202,7 +201,7 @@ class AllKeys:
         self.answer(session, route, argv, reply, max([part.micros for part in parts], default=0))
 
     def _asker(self, session: Session) -> Asker:
-        return Asker(session.protocol, self.clock.now_ms, engine_of(self.node.definitions()).kept)
+        return Asker(session.protocol, self.clock.now_ms, self.node.definitions().cursors, set())
 
     def answer(self, session: Session, route: Route, argv: list[bytes], reply: Any, micros: int) -> None:
         """Sends a reply, or a ClientError. Counts the slowest shard's time: they all work at once."""

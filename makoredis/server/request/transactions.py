@@ -242,6 +242,10 @@ class _Block:
         """This is the time of the commands that have been counted."""
         self._done = 0
         """The own commands before this position have run."""
+        self._has_guards = self._may_drop_index = False
+        for route, _ in queued:
+            self._has_guards |= route.kind == GUARD
+            self._may_drop_index |= route.is_write and route.reach in (Reach.DEFINITIONS, Reach.EVERYTHING)
         self._caching = LateCaching(owner.router.tracking, session)
         self._make_request(conditions, is_watched)
 
@@ -265,7 +269,7 @@ class _Block:
                 needs_place = has_own
             else:
                 self._own[at] = None
-                has_own = has_own or route.name not in _NEEDS_NO_PLACE
+                has_own = has_own or self._needs_place(route)
                 subscribes = subscribes or route.name in _SUBSCRIBES
                 if route.name in _CHANGES_SESSION:
                     seen = _behind(seen, route, argv)
@@ -291,9 +295,14 @@ class _Block:
     def _may_change(self, route: Route) -> bool:
         return route.may_change and (route.reach is not Reach.DEFINITIONS or is_routed(route, self.owner.node))
 
+    def _needs_place(self, route: Route) -> bool:
+        return self._may_drop_index if route.name == "FT.CURSOR" else route.name not in _NEEDS_NO_PLACE
+
     def _is_in_request(self, route: Route, has_definitions: bool) -> bool:
         if route.kind == GUARD or (has_definitions and route.reach is Reach.DEFINITIONS):
             return True
+        if route.name == "FT.CURSOR":  # its rows are read once, so it is an own command wherever there can be one
+            return self._has_guards or not self.owner.node.is_member()
         return is_routed(route, self.owner.node)
 
     def _before(self, at: int, ts: int) -> None:
