@@ -390,6 +390,13 @@ class Callers:
             )
         if hello.cluster != own.cluster:
             raise _BadPeer(f"node {hello.node} belongs to cluster '{hello.cluster}', not '{own.cluster}'")
+        if bool(hello.secret) != bool(own.secret):
+            keeper, other = (hello.node, own.node) if hello.secret else (own.node, hello.node)
+            raise _BadPeer(
+                f"node {keeper} has a secret and node {other} has none; set the same masterauth on all nodes. A "
+                "cluster that was started without a file, also by --alone, has generated its secret: remove a node "
+                "that was added by a file, and start it on an empty directory with --join HOST:PORT instead"
+            )
         if not compare_digest(hello.secret, own.secret):
             raise _BadPeer(f"node {hello.node} has a different masterauth; set the same secret on all nodes")
         if hello.founding and own.founding not in (0, hello.founding) and self._is_first_start(hello):

@@ -100,3 +100,24 @@ def test_a_copy_becomes_a_cluster_beside_its_original(tmp_path: Path) -> None:
         copy.start("--alone", "--peer-port", str(free_ports(1)[0])).ready()
         assert wait_for(lambda: copy.client().set("copied", 1), "a write")
         assert [node.client().get("copied") for node in (first, second, third)] == [None] * 3
+
+
+def test_a_node_from_a_file_is_told_how_to_join_a_survivor(tmp_path: Path) -> None:
+    with Cluster(tmp_path, disk_ballast_bytes=0).start() as cluster, Commands(tmp_path) as commands:
+        assert cluster[1].client().set("key", "old")
+        cluster.wait_equal()
+        for node in cluster.nodes:
+            node.kill()
+        survivor = commands.new()
+        survivor.data = cluster[3].data
+        survivor.start("--alone").ready()  # without its file, so it gets a secret
+        added = cluster.add_node()
+        place = f"127.0.0.1:{added.peer_port}"
+        wait_for(lambda: survivor.client().execute_command("MAKO", "ADD", 4, place), "the change is accepted")
+        for node in (survivor, added):
+            wait_for(lambda node=node: "refused a peer" in node.output(), "the refusal")
+            assert "with --join HOST:PORT" in node.output() and "different masterauth" not in node.output()
+        added.kill()
+        assert main(["--port", str(survivor.port), "remove", "4"]) == 0
+        joined = commands.new().start("--join", survivor.address).ready()
+        assert wait_for(lambda: joined.client().get("key"), "the advice works") == b"old"
