@@ -335,6 +335,7 @@ class Fetching:
             needs.missing = own if own else None
         needs.seconds = self.node.now() - began
         if needs.seconds > self.node.settings.tick_seconds:
+            member.may_join = False  # only a transaction of its own gets the time that it needs
             self.node.keep_alive()
         if self.scripting.kill_count > kill_count:
             needs.is_killed = sum([not route.kind & (MULTI | EXEC) for route in request.routes]) == 1

@@ -294,7 +294,7 @@ class Coordinator:
         attempt = self._combining
         if attempt is None or now_us <= self.now_us:
             return []
-        attempt.plan.give_up_us += 2 * (now_us - self.now_us)
+        self.timeouts.note_silence(attempt.plan, now_us - self.now_us)
         self.now_us = now_us
         if now_us < attempt.resend_us:
             return []

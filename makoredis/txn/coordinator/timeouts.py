@@ -64,6 +64,12 @@ class Timeouts:
         plan = attempt.plan
         plan.patience_us = max(plan.patience_us, min(2 * (now_us - attempt.started_ts), PATIENCE_MAX_US))
 
+    def note_silence(self, plan: Plan, silent_us: int) -> None:
+        """A run has not renewed its locks for so long. If a shard has ended its epoch for that, a retry needs more."""
+        plan.give_up_us += 2 * silent_us
+        if silent_us > self.prepare_timeout_us:
+            plan.patience_us = max(plan.patience_us, min(2 * silent_us, PATIENCE_MAX_US))
+
     def note_abort(self, attempt: Attempt, now_us: int) -> None:
         """A participant that misses the abort of a patient attempt would keep its locks for all of that patience."""
         plan = attempt.plan

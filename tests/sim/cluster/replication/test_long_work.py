@@ -5,6 +5,9 @@ from dataclasses import replace
 import pytest
 
 from makoredis.base.levels import KEEPALIVES
+from makoredis.server.crossshard import fetching
+from makoredis.server.crossshard.workspace import Scratch
+from tests.sim.cluster.spread import SpreadWorld
 from tests.sim.cluster.world import MS, World, replies
 
 
@@ -75,3 +78,22 @@ def test_a_peer_of_an_earlier_release_gets_no_keepalives():
         process.start()
     world.run(3000)
     assert [set(process.node.keepalives._sockets) for process in world.up()] == [{2}, {1}, set()]
+
+
+@pytest.mark.parametrize("is_escalated", [False, True])
+def test_a_long_command_over_several_shards_ends(monkeypatch, is_escalated, run=Scratch.run):
+    """A single command cannot renew its locks, so the other leaders end their epochs meanwhile."""
+    monkeypatch.setattr(fetching, "RUNS_MAX", 0 if is_escalated else fetching.RUNS_MAX)
+    world, runs = SpreadWorld(), []
+    world.ask(1, "SADD c member")
+
+    def run_slowly(*arguments, process=world.node(1)):
+        runs.append(run(*arguments))
+        process.node.keepalives.watch(world.clock.now + 2000 * MS)
+        process.pause_within_turn(2000 * MS)
+        process.before_read()
+
+    monkeypatch.setattr(Scratch, "run", run_slowly)
+    client = world.send(1, "SUNIONSTORE b c")
+    world.until(lambda: replies(client))
+    assert replies(client) == [1] and len(runs) <= 3  # the return of a leadership costs one more
