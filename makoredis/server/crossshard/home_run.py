@@ -126,11 +126,13 @@ class HomeRun:
 
     def _run_one(self, guest: Guest, scratch: Scratch, keys: HomeKeys) -> None:
         request, missing, is_void = guest.request, scratch.missing, True
-        keys.is_crossed = False
+        keys.is_crossed, now = False, self.fetching.node.now
+        latest = now() + self.participant.resolve_after_us / 1e6
         self.scripting.hold()
         try:
             scratch.run(request, None)
-            is_void = bool(missing) or keys.is_crossed or not request.count
+            is_late = len(self.loan.lenders) > 0 and now() > latest  # they may have given up, as in every retry
+            is_void = bool(missing) or keys.is_crossed or not request.count or is_late
         except Fatal:
             raise
         except Exception:  # noqa: BLE001 - a request ends here, and its node runs into the same

@@ -87,7 +87,8 @@ def test_a_long_command_over_several_shards_ends(monkeypatch, is_escalated, run=
     world, runs = SpreadWorld(), []
     world.ask(1, "SADD c member")
 
-    def run_slowly(*arguments, process=world.node(1)):
+    def run_slowly(*arguments):
+        process = world.node(1)
         runs.append(run(*arguments))
         process.node.keepalives.watch(world.clock.now + 2000 * MS)
         process.pause_within_turn(2000 * MS)

@@ -456,3 +456,19 @@ def test_a_broken_rule_is_noticed(name, monkeypatch):
     monkeypatch.setattr(*mutation)
     with pytest.raises(AssertionError, match=problem):
         story(HotWorld())
+
+
+@pytest.mark.parametrize("node", [HOME, THIRD])
+def test_a_script_with_a_long_command_ends(monkeypatch, node, run=Scratch.run):
+    """A single command cannot renew the lender's locks."""
+    world, runs = HotWorld(), []
+
+    def run_slowly(scratch, *arguments):
+        runs.append(run(scratch, *arguments))
+        process = next(each for each in world.up() if each.node is scratch.node)
+        process.node.keepalives.watch(world.clock.now + 2000 * MS)
+        process.pause_within_turn(2000 * MS)
+        process.before_read()
+
+    monkeypatch.setattr(Scratch, "run", run_slowly)
+    assert world.answer(world.send(node, script("b", "c"))) == 1 and len(runs) <= 4
