@@ -15,7 +15,6 @@ from makoredis.commands.registry import command
 from makoredis.commands.scan_options import ScanOptions, parse_cursor, parse_scan_options
 from makoredis.data.access import Access
 from makoredis.data.keyspace import Slot, kind_of
-from makoredis.data.sampling import random_place
 from makoredis.data.values import TYPE_NAMES
 from makoredis.data.values.scan_dict import ScanDict
 
@@ -115,7 +114,7 @@ def randomkey(access: Access) -> bytes | None:
     for _ in range(_RANDOM_TRIES if access.is_replica else database.size):
         if not database.size:
             break
-        key = database.key_at(random_place(access.rng, database.size))
+        key = database.random_key(access.rng)
         if access.is_live(key):
             return key
     return None

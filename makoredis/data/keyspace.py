@@ -560,8 +560,7 @@ class Database:
             return list(self.keys())
         found: dict[bytes, None] = {}
         while len(found) < count:
-            slot, position = self.slots.locate(random_place(rng, self._size))
-            found[next(islice(slot, position, None)) if isinstance(slot, dict) else slot.random_key(rng)] = None
+            found[self.random_key(rng)] = None
         return list(found)
 
     def sample_volatile(self, rng: Random, count: int) -> list[bytes]:
@@ -582,10 +581,10 @@ class Database:
         """The first slot from `start` on that holds keys; SLOT_COUNT if there is none."""
         return self.slots.first_used(start)
 
-    def key_at(self, position: int) -> bytes:
-        """The key at a position below `size`, when all are counted in slot order."""
-        slot, position = self.slots.locate(position)
-        return next(islice(iter(slot), position, None))
+    def random_key(self, rng: Random) -> bytes:
+        """Returns one of the keys, each with the same chance. The database must not be empty."""
+        slot, position = self.slots.locate(random_place(rng, self._size))
+        return next(islice(slot, position, None)) if isinstance(slot, dict) else slot.random_key(rng)
 
     def keys(self) -> Iterator[bytes]:
         """All keys in slot order, including those past their deadline."""

@@ -8,6 +8,7 @@ on and says what else it wants; everything else raises `Undeclared`.
 """
 
 from collections.abc import Iterator
+from random import Random
 
 from makoredis.base.errors import BadValue
 from makoredis.data.keyspace import Database
@@ -107,7 +108,7 @@ class Part(Database):
     def keys(self) -> Iterator[bytes]:
         raise self.lacks_names()
 
-    def key_at(self, position: int) -> bytes:
+    def random_key(self, rng: Random) -> bytes:
         raise self.lacks_names()
 
     def first_slot_used(self, start: int) -> int:

@@ -148,6 +148,14 @@ def test_random_key_is_fair() -> None:
     assert min(counts.values()) > 350 and max(counts.values()) < 650
 
 
+def test_random_key_is_fair_in_a_crowded_slot() -> None:
+    crowded, others = ([pattern % number for number in range(1500)] for pattern in (b"{tag}%d", b"%d"))
+    access = _access(crowded + others)
+    picks = [randomkey(access) for _ in range(45_000)]
+    assert {*picks} == {*crowded, *others}
+    assert 22_000 < sum(key.startswith(b"{") for key in picks) < 23_000
+
+
 def test_random_key_skips_expired_ones() -> None:
     access = _access([b"a", b"b", b"c"])
     for name in (b"a", b"b"):

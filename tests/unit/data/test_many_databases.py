@@ -82,7 +82,8 @@ def test_slots_answer_the_same_while_they_are_few_and_many():
             assert listed == list(dense.keys()) and len(listed) == sparse.size
             assert sparse.slots.used_numbers() == sorted(set(map(slot_of, listed)))
             assert sparse.first_slot_used(start) == dense.first_slot_used(start)
-            assert sparse.key_at(start % len(listed)) == listed[start % len(listed)]
+            slot, position = sparse.slots.locate(start % len(listed))
+            assert list(slot)[position] == listed[start % len(listed)]
     assert sparse.counts() == (0, 0) and sparse.first_slot_used(0) == SLOT_COUNT and not sparse.slots._slots
 
 
