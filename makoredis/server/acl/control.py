@@ -119,30 +119,34 @@ class AccessControl:
         self._close_connections(session, user)
         return True
 
+    def _sessions_of(self, user: User) -> list[Session]:
+        if user is not self.default and not user.was_used:
+            return []
+        return [session for session in self.clients.by_id.values() if session.user is user]
+
     def _refresh_sessions(self, user: User) -> None:
-        for session in self.clients.by_id.values():
-            if session.user is user:
-                is_tolerated = user is self.default and self.is_open()
-                otherwise = Login.TOLERATED if is_tolerated else Login.NONE
-                session.log_in(user, Login.DONE if session.login is Login.DONE else otherwise)
-        self.on_change(user)
+        sessions = self._sessions_of(user)
+        otherwise = Login.TOLERATED if user is self.default and self.is_open() else Login.NONE
+        for session in sessions:
+            session.log_in(user, Login.DONE if session.login is Login.DONE else otherwise)
+        if sessions:
+            self.on_change(user)
 
     def _close_connections(self, present: Session | None, user: User) -> None:
-        for session in list(self.clients.by_id.values()):
-            if session.user is user:
-                # The others keep their user, for a request that is still on its way.
-                session.log_in(self.default if session is present else user, Login.NONE)
-                if session is present:
-                    self.clients.hang_up(session, "its user was deleted")
-                else:
-                    self.clients.close(session, "its user was deleted")
+        for session in self._sessions_of(user):
+            # The others keep their user, for a request that is still on its way.
+            session.log_in(self.default if session is present else user, Login.NONE)
+            if session is present:
+                self.clients.hang_up(session, "its user was deleted")
+            else:
+                self.clients.close(session, "its user was deleted")
 
     def _close_listeners(self, user: User, changed: User) -> None:
         """Closes connections that listen to what their user may not hear any more."""
         if any(selector.allows_all_channels for selector in changed.selectors):
             return
-        for session in list(self.clients.by_id.values()):
-            if session.user is user and not _may_listen(changed, session):
+        for session in self._sessions_of(user):
+            if not _may_listen(changed, session):
                 self.clients.close(session, "its user lost access to a subscribed channel")
 
     # -- files

@@ -136,6 +136,7 @@ class Client:
 
     def log_in(self, user: User, login: Login) -> None:
         """Takes a user, or notes that the rights of its user have changed."""
+        user.was_used = True
         self.act_for(Caller(user, self.id, self.caller.no_touch), login)
 
     def set_no_touch(self, no_touch: bool) -> None:

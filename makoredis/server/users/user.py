@@ -51,6 +51,8 @@ class User:
         self.sanitizes = True
         self.selectors = [Selector(allows_all_channels=allows_all_channels)]
         self.is_unrestricted = False
+        self.was_used = False
+        """Whether a client has ever logged in as this user. Until then a change concerns no connection."""
         self._permissions: tuple[bytes, ...] = ()
 
     def take_over(self, other: "User") -> None:
