@@ -44,11 +44,16 @@ def find_definition(catalog: Mapping[bytes, bytes], name: bytes) -> Definition:
     content = catalog.get(index_entry(name))
     if content is not None:
         return decode_definition(content)
-    likely = {entry: content for entry, content in catalog.items() if name in content}
-    found = next((each for each in definitions(likely) if name in each.aliases), None)
+    found = find_alias(catalog, name)
     if found is None:
         raise ClientError(f"{printable(name)}: no such index")
     return found
+
+
+def find_alias(catalog: Mapping[bytes, bytes], alias: bytes) -> Definition | None:
+    """Returns the index that has an alias. Only definitions that contain its bytes are decoded."""
+    likely = {entry: content for entry, content in catalog.items() if alias in content}
+    return next((each for each in definitions(likely) if alias in each.aliases), None)
 
 
 def dictionary(catalog: Mapping[bytes, bytes], name: bytes) -> list[bytes]:

@@ -16,7 +16,7 @@ from makoredis.commands.search.definition_arguments import parse_definition, wit
 from makoredis.commands.search.engine import engine_of, index_of
 from makoredis.commands.search.words import Words
 from makoredis.data.access import Access
-from makoredis.search.catalog import definitions, find_definition
+from makoredis.search.catalog import definitions, find_alias, find_definition, index_entry
 from makoredis.search.definition import Definition, decode_definition
 from resp.replies import OK, SetReply, Simple
 
@@ -160,12 +160,12 @@ def _named(access: Access, name: bytes) -> Definition:
 
 def is_index(access: Access, name: bytes) -> bool:
     """Whether an index has that very name."""
-    return any(each.name == name for each in definitions(access.space.catalog))
+    return index_entry(name) in access.space.catalog
 
 
 def owner_of(access: Access, alias: bytes) -> Definition | None:
     """The index that has an alias."""
-    return next((each for each in definitions(access.space.catalog) if alias in each.aliases), None)
+    return find_alias(access.space.catalog, alias)
 
 
 def _with_aliases(definition: Definition, aliases: list[bytes]) -> Definition:

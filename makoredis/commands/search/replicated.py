@@ -8,13 +8,12 @@ from makoredis.commands.registry import command
 from makoredis.commands.search import definitions as usual
 from makoredis.commands.search.catalog import definition_of, delete_definition
 from makoredis.data.access import Access
-from makoredis.search.catalog import definitions
 from resp.replies import OK, Simple
 
 
 def _is_index(access: Access, name: bytes) -> bool:
     """Whether an index has that name or alias."""
-    return any(name == each.name or name in each.aliases for each in definitions(access.space.catalog))
+    return usual.is_index(access, name) or usual.owner_of(access, name) is not None
 
 
 @command("FT._CREATEIFNX", "Creates an index if there is none of that name.")

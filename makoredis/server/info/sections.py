@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING
 from makoredis.base.ids import ShardId
 from makoredis.base.latencies import percentile
 from makoredis.commands.lua.acceleration import installed_accelerator
-from makoredis.search.catalog import definitions
+from makoredis.search.catalog import is_index_entry
 from makoredis.server.info.cluster import mako, raft, replication
 from makoredis.server.info.shards import Lines
 from makoredis.server.memory.meter import STARTUP_BYTES, resident_bytes
@@ -324,7 +324,7 @@ def _modules(server: "Server") -> Lines:
 
 
 def _search(server: "Server") -> Lines:
-    return {"search_number_of_indexes": sum(1 for _ in definitions(server.node.definitions().catalog))}
+    return {"search_number_of_indexes": sum(map(is_index_entry, server.node.definitions().catalog))}
 
 
 def _commandstats(server: "Server") -> Lines:

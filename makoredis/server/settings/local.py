@@ -6,7 +6,9 @@ metadata group's log is applied, and with durability `memory`.
 """
 
 from collections.abc import Callable, Iterable
+from itertools import compress, repeat
 from math import inf
+from operator import ne
 from pathlib import Path
 from zlib import crc32
 
@@ -32,6 +34,7 @@ from makoredis.server.settings.model import (
     Entries,
     Settings,
     Source,
+    Value,
     digest,
     edited,
     is_open,
@@ -79,6 +82,8 @@ class LocalSettings:
         self.failure = ""
         """Why the file could not be written; empty if it is current."""
         self._digests: dict[bytes, bytes] = {}
+        self._sorted_users: list[bytes] | None = None
+        """These are the users' keys in `_digests`, or None if those have changed."""
         self._left_out: dict[bytes, bytes] = {}
         self._in_force: Entries = {}
         self._saved: dict[bytes, bytes] = {}
@@ -95,6 +100,7 @@ class LocalSettings:
         named = self._acl.start()
         self.stated = self.parameters(self._config.stated) | self.users(named)
         self._digests = {key: digest(value) for key, value in self.stated.items()}
+        self._sorted_users = None
         stored = _read(self._path)
         known = stored or Stored(Settings())
         self._audit(sorted({key for key, _ in known.stated.items() ^ self._digests.items()}))
@@ -139,7 +145,9 @@ class LocalSettings:
 
     def _file_users(self) -> list[bytes]:
         """The default user cannot be deleted."""
-        return sorted(key for key in self._digests if key.startswith(USER) and key != DEFAULT_USER)
+        if self._sorted_users is None:
+            self._sorted_users = sorted(key for key in self._digests if key.startswith(USER) and key != DEFAULT_USER)
+        return self._sorted_users
 
     def list_file_users(self) -> None:
         """Tells the cluster which users this node's files have, unless it knows. It remembers only their deletion."""
@@ -167,16 +175,14 @@ class LocalSettings:
         self.pending = [edit for edit in self.pending if edit.number > self.committed.applied.get(own, 0)]
         settings = edited(self.committed, own, [edit for edit in self.pending if edit.seen_version is None])
         self._delete_replaced_users(settings)
-        entries = dict(settings.entries)
+        entries, before = dict(settings.entries), self._in_force
         parameters: dict[str, str] = {}
-        for key, value in entries.items():
-            if key in self._in_force and self._in_force[key] == value:
-                continue
+        for key, value in _differing(entries, before):
             if key.startswith(USER):
                 self._acl.put_user(key.removeprefix(USER), value)
             elif value is not None and key.decode() in SHARED_PARAMETERS:
                 parameters[key.decode()] = value[0].decode("utf-8", "surrogateescape")
-        for key in self._in_force.keys() - entries.keys():
+        for key in before.keys() - entries.keys():
             if key.startswith(USER) and key != DEFAULT_USER:
                 self._acl.put_user(key.removeprefix(USER), None)
         mark, self._in_force = self.standby_mark(), entries
@@ -236,13 +242,14 @@ class LocalSettings:
             self._digests = {key: known for key, known in self._digests.items() if not key.startswith(USER)}
             self.stated = {key: old for key, old in self.stated.items() if entries.get(key) or not key.startswith(USER)}
         self._digests |= {key: digest(value) for key, value in entries.items() if value is not None}
+        self._sorted_users = None
 
     def adopt(self, settings: Settings, *, is_repair: bool = False) -> bool:
         """Takes over committed settings if they are newer, or for a repair as new. Returns whether they are."""
         if settings.version + is_repair <= self.committed.version:
             return False
         # The cluster has forgotten these deletions before it heard of this node's files.
-        revived = [key for key in self._file_users() if key in self.committed.entries and key not in settings.entries]
+        revived = sorted((self.committed.entries.keys() - settings.entries.keys()).intersection(self._file_users()))
         self.committed = settings
         if revived:
             listing = Edit(b"", self._file_users(), source=Source.FILE_USERS)
@@ -283,6 +290,11 @@ class LocalSettings:
             self.failure = error.strerror or str(error)
         else:
             self.failure = ""
+
+
+def _differing(entries: Entries, before: Entries) -> list[tuple[bytes, Value]]:
+    """Returns the entries that are new or changed, without a step of Python for each of the others."""
+    return list(compress(entries.items(), map(ne, entries.values(), map(before.get, entries, repeat(())))))
 
 
 def _read(path: Path) -> Stored | None:

@@ -4,6 +4,7 @@ from collections.abc import Callable, Collection, Iterable
 from contextlib import suppress
 from enum import IntEnum
 from hashlib import sha256
+from itertools import filterfalse, repeat
 
 from makoredis.base.levels import CLIENT_MEMORY, SHOWN_CLUSTER
 from makoredis.base.record import Wire, changed, field, wire_decoder, wire_encode
@@ -144,10 +145,14 @@ def _creates_user(entries: Entries, edit: Edit) -> bool:
 def pruned(settings: Settings, nodes: Collection[int]) -> Settings:
     """Without what it says of other nodes, and without the deleted users that no file of these would bring back."""
     file_users = {node: keys for node, keys in settings.file_users.items() if keys and node in nodes}
-    in_files = {key for keys in file_users.values() for key in keys}
-    entries = {key: value for key, value in settings.entries.items() if value is not None or key in in_files}
-    kept = {*in_files, *entries, DEFAULT_USER, *(CREATED + key for key in entries)}
-    saved = {key: known for key, known in settings.saved.items() if key in kept or not key.startswith((USER, CREATED))}
+    in_files, entries = set[bytes]().union(*file_users.values()), settings.entries
+    if None in entries.values():
+        entries = {key: value for key, value in entries.items() if value is not None or key in in_files}
+    saved = dict(settings.saved)
+    for key in filterfalse(entries.__contains__, map(bytes.removeprefix, settings.saved, repeat(CREATED))):
+        saved.pop(CREATED + key, None)
+        if key.startswith(USER) and key not in in_files and key != DEFAULT_USER:
+            saved.pop(key, None)
     applied = {node: number for node, number in settings.applied.items() if node in nodes}
     return changed(settings, entries=entries, applied=applied, saved=saved, file_users=file_users)
 

@@ -97,6 +97,8 @@ class SharedSettings:
         """At the leader."""
         self._checked: tuple[object, Settings | None, bool] = (None, None, False)
         """The logged value and the file's settings that were last compared, and whether they differ."""
+        self._last_decoded = (b"", Settings())
+        """Each version arrives several times, in messages and in the log. It is decoded once."""
         self._proven: dict[NodeId, tuple[int, int]] = {}
         """Without leases: the incarnation of each node for which this leader has committed a version, and the term."""
 
@@ -225,7 +227,7 @@ class SharedSettings:
             self._inbox[sender] = message
         else:
             if message.encoded:
-                self.local.adopt(decode_settings(message.encoded))
+                self.local.adopt(self._decoded(message.encoded))
             if message.incarnation == self._node.incarnation and message.number > self.answered:
                 if self._is_starting:
                     self._is_starting = False
@@ -242,13 +244,18 @@ class SharedSettings:
         if peer == self._node.shards.leaders.of(METADATA)[0]:
             self.ask()
 
+    def _decoded(self, encoded: bytes) -> Settings:
+        if encoded != self._last_decoded[0]:
+            self._last_decoded = encoded, decode_settings(encoded)
+        return self._last_decoded[1]
+
     # -- the leader
 
     def _logged(self) -> Settings:
         """Returns the settings in the metadata group's replica here; none if they cannot be decoded."""
         with suppress(BadValue, ValueError):
             value = self._node.shards.definitions.local[METADATA].space.by_id[0].get(KEY)
-            return decode_settings(value) if isinstance(value, bytes) else Settings()
+            return self._decoded(value) if isinstance(value, bytes) else Settings()
         return Settings()
 
     def _has_two_versions(self) -> bool:
@@ -299,6 +306,7 @@ class SharedSettings:
     def _write(self, participant: Participant, settings: Settings) -> None:
         access = participant.in_place.access
         access.is_replica = False
-        access.apply(SetString(0, KEY, wire_encode(settings)))
+        self._last_decoded = wire_encode(settings), settings
+        access.apply(SetString(0, KEY, self._last_decoded[0]))
         participant.in_place.commit([(0, KEY)])
         self._clients.defer(nothing)  # the next turn proposes it
