@@ -20,7 +20,7 @@ from itertools import count, islice, takewhile
 from math import inf
 from typing import NamedTuple
 
-from tests.sim.cluster import bystanders, traffic, waits
+from tests.sim.cluster import bystanders, traffic, visitors, waits
 from tests.sim.cluster.system import IS_COMPILED, System
 from tests.sim.compiled import use_sources
 from tests.sim.marks import all_marks, recording
@@ -34,6 +34,7 @@ from tests.swarm.run import WORKLOADS
 
 BOUNDS = {"bystanders": bystanders.AnySeed, "waits": waits.Waits, "overload": waits.Overload, "work": work.Scene}
 BOUNDS |= {"traffic": traffic.Traffic, "sequences": waits.Sequences, "roamers": bystanders.Roamers}
+BOUNDS |= {"visitors": visitors.Visitors}
 """Each of these takes a seed and a number of shards, and has `run`, `story` and `clock`."""
 KINDS = ("swarm", "model", "cluster", *BOUNDS)
 SWARM_WEIGHT = 2 * (len(KINDS) - 1)

@@ -145,11 +145,13 @@ class _Maker(Commands):
         return made
 
     def variants(self, line: str, key: bytes) -> Iterator[Words]:
-        """Yields each command that a line can become, if it can name a key."""
+        """Yields each command that a line can become, if it can name a key: once before other keys, and once behind."""
         for name, self.has_many in product(names_in(line), {False, bool(re.search("<count>|<index>", line))}):
             self._tastes = {}
             tries = (self.expand(line.removeprefix("+ "), 1) for _ in range(200))
-            yield from islice((each for each in tries if name_of(each) == name and (not key or key in each)), 1)
+            found = [*islice((each for each in tries if name_of(each) == name and (not key or key in each)), 30)]
+            ends = [(keys[0] == key, keys[-1] == key) for keys in (TABLE[name].keys(each) or [b""] for each in found)]
+            yield from [found[ends.index(each)] for each in ((True, False), (False, True)) if each in ends] or found[:1]
         self.has_many = False
 
 

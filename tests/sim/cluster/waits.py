@@ -245,7 +245,9 @@ class Waits:
         shards = [each for each in self.shards if not (group.is_apart and world.leader(each) is victim)] or [1]
         keys = [[f"{{{tags[each]}}}{group.is_apart:d}-{at}" for at in range(group.keys)] for each in shards]
         for key in (key for each in keys for key in each) if "list" in KINDS.get(group.kind, "") else ():
-            world.ask(1, f"RPUSH {key}list" + " 1" * 100)
+            filler = world.send(1, f"RPUSH {key}list" + " 1" * 100)
+            world.until(lambda filler=filler: filler.replies)
+            filler.close()
         avoids_victim, new = group.is_apart or group.kind in ("queue", "timed"), CLIENTS.get(group.kind, Client)
         nodes = [each for each in world.up() if each is not victim or not avoids_victim]
         clients = [new(self, self.rng.choice(nodes), group, keys, pause_us) for _ in range(group.size)]
