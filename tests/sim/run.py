@@ -4,7 +4,7 @@ By default it runs fresh seeds for 30 minutes. The random test (`swarm`, see tes
 time, and the kinds with checkers of their own (tests/sim/README.md) share the rest. A preset is the random test with
 some rows fixed.
 Says how to repeat what fails, and which rare branches no run has reached.
-Consensus alone has `tests.sim.consensus.run`.
+`tests.sim.consensus.run` prints the steps of a seed of consensus alone.
 """
 
 import argparse
@@ -20,10 +20,13 @@ from itertools import count, islice, takewhile
 from math import inf
 from typing import NamedTuple
 
-from tests.sim.cluster import bystanders, traffic, visitors, waits
+from makoredis.consensus.core import ElectionRule
+from tests.sim.cluster import bystanders, sequences, traffic, visitors, waits
 from tests.sim.cluster.system import IS_COMPILED, System
 from tests.sim.compiled import use_sources
+from tests.sim.consensus.chaos import Chaos
 from tests.sim.marks import all_marks, recording
+from tests.sim.txn.mutations import FOCUS, focus_of
 from tests.sim.txn.run import Simulation
 from tests.swarm import hunt, work
 from tests.swarm.commands import SECTIONS
@@ -33,10 +36,11 @@ from tests.swarm.plan import EVENTS
 from tests.swarm.run import WORKLOADS
 
 BOUNDS = {"bystanders": bystanders.AnySeed, "waits": waits.Waits, "overload": waits.Overload, "work": work.Scene}
-BOUNDS |= {"traffic": traffic.Traffic, "sequences": waits.Sequences, "roamers": bystanders.Roamers}
+BOUNDS |= {"traffic": traffic.Traffic, "sequences": sequences.Sequences, "roamers": bystanders.Roamers}
 BOUNDS |= {"visitors": visitors.Visitors}
 """Each of these takes a seed and a number of shards, and has `run`, `story` and `clock`."""
-KINDS = ("swarm", "model", "cluster", *BOUNDS)
+PROTOCOLS = ("consensus", "model", "cluster")
+KINDS = ("swarm", *PROTOCOLS, *BOUNDS)
 SWARM_WEIGHT = 2 * (len(KINDS) - 1)
 _PLACED = "nodes=5,replication_factor,dead_after_ms,zone,add,remove,death,unattended-death,move-replica"
 _CROWD = "nodes=3,shards,crowd,crowd-throngs"
@@ -90,6 +94,7 @@ PRESETS = {
     "tour": f"{_STRICT},{_CALM},{','.join(SECTIONS)},several-databases,-tags,nodes=|3,shards=|3|3|3,tour",
 }
 MINUTES = 30
+CONSENSUS_MS = 5000
 
 
 class Outcome(NamedTuple):
@@ -117,7 +122,7 @@ def run(seed: int, kind: str, options: argparse.Namespace) -> Outcome:
                 result = hunt.run_seed(seed, "sim", options, PRESETS[kind] + f",shards={shards}" * bool(shards))
                 problems, story, now_us = [result.problem] * bool(result.problem), result.story, result.seconds * 1e6
             else:
-                play = _run_bounds if kind in BOUNDS else _run_protocol
+                play = _run_bounds if kind in BOUNDS else _run_consensus if kind == "consensus" else _run_protocol
                 problems, story, now_us = play(seed, kind, shards)
     except Exception:  # noqa: BLE001 - see above
         problems, story, now_us = [traceback.format_exc(limit=-4)], "", 0
@@ -126,8 +131,17 @@ def run(seed: int, kind: str, options: argparse.Namespace) -> Outcome:
     return Outcome(seed, kind, problems, story, now_us / 1e6, time.process_time() - began, frozenset(marks), result)
 
 
+def _run_consensus(seed: int, kind: str, shards: int | None) -> tuple[list[str], str, int]:
+    rule = random.Random(f"rule {seed}").choice([*ElectionRule])
+    (chaos := Chaos(seed, rule)).run(CONSENSUS_MS)
+    return [], rule.name, chaos.cluster.clock.now
+
+
 def _run_protocol(seed: int, kind: str, shards: int | None) -> tuple[list[str], str, int]:
-    focus = {} if shards is None else {"shards": shards}
+    """Half of the seeds have the options that make one of the mutations' rare cases likely."""
+    rng = random.Random(f"focus {seed}")
+    focus = focus_of(rng.choice([*FOCUS]), is_cluster=kind == "cluster") if rng.random() < 0.5 else {}
+    focus = focus if shards is None else {**focus, "shards": shards}
     simulation = Simulation(seed, is_cluster=kind == "cluster", focus=focus)
     problems = simulation.run()
     return problems, f"{simulation.options}\n  {simulation.world.statistics}", simulation.world.now_us
@@ -157,7 +171,7 @@ def run_all(runs: Iterable[tuple[int, str]], options: argparse.Namespace, jobs: 
     ):
         running: set[Future[Outcome]] = set()
         for seed, kind in runs:
-            pool = sources if IS_COMPILED and kind in ("model", "cluster", "overload", "work") else own_build
+            pool = sources if IS_COMPILED and kind in (*PROTOCOLS, "overload", "work") else own_build
             running.add(pool.submit(run, seed, kind, options))
             if len(running) == jobs:
                 done, running = wait(running, return_when=FIRST_COMPLETED)

@@ -2,7 +2,8 @@
 
 The faults go into a copy of the tree, which runs uncompiled. Those of the simulation are in place together, so one
 search serves all. A failing seed counts for a fault if it fails with that one alone, and passes without it.
-The search divides its time between the random test and the checks of the bounds, whatever their seeds cost.
+The search divides its time between the random test, the protocols' simulations and the checks of the bounds,
+whatever their seeds cost.
 """
 
 import argparse
@@ -22,8 +23,8 @@ from tools.server_command import ROOT
 
 TABLE = Path(__file__).with_suffix(".txt")
 SEARCH = "import sys; from tests.swarm.known_faults import search; search(sys.argv[1])"
-SHARES = {"tour": 14, "work": 30, "sequences": 6, "roamers": 1, "bystanders": 2, "traffic": 6, "waits": 9}
-SHARES |= {"swarm": 29, "overload": 3}
+SHARES = {"tour": 12, "work": 25, "sequences": 9, "visitors": 2, "roamers": 1, "bystanders": 2, "traffic": 5}
+SHARES |= {"waits": 7, "swarm": 23, "overload": 2, "consensus": 2, "model": 6, "cluster": 4}
 """Each kind of `make sim` has its percentage of the time."""
 
 

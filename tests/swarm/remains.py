@@ -97,7 +97,7 @@ def disk_remains(process: Any) -> list[str]:
 def check_repeats(run: Any) -> None:
     """Repeats one storm, deletes the data after every second one, and compares what the nodes hold then."""
     counts: list[Counter[str]] = []
-    while len(counts) < 3 or ((rising := _rising(counts)) and len(counts) < 5):
+    while len(counts) < 3 or ((found := rising(counts)) and len(counts) < 5):
         for _ in range(STORMS):
             run.driver.spent.clear()
             run.repeat_storm()
@@ -107,10 +107,10 @@ def check_repeats(run: Any) -> None:
             run.insist(lambda node=node: ask(node, "BGREWRITEAOF"), "a checkpoint begins")
         run.driver.sleep(QUIET_SECONDS)
         counts.append(sum((holdings(node.process) for node in run.nodes()), Counter()))
-    assert not rising, f"something grows with every storm: {rising}"
+    assert not found, f"something grows with every storm: {found}"
 
 
-def _rising(counts: list[Counter[str]]) -> dict[str, list[int]]:
+def rising(counts: list[Counter[str]]) -> dict[str, list[int]]:
     bounded = {*BOUNDED, *(name.partition(".")[0] for name in BOUNDED)}  # a compiled class hides its fields' names
     lengths = {name: [each[name] for each in counts] for name in counts[-1] if name not in bounded}
     return {name: each for name, each in lengths.items() if all(b - a >= STORMS for a, b in pairwise(each))}

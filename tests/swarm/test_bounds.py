@@ -14,9 +14,11 @@ from makoredis.consensus.raft import Raft
 from makoredis.data.values.list import List
 from makoredis.server.server import Server
 from tests.sim.cluster.bystanders import Roamers
+from tests.sim.cluster.sequences import Sequences
 from tests.sim.cluster.system import System
 from tests.sim.cluster.traffic import MIB, Traffic
-from tests.sim.cluster.waits import FAULTS, Group, Overload, Sequences, Waits
+from tests.sim.cluster.visitors import Visitors
+from tests.sim.cluster.waits import FAULTS, Group, Overload, Waits
 from tests.sim.run import PRESETS
 from tests.swarm import simulated, work
 from tests.swarm.connection import Connection, ask
@@ -88,6 +90,11 @@ def test_no_request_waits_too_long(seed):
 @pytest.mark.parametrize("kind", [Sequences, Roamers])
 def test_earlier_requests_of_a_client_do_not_harm_its_later_ones(kind, seed):
     kind(seed).run()
+
+
+@pytest.mark.parametrize("seed", [0, *(pytest.param(seed, marks=pytest.mark.release) for seed in range(1, 8))])
+def test_visitors_and_expired_keys_leave_nothing_behind(seed):
+    Visitors(seed).run()
 
 
 @pytest.mark.release

@@ -253,9 +253,10 @@ class _Site:
         self.world.until(client.is_answered)
         times = []
         for _ in range(2 * is_timed):
-            began = time.clock_gettime(time.CLOCK_THREAD_CPUTIME_ID)
+            began, heard_bytes = time.clock_gettime(time.CLOCK_THREAD_CPUTIME_ID), client.heard_bytes
             client.ask(requests)
             times.append(time.clock_gettime(time.CLOCK_THREAD_CPUTIME_ID) - began)
+            costs["exhausted"] |= 4 * (client.heard_bytes - heard_bytes) < costs["reply"]
         costs["cpu"] = round(1e6 * min(times, default=0))
         return costs
 
@@ -453,7 +454,8 @@ class Scene:
         if any(each.covers(scene, case) for each in exceptions() for scene in scenes):
             return
         lines_max = 2 * GROWTH_MAX * max(little["lines"], self._idle["lines"]) if self.is_drawn else LINES_MAX
-        much = site.measure(case, self.is_timed, lines_max=min(lines_max, LINES_MAX))
+        is_timed = self.is_timed and not little["exhausted"]  # the further calls have found nothing to take
+        much = site.measure(case, is_timed, lines_max=min(lines_max, LINES_MAX))
         idle = self._idle if case.words else Counter[str]()
 
         def growth(name: str) -> float:
@@ -465,7 +467,7 @@ class Scene:
             few, many = map(_Redis.microseconds, self._redis(), (case.beside_little().words, case.words))
             allowed *= max(1, many / few if few else 0, much["reply"] / little["reply"])
         if much["lines"] == lines_max < LINES_MAX and allowed * (little["lines"] - idle["lines"]) < LINES_MAX:
-            much = site.measure(case, self.is_timed)
+            much = site.measure(case, is_timed)
         for _ in range(3):
             if growth("cpu") > allowed:
                 much["cpu"] = min(much["cpu"], site.measure(case, is_timed=True)["cpu"])

@@ -8,7 +8,7 @@ from itertools import count
 
 from tests.sim.cluster.waits import KINDS, MESSAGE_MS, Group, Waits
 from tests.sim.cluster.world import MS, World, replies
-from tests.swarm.remains import QUIET_SECONDS, _rising, holdings
+from tests.swarm.remains import QUIET_SECONDS, holdings, rising
 from tests.swarm.weights import commands_of
 
 VISITS = (
@@ -59,7 +59,7 @@ class Visitors(Waits):
         self._begin(world := World(self.rng.getrandbits(30), **settings))
         world.message_us, self.names = MESSAGE_MS * MS, count()
         counts: list[Counter[str]] = []
-        while len(counts) < 3 or (_rising(counts) and len(counts) < 5):
+        while len(counts) < 3 or (rising(counts) and len(counts) < 5):
             for group in self.drawn["groups"]:
                 self._add(group, group.pause_ms * MS * group.size)
             self._visit()
@@ -69,7 +69,7 @@ class Visitors(Waits):
                 self._ask(process.id, "BGREWRITEAOF")
             world.run(1000 * QUIET_SECONDS)
             counts.append(sum(map(holdings, world.up()), Counter()))
-        assert not _rising(counts), f"something grows with every round: {_rising(counts)}"
+        assert not rising(counts), f"something grows with every round: {rising(counts)}"
 
     def _ask(self, node: int, *requests: str | list[str]) -> None:
         client = self.world.send(node, *requests)

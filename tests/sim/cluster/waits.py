@@ -8,7 +8,7 @@ import cProfile
 from collections import Counter
 from itertools import count
 from random import Random
-from typing import Any, NamedTuple
+from typing import Any, ClassVar, NamedTuple
 from unittest.mock import patch
 
 import hiredis
@@ -22,6 +22,8 @@ _SCRIPTS = {
     "undeclared": "redis.call('DECR', KEYS[1]) return redis.call('INCR', ARGV[1])",
     "rotate": "redis.call('INCR', KEYS[1]) return redis.call('LMOVE', KEYS[2], KEYS[2], 'LEFT', 'RIGHT')",
     "draw": "local n = math.random(#ARGV) redis.call('INCR', ARGV[n]) return {'drawn', n}",
+    "grow": "redis.call(ARGV[1], KEYS[2] or ARGV[3], unpack(ARGV, 4)) redis.call('INCR', KEYS[1]) "
+    "return redis.call(ARGV[2], KEYS[2] or ARGV[3])",
     "purge": "for _, key in ipairs(redis.call('KEYS', 'cache:*')) do redis.call('DEL', key) end",
 }
 ONE_SHARD = {
@@ -51,15 +53,6 @@ LOCKS_ALL_KEYS = ("size", "purge", "keys")
 """If its coordinator is lost, such a transaction stays undecided for a while, and has every other client's keys."""
 KINDS = ONE_SHARD | SEVERAL_SHARDS | ALL_KEYS | {"producer": "RPUSH Ajobs 1"}
 """`A` and `B` are keys of two shards, `HOT` is always the same key, and `EACH` is a key of each shard."""
-TIMED = (
-    "BLPOP|BRPOP|BZPOPMIN|BZPOPMAX KEYS SECONDS",
-    "BLPOP|BRPOP|BZPOPMIN|BZPOPMAX KEYS SECONDS",
-    "BLMOVE KEYS LEFT RIGHT SECONDS",
-    "BLMPOP SECONDS 2 KEYS LEFT",
-    "BZMPOP SECONDS 2 KEYS MIN",
-    "XREAD BLOCK MS STREAMS KEYS $ $",
-)
-TIMEOUTS_MS = (20, 20, 150, 150, 1200)
 COMPANIONS = {"queue": ["producer"], "purge": ["new keys"], "hot key and list": ["hot key", "move"]}
 """A kind brings the clients whose keys it needs."""
 GREETINGS = ("PING", "PING", "CLIENT TRACKING ON", "CLIENT NO-TOUCH ON")
@@ -119,6 +112,7 @@ class Client(Connection):
             if isinstance(reply, hiredis.ReplyError):
                 assert self.process is run.victim, f"a request is refused: {reply}: {self.text}"
             elif isinstance(reply, list) and reply[:1] == ["invalidate"]:
+                self._invalidate(reply[1])
                 continue
             elif isinstance(reply, list) and reply[:1] == ["drawn"] and not self.group.is_apart:
                 run.draws[reply[1]] += 1
@@ -134,6 +128,9 @@ class Client(Connection):
     def _check(self, reply: Any) -> None:
         """A plain client takes any reply."""
 
+    def _invalidate(self, keys: list[str] | None) -> None:
+        """A plain client has no cache."""
+
     def waiting_since_us(self) -> int:
         """A worker waits only while one of its queues has a job."""
         run = self.run
@@ -143,68 +140,11 @@ class Client(Connection):
         return self.sent_us if self.due else run.clock.now
 
 
-class Sleeper(Client):
-    """Repeats a blocking command on empty keys, with one argument changed each time. It has to end at its timeout."""
-
-    line, timeout_ms, pair = "", 0, ("", "")
-
-    def _send(self) -> None:
-        rng, keys = self.run.rng, [f"{key}none{at}" for each in self.keys for key in each for at in "12"]
-        change = rng.choice(("timeout", "timeout", "timeout", "order", "keys", "command")) if self.line else ""
-        if change in ("", "command"):
-            self.line = " ".join(rng.choice(each.split("|")) for each in rng.choice(TIMED).split())
-        if change in ("", "timeout"):
-            self.timeout_ms = rng.choice(TIMEOUTS_MS)
-        if change in ("", "keys", "order"):
-            self.pair = self.pair[::-1] if change == "order" else rng.sample(keys, 2)
-        blanks = {"KEYS": " ".join(self.pair), "SECONDS": str(self.timeout_ms / 1000), "MS": str(self.timeout_ms)}
-        self.text = " ".join(blanks.get(word, word) for word in self.line.split())
-        self._say_text()
-
-    def _check(self, reply: Any) -> None:
-        waited_ms = (self.run.clock.now - self.sent_us) / MS
-        assert waited_ms >= self.timeout_ms - 1, f"a timeout passes early: after {waited_ms} ms for {self.text}"
-        assert reply is None or not self.line, f"an empty key has something: {reply} for {self.text}"
-
-    def waiting_since_us(self) -> int:
-        return super().waiting_since_us() + self.timeout_ms * MS
-
-
-class Optimist(Client):
-    """Reads a counter under WATCH, beside a write in the same pipeline, and then adds to it in a block."""
-
-    key, seen, round = "", None, 0
-
-    def _send(self) -> None:
-        rng, self.round = self.run.rng, self.round + 1
-        if self.round % 2:
-            self.key = rng.choice(rng.choice(self.keys)) + "watched"
-            write = f"SET {self.key}{self.session.id}-{self.process.id}-{self.round} 1 NX PX 60000"
-            read = f"WATCH {self.key}; GET {self.key}"
-            self.text = rng.choice((f"{read}; {write}", f"{read}; {write}", f"{write}; {read}", read))
-        else:
-            other = f"INCR {rng.choice(rng.choice(self.keys))}; " * (rng.random() < 0.3)
-            self.text = f"MULTI; {other}INCR {self.key}; EXEC"
-        self._say_text()
-
-    def _check(self, reply: Any) -> None:
-        name = self.text.split(";")[-1 - self.due].split()[0] if self.round else ""
-        if isinstance(reply, hiredis.ReplyError):
-            self.is_leaving = True
-        elif name == "GET":
-            self.seen = int(reply or 0)
-        elif name == "SET":
-            assert reply == "OK", f"a write has run twice: {self.text}"
-        elif name == "EXEC" and reply is not None:
-            assert reply[-1] == self.seen + 1, f"an update is lost under WATCH: {self.seen}, then {reply}"
-
-
-CLIENTS = {"timed": Sleeper, "optimistic": Optimist}
-"""The clients of these kinds make their own requests, and check the replies."""
-
-
 class Waits:
     """One run: a calm, and with three nodes often a fault and another calm."""
+
+    CLIENTS: ClassVar[dict[str, type[Client]]] = {}
+    """The clients of these kinds make their own requests, and check the replies."""
 
     def __init__(self, seed: int, shards: int | None = None, **focus: Any) -> None:
         self.rng = rng = Random(f"waits {seed}")
@@ -248,7 +188,7 @@ class Waits:
             filler = world.send(1, f"RPUSH {key}list" + " 1" * 100)
             world.until(lambda filler=filler: filler.replies)
             filler.close()
-        avoids_victim, new = group.is_apart or group.kind in ("queue", "timed"), CLIENTS.get(group.kind, Client)
+        avoids_victim, new = group.is_apart or group.kind in ("queue", "timed"), self.CLIENTS.get(group.kind, Client)
         nodes = [each for each in world.up() if each is not victim or not avoids_victim]
         clients = [new(self, self.rng.choice(nodes), group, keys, pause_us) for _ in range(group.size)]
         self.clients += clients
@@ -311,32 +251,6 @@ class Waits:
         victim.rows.delay_us = 0
         victim.resume() if victim.is_up else victim.start()
         self._watch(AFTERMATH_MS, excused_ms)
-
-
-class Sequences(Waits):
-    """One run with clients whose requests depend on their last ones. At its end, links break again and again.
-
-    These clients always have a request under way, so each break has some of them sent a second time.
-    """
-
-    BREAKS = 25
-
-    def _draw_groups(self) -> list[Group]:
-        rng = self.rng
-        others = Group(rng.choice([each for each in SEVERAL_SHARDS if each != "queue"]), 2, pause_ms=30)
-        return [Group("timed", 6), Group("optimistic", 6, rng.choice(GREETINGS), rng.choice((1, 3))), others]
-
-    def run(self) -> None:
-        """Raises: AssertionError."""
-        super().run()
-        elections, further_ms = FAULTS["cut link"]
-        for client in self.clients:
-            client.pause_us = client.group.pause_ms * MS * client.group.size
-        for _ in range(self.BREAKS):
-            one, other = self.rng.sample(self.world.up(), 2)
-            one.hang_up(other.id)
-            other.hang_up(one.id)
-            self._watch(self.rng.choice((100, 200, 300)), elections * self.drawn["election_ms"] + further_ms)
 
 
 def _tags(shard_of: Any, shards: range) -> dict[int, int]:
