@@ -34,6 +34,7 @@ from tests.swarm.events import When
 from tests.swarm.excuses import HARMLESS, IMPATIENT, LARGE, MILD, REFUSING
 from tests.swarm.plan import EVENTS
 from tests.swarm.run import WORKLOADS
+from tests.swarm.tours import BESIDE
 
 BOUNDS = {"bystanders": bystanders.AnySeed, "waits": waits.Waits, "overload": waits.Overload, "work": work.Scene}
 BOUNDS |= {"traffic": traffic.Traffic, "sequences": sequences.Sequences, "roamers": bystanders.Roamers}
@@ -49,6 +50,7 @@ _STRICT = ",".join(f"-{name}" for name in (*IMPATIENT, *LARGE, *REFUSING, *_HARS
 """This excludes the rows that widen the excuses for errors. A preset may name some of them again behind it."""
 _UPGRADES = f"{_STRICT},nodes=3|3|4|5,crowd,old-release,upgrade,step-back,finalize,late-step-back"
 _CALM = ",".join(f"-{name}" for name in (*EVENTS, *WORKLOADS, "chase", "long-faults", "listeners", "repeats"))
+_COPIES = ",".join(f"{name}=|1" for name in (*BESIDE, "changes", "archive", "restore"))
 PRESETS = {
     "swarm": "",
     "chase": "chase",
@@ -91,7 +93,8 @@ PRESETS = {
     "mixed-listening": "nodes=3,witness,observer,listeners",
     "cold": f"{_PLACED},crowd,cold-values=always",
     "cold-foretold": "cold-values=always",
-    "tour": f"{_STRICT},{_CALM},{','.join(SECTIONS)},several-databases,-tags,nodes=|3,shards=|3|3|3,tour",
+    "tour": f"{_STRICT},{_CALM},{','.join(SECTIONS)},"
+    f"several-databases,-tags,nodes=|3,shards=|3|3|3,tour,{_COPIES}",
 }
 MINUTES = 30
 CONSENSUS_MS = 5000

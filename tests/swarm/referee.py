@@ -4,14 +4,17 @@ Before a command, Redis gets that command's keys from the model. Afterwards the 
 So commands that Redis lacks can come in between.
 """
 
+import shutil
 import socket
+from contextlib import closing, contextmanager
 from functools import partial
 from types import SimpleNamespace
 
+from makobench.servers import start_redis
 from makoredis.commands.table import TABLE
 from makoredis.data.rdb.payload import dump
 from tests.swarm.connection import Connection
-from tests.swarm.contents import RELATIVE_MS, Contents, short
+from tests.swarm.contents import ABSOLUTE_MS, RELATIVE_MS, Contents, short
 from tests.swarm.model import PICKS, is_random_write, name_of
 from tests.swarm.replies import Error, agrees
 
@@ -31,10 +34,30 @@ LEFT_OUT = (
     "XINFO|GROUPS",
 )
 """These depend on chance or on other keys, or differ between Redis 7.0 and later versions."""
+OF_THE_CLOCK = ("TTL", "PTTL", "EXPIRETIME", "PEXPIRETIME")
 BYTES_MAX = 20_000
 
 
+@contextmanager
+def refereed(history):
+    """Gives a simulated run's history a referee for the time of a block, if there is a redis-server."""
+    if not shutil.which("redis-server"):
+        yield
+        return
+    with start_redis("memory") as deployment:
+        driver = SimpleNamespace(now=int, deadlines=None)
+        referee = Referee(SimpleNamespace(port=deployment.target.addresses[0][1], driver=driver))
+        with closing(referee.redis):
+            referee.ahead_ms = 1000 * int(referee.redis.ask("TIME")[0]) - history.model.start_ms
+            history.referee = referee
+            yield
+            history.referee = None
+
+
 class Referee:
+    ahead_ms = 0
+    """Redis's clock is this far ahead of a simulated one, and so are its relative deadlines."""
+
     def __init__(self, server):
         # The socket blocks all tasks, so that none meets the model in the middle of a transaction.
         connect = partial(socket.create_connection, ("127.0.0.1", server.port))
@@ -46,12 +69,12 @@ class Referee:
         keys = list(dict.fromkeys(TABLE[name].keys(words)))
         if TABLE[name].group not in GROUPS or name in LEFT_OUT or is_random_write(words) or not keys or len(keys) > 8:
             return None
-        if name == "PEXPIRE" and int(words[2]) < RELATIVE_MS:
+        if (name == "PEXPIRE" and int(words[2]) < RELATIVE_MS) or (self.ahead_ms and name in OF_THE_CLOCK):
             return None
         if name == "XADD" and not {b"IDMP", b"IDMPAUTO"}.isdisjoint(words):
             return None  # Redis 7 takes the option for an id; tests/compat compares it with Redis 8
         loads = [
-            [b"RESTORE", key, b"%d" % database.expires.get(key), dump(value, model.space.config, 0), b"ABSTTL"]
+            [b"RESTORE", key, self._moved(database.expires.get(key)), dump(value, model.space.config, 0), b"ABSTTL"]
             for key in keys
             if (value := database.get(key)) is not None
         ]
@@ -61,7 +84,7 @@ class Referee:
         *_, results = replies = [self.redis.receive() for _ in requests]
         if any(isinstance(each, Error) for each in replies) or results == [Error("ERR syntax error")]:
             return None  # it lacks the type, the command or an option
-        theirs = self.redis.read([(0, key) for key in keys], Contents(model.start_ms)).families
+        theirs = self.redis.read([(0, key) for key in keys], Contents(model.start_ms + self.ahead_ms)).families
 
         def judge(reply):
             is_right = agrees(name, results[0], reply) or _are_equal_numbers(results[0], reply)
@@ -72,6 +95,9 @@ class Referee:
             )
 
         return judge
+
+    def _moved(self, deadline_ms):
+        return b"%d" % (deadline_ms + self.ahead_ms * (0 < deadline_ms < ABSOLUTE_MS // 2))
 
     def _contents(self, model, keys):
         contents, database = Contents(model.start_ms), model.access.database

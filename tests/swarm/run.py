@@ -105,6 +105,8 @@ class Run:
                 if is_drawn and not self.driver.is_over_budget():
                     self.play_event(name, rng)
                     self._rest()
+                    if name == "tour":
+                        self._check_copies()
             if self.is_last_rest:
                 break
         if self.plan.driver == "sim":

@@ -1,6 +1,7 @@
 """A tour sends every line of a plan's sections at a rest, on a few keys that have data.
 
 A storm keeps a narrow focus, so it leaves most lines out, and seldom finds all keys of a command in use.
+A real redis-server judges the handlers meanwhile, and the plan's copies and slot moves meet values of every kind.
 """
 
 import re
@@ -10,6 +11,7 @@ from typing import Any
 from tests.swarm.clients import Client
 from tests.swarm.commands import SECTIONS, TYPES, names_in
 from tests.swarm.connection import try_to_ask
+from tests.swarm.referee import refereed
 
 PER_KEY = {
     "streams": [
@@ -23,6 +25,8 @@ PER_KEY = {
 }
 """These lines have an argument for each key. Only tours send them."""
 OF_DATABASES = ("flushes", "swaps")
+BESIDE = ("backup", "export", "reshard", "add-shard")
+"""Those of these events that the plan has run beside some sections."""
 FILLS, REPEATS_WITH_SEVERAL_KEYS, ROUNDS = 8, 5, 12
 _KEY = re.compile(f"<(?:key|{TYPES.replace(' ', '|')})>")
 
@@ -39,8 +43,15 @@ class Tour:
         sections = [name for name in SECTIONS if name in plan and name not in OF_DATABASES]
         if plan.has(*OF_DATABASES):
             self._change_databases()
-        for section in rng.sample(sections, len(sections)):
-            self._visit(section)
+        sections, tasks = rng.sample(sections, len(sections)), []
+        due = {rng.choice(sections[len(sections) // 2 :]): name for name in BESIDE if name in plan and sections}
+        with refereed(self.run.history):
+            for section in sections:
+                if section in due:
+                    tasks.append(self.run.driver.spawn(self.run.play_event, due[section], plan.rng(section)))
+                self._visit(section)
+        for task in tasks:
+            task.get()
         self.client.disconnect()
 
     def _is_on(self) -> bool:
