@@ -36,6 +36,7 @@ from makoredis.server.execute.wire import message_of
 from makoredis.server.lookup.keys import lock_on_all
 from makoredis.server.lookup.reach import reads_range
 from makoredis.server.lookup.routes import FLUSHES, Route
+from makoredis.server.request.locality import is_cursor_here
 from makoredis.server.request.router import Router
 from makoredis.server.request.shares import Shares
 from makoredis.server.sessions.caller import Caller
@@ -74,7 +75,8 @@ class AllKeys:
         if session.tracking is not None:
             self.router.tracking.asks(session, [(route, argv)])
         lacks_definitions = route.row.group == "search" and not self.node.is_member() and self.shards.slots.sole_shard()
-        if lacks_definitions or route.name == "FT._DROPINDEXIFX" or reads_range(route.row):
+        lacks_cursor = route.name == "FT.CURSOR" and argv[1].upper() != b"GC" and not is_cursor_here(self.node, argv)
+        if lacks_definitions or lacks_cursor or route.name == "FT._DROPINDEXIFX" or reads_range(route.row):
             self.router.start_command(session, route, argv)  # it needs values of several shards at once
         elif route.name == "FT.CURSOR":  # cursors are where they were opened
             session.answer(self.handlers.call_own(session, route, argv))

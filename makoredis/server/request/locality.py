@@ -6,6 +6,7 @@ from makoredis.server.lookup.reach import CENSUS, OPEN, OTHER, SCRIPT, Reach
 from makoredis.server.sessions.request import HOME, SHARED, Request
 from makoredis.server.sessions.session import Session
 from makoredis.server.state.conditions import Conditions
+from resp.numbers import parse_integer
 
 
 def needs_connection(conditions: Conditions, session: Session) -> bool:
@@ -32,8 +33,14 @@ def _reads_definitions(request: Request) -> bool:
 
 
 def _opens_cursor(request: Request, node: Node) -> bool:
-    """Returns whether a block may open a search cursor, which its client will look for on its own node."""
+    """Returns whether a block over shards may open a search cursor, which its client will look for on its own node."""
     for route, argv in zip(request.routes, request.commands):
         if route.name == "FT.AGGREGATE" and b"WITHCURSOR" in [word.upper() for word in argv]:
-            return node.is_member()
+            return node.is_member() and not node.shards.slots.sole_shard()
     return False
+
+
+def is_cursor_here(node: Node, argv: list[bytes]) -> bool:
+    """Returns whether FT.CURSOR runs on its client's node. The leader of a lone shard has those of transactions."""
+    is_known = len(argv) > 3 and parse_integer(argv[3]) in node.definitions().cursors
+    return is_known or not node.shards.slots.sole_shard()

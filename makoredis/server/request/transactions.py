@@ -28,6 +28,7 @@ from makoredis.server.lookup.routes import CONDITIONAL_EXEC, FLUSHES, NO_REPLY, 
 from makoredis.server.notify.tracking import TrackingTable
 from makoredis.server.request.accounts import NULLS
 from makoredis.server.request.cutter import watches_of
+from makoredis.server.request.locality import is_cursor_here
 from makoredis.server.request.router import Router
 from makoredis.server.request.waiting import Waiting
 from makoredis.server.sessions.client import Client
@@ -262,7 +263,7 @@ class _Block:
             refusal = owner.acl.queued_refusal(seen, route.row, argv)
             if refusal is not None:
                 self._own[at] = owner.handlers.stats.error_reply(refusal)
-            elif self._is_in_request(route, has_definitions):
+            elif self._is_in_request(route, argv, has_definitions):
                 routes.append(route)
                 commands.append(argv)
                 self.places.append(at)
@@ -290,7 +291,7 @@ class _Block:
             session.request.interleave(self._before, needs_place or subscribes)
 
     def _has_request(self) -> bool:
-        return any(self._is_in_request(route, False) for route, _ in self.queued)
+        return any(self._is_in_request(route, argv, False) for route, argv in self.queued)
 
     def _may_change(self, route: Route) -> bool:
         return route.may_change and (route.reach is not Reach.DEFINITIONS or is_routed(route, self.owner.node))
@@ -298,11 +299,11 @@ class _Block:
     def _needs_place(self, route: Route) -> bool:
         return self._may_drop_index if route.name == "FT.CURSOR" else route.name not in _NEEDS_NO_PLACE
 
-    def _is_in_request(self, route: Route, has_definitions: bool) -> bool:
+    def _is_in_request(self, route: Route, argv: list[bytes], has_definitions: bool) -> bool:
         if route.kind == GUARD or (has_definitions and route.reach is Reach.DEFINITIONS):
             return True
         if route.name == "FT.CURSOR":  # its rows are read once, so it is an own command wherever there can be one
-            return self._has_guards or not self.owner.node.is_member()
+            return self._has_guards or not (self.owner.node.is_member() and is_cursor_here(self.owner.node, argv))
         return is_routed(route, self.owner.node)
 
     def _before(self, at: int, ts: int) -> None:

@@ -1,4 +1,4 @@
-"""A search cursor is on its client's node, inside a block as well as outside."""
+"""A client finds its search cursor inside a block as well as outside."""
 
 import pytest
 
@@ -40,8 +40,18 @@ def test_each_row_is_read_once(shards, leads, is_opened_in_block):
     pages = [first, world.ask(node, read)]
     for others in ([], ["GET a"], ["SCAN 0"], ["SET a 1", "SET b 1", unnamed], ["FT.DICTADD words one"]):
         pages += [block(world, node, read, *others)[0], block(world, node, *others, read)[-1]]
-    assert list(map(number, pages)) == list(range(12)) and open_count(world, node) == 1
-    assert block(world, node, f"FT.CURSOR DEL i {first[1]}") == ["OK"] and open_count(world, node) == 0
+    holder = world.leader().id if is_opened_in_block and shards == 1 else node
+    assert list(map(number, pages)) == list(range(12)) and open_count(world, holder) == 1
+    assert block(world, node, f"FT.CURSOR DEL i {first[1]}") == ["OK"] and open_count(world, holder) == 0
+
+
+def test_blocks_and_scripts_share_their_cursors_through_a_follower_of_one_shard():
+    world = indexed(1)
+    node, script = world.follower().id, ["EVAL", "return redis.call('FT.CURSOR', 'READ', 'i', ARGV[1])", "0"]
+    for id in (block(world, node, OPEN)[0][1], world.ask(node, ["EVAL", f"return {CALL}", "0"])):
+        read = f"FT.CURSOR READ i {id}"
+        pages = [world.ask(node, [*script, str(id)]), block(world, node, read)[0], world.ask(node, read)]
+        assert list(map(number, pages)) == [1, 2, 3]
 
 
 def test_a_block_that_a_watch_fails_reads_no_row():
