@@ -120,8 +120,6 @@ LIBRARY_DIGEST: Final = 9
 """A request that calls functions carries one digest of all libraries."""
 SHARD_LOOKS: Final = 9
 """The shards answer the searches, selections of time series, SCAN and RANDOMKEY of a block or script."""
-NAMED_SOURCES: Final = 9
-"""Within a shard, a coordinator logs RENAME and MOVE without the value. So does COPY of any large list or stream."""
 
 LEVEL_MAX: Final = 9
 """CONTRIBUTING.md says how to add a level."""

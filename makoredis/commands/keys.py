@@ -3,9 +3,7 @@
 from typing import Final
 
 from makoredis.base.errors import ClientError
-from makoredis.base.levels import NAMED_SOURCES
 from makoredis.commands.arguments import SYNTAX_ERROR, database_number
-from makoredis.commands.levels import active_level
 from makoredis.commands.registry import command
 from makoredis.commands.time_series.ties import cut_ties, take_ties_along
 from makoredis.data import events, sizes
@@ -96,7 +94,8 @@ def _move(access: Access, source: bytes, value: Value, target: Access, destinati
     else:
         is_heavy = isinstance(value, Stream) or weight(value) >= _MOVED_FROM
     if (is_heavy or sizes.is_large(value)) and _is_local(access, source, destination):
-        target.put_used(MoveValue(target.database.id, destination, db, source), 0, use_count)
+        target.apply(MoveValue(target.database.id, destination, db, source))
+        target.database.note_use(destination, access.now_ms, 0, use_count)
         target.notify(events.NEW, b"new", destination)
     else:
         effect = PutValue(target.database.id, destination, _copied(access, value), access.deadline(source))
@@ -108,8 +107,13 @@ def _move(access: Access, source: bytes, value: Value, target: Access, destinati
 
 
 def _is_local(access: Access, source: bytes, destination: bytes) -> bool:
-    """Whether an effect on one key may read the other."""
-    return access.may_move(source, destination) and not access.space.config.is_followed_in_part
+    """Whether an effect on one key may read the other.
+
+    The workspace of a transaction over several shards has no slot table: its effects may go to different shards.
+    """
+    table = access.space.slot_table
+    is_local = table is not None and table.shard_of_all([source, destination]) != 0
+    return is_local and not access.space.config.is_followed_in_part
 
 
 def _is_paged(value: Value) -> bool:
@@ -135,7 +139,7 @@ def copy(access: Access, source: bytes, destination: bytes, *options: bytes) -> 
     is_taken = target.find(destination, is_use=True) is not None
     if is_taken and not replaces:
         return 0
-    if _is_copied_by_name(access, value) and _is_local(access, source, destination):
+    if _is_paged(value) and is_shared_by_copies(value) and _is_local(access, source, destination):
         target.apply(MoveValue(target.database.id, destination, access.database.id, source, True))
         access.apply(SetDeadline(access.database.id, source, access.deadline(source)))
         is_taken = True  # `apply` has not noticed a new key
@@ -147,14 +151,6 @@ def copy(access: Access, source: bytes, destination: bytes, *options: bytes) -> 
         target.notify(events.NEW, b"new", destination)
     target.notify(events.GENERIC, b"copy_to", destination)
     return 1
-
-
-def _is_copied_by_name(access: Access, value: Value) -> bool:
-    """Returns whether each replica makes the copy from its own value, so that the log has only the source's name."""
-    if _is_paged(value):
-        return is_shared_by_copies(value)
-    is_large = isinstance(value, (List, Stream)) and sizes.is_large(value)
-    return is_large and not access.space.config.is_followed and active_level(access) >= NAMED_SOURCES
 
 
 def _parse_copy_options(access: Access, options: tuple[bytes, ...]) -> tuple[int, bool]:

@@ -14,7 +14,7 @@ from makoredis.base.clock import HybridClock
 from makoredis.base.errors import ClientError, TooLarge
 from makoredis.data import events
 from makoredis.data.deadlines import Deadlines
-from makoredis.data.effects import Delete, Effect, ExchangeDatabases, HashDelete, MoveValue, PutValue, Undo
+from makoredis.data.effects import Delete, Effect, ExchangeDatabases, HashDelete, PutValue, Undo
 from makoredis.data.effects.base import Forget
 from makoredis.data.key_order import BUILD_STEP_KEYS, KeyOrder, KeyRange, Row
 from makoredis.data.keyspace import Cold, Content, Database, Keyspace
@@ -409,15 +409,10 @@ class Access:
         if self.notes_new and isinstance(undo, Forget):
             self.notify(events.NEW, b"new", undo.key)
 
-    def put_used(self, effect: PutValue | MoveValue, idle_ms: int, use_count: int | None) -> None:
+    def put_used(self, effect: PutValue, idle_ms: int, use_count: int | None) -> None:
         """Applies the effect, and notes how long ago and how often its value was used."""
         self.apply(effect)
         self.database.note_use(effect.key, self.now_ms, idle_ms, use_count)
-
-    def may_move(self, source: bytes, destination: bytes) -> bool:
-        """Returns whether a `MoveValue` may connect two keys, which needs them in one shard."""
-        table = self.space.slot_table
-        return table is not None and table.shard_of_all([source, destination]) != 0
 
     def note(self, effect: Effect, undo: Undo) -> None:
         """Takes over an effect on an existing key that was just performed on the very value this transaction has read,

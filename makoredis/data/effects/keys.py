@@ -35,7 +35,7 @@ class MoveValue(CoreEffect, tag=4):
 
     The next effect is the source's `Delete`. See `makoredis.data.moves` for what checkpoints have to do.
 
-    With `is_copy` the key gets a copy of a list or stream, and the next effect is the source's `SetDeadline`:
+    With `is_copy` both keys share the pages of a list or stream, and the next effect is the source's `SetDeadline`:
     the source has to count as written, so that no later write of it is applied first.
     """
 
@@ -44,5 +44,3 @@ class MoveValue(CoreEffect, tag=4):
     source_db: int
     source: bytes
     is_copy: bool = False
-    use: tuple[int, int] | None = None
-    """As in `PutValue`; from feature level 9 on."""

@@ -267,7 +267,7 @@ class Fetching:
         clock = self.clock.new_hybrid()
         clock.fixed_ts = ts
         clock.note_shown(max([each.shown_us for each in surveys.values()]), ts)
-        scratch = self._try(group.members, group.owners, values, clock, run, owner)
+        scratch = self._try(group.members, group.owners, values, clock, run)
         if scratch.missing:
             return None
         if not self.oversize.takes((scratch.effects, scratch.notices)):  # a commit has them all
@@ -275,7 +275,7 @@ class Fetching:
         if first.request.is_write:
             shown_us = clock.shown_us if self.node.levels.active >= SCRIPT_TIME else 0
             self.shards.coordinator.notify(scratch.notices, shown_us)
-        return scratch.effects_by_shard(results)
+        return scratch.effects_by_shard(owner, results)
 
     def _fail(self, group: Group, error: ClientError | None) -> dict[int, list[Effect]] | None:
         """Nothing may take place. A request that is alone is answered with the error; None: with an internal one."""
@@ -293,7 +293,6 @@ class Fetching:
         values: Values,
         clock: HybridClock,
         run: Callable[[Scratch], None],
-        owner: Callable[[bytes], int] | None = None,
     ) -> Scratch:
         """Has `run` run requests in a workspace that guesses from this node's snapshot.
 
@@ -302,8 +301,7 @@ class Fetching:
         needs = members[0].own_needs()
         rng = self.node.rng if needs.walks is None else Random(needs.seed)
         ranges = dict(zip(needs.ranges, zip(*[each.ranges for each in values.surveys])))
-        owner = owner or self.shards.slots.shard_of  # the run will have no effects
-        scratch = Scratch(self.node, self.handlers, names, values, rng, self.snapshot.guess, ranges, owner)
+        scratch = Scratch(self.node, self.handlers, names, values, rng, self.snapshot.guess, ranges)
         if len(needs.asked) > 0:
             scratch.access.answers = dict(zip(needs.asked, zip(*[each.looked for each in values.surveys])))
         scratch.access.count_receivers = self.pubsub.count_receivers

@@ -58,10 +58,8 @@ class HomeRun:
         if len(guests) > 1:
             self._exposure = Exposure(participant, votes, guests)
             keys.is_shareable = self._exposure.is_shareable
-        node, home, lenders = fetching.node, participant.shard, self.loan.lenders
-        shards = {name[1]: shard for name, shard in lenders.items()}
-        guess, rng = fetching.snapshot.guess, node.rng
-        scratch = Scratch(node, fetching.handlers, lenders, values, rng, guess, {}, lambda key: shards.get(key, home))
+        node = fetching.node
+        scratch = Scratch(node, fetching.handlers, self.loan.lenders, values, node.rng, fetching.snapshot.guess, {})
         scratch.access.count_receivers = fetching.pubsub.count_receivers
         participant.clock.observe(max([guest.batch.ts for guest in guests]))
         clock.advance()
@@ -158,7 +156,8 @@ class HomeRun:
 
     def _commit(self, id: TransactionId, votes: Mapping[int, Prepared], scratch: Scratch, used: list[Name]) -> Commit:
         participant, shards = self.participant, self.leader.shards
-        effects = scratch.effects_by_shard(())
+        home, lenders = participant.shard, {name[1]: shard for name, shard in self.loan.lenders.items()}
+        effects = scratch.effects_by_shard(lambda key: lenders.get(key, home), ())
         batches = self._batches()
         answers = [each for each in map(_answers, batches) if each.sessions]
         run = Run(used, effects, scratch.notices, answers)

@@ -18,14 +18,14 @@ from functools import partial
 from random import Random
 from typing import Any
 
-from makoredis.base.levels import NAMED_SOURCES, ORDINALS, SHARD_LOOKS, USE_COUNTS
+from makoredis.base.levels import ORDINALS, SHARD_LOOKS, USE_COUNTS
 from makoredis.base.record import changed
 from makoredis.cluster.node import Node
 from makoredis.commands.glob import matcher
 from makoredis.commands.search.questions import asker_of
 from makoredis.data.access import Access, row_of
 from makoredis.data.copying import copy_value
-from makoredis.data.effects import Delete, Effect, ExchangeDatabases, FlushDatabase, MoveValue, Ordinal, PutValue, Undo
+from makoredis.data.effects import Delete, Effect, ExchangeDatabases, FlushDatabase, Ordinal, PutValue, Undo
 from makoredis.data.effects.time_series import TimeSeriesPut, TimeSeriesRemove, TimeSeriesTie
 from makoredis.data.encoding import weight
 from makoredis.data.key_order import KeyRange, Row
@@ -100,7 +100,7 @@ class _ScratchAccess(Access):
 
     __slots__ = (
         "_applied", "_fetched", "_guess", "_guess_length_left", "_home", "_keep_alive", "_looks", "_looks_max",
-        "_missing", "_ranges", "_read_other", "_walked", "answers", "owner", "use_counts",
+        "_missing", "_ranges", "_read_other", "_walked", "answers", "use_counts",
     )  # fmt: skip
 
     def __init__(
@@ -136,8 +136,6 @@ class _ScratchAccess(Access):
         """The known LFU counters, by the names that were fetched. It is None if effects carry no counters."""
         self.answers: Answers | None = None
         """It is None if the shards cannot be asked."""
-        self.owner: Callable[[bytes], int] | None = None
-        """It returns the shard that gets a key's effects, and is None if no effect may name two keys."""
 
     def select(self, number: int) -> None:
         _open(self.space, number)
@@ -226,11 +224,7 @@ class _ScratchAccess(Access):
     def use_count(self, key: bytes) -> int | None:
         return None if self.use_counts is None else self.use_counts.get(self._name(self.database.id, key))
 
-    def may_move(self, source: bytes, destination: bytes) -> bool:
-        owner = self.owner
-        return owner is not None and owner(source) == owner(destination)
-
-    def put_used(self, effect: PutValue | MoveValue, idle_ms: int, use_count: int | None) -> None:
+    def put_used(self, effect: PutValue, idle_ms: int, use_count: int | None) -> None:
         if self.use_counts is not None and use_count is not None:
             effect = changed(effect, use=(self.now_ms, use_count))
             self.use_counts[self._name(effect.db, effect.key)] = use_count
@@ -366,7 +360,6 @@ class _ScratchAccess(Access):
         other.now_ms, other.protocol, other.is_replica = self.now_ms, self.protocol, self.is_replica
         other.effects, other.undo, other.notices = self.effects, self.undo, self.notices
         other._walked, other._applied, other.use_counts = self._walked, self._applied, self.use_counts
-        other.owner = self.owner
         return other
 
 
@@ -382,7 +375,6 @@ class Scratch:
         rng: Random,
         guess: Guess,
         ranges: Ranges,
-        owner: Callable[[bytes], int],
     ) -> None:
         """
         Args:
@@ -390,9 +382,7 @@ class Scratch:
             values: of those that exist.
             guess: what a run goes on with that is void already.
             ranges: those that the surveys have.
-            owner: returns a key's shard.
         """
-        self.owner = owner
         self.node = node
         self.handlers = handlers
         config = self.node.definitions()
@@ -409,8 +399,6 @@ class Scratch:
         )
         if node.levels.active >= SHARD_LOOKS:
             self.access.answers = {}
-        if node.levels.active >= NAMED_SOURCES:
-            self.access.owner = owner
         if config.config.counts_uses and node.levels.active >= USE_COUNTS:
             self.access.use_counts = values.use_counts.copy()
         for (database, key), (value, deadline_ms) in values.rows.items():
@@ -488,14 +476,14 @@ class Scratch:
         while self._undo and (self._are_borrowed or self.missing):
             self._undo.pop().apply(self.space)
 
-    def effects_by_shard(self, everywhere: Iterable[int]) -> dict[int, list[Effect]]:
+    def effects_by_shard(self, owner: Callable[[bytes], int], everywhere: Iterable[int]) -> dict[int, list[Effect]]:
         """What was changed, by shard.
 
         Args:
+            owner: says whose a key is.
             everywhere: the shards that take part, for what is done to whole databases.
         """
         divided: dict[int, list[Effect]] = {}
-        owner = self.owner
         is_followed = self.space.config.is_followed and self.node.levels.active >= ORDINALS
         is_ordered, last_shard = is_followed and not _ORDERED.isdisjoint(map(type, self.effects)), -1
         for place, effect in enumerate(self.effects):

@@ -179,8 +179,7 @@ def command(rng, source, templates):
 def divided(source, effects, rng):
     """Returns the logs of three shards in any order, as a transaction over them leaves them."""
     scratch = Mock(effects=effects, space=source.space, **{"node.levels.active": LEVEL_MAX})
-    scratch.owner = lambda key: 1 + min(len(key), 2)
-    logs = Scratch.effects_by_shard(scratch, (1, 2, 3))
+    logs = Scratch.effects_by_shard(scratch, lambda key: 1 + min(len(key), 2), (1, 2, 3))
     return dict(rng.sample(list(logs.items()), len(logs)))
 
 

@@ -183,25 +183,6 @@ def test_a_crash_anywhere_while_values_swap_their_names(ticks: int) -> None:
 
 
 @pytest.mark.usefixtures("all_are_large")
-@pytest.mark.parametrize("ticks", range(0, 12, 2))
-def test_a_crash_anywhere_while_copies_and_their_sources_change(ticks: int) -> None:
-    world = Shard()
-    world.do("RPUSH a 1 2 3 4 5 6 7 8 9", *(f"XADD q {at} f v" for at in range(1, 9)), "XGROUP|CREATE q g 0")
-    world.batch_sizes()
-    world.do("LPOP a", "XREADGROUP GROUP g c COUNT 4 STREAMS q >")
-    world.release()
-    world.checkpointer.request()
-    for _ in range(ticks):
-        world.checkpointer.tick(1 << 60)
-    for request in ("COPY a b", "COPY q r"):
-        world.do(request)
-        assert type(decode_payload(world.log[-1]).transactions[-1].effects[0]) is MoveValue
-    world.do("LSET a 0 x", "RPOP b", "XDEL q 2", "XACK q g 1", "XADD r 9 f w", "XACK r g 3")
-    world.release()
-    crash_everywhere(world)
-
-
-@pytest.mark.usefixtures("all_are_large")
 def test_a_flush_under_a_checkpoint_ends_the_journals() -> None:
     world = Shard()
     world.do("SET first 1", "RPUSH list " + "element " * 40)

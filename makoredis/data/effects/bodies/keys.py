@@ -56,16 +56,13 @@ def put_value(effect: PutValue, space: Keyspace) -> Undo:
         value = known[1] if known is not None and known[0] is effect.encoded else decode_value(effect.encoded)
         old = database.put(effect.key, value)
     database.set_deadline(effect.key, min(effect.deadline_ms, _DEADLINE_MS_MAX))
-    _note_use(database, effect.key, effect.use)
+    use = effect.use
+    if use is not None:
+        database.note_use_now(effect.key, use[0])  # this bounds the table of uses on a follower too
+        database.note_use(effect.key, use[0], 0, use[1])
     if old is None:
         return Forget(effect.db, effect.key)
     return PutBack(effect.db, effect.key, old, deadline)
-
-
-def _note_use(database: Database, key: bytes, use: tuple[int, int] | None) -> None:
-    if use is not None:
-        database.note_use_now(key, use[0])  # this bounds the table of uses on a follower too
-        database.note_use(key, use[0], 0, use[1])
 
 
 @applies(MoveValue)
@@ -78,7 +75,6 @@ def move_value(effect: MoveValue, space: Keyspace) -> Undo:
     move_value_note(effect, space)
     old = database.put(effect.key, value)
     deadline = database.set_deadline(effect.key, origin.expires.get(effect.source, 0))
-    _note_use(database, effect.key, effect.use)
     if old is None:
         return _MoveBack(effect, Forget(effect.db, effect.key))
     return _MoveBack(effect, PutBack(effect.db, effect.key, old, deadline))

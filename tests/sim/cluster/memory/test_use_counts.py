@@ -19,8 +19,6 @@ MOVES = [
     (["MULTI", "RENAME b {b}new", "SET c 1", "EXEC"], 1, 0, "{b}new"),
     (["MULTI", "RENAME b c", "MOVE c 1", "EXEC"], 2, 1, "c"),
     ([f"EVAL {TWICE} 3 b c a"], 3, 0, "a"),
-    ([f"EVAL {TWICE} 4 b {{b}}1 {{b}}2 c"], 1, 0, "{b}2"),
-    (["WATCH c", "MULTI", "MOVE b 1", "EVAL return(1) 1 a", "EXEC"], 1, 1, "b"),
     (["EVAL redis.call('RENAME','b','c') 0"], 2, 0, "c"),
 ]
 """The requests, and the destination's leader, database and name."""
