@@ -137,11 +137,20 @@ class Interests:
                 known[kind, name] = count
             elif (kind, name) in known:
                 delete(known, (kind, name))
+            if kind == PATTERN:
+                self._follow_pattern(name)
         self._configured[sender] = known.get(OWN_EVENTS, 0)
         if message.is_all:  # a connection is new
             self._check_notes([sender])
-        if message.is_all or any(kind in (PATTERN, EVENTS) for kind, _, _ in message.counts):
-            self._derive()  # it visits every channel
+        if message.is_all or any(kind == EVENTS for kind, _, _ in message.counts):
+            self._derive()  # it visits every pattern
+
+    def _follow_pattern(self, name: bytes) -> None:
+        """Keeps a pattern's matcher for as long as another node has subscribers to it."""
+        if any((PATTERN, name) in known for known in self._elsewhere.values()):
+            self._matchers[name] = self._matchers.get(name) or matcher(name)
+        elif name in self._matchers:
+            delete(self._matchers, name)
 
     def peer_gone(self, node: NodeId) -> None:
         """Nothing is known of a node any more."""
@@ -173,8 +182,8 @@ class Interests:
 
     def _derive(self) -> None:
         """The patterns and the classes of notifications that the other nodes' clients want."""
-        patterns = {name for known in self._elsewhere.values() for kind, name in known if kind == PATTERN}
-        self._matchers = {name: self._matchers.get(name) or matcher(name) for name in patterns}
+        for name in list(self._matchers):
+            self._follow_pattern(name)
         wanted = 0
         for known in self._elsewhere.values():
             wanted |= known.get(OWN_EVENTS, 0)

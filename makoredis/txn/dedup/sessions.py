@@ -10,7 +10,7 @@ true for ever, and so it may be told twice, and take effect as soon as it is cho
 """
 
 from bisect import bisect_left, bisect_right
-from collections.abc import Iterable, Iterator
+from collections.abc import Collection, Iterable, Iterator
 
 Interval = tuple[int, int]
 """First and last number."""
@@ -20,6 +20,13 @@ ALL_SESSIONS: Interval = (0, (1 << 62) - 1)
 """Those of a process that has ended."""
 INCARNATIONS_MAX = 1000
 """So many nodes' lives are remembered; beyond that, those that have ended, oldest first."""
+
+
+def within(sessions: Collection[int], first: int, last: int) -> list[int]:
+    """Returns the sessions in an interval of numbers, at the cost of the smaller of both."""
+    if last - first < len(sessions):
+        return [session for session in range(first, last + 1) if session in sessions]
+    return [session for session in sessions if first <= session <= last]
 
 
 class Intervals:

@@ -4,11 +4,11 @@ A session has one request in flight, so only its last answer is kept, until the 
 of sessions is bounded, oldest out first, whichever node's they are.
 """
 
-from collections.abc import Collection, Iterable
+from collections.abc import Iterable
 from typing import Final
 
 from makoredis.txn.dedup.records import JointAnswers, Origin
-from makoredis.txn.dedup.sessions import GoneSessions, SessionRange
+from makoredis.txn.dedup.sessions import GoneSessions, SessionRange, within
 from makoredis.txn.entries import TransactionRecord
 
 SESSIONS_MAX = 100_000
@@ -108,12 +108,12 @@ class RequestTable:
     def close_range(self, incarnation: int, first: int, last: int) -> None:
         """Forgets all these sessions of a node: they are gone, and what still comes of them is a late copy."""
         for low, high in self.gone.add(incarnation, first, last):
-            for session in _within(self.latest.get(incarnation, {}), low, high):
+            for session in within(self.latest.get(incarnation, {}), low, high):
                 self.close(incarnation, session)
 
     def keeps(self, incarnation: int, first: int, last: int) -> bool:
         """Whether there are answers for any of these sessions."""
-        return bool(_within(self.latest.get(incarnation, {}), first, last))
+        return bool(within(self.latest.get(incarnation, {}), first, last))
 
     def dump(self) -> list[tuple[int, int, dict[int, bytes]]]:
         """All answers, for a checkpoint."""
@@ -125,13 +125,6 @@ class RequestTable:
             if answers:  # a checkpoint of an earlier release may have none for a session, or several
                 self._record((incarnation, session), *max(answers.items()))
         self.gone = GoneSessions(gone)
-
-
-def _within(sessions: Collection[int], first: int, last: int) -> list[int]:
-    """Those that are in an interval of numbers; costs what the smaller of both does."""
-    if last - first < len(sessions):
-        return [session for session in range(first, last + 1) if session in sessions]
-    return [session for session in sessions if first <= session <= last]
 
 
 class AskedLast:
@@ -171,7 +164,7 @@ class AskedLast:
     def close_range(self, incarnation: int, first: int, last: int) -> None:
         """Forgets all these sessions."""
         known = self._by_incarnation.get(incarnation, {})
-        for session in _within(known, first, last):
+        for session in within(known, first, last):
             del known[session]
         if not known:
             self._by_incarnation.pop(incarnation, None)

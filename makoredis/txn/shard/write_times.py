@@ -22,7 +22,7 @@ from makoredis.data.effects import AssignSlots, Delete, Effect, ExchangeDatabase
 from makoredis.data.keyspace import Keyspace
 from makoredis.data.slot_table import POSITION_MAX, SLOT_TABLE_DB, position_of
 from makoredis.txn.dedup.records import Origin
-from makoredis.txn.dedup.sessions import Intervals
+from makoredis.txn.dedup.sessions import Intervals, within
 from makoredis.txn.shard.definition_times import DefinitionTimes
 from makoredis.txn.state.journal import Journals
 
@@ -159,8 +159,9 @@ class WriteTimes:
 
     def close_watchers(self, incarnation: int, closed: Intervals) -> None:
         """Forgets the watched keys that no open session can have watched."""
-        for watcher in [each for each in self._watchers if each >> 64 == incarnation and each % (1 << 64) in closed]:
-            self._closed_count += self._watchers.pop(watcher)
+        for first, last in closed:
+            for watcher in within(self._watchers, incarnation << 64 | first, incarnation << 64 | last):
+                self._closed_count += self._watchers.pop(watcher)
         if _SWEPT_SHARE * self._closed_count > len(self._watched) or len(self._watchers) == 0:
             self._closed_count, left = 0, sorted(self._watchers)
             self._keep_watched([name for name, known in self._watched.items() if _has_any(left, known[2], known[3])])
