@@ -51,6 +51,7 @@ _STRICT = ",".join(f"-{name}" for name in (*IMPATIENT, *LARGE, *REFUSING, *_HARS
 _UPGRADES = f"{_STRICT},nodes=3|3|4|5,crowd,old-release,upgrade,step-back,finalize,late-step-back"
 _CALM = ",".join(f"-{name}" for name in (*EVENTS, *WORKLOADS, "chase", "long-faults", "listeners", "repeats"))
 _COPIES = ",".join(f"{name}=|1" for name in (*BESIDE, "changes", "archive", "restore"))
+_COPIES += ",staging.STEP_BYTES=|200|200,parts.PART_LENGTH=|4|4"
 PRESETS = {
     "swarm": "",
     "chase": "chase",

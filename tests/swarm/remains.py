@@ -85,11 +85,12 @@ def disk_remains(process: Any) -> list[str]:
     checkpointers = [each for each in keepers.checkpointers() if not each.replica.is_volatile]
     ends = [(each.replica, each.saved_index) for each in checkpointers]
     replaced = [log_key(replica.shard, max(end, replica.log.base_index, 1) - 1) for replica, end in ends]
+    is_held = not all(each.has_lapsed for each in keepers.retention.holds.values())
     found = {
         "a file of a snapshot": any(process.folder.glob(f"{RECEIVING_FILE}*")),
         "a snapshot that is being sent": any(each.sender.active_count for each in keepers.of.values()),
         "a checkpoint that is due": any(each.backlog(bytes_max) > 1 for each in checkpointers),
-        "log that a checkpoint holds": not keepers.retention.holds and any(map(process.rows.by_key.get, replaced)),
+        "log that a checkpoint holds": not is_held and any(map(process.rows.by_key.get, replaced)),
     }
     return [name for name, is_found in found.items() if is_found]
 

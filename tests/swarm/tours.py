@@ -27,7 +27,7 @@ PER_KEY = {
 OF_DATABASES = ("flushes", "swaps")
 BESIDE = ("backup", "export", "reshard", "add-shard")
 """Those of these events that the plan has run beside some sections."""
-FILLS, REPEATS_WITH_SEVERAL_KEYS, ROUNDS = 8, 5, 12
+FILLS, DEADLINES, REPEATS_WITH_SEVERAL_KEYS, ROUNDS = 8, 3, 5, 12
 _KEY = re.compile(f"<(?:key|{TYPES.replace(' ', '|')})>")
 
 
@@ -69,6 +69,8 @@ class Tour:
         for line in creators:
             for _ in range(FILLS if lines else 0):
                 self._send(db, line)
+        for _ in range(DEADLINES if lines else 0):
+            self._send(db, "PEXPIREAT <key> <at-ms>")
         lines = [line for line in lines + PER_KEY.get(section, []) for _ in range(_repeats(line))]
         for line in rng.sample(lines, len(lines)):
             self._send(db, line)

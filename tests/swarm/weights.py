@@ -8,7 +8,7 @@ import re
 import shlex
 from collections.abc import Callable, Iterable, Iterator
 from functools import partial
-from itertools import chain
+from itertools import chain, product
 from typing import NamedTuple
 
 from makobench import dead_weight
@@ -47,6 +47,8 @@ class Weight(NamedTuple):
     """This command follows each measured one, and does the work that was put off."""
     own: Callable[[int], list[Words]] = lambda count: []
     """It returns commands on the elements of an amount. Those of the grammar often miss, and then do little."""
+    forms: tuple[str, ...] = ()
+    """If it has any, commands are sent only in these forms."""
 
 
 class Elements(NamedTuple):
@@ -109,6 +111,33 @@ PASTS = {
 """A connection has once sent one of these pipelines. `A` and `B` begin keys of two shards."""
 PRESENTS = ("INCR A", "GET A", "MSET A 1 B 1")
 """Long pipelines of these commands then cost what they do on a new connection."""
+VISITS = (
+    "SET #a 1",
+    "MSET #a 1 #b 1; DEL #a #b",
+    "MULTI; INCR #a; INCR #b; EXEC; WAIT 1 0",
+    "WATCH #a #b",
+    "WATCH #a; INCR #a; MULTI; INCR #b; EXEC",
+    "MULTI; INCR #a",
+    "EVAL \"return redis.call('INCR', ARGV[1])\" 1 #a #b",
+    "BLPOP #a 0",
+    "BLPOP #a #b 0.02",
+    "BLMOVE #a #b LEFT LEFT 0",
+    "BZPOPMIN #a #b 0",
+    "XREAD BLOCK 0 STREAMS #a #b $ $",
+    "XGROUP CREATE #a g $ MKSTREAM; XREADGROUP GROUP g #c BLOCK 0 STREAMS #a >",
+    "SUBSCRIBE #a #b",
+    "PSUBSCRIBE #*",
+    "SSUBSCRIBE #a",
+    "SUBSCRIBE #a; UNSUBSCRIBE; PUBLISH #b 1",
+    "HELLO 3; CLIENT TRACKING ON; MGET #a #b",
+    "HELLO 3; CLIENT TRACKING ON BCAST PREFIX #; SET #a 1",
+    "READONLY; GET #a; SCAN 0",
+    "CLIENT SETNAME #a; SELECT 1; SET #a 1 EX 9999; RESET",
+    "MONITOR",
+    "ACL SETUSER #a on nopass ~* +@all; AUTH #a none; GET #a; ACL DELUSER #a",
+    "NOSUCH #a; INCR; LPUSH #a 1; INCR #a",
+)
+"""A client sends one of these with names of its own, and leaves without waiting for the end."""
 _RELOAD = b"return redis.call('RESTORE', KEYS[1], 0, redis.call('DUMP', KEYS[1]), 'REPLACE')"
 _FIRST_NUMBER = 100_000
 
@@ -197,6 +226,17 @@ def _waiters(kind: str, section: str, pop: str) -> Weight:
     return Weight(1000, (section,), lambda _: empty, lambda count: [wait] * count, kind)
 
 
+def _group_readers(count: int) -> list[list[Words]]:
+    return [commands_of(f"XREADGROUP GROUP idle c{at} COUNT 1 BLOCK 0 STREAMS {LARGE}stream >") for at in range(count)]
+
+
+def _few_long_elements(length: int) -> Iterator[Words]:
+    for kind, prefix in product(("list", "hash", "set", "zset", "stream"), (LARGE, SMALL)):
+        yield from _add_elements(ELEMENTS[kind], prefix + kind, "new", length, 20)
+
+
+_CORE_SECTIONS = ("lists", "hashes", "sets", "sorted-sets", "streams")
+_IDLE_GROUP = commands_of(f"XGROUP CREATE {LARGE}stream idle $")
 _SEARCH = {"then": "FT.SEARCH i nothing"}
 WEIGHTS = {
     **dict(_of_elements()),
@@ -207,6 +247,8 @@ WEIGHTS = {
     "words of a document": Weight(10_000, ("search", "hashes", "deadlines"), _article, kind="hash", **_SEARCH),
     "other series": Weight(3000, ("time-series",), _numbered("TS.CREATE old# LABELS of others")),
     "the connection's past": Weight(100, ()),
+    "the length of few elements": Weight(20_000, _CORE_SECTIONS, _few_long_elements, forms=("script",)),
+    "workers of a group": Weight(1000, ("streams",), lambda _: _IDLE_GROUP, _group_readers, "stream"),
     "workers of a list": _waiters("list", "lists", "BLPOP"),
     "workers of a sorted set": _waiters("zset", "sorted-sets", "BZPOPMIN"),
 }

@@ -7,6 +7,8 @@ its reply if Redis lacks the command. `growth.txt` has the exceptions.
 Each command runs in a fork of the simulation, so every call is a first call. It costs the lines that all nodes
 execute, and the memory that they allocate, which shows the copies that C code makes. Its CPU time shows C code's
 scans. That is the lower one of two further calls, and counts only if the scene is timed.
+
+A short loop hides in the sum of all lines. So beside a weight that grows no key, each function is also judged alone.
 """
 
 import gc
@@ -42,7 +44,18 @@ from tests.swarm.commands import SECTIONS, TYPES, Commands, is_definition, names
 from tests.swarm.model import name_of
 from tests.swarm.plan import draw
 from tests.swarm.replies import Error, new_reader
-from tests.swarm.weights import FURTHER_LINES, GENERIC, LARGE, PASTS, PRESENTS, SMALL, WEIGHTS, Words, commands_of
+from tests.swarm.weights import (
+    FURTHER_LINES,
+    GENERIC,
+    LARGE,
+    PASTS,
+    PRESENTS,
+    SMALL,
+    VISITS,
+    WEIGHTS,
+    Words,
+    commands_of,
+)
 
 SITES = {"one node": (1, 1), "a follower": (3, 1), "shards": (3, 3)}
 """Each deployment has its numbers of nodes and shards."""
@@ -51,16 +64,22 @@ SCENES = [
     (site, name)
     for name in WEIGHTS
     for site in SITES
-    if name not in _PARTS and (site == "one node" or name.partition(", ")[2] in ("", "new", "created"))
+    if name not in _PARTS and (site == "shards" or not WEIGHTS[name].forms)
+    if site == "one node" or name.partition(", ")[2] in ("", "new", "created")
 ]
 """A value's history costs the same in every deployment. The parts of a sum help to find which of them is costly."""
 _CORE = ("string", "list", "hash", "set", "zset", "stream", "pending entries", "keys", "the connection's past")
+_CORE += ("workers of a list", "workers of a group")
 GROWTH_MAX = 3
 ATTEMPTS_MAX = 3
 LINES_MAX = 500_000
 """Counting is slow, so it ends here. In a drawn scene it ends early for a command that Redis lets grow further."""
 PIPELINE_LENGTH, PIPELINES_TO_RECOVER = 60, 3
 SLACK = {"lines": 0, "allocated": 50_000, "sent": 500, "logged": 500, "cpu": 150}
+FUNCTION_SLACK = 300
+UNJUDGED = ("MemoryAccounts.release_arguments", "count_indexes", "_digest", "KeyOrder._key")
+"""These count only in the sum. They look at each connection or index about once a second, or do work that writes have
+put off: each library is hashed once, and up to 512 new documents are sorted in."""
 """Each measure has what is added to its value beside little, in lines, bytes or microseconds."""
 WINDOW_MS = 60
 """A request's costs are counted for this long, so that those of the followers are among them."""
@@ -235,6 +254,12 @@ class _Site:
         window_ms = window_ms or (WINDOW_MS if case.words else IDLE_MS)
         return _in_a_fork(lambda: self._measure(case, is_timed, window_ms, lines_max))
 
+    def _visit(self, requests: list[Words]) -> None:
+        if {b"MONITOR", b"ACL", b"WAIT", b"PUBLISH"}.isdisjoint(words[0] for words in requests):  # they cost more
+            (visitor := _Client(self.process)).send(requests)
+            self.world.run(10)
+            visitor.close()
+
     def _measure(self, case: Case, is_timed: bool, window_ms: int, lines_max: int) -> Counter[str]:
         client, requests, costs = _Client(self.process), case.requests(), Counter[str]()
         client.ask(commands_of(GREETINGS[case.greeting] or "PING"))
@@ -248,6 +273,8 @@ class _Site:
         with ExitStack() as stack:
             _count(stack, costs, lines_max)
             client.send(requests)
+            for at, text in enumerate(VISITS if case.form == "visitors" else ()):
+                self._visit(commands_of(text.replace("#", f"visitor{at}:")))
             self.world.run(window_ms)
         costs.update(reply=client.heard_bytes, attempts=sum(each.attempts for each in coordinators))
         self.world.until(client.is_answered)
@@ -264,10 +291,12 @@ class _Site:
 def _count(stack: ExitStack, costs: Counter[str], lines_max: int) -> None:
     """Adds the lines and allocations of all nodes, and the bytes that they send to each other and log, to `costs`."""
     lines, send, write = 0, PeerSocket.send, Rows.write
+    by_code = Counter[Any]()
 
     def on_line(frame: Any, event: str, argument: object) -> Any:
         nonlocal lines
         lines += 1
+        by_code[frame.f_code] += 1
         if lines == lines_max:
             end()
         return on_line
@@ -284,6 +313,9 @@ def _count(stack: ExitStack, costs: Counter[str], lines_max: int) -> None:
         sys.settrace(None)
         costs["lines"], costs["allocated"] = lines, costs["allocated"] or tracemalloc.get_traced_memory()[1]
         tracemalloc.stop()
+        for code, count in by_code.items():
+            costs[f"lines in {code.co_qualname}"] += count * (not code.co_qualname.startswith(UNJUDGED))
+        by_code.clear()
 
     stack.enter_context(patch.object(PeerSocket, "send", count_sent))
     stack.enter_context(patch.object(Rows, "write", count_logged))
@@ -363,13 +395,15 @@ def in_order(scenes: list[tuple[str, str]], rng: Random) -> list[tuple[str, str]
     """Returns all scenes so that a short search meets many kinds of work.
 
     One node is cheap, so each subject comes there first, after a long life if it has one. Every third scene is a
-    cluster's, and those of the core types and of the connections come first.
+    cluster's. Those that sum up several weights or types come first, then those of the core types.
     """
 
     def rank(scene: tuple[str, str]) -> tuple[bool, ...]:
         subject, _, life = scene[1].partition(", ")
         if scene[0] != "one node":
-            return subject not in _CORE and bool(WEIGHTS[scene[1]].kind), scene[0] != "shards"
+            weight = WEIGHTS[scene[1]]
+            is_wide = bool(weight.parts or weight.forms)
+            return subject not in _CORE and bool(weight.kind), scene[0] != "shards", not is_wide
         return life != ("with holes" if f"{subject}, with holes" in WEIGHTS else life and "new"), subject not in _CORE
 
     ranked = sorted(rng.sample(scenes, len(scenes)), key=rank)
@@ -402,18 +436,22 @@ class Scene:
         return f"{len(self.cases)} commands on {self.site}, beside {self.name}"
 
     def _draw_cases(self) -> Iterator[Case]:
-        rng, kind = self.maker.rng, self.weight.kind
+        rng, kind, forms = self.maker.rng, self.weight.kind, self.weight.forms or FORMS
         lines = [line for name in self.weight.sections for line in SECTIONS[name] if not (kind and name in GENERIC)]
         generic = [line for name in self.weight.sections for line in SECTIONS[name] if kind and name in GENERIC]
         lines = lines + rng.sample(generic, len(generic) // 3) if kind else rng.sample(lines, len(lines))
         yield Case([])
+        if self.weight.sections and not kind and not self.weight.forms:
+            yield Case([], form="visitors")
         further = FURTHER_LINES.get(kind, []) if self.weight.sections else []
         for line in (lines if kind else lines[:OTHER_LINES_MAX]) + further:
             variants = list(self.maker.variants(line, (LARGE + kind).encode() if kind else b""))
             for words in variants if kind else rng.sample(variants, min(2, len(variants))):
                 name = name_of(words)
+                if self.weight.forms and b"STORE" in b" ".join(words):
+                    continue  # it writes the long elements
                 is_plain = is_definition(name) or "noscript" in TABLE[name].flags or self.site == "one node"
-                yield Case(words) if is_plain else Case(words, rng.choice(["", *GREETINGS]), rng.choice(FORMS))
+                yield Case(words) if is_plain else Case(words, rng.choice(["", *GREETINGS]), rng.choice(forms))
         for few, many in zip(self.weight.own(self.weight.much // 100), self.weight.own(self.weight.much)):
             yield Case(many, lighter=few)
         for present, past in product(PRESENTS, PASTS) if not self.weight.sections else ():
@@ -446,7 +484,7 @@ class Scene:
             return [f"{problem}: {case} {place}" for case, problem in islice(found, PROBLEMS_MAX)]
 
     def _judge(self, site: _Site, case: Case, little: Counter[str]) -> Iterator[str]:
-        if little["attempts"] > ATTEMPTS_MAX * (PIPELINE_LENGTH if case.past else 1):
+        if little["attempts"] > ATTEMPTS_MAX * (PIPELINE_LENGTH if case.past or case.form == "visitors" else 1):
             yield f"a lone request takes many attempts: {little['attempts']}"
         if case.is_read() and little["logged"] > self._idle["logged"]:
             yield f"a read is logged: {little['logged']} bytes"
@@ -459,11 +497,13 @@ class Scene:
         idle = self._idle if case.words else Counter[str]()
 
         def growth(name: str) -> float:
-            slack = SLACK[name] + little["reply"] * (name in ("sent", "logged"))  # only some paths log the reply
+            slack = SLACK.get(name, FUNCTION_SLACK)
+            slack += little["reply"] * (name in ("sent", "logged"))  # only some paths log the reply
             return (much[name] - idle[name]) / max(1, max(0, little[name] - idle[name]) + slack, idle[name] / 2)
 
-        allowed = GROWTH_MAX
-        if case.words and not case.past and max(map(growth, SLACK)) > allowed:
+        allowed, is_apart = GROWTH_MAX, not (self.weight.kind or self.weight.forms or case.past)
+        functions = [name for name in much if name.startswith("lines in ")] if is_apart else []
+        if case.words and not case.past and max(map(growth, [*SLACK, *functions])) > allowed:
             few, many = map(_Redis.microseconds, self._redis(), (case.beside_little().words, case.words))
             allowed *= max(1, many / few if few else 0, much["reply"] / little["reply"])
         if much["lines"] == lines_max < LINES_MAX and allowed * (little["lines"] - idle["lines"]) < LINES_MAX:
@@ -471,7 +511,7 @@ class Scene:
         for _ in range(3):
             if growth("cpu") > allowed:
                 much["cpu"] = min(much["cpu"], site.measure(case, is_timed=True)["cpu"])
-        name = max(SLACK, key=growth)
+        name = max([*SLACK, *functions * (allowed < 2 * GROWTH_MAX)], key=growth)
         if growth(name) > allowed:
             before, after = little[name] - idle[name], much[name] - idle[name]
             yield f"a cost grows: {name} from {before} to {after}, over {allowed:.0f} times"

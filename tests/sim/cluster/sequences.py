@@ -1,11 +1,13 @@
 """Clients of `waits` whose requests depend on their last ones, and which know what each reply has to be."""
 
+from contextlib import ExitStack
 from typing import Any, ClassVar
 
 import hiredis
 
 from tests.sim.cluster.waits import FAULTS, GREETINGS, SEVERAL_SHARDS, Client, Group, Waits
 from tests.sim.cluster.world import MS
+from tests.swarm.limits import set_limit
 
 TIMED = (
     "BLPOP|BRPOP|BZPOPMIN|BZPOPMAX KEYS SECONDS",
@@ -25,6 +27,8 @@ GROWING = (
     "EVAL grow 2 OTHER KEY ADD COUNT KEY NEW",
     "EVAL grow 1 OTHER ADD COUNT KEY NEW",
 )
+LOWERED = {"fetching.RUNS_MAX": 0, "homes.HOT_COUNT": 0}
+"""With these limits, a script with an undeclared key locks all shards, and every key has a home."""
 REREADS = ("HGET KEY b", "HLEN KEY; GET OTHER", "MULTI; HGET KEY b; GET OTHER; EXEC", "HGET KEY b; INCR OTHER", "PING")
 
 
@@ -146,6 +150,47 @@ class Collector(Client):
             assert length == self.length, f"a collection has a wrong length: {length} for {self.length}: {self.text}"
 
 
+class Owner(Client):
+    """Sends random pipelines of writes, watches and reads on a few keys of its own, and so knows every reply."""
+
+    def __init__(self, *arguments: Any) -> None:
+        super().__init__(*arguments)
+        keys = [self.run.rng.choice(each) for each in self.keys * 3][:3]
+        names = [f"{key}own{self.process.id}-{self.session.id}-{at}" for at, key in enumerate(keys)]
+        self.values, self.expected = dict[str, str | None].fromkeys(names), list[Any]([...] * self.due)
+        self.watched, self.is_spoiled = set[str](), False
+
+    def _send(self) -> None:
+        steps = [each for _ in range(self.run.rng.choice((1, 3, 6))) for each in self._draw_step()]
+        self.text, self.expected = "; ".join(text for text, _ in steps), [reply for _, reply in steps]
+        self._say_text()
+
+    def _draw_step(self) -> list[tuple[str, Any]]:
+        """Returns some commands with their replies, of which `...` may be anything."""
+        rng, names, values = self.run.rng, " ".join(self.values), [*self.values.values()]
+        key = rng.choice([*self.values][: rng.choice((1, 3))])
+        match rng.choice(("SET", "SET", "DEL", "WATCH", "WATCH", "WATCH", "EXEC", "EXEC", "MGET", "script")):
+            case "SET" | "DEL" as name:
+                old, self.values[key] = self.values[key], str(rng.getrandbits(30)) if name == "SET" else None
+                self.is_spoiled |= key in self.watched and old != self.values[key]
+                return [(f"SET {key} {self.values[key]} GET" if name == "SET" else f"GETDEL {key}", old)]
+            case "WATCH":
+                self.watched.add(key)
+                return [(f"WATCH {key}", "OK")]
+            case "EXEC":
+                reply = None if self.is_spoiled else ...
+                self.watched, self.is_spoiled = set(), False
+                return [("MULTI", "OK"), (rng.choice((f"INCR {key}count", f"MGET {names}")), "QUEUED"), ("EXEC", reply)]
+            case "MGET":
+                return [(f"MGET {names}", values)]
+        return [(f"EVAL gather {rng.choice(('0', f'1 {key}'))} {names}", values)]
+
+    def _check(self, reply: Any) -> None:
+        self.is_leaving |= isinstance(reply, hiredis.ReplyError)
+        expected = self.expected.pop(0)
+        assert self.is_leaving or expected in (..., reply), f"a reply is wrong: {reply}, not {expected}: {self.text}"
+
+
 class Sequences(Waits):
     """One run with clients whose requests depend on their last ones. At its end, nodes lag and links break.
 
@@ -154,17 +199,26 @@ class Sequences(Waits):
 
     LAGS, BREAKS = 3, 20
     CLIENTS: ClassVar = {"timed": Sleeper, "optimistic": Optimist, "caching": Cacher, "collecting": Collector}
+    CLIENTS["owning"] = Owner
 
     def _draw_groups(self) -> list[Group]:
         rng = self.rng
         others = Group(rng.choice([each for each in SEVERAL_SHARDS if each != "queue"]), 2, pause_ms=30)
         groups = [Group("timed", 6), Group("optimistic", 6, rng.choice(GREETINGS), rng.choice((1, 3))), others]
         groups += [Group("collecting", 2, is_apart=is_apart, pause_ms=30) for is_apart in (False, True)]
+        groups += [Group("owning", 3, rng.choice(GREETINGS), pause_ms=20)]
         return [*groups, Group("caching", 3, "CLIENT TRACKING ON", pause_ms=10)]
 
     def run(self) -> None:
         """Raises: AssertionError."""
-        super().run()
+        with ExitStack() as stack:
+            for name, value in LOWERED.items():
+                if self.rng.random() < 0.5:
+                    set_limit(stack, name, value)
+            super().run()
+            self._disturb_links()
+
+    def _disturb_links(self) -> None:
         elections, further_ms = FAULTS["cut link"]
         for client in self.clients:
             client.pause_us = client.group.pause_ms * MS * client.group.size

@@ -9,9 +9,12 @@ from functools import partial
 from random import Random
 from typing import Any
 
+from makoredis.base.record import wire_encode
 from makoredis.cluster.net.messages import Consensus
+from makoredis.cluster.state.log_retention import Hold
 from makoredis.consensus.core import ElectionRule
-from tests.sim.cluster.world import MS, World, replies
+from makoredis.server.transfer.archives import HoldRequest
+from tests.sim.cluster.world import MS, Client, World, replies
 from tests.swarm.remains import disk_remains
 
 MIB = 1 << 20
@@ -55,6 +58,8 @@ class Traffic:
             self._count_at(process)
         for spell in self.drawn["spells"]:
             self._load_without_a_fault()
+            if self.rng.random() < 0.3:
+                self._abandon_a_hold()
             victim = world.member(leads=self.rng.random() < 0.6)
             self.events.append(f"{spell} of node {victim.id}")
             self._slow_down(victim) if spell == "slow disk" else self._keep_away(victim, spell)
@@ -101,6 +106,20 @@ class Traffic:
         self.world.run(200)
         assert max(self.received.values()) < 1.2 * written, f"writes are sent again: {self.received} for {written}"
         self._store_commit_index()
+
+    def _abandon_a_hold(self) -> None:
+        """An archiver or a consumer places a hold and leaves. The hold lapses at its limit, and then keeps no log."""
+        hold, name = Hold(MIB, is_consumer=self.rng.random() < 0.5), f"reader{len(self.events)}"
+        for process in self.world.up():
+            Client(process).say([b"MAKO", b"ARCHIVE", b"HOLD", wire_encode(HoldRequest("", name, hold, name))])
+        self.events.append("a hold is abandoned")
+        for _ in range(2):
+            self._write(3 * MIB, self.drawn["value_bytes"])
+            for process in self.world.up():
+                process.deliver(process.node.keepers.request)
+            self.world.run(2000)
+        holds = [each for process in self.world.up() for each in process.node.keepers.retention.holds.values()]
+        assert holds and all(each.has_lapsed for each in holds), f"a hold outlasts its limit: {holds}"
 
     def _store_commit_index(self, absent: Any = None) -> None:
         """A node stores that index only with a later entry, and after a restart it needs all that is behind it."""

@@ -9,35 +9,8 @@ from itertools import count
 from tests.sim.cluster.waits import KINDS, MESSAGE_MS, Group, Waits
 from tests.sim.cluster.world import MS, World, replies
 from tests.swarm.remains import QUIET_SECONDS, holdings, rising
-from tests.swarm.weights import commands_of
+from tests.swarm.weights import VISITS, commands_of
 
-VISITS = (
-    "SET #a 1",
-    "MSET #a 1 #b 1; DEL #a #b",
-    "MULTI; INCR #a; INCR #b; EXEC; WAIT 1 0",
-    "WATCH #a #b",
-    "WATCH #a; INCR #a; MULTI; INCR #b; EXEC",
-    "MULTI; INCR #a",
-    "EVAL \"return redis.call('INCR', ARGV[1])\" 1 #a #b",
-    "BLPOP #a 0",
-    "BLPOP #a #b 0.02",
-    "BLMOVE #a #b LEFT LEFT 0",
-    "BZPOPMIN #a #b 0",
-    "XREAD BLOCK 0 STREAMS #a #b $ $",
-    "XGROUP CREATE #a g $ MKSTREAM; XREADGROUP GROUP g #c BLOCK 0 STREAMS #a >",
-    "SUBSCRIBE #a #b",
-    "PSUBSCRIBE #*",
-    "SSUBSCRIBE #a",
-    "SUBSCRIBE #a; UNSUBSCRIBE; PUBLISH #b 1",
-    "HELLO 3; CLIENT TRACKING ON; MGET #a #b",
-    "HELLO 3; CLIENT TRACKING ON BCAST PREFIX #; SET #a 1",
-    "READONLY; GET #a; SCAN 0",
-    "CLIENT SETNAME #a; SELECT 1; SET #a 1 EX 9999; RESET",
-    "MONITOR",
-    "ACL SETUSER #a on nopass ~* +@all; AUTH #a none; GET #a; ACL DELUSER #a",
-    "NOSUCH #a; INCR; LPUSH #a 1; INCR #a",
-)
-"""A client sends one of these with names of its own, and leaves without waiting for the end."""
 VISITORS = 3
 EXPIRING, EXPIRY_MS = 2000, 1000
 """This many keys, and as many fields, expire at once. They are gone within this time."""

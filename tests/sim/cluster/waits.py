@@ -24,6 +24,7 @@ _SCRIPTS = {
     "draw": "local n = math.random(#ARGV) redis.call('INCR', ARGV[n]) return {'drawn', n}",
     "grow": "redis.call(ARGV[1], KEYS[2] or ARGV[3], unpack(ARGV, 4)) redis.call('INCR', KEYS[1]) "
     "return redis.call(ARGV[2], KEYS[2] or ARGV[3])",
+    "gather": "local all = {} for at, key in ipairs(ARGV) do all[at] = redis.call('GET', key) end return all",
     "purge": "for _, key in ipairs(redis.call('KEYS', 'cache:*')) do redis.call('DEL', key) end",
 }
 ONE_SHARD = {
