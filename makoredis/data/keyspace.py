@@ -607,7 +607,6 @@ class Keyspace:
         "catalog",
         "changes",
         "config",
-        "cursors",
         "databases",
         "decoded",
         "exchanged_count",
@@ -646,8 +645,6 @@ class Keyspace:
         """FUNCTION LOADed libraries: name → source."""
         self.catalog: dict[bytes, bytes] = {}
         """What search is told to do: definitions of indexes, and dictionaries (`makoredis.search.catalog`)."""
-        self.cursors: dict[int, Any] = {}
-        """A node's search cursors are kept with its definitions, and lent with them; no part of the state."""
         self.changes: Changes | None = None
         """What `search` has not seen yet; None: there is nothing to search. No part of the state."""
         self._frozen: WeakSet[FrozenBuffer] | None = None

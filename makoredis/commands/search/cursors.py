@@ -2,8 +2,6 @@
 
 They wait on the node that has computed them, and are gone when it stops or nobody has read them for some minutes.
 A cursor is reached only through the index that it was opened on, because rights are checked on that index.
-
-A read cannot be rolled back, so a run in a workspace, which may be repeated, reaches only the cursors that it opens.
 """
 
 from dataclasses import dataclass
@@ -17,7 +15,6 @@ from makoredis.commands.search.engine import engine_of
 from makoredis.commands.search.questions import Asker, asker_of
 from makoredis.commands.search.results import Results
 from makoredis.data.access import Access
-from makoredis.data.keyspace import Keyspace
 from makoredis.search.catalog import find_definition, index_entry
 from makoredis.search.definition import Definition
 from resp.numbers import parse_integer
@@ -27,6 +24,7 @@ _COUNT_DEFAULT: Final = 1000
 _IDLE_MAX_MS: Final = 300_000
 _CURSORS_MAX: Final = 128
 """Of one index."""
+_KEPT: Final = b"cursors"
 
 
 @dataclass(slots=True)
@@ -43,7 +41,7 @@ class _Cursor:
 
 def _cursors(asker: Asker) -> dict[int, _Cursor]:
     """By id, those that are there, without those that were idle for too long."""
-    cursors: dict[int, _Cursor] = asker.cursors
+    cursors: dict[int, _Cursor] = asker.state.setdefault(_KEPT, {})
     for number in [number for number, cursor in cursors.items() if cursor.deadline_ms <= asker.now_ms]:
         del cursors[number]
     return cursors
@@ -51,18 +49,9 @@ def _cursors(asker: Asker) -> dict[int, _Cursor]:
 
 def forget_cursors(access: Access, index: bytes) -> None:
     """Deletes those of an index that was dropped, before there is another one of its name."""
-    cursors: dict[int, _Cursor] = access.space.cursors
+    cursors: dict[int, _Cursor] = engine_of(access.space).kept.get(_KEPT, {})
     for number in [number for number, cursor in cursors.items() if cursor.index == index]:
         del cursors[number]
-
-
-def settle_cursors(space: Keyspace, definitions: Keyspace, *, is_void: bool) -> None:
-    """Ends a transaction's runs on a keyspace. If they are void, the cursors that they have opened are deleted."""
-    if space.search is not None:
-        opened = engine_of(space).opened
-        for number in opened if is_void else ():
-            definitions.cursors.pop(number, None)
-        opened.clear()
 
 
 def cursor_figures(index: bytes, asker: Asker) -> list[tuple[bytes, int]]:
@@ -85,7 +74,6 @@ def open_cursor(definition: Definition, results: Results, options: CursorOptions
     idle_max_ms = min(options.idle_max_ms or _IDLE_MAX_MS, _IDLE_MAX_MS)
     number = max(asker.now_ms, *cursors) + 1 if cursors else asker.now_ms
     cursors[number] = _Cursor(index, definition.prefixes, results, options.count or _COUNT_DEFAULT, idle_max_ms, 0)
-    asker.opened.add(number)
     return _read(cursors, number, 0, asker)
 
 
@@ -110,11 +98,11 @@ def cursor(access: Access, subcommand: bytes, *words: bytes) -> Reply:
     if number is None:
         raise ClientError("Bad cursor ID")
     asker = asker_of(access)
-    before = len(asker.cursors)
+    before = len(asker.state.get(_KEPT, ()))
     cursors, name = _cursors(asker), subcommand.upper()
     if name == b"GC":
         return before - len(cursors)
-    found = cursors.get(number) if number in asker.opened or not access.has_own_indexes() else None
+    found = cursors.get(number)
     is_own = found is not None and (found.index, found.prefixes) == (definition.name, definition.prefixes)
     if name == b"DEL":
         if not is_own:

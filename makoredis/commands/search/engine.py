@@ -10,7 +10,7 @@ background job catches up.
 
 from collections.abc import Iterable, Iterator, Sequence
 from itertools import islice
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Any, Final
 
 from makoredis.base.errors import BadValue, ClientError
 from makoredis.base.record import changed
@@ -133,14 +133,14 @@ class SearchEngine:
     """All of them.
 
     Attributes:
-        opened: the ids of the cursors that the present transaction has opened.
+        kept: what this node keeps between commands, such as cursors.
         room: how many more documents writers may change before they have to wait. They subtract their own. Two
             documents that are read make room for one, so a backlog shrinks under any load.
     """
 
     def __init__(self, space: Keyspace) -> None:
         self.space = space
-        self.opened: set[int] = set()
+        self.kept: dict[bytes, Any] = {}
         self.room: float = ROOM
         self._indexes: dict[bytes, _Kept] = {}
         self._by_prefix: dict[int, dict[bytes, list[_Kept]]] = {}

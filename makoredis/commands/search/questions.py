@@ -21,10 +21,8 @@ class Asker:
 
     protocol: int
     now_ms: int
-    cursors: dict[int, Any]
-    """This node's cursors by id. They are gone when it stops."""
-    opened: set[int]
-    """It receives the id of each new cursor."""
+    state: dict[bytes, Any]
+    """What this node keeps between commands, such as cursors; gone when it stops."""
 
 
 Find = Callable[[Access, Definition, Sequence[bytes]], Any]
@@ -92,4 +90,4 @@ def asker_of(access: Access) -> Asker:
     """The client whose command runs, on the node that keeps its cursors."""
     from makoredis.commands.search.engine import engine_of
 
-    return Asker(access.protocol, access.now_ms, access.space.cursors, engine_of(access.space).opened)
+    return Asker(access.protocol, access.now_ms, engine_of(access.space).kept)

@@ -18,7 +18,6 @@ from makoredis.base.levels import SCRIPT_TIME, SHARD_LOOKS, STREAM_READERS
 from makoredis.base.record import changed, from_wire_text, wire_encode
 from makoredis.cluster.full_disk import refusal_for
 from makoredis.cluster.node import Node
-from makoredis.commands.search.cursors import settle_cursors
 from makoredis.commands.search.questions import QUESTIONS
 from makoredis.commands.streams_read import readers_in
 from makoredis.commands.time_series.selections import SELECTIONS
@@ -311,7 +310,6 @@ class Fetching:
             run(scratch)
         finally:
             self.scripting.let_go(is_void=bool(scratch.missing))
-            settle_cursors(scratch.space, self.node.definitions(), is_void=bool(scratch.missing))
             scratch.close()
         return scratch
 

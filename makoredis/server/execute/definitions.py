@@ -36,12 +36,11 @@ class lent:
     def __enter__(self) -> list[Effect]:
         space, definitions = self._access.space, self._definitions
         space.libraries, space.catalog = dict(definitions.libraries), dict(definitions.catalog)
-        space.cursors = definitions.cursors
         return self._changes
 
     def __exit__(self, kind: object, error: object, traceback: object) -> None:
         access = self._access
-        access.space.libraries, access.space.catalog, access.space.cursors = {}, {}, {}
+        access.space.libraries, access.space.catalog = {}, {}
         self._changes += filter(is_change, access.effects)
         if self._changes:
             access.effects[:] = [effect for effect in access.effects if not is_change(effect)]

@@ -16,7 +16,6 @@ from makoredis.base.record import changed, to_wire_text, wire_encode
 from makoredis.base.uptime import monotonic
 from makoredis.cluster.net.batch_messages import Result, Stop
 from makoredis.cluster.node import Node
-from makoredis.commands.search.cursors import settle_cursors
 from makoredis.commands.search.questions import QUESTIONS
 from makoredis.commands.time_series.selections import SELECTIONS, find, parse
 from makoredis.data.access import Access
@@ -202,7 +201,6 @@ class Performer:
         access.may_await_index = is_local or self.node.levels.active >= AWAITED_INDEXES
         with lent(self.node.definitions(), access) as changes:
             execution.run(request)
-        settle_cursors(access.space, self.node.definitions(), is_void=access.lacks_index or access.lacks_key_order)
         if access.lacks_index:
             access.rollback()
             request.set_result(b"", 0, NO_NANOS, Stop.INDEXING)

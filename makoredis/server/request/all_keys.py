@@ -23,6 +23,7 @@ from makoredis.commands.databases import flushed_definitions
 from makoredis.commands.scan import SCAN_TAKES
 from makoredis.commands.scan_options import parse_scan_options
 from makoredis.commands.search.definitions import options_of_drop, what_to_drop
+from makoredis.commands.search.engine import engine_of
 from makoredis.commands.search.questions import QUESTIONS, Asker, index_asked, with_dialect
 from makoredis.commands.time_series.selections import SELECTIONS
 from makoredis.data.effects import DeleteDefinition, Effect
@@ -36,7 +37,6 @@ from makoredis.server.execute.wire import message_of
 from makoredis.server.lookup.keys import lock_on_all
 from makoredis.server.lookup.reach import reads_range
 from makoredis.server.lookup.routes import FLUSHES, Route
-from makoredis.server.request.locality import is_cursor_here
 from makoredis.server.request.router import Router
 from makoredis.server.request.shares import Shares
 from makoredis.server.sessions.caller import Caller
@@ -75,8 +75,7 @@ class AllKeys:
         if session.tracking is not None:
             self.router.tracking.asks(session, [(route, argv)])
         lacks_definitions = route.row.group == "search" and not self.node.is_member() and self.shards.slots.sole_shard()
-        lacks_cursor = route.name == "FT.CURSOR" and argv[1].upper() != b"GC" and not is_cursor_here(self.node, argv)
-        if lacks_definitions or lacks_cursor or route.name == "FT._DROPINDEXIFX" or reads_range(route.row):
+        if lacks_definitions or route.name == "FT._DROPINDEXIFX" or reads_range(route.row):
             self.router.start_command(session, route, argv)  # it needs values of several shards at once
         elif route.name == "FT.CURSOR":  # cursors are where they were opened
             session.answer(self.handlers.call_own(session, route, argv))
@@ -203,7 +202,7 @@ class AllKeys:
         self.answer(session, route, argv, reply, max([part.micros for part in parts], default=0))
 
     def _asker(self, session: Session) -> Asker:
-        return Asker(session.protocol, self.clock.now_ms, self.node.definitions().cursors, set())
+        return Asker(session.protocol, self.clock.now_ms, engine_of(self.node.definitions()).kept)
 
     def answer(self, session: Session, route: Route, argv: list[bytes], reply: Any, micros: int) -> None:
         """Sends a reply, or a ClientError. Counts the slowest shard's time: they all work at once."""

@@ -28,7 +28,6 @@ from makoredis.server.lookup.routes import CONDITIONAL_EXEC, FLUSHES, NO_REPLY, 
 from makoredis.server.notify.tracking import TrackingTable
 from makoredis.server.request.accounts import NULLS
 from makoredis.server.request.cutter import watches_of
-from makoredis.server.request.locality import is_cursor_here
 from makoredis.server.request.router import Router
 from makoredis.server.request.waiting import Waiting
 from makoredis.server.sessions.client import Client
@@ -243,10 +242,6 @@ class _Block:
         """This is the time of the commands that have been counted."""
         self._done = 0
         """The own commands before this position have run."""
-        self._has_guards = self._may_drop_index = False
-        for route, _ in queued:
-            self._has_guards |= route.kind == GUARD
-            self._may_drop_index |= route.is_write and route.reach in (Reach.DEFINITIONS, Reach.EVERYTHING)
         self._caching = LateCaching(owner.router.tracking, session)
         self._make_request(conditions, is_watched)
 
@@ -263,14 +258,14 @@ class _Block:
             refusal = owner.acl.queued_refusal(seen, route.row, argv)
             if refusal is not None:
                 self._own[at] = owner.handlers.stats.error_reply(refusal)
-            elif self._is_in_request(route, argv, has_definitions):
+            elif self._is_in_request(route, has_definitions):
                 routes.append(route)
                 commands.append(argv)
                 self.places.append(at)
                 needs_place = has_own
             else:
                 self._own[at] = None
-                has_own = has_own or self._needs_place(route)
+                has_own = has_own or route.name not in _NEEDS_NO_PLACE
                 subscribes = subscribes or route.name in _SUBSCRIBES
                 if route.name in _CHANGES_SESSION:
                     seen = _behind(seen, route, argv)
@@ -291,19 +286,14 @@ class _Block:
             session.request.interleave(self._before, needs_place or subscribes)
 
     def _has_request(self) -> bool:
-        return any(self._is_in_request(route, argv, False) for route, argv in self.queued)
+        return any(self._is_in_request(route, False) for route, _ in self.queued)
 
     def _may_change(self, route: Route) -> bool:
         return route.may_change and (route.reach is not Reach.DEFINITIONS or is_routed(route, self.owner.node))
 
-    def _needs_place(self, route: Route) -> bool:
-        return self._may_drop_index if route.name == "FT.CURSOR" else route.name not in _NEEDS_NO_PLACE
-
-    def _is_in_request(self, route: Route, argv: list[bytes], has_definitions: bool) -> bool:
+    def _is_in_request(self, route: Route, has_definitions: bool) -> bool:
         if route.kind == GUARD or (has_definitions and route.reach is Reach.DEFINITIONS):
             return True
-        if route.name == "FT.CURSOR":  # its rows are read once, so it is an own command wherever there can be one
-            return self._has_guards or not (self.owner.node.is_member() and is_cursor_here(self.owner.node, argv))
         return is_routed(route, self.owner.node)
 
     def _before(self, at: int, ts: int) -> None:

@@ -73,7 +73,7 @@ def test_figures_of_shards_are_added() -> None:
     question, spaces = QUESTIONS["FT.INFO"], [filled(b"1", b"2"), filled(b"3", b"y"), filled()]
     definition = find_definition(spaces[0].catalog, b"idx")
     answers = [question.find(Access(space, Random(1), now_ms=1000), definition, []) for space in spaces]
-    reply = question.show(definition, [], answers, Asker(3, 1000, {}, set()))
+    reply = question.show(definition, [], answers, Asker(3, 1000, {}))
     found = plain(decode(encode(reply, 3)))
     assert (found["num_docs"], found["hash_indexing_failures"], found["indexing"]) == (3, 1, 0)
     assert found["Index Errors"]["last indexing error key"] == "d:y"
