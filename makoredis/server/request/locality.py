@@ -23,5 +23,9 @@ def needs_connection(conditions: Conditions, session: Session) -> bool:
 
 
 def _needs_own_node(request: Request) -> bool:
-    """Returns whether a block only reads, and also reads definitions. Another node would take it for a write."""
-    return not request.is_write and any(route.reach is Reach.DEFINITIONS for route in request.routes)
+    """Returns whether a block only reads, and also reads definitions. Another node would take it for a write.
+
+    That is the lesser cost for a search or its cursor, which needs the leader's index.
+    """
+    searches = any(route.reach is Reach.EVERYTHING and route.row.group == "search" for route in request.routes)
+    return not (request.is_write or searches) and any(route.reach is Reach.DEFINITIONS for route in request.routes)

@@ -139,6 +139,18 @@ def test_a_block_that_reads_definitions_logs_nothing(shards, leads):
     assert [each.last_index for each in logs(world)] == before
 
 
+def test_a_block_that_reads_definitions_searches_and_finds_its_cursor_through_a_follower():
+    world = World()
+    node = world.follower().id
+    world.ask(node, "FT.CREATE i SCHEMA n NUMERIC SORTABLE", "HSET a n 1", "HSET b n 2")
+    world.run(500)
+    for start in ("PING", "READONLY"):
+        assert world.ask(node, start, "MULTI", "FT.SEARCH i * LIMIT 0 0", "FT._LIST", "EXEC") == [[2], ["i"]]
+    [(_, id)] = world.ask(node, "MULTI", "FT.AGGREGATE i * SORTBY 2 @n ASC WITHCURSOR COUNT 1", "EXEC")
+    (page, _), names = world.ask(node, "MULTI", f"FT.CURSOR READ i {id}", "FT._LIST", "EXEC")
+    assert (page[1], names) == (["n", "2"], ["i"])
+
+
 def logs(world):
     return [each.log for each in world.node(1).node.shards.replicas.values()]
 
