@@ -10,6 +10,7 @@ Nodes pass their holds on, so one that joins while the archiver is down keeps th
 
 from collections.abc import Callable
 from contextlib import suppress
+from math import inf
 from typing import Annotated
 
 import msgspec
@@ -41,6 +42,9 @@ from makoredis.version import VERSION
 from resp.replies import Map, Reply
 
 HOLDS_FILE = "archives"
+FIRST_LOOK_SECONDS = 30.0
+"""A crash can come between a checkpoint and the truncation of its log, so a node without holds also looks once. Until
+then, an archiver can place again a hold that the node has lost."""
 SAVE_SECONDS = 30.0
 """How old the positions in that file may be. After a restart, old positions only keep more of the log."""
 LOOK_SECONDS = 0.2
@@ -169,7 +173,7 @@ class Archives:
         self._config = node.shards.definitions.local[METADATA].space.config
         self._retention = node.keepers.retention
         self._path = node.store.directory.path / HOLDS_FILE
-        self._look_due = self._save_due = 0.0
+        self._look_due = self._save_due = self._first_due = 0.0
         self._forgotten_us: dict[str, int] = {}
         self._backup_wanted_ts: dict[str, int] = {}
         self._ahead_ts = 0
@@ -544,10 +548,11 @@ class Archives:
 
     def tick(self) -> None:
         retention, now = self._retention, self._node.now()
-        is_first = not self._look_due  # a crash may have come between a checkpoint and the truncation of its log
-        if now < self._look_due or not (is_first or retention.holds or self._saved.holds or self._files.sizes):
+        self._first_due = self._first_due or now + FIRST_LOOK_SECONDS
+        is_wanted = now >= self._first_due or retention.holds or self._saved.holds or self._files.sizes
+        if now < self._look_due or not is_wanted:
             return
-        self._look_due = now + LOOK_SECONDS
+        self._look_due, self._first_due = now + LOOK_SECONDS, inf
         committed_ts = self._committed_ts()
         if committed_ts - self._node.shards.wall_us > STEP_US_MIN + 1000 * self._node.settings.max_clock_offset_ms:
             self._ahead_ts = committed_ts

@@ -13,7 +13,7 @@ from makoredis.base.record import wire_encode
 from makoredis.cluster.net.messages import Consensus
 from makoredis.cluster.state.log_retention import Hold
 from makoredis.consensus.core import ElectionRule
-from makoredis.server.transfer.archives import HoldRequest
+from makoredis.server.transfer.archives import FIRST_LOOK_SECONDS, HoldRequest
 from tests.sim.cluster.world import MS, Client, World, replies
 from tests.swarm.remains import disk_remains
 
@@ -202,5 +202,7 @@ class Traffic:
     def _rest(self) -> None:
         self.world.run(3000)
         self._await_rest()
+        if any(disk_remains(each) == ["log that a checkpoint holds"] for each in self.world.up()):
+            self.world.run(int(1000 * FIRST_LOOK_SECONDS))  # a crash may have interrupted its truncation
         left = {each.id: found for each in self.world.up() if (found := disk_remains(each))}
         assert not left, f"something is left on a disk: {left}"

@@ -3,6 +3,7 @@
 import pytest
 
 from makoredis.cluster.state.checkpointer import ShardCheckpointer
+from makoredis.server.transfer.archives import FIRST_LOOK_SECONDS
 from makoredis.storage.layout import log_key
 from tests.sim.cluster.world import World
 
@@ -21,5 +22,7 @@ def test_the_log_goes_without_another_checkpoint(monkeypatch, size):
     assert last_key in process.rows.by_key
     process.start()
     world.run(3000)
+    assert last_key in process.rows.by_key, "an archiver may still come to renew a hold that was not saved"
+    world.run(int(1000 * FIRST_LOOK_SECONDS))
     assert last_key not in process.rows.by_key and process.node.keepers.count() == 0
     assert world.ask(1, "DBSIZE") == 5
