@@ -18,6 +18,7 @@ from tests.swarm.connection import ask
 
 STORMS = 2
 """This many storms lie between two counts."""
+MOVE_SECONDS = 5
 QUIET_SECONDS = 65
 """This outlasts what a node remembers for a time, such as the replies of its clients' requests."""
 BOUNDED = {
@@ -44,7 +45,17 @@ def await_no_remains(run: Any) -> None:
         run.last_refusal = left = {each.id: found for each in nodes if (found := _remains(each, nodes))}
         return not left
 
+    before = None
+    while "slow-migrations" in run.plan and (moving := _moving_key_counts(run)) and moving != before:
+        run.driver.sleep(MOVE_SECONDS)  # a slowed migration of many keys takes minutes, and has to make progress
+        before = moving
     run.insist(is_settled, "nothing is left over")
+
+
+def _moving_key_counts(run: Any) -> list[int]:
+    replicas = [each for node in run.nodes() if node.is_up for each in node.process.node.shards.snapshot.local.values()]
+    sources = [each.space for each in replicas if each.space.slot_table and each.space.slot_table.goals]
+    return [database.size for space in sources for database in space.used()]
 
 
 def _remains(own: Any, nodes: list[Any]) -> list[str]:

@@ -24,6 +24,7 @@ GENERIC = ("deletions", "renames", "dumps", "deadlines")
 FURTHER_LINES = {
     "": ["FCALL count 1 <string>", "ACL SETUSER new on", "SCAN 0", "RANDOMKEY", "DBSIZE"],
     "hash": ["HRANDFIELD <hash> <count>|-5"],
+    "list": ["LPOS <list> absent RANK 1|-1 MAXLEN 10"],
     "set": ["SORT <set> BY nosort LIMIT 0 5"],
     "stream": ["XREADGROUP GROUP g d COUNT 2 CLAIM 0|99999 STREAMS <stream> >", "MEMORY USAGE <stream>"],
 }

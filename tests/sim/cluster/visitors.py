@@ -29,6 +29,8 @@ class Visitors(Waits):
         """Raises: AssertionError."""
         settings = {"shards": self.drawn["shards"], "log_bytes_keep": 4096, "spreads_leaders": True}
         settings |= {"tick_seconds": 0.25, "quiesce_seconds": 5}  # the quiet times cost little
+        if self.drawn["shards"] > 1 and self.rng.random() < 0.5:  # then some nodes lack a shard
+            settings |= {"size": 4, "replication_factor": 3}
         self._begin(world := World(self.rng.getrandbits(30), **settings))
         world.message_us, self.names = MESSAGE_MS * MS, count()
         counts: list[Counter[str]] = []
