@@ -4,8 +4,8 @@ Invariants:
 * A key with a deadline is in `expires`; `expires` holds no key that is not in its slot.
 * `size` is the number of keys over all slots.
 * A collection in a slot is never empty, unless it is a stream.
-* A hash with deadlines of fields is in `hash_deadlines`, not later than with its earliest one; what else is in there
-  does no harm.
+* A hash with deadlines of fields is in `hash_deadlines`, not later than with its earliest one. Other keys may be in
+  there too, but only while they exist.
 * Every change that `counts` or `next_due` could show is reported to the `census`.
 * Only effects change a database (`makoredis.data.effects`); `put` and `remove` are theirs.
 * A slot may have a `Cold` marker in place of a value. `get` is the way to the value, and `stored` shows either.
@@ -362,6 +362,8 @@ class Database:
         self._dispose(key, value)
         if self.listing is not None:
             self.listing.note_removed(number, key)
+        if len(self.hash_deadlines.by_name) > 0:
+            self.hash_deadlines.put(key, 0)
         return value, self.expires.pop(key)
 
     def _dispose(self, key: bytes, value: Content) -> None:
@@ -484,10 +486,6 @@ class Database:
         yield from self.expires.shrink()
         if self._schedule is not None:
             yield from self._schedule.compact()
-        for name in list(self.hash_deadlines.by_name):
-            if self.stored(name) is None:
-                self.hash_deadlines.put(name, 0)
-            yield
         number = 0
         while (number := self.first_slot_used(number)) < SLOT_COUNT:
             slot = self.slots[number]

@@ -205,6 +205,21 @@ def test_due_hashes_are_handed_out_until_their_fields_are_deleted(client: Client
     assert not database.hash_deadlines.by_name
 
 
+@pytest.mark.parametrize("removal", ["DEL k", "RENAME k other", "MOVE k 1", "HPERSIST k FIELDS 1 a; UNLINK k"])
+def test_a_deleted_hash_leaves_the_schedule_at_once(client: Client, removal: str) -> None:
+    client("HEXPIRE k 1000000 FIELDS 1 a")
+    for line in removal.split("; "):
+        client(line)
+    assert b"k" not in client.space.databases[0].hash_deadlines.by_name
+
+
+def test_a_hash_whose_deletion_is_rolled_back_is_due_again(client: Client) -> None:
+    client("HPEXPIRE k 100 FIELDS 1 a")
+    client("DEL k")
+    client.last.rollback()
+    assert client.space.databases[0].take_due_hashes(client.now_ms + 100, 10) == [b"k"]
+
+
 def test_deadlines_survive_encoding_and_a_roll_back(client: Client) -> None:
     client("HPEXPIRE k 100 FIELDS 1 a")
     database = client.space.databases[0]
