@@ -4,6 +4,7 @@ With the row `repeats`, one storm runs again and again, and nothing that a node 
 """
 
 import gc
+from array import array
 from collections import Counter, deque
 from itertools import pairwise
 from math import inf
@@ -31,11 +32,14 @@ BOUNDED = {
     "DefinitionTimes._changes": "definition_times.CHANGES_MAX",
     **dict.fromkeys(("Coordinator._free_sessions", "RequestTable.sessions"), "window.IN_FLIGHT_MAX"),
     "RequestTable.latest": "window.IN_FLIGHT_MAX",
+    "SameLibraries._done": "libraries.SAME_SECONDS",
     "Stats.errors": "counters.ERROR_CODES_MAX",
     "AclLog.entries": "acllog-max-len",
 }
 """These containers fill up to a limit that the storms do not reach. Each has the name of its limit."""
-_CONTAINERS = (list, dict, set, deque, bytearray)
+PACKED_BYTES_MIN = 64
+"""A string can be a packed collection. It counts as one element for so many bytes."""
+_CONTAINERS = (list, dict, set, deque, bytearray, array)
 
 
 def await_no_remains(run: Any) -> None:
@@ -65,6 +69,8 @@ def _remains(own: Any, nodes: list[Any]) -> list[str]:
     spaces, notes = [each.space for each in snapshot.local.values()], notes_of(shards.cluster())
     leaders = [each.participant for each in shards.replicas.values() if each.participant]
     stored = {key_shard(key) for key in own.process.rows.by_key if key[:1] != b"h"}
+    if "clock-step" in own.plan:  # timestamps may stand still, and then an idle consumer's hold does not move
+        stored -= node.keepers.retention.orphans.keys()
     directories = {each.settings.id: each.identity.directory_id for each in others}
     found = {
         "other shards than its peers": any(each.shards.slots.set != shards.slots.set for each in others),
@@ -115,6 +121,7 @@ def check_repeats(run: Any) -> None:
             run.repeat_storm()
         run.clients.all[0].send_at_rest(0, [[b"FLUSHALL"]])
         run.clients.all[0].disconnect()
+        run.driver.sleep(1)  # the followers apply the flush before their checkpoints
         for node in run.nodes():
             run.insist(lambda node=node: ask(node, "BGREWRITEAOF"), "a checkpoint begins")
         run.driver.sleep(QUIET_SECONDS)
@@ -123,9 +130,13 @@ def check_repeats(run: Any) -> None:
 
 
 def rising(counts: list[Counter[str]]) -> dict[str, list[int]]:
-    bounded = {*BOUNDED, *(name.partition(".")[0] for name in BOUNDED)}  # a compiled class hides its fields' names
-    lengths = {name: [each[name] for each in counts] for name in counts[-1] if name not in bounded}
+    lengths = {name: [each[name] for each in counts] for name in counts[-1] if not is_bounded(name)}
     return {name: each for name, each in lengths.items() if all(b - a >= STORMS for a, b in pairwise(each))}
+
+
+def is_bounded(name: str) -> bool:
+    """A compiled class hides its fields' names, so it counts as a whole."""
+    return any(name in (each, each.partition(".")[0]) for each in BOUNDED)
 
 
 def holdings(process: Any) -> Counter[str]:
@@ -141,6 +152,8 @@ def holdings(process: Any) -> Counter[str]:
         seen.add(id(value))
         if isinstance(value, _CONTAINERS) and getattr(value, "maxlen", None) is None:
             found[name] += max(0, len(value) - 1)
+        elif isinstance(value, bytes) and len(value) >= PACKED_BYTES_MIN:
+            found[name] += len(value) // PACKED_BYTES_MIN
         if isinstance(value, RequestTable):  # only its coordinators' sessions may stay
             found["answers to clients"] += value.client_count()
         parts = (value.__closure__ or ()) if isinstance(value, FunctionType) else gc.get_referents(value)
@@ -151,7 +164,8 @@ def holdings(process: Any) -> Counter[str]:
             seen.add(id(own)) if own else None
         queue += [(name, each) for each in parts]
     found.update(f"rows {key[:1]!r}" for key in process.rows.by_key)
-    found["kilobytes of rows"] = sum(map(len, process.rows.by_key.values())) // 1000
+    rows = [value for key, value in process.rows.by_key.items() if key[:1] != b"m"]  # those store `BOUNDED` containers
+    found["kilobytes of rows"] = sum(map(len, rows)) // 1000
     files = [each for each in process.folder.rglob("*") if each.is_file()]
     found.update({"files": len(files), "kilobytes of files": sum(each.stat().st_size for each in files) // 1000})
     return found + Counter(descriptors=len(process.files))

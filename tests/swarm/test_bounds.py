@@ -14,6 +14,7 @@ from makoredis.consensus.raft import Raft
 from makoredis.data.values.list import List
 from makoredis.server.server import Server
 from tests.sim.cluster.bystanders import Roamers
+from tests.sim.cluster.regulars import Regulars
 from tests.sim.cluster.sequences import Sequences
 from tests.sim.cluster.system import System
 from tests.sim.cluster.traffic import MIB, Traffic
@@ -95,6 +96,11 @@ def test_earlier_requests_of_a_client_do_not_harm_its_later_ones(kind, seed):
 @pytest.mark.parametrize("seed", [0, *(pytest.param(seed, marks=pytest.mark.release) for seed in range(1, 8))])
 def test_visitors_and_expired_keys_leave_nothing_behind(seed):
     Visitors(seed).run()
+
+
+@pytest.mark.parametrize("seed", [0, *(pytest.param(seed, marks=pytest.mark.release) for seed in range(1, 24))])
+def test_regulars_and_their_data_gather_no_history(seed):
+    Regulars(seed).run()
 
 
 @pytest.mark.release

@@ -39,7 +39,8 @@ class Visitors(Waits):
                 self._add(group, group.pause_ms * MS * group.size)
             self._visit()
             self._check_expiry(EXPIRING if not counts else 10)
-            self._ask(1, "FLUSHALL")
+            self._ask(1, "FLUSHALL", ["ACL", "DELUSER", *self.users])
+            world.run(500)
             for process in world.up():
                 self._ask(process.id, "BGREWRITEAOF")
             world.run(1000 * QUIET_SECONDS)
@@ -54,9 +55,10 @@ class Visitors(Waits):
 
     def _visit(self) -> None:
         """Visitors mostly follow one another, and sometimes overlap. The steady clients leave with the last."""
-        world, rng, present = self.world, self.rng, []
+        world, rng, present, self.users = self.world, self.rng, [], []
         for text in rng.sample(VISITS * VISITORS, len(VISITS) * VISITORS):
             commands = commands_of(text.replace("#", f"visitor{next(self.names)}:"))
+            self.users += [words[2].decode() for words in commands if words[:2] == [b"ACL", b"SETUSER"]]
             present.append(world.send(rng.choice(world.members), *([*map(bytes.decode, each)] for each in commands)))
             world.run(rng.choice((0, 3, 30, 30)))
             while present and rng.random() < 0.8:
