@@ -1,12 +1,14 @@
 """CLUSTER and READONLY: the topology for clients that want to go straight to the leader, or read from followers."""
 
 from collections.abc import Mapping
+from itertools import islice
 from typing import TYPE_CHECKING, NamedTuple
 
 from makoredis.base.errors import ClientError, printable
 from makoredis.base.ids import SLOT_COUNT, NodeId, ShardId
 from makoredis.cluster.directory.slots import count_slots
 from makoredis.commands.arguments import int64
+from makoredis.data.keyspace import Slot
 from makoredis.data.slots import slot_of
 from makoredis.server.lookup.routes import NO_REPLY, session_command
 from makoredis.server.sessions.client import Client
@@ -61,14 +63,14 @@ def _forwards(server: "Server", session: Client, slot: int, *words: bytes) -> bo
     return True
 
 
-def _keys_of_slot(server: "Server", slot: int) -> list[bytes]:
+def _keys_of_slot(server: "Server", slot: int) -> Slot | dict[bytes, None]:
     """The keys of a slot in database 0. While it moves they are in two shards, of which this node may see one at a
     later moment than the other, or hold only one."""
     shards = server.node.shards
     spaces = [local.space for shard, local in shards.snapshot.local.items() if shards.holds(shard)]
-    found = [list(space.databases[0].slots[slot]) for space in spaces]
+    found = [space.databases[0].slots[slot] for space in spaces]
     parts = [keys for keys in found if keys]
-    return parts[0] if len(parts) == 1 else list(dict.fromkeys(key for keys in parts for key in keys))
+    return parts[0] if len(parts) == 1 else dict.fromkeys(key for keys in parts for key in keys)
 
 
 def _need_cluster(server: "Server") -> None:
@@ -184,7 +186,7 @@ def cluster_getkeysinslot(server: "Server", session: Client, slot: bytes, count:
         return []
     if _forwards(server, session, number, b"GETKEYSINSLOT", slot, count):
         return NO_REPLY
-    return _keys_of_slot(server, number)[:limit]
+    return list(islice(_keys_of_slot(server, number), limit))
 
 
 def _slot(raw: bytes) -> int:
