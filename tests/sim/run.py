@@ -21,7 +21,7 @@ from math import inf
 from typing import NamedTuple
 
 from makoredis.consensus.core import ElectionRule
-from tests.sim.cluster import bystanders, regulars, sequences, traffic, visitors, waits
+from tests.sim.cluster import bystanders, regulars, sequences, traffic, upkeep, visitors, waits
 from tests.sim.cluster.system import IS_COMPILED, System
 from tests.sim.compiled import use_sources
 from tests.sim.consensus.chaos import Chaos
@@ -38,7 +38,7 @@ from tests.swarm.tours import BESIDE
 
 BOUNDS = {"bystanders": bystanders.AnySeed, "waits": waits.Waits, "overload": waits.Overload, "work": work.Scene}
 BOUNDS |= {"traffic": traffic.Traffic, "sequences": sequences.Sequences, "roamers": bystanders.Roamers}
-BOUNDS |= {"visitors": visitors.Visitors, "regulars": regulars.Regulars}
+BOUNDS |= {"visitors": visitors.Visitors, "regulars": regulars.Regulars, "upkeep": upkeep.Upkeep}
 """Each of these takes a seed and a number of shards, and has `run`, `story` and `clock`."""
 PROTOCOLS = ("consensus", "model", "cluster")
 KINDS = ("swarm", *PROTOCOLS, *BOUNDS)
@@ -175,7 +175,7 @@ def run_all(runs: Iterable[tuple[int, str]], options: argparse.Namespace, jobs: 
     ):
         running: set[Future[Outcome]] = set()
         for seed, kind in runs:
-            pool = sources if IS_COMPILED and kind in (*PROTOCOLS, "overload", "work", "regulars") else own_build
+            pool = sources if IS_COMPILED and kind in (*PROTOCOLS, "overload", "work", "regulars", "upkeep") else own_build
             running.add(pool.submit(run, seed, kind, options))
             if len(running) == jobs:
                 done, running = wait(running, return_when=FIRST_COMPLETED)

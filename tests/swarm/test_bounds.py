@@ -18,6 +18,7 @@ from tests.sim.cluster.regulars import Regulars
 from tests.sim.cluster.sequences import Sequences
 from tests.sim.cluster.system import System
 from tests.sim.cluster.traffic import MIB, Traffic
+from tests.sim.cluster.upkeep import Upkeep
 from tests.sim.cluster.visitors import Visitors
 from tests.sim.cluster.waits import FAULTS, Group, Overload, Waits
 from tests.sim.run import PRESETS
@@ -101,6 +102,11 @@ def test_visitors_and_expired_keys_leave_nothing_behind(seed):
 @pytest.mark.parametrize("seed", [0, *(pytest.param(seed, marks=pytest.mark.release) for seed in range(1, 24))])
 def test_regulars_and_their_data_gather_no_history(seed):
     Regulars(seed).run()
+
+
+@pytest.mark.parametrize("seed", [1, *(pytest.param(seed, marks=pytest.mark.release) for seed in range(2, 26))])
+def test_checkpoints_elections_and_reports_cost_the_same_beside_much_data(seed):
+    Upkeep(seed).run()
 
 
 @pytest.mark.release
