@@ -41,6 +41,7 @@ BOUNDS |= {"traffic": traffic.Traffic, "sequences": sequences.Sequences, "roamer
 BOUNDS |= {"visitors": visitors.Visitors, "regulars": regulars.Regulars, "upkeep": upkeep.Upkeep}
 """Each of these takes a seed and a number of shards, and has `run`, `story` and `clock`."""
 PROTOCOLS = ("consensus", "model", "cluster")
+NEED_SOURCES = (*PROTOCOLS, "overload", "work", "regulars", "upkeep")
 KINDS = ("swarm", *PROTOCOLS, *BOUNDS)
 SWARM_WEIGHT = 2 * (len(KINDS) - 1)
 _PLACED = "nodes=5,replication_factor,dead_after_ms,zone,add,remove,death,unattended-death,move-replica"
@@ -175,7 +176,7 @@ def run_all(runs: Iterable[tuple[int, str]], options: argparse.Namespace, jobs: 
     ):
         running: set[Future[Outcome]] = set()
         for seed, kind in runs:
-            pool = sources if IS_COMPILED and kind in (*PROTOCOLS, "overload", "work", "regulars", "upkeep") else own_build
+            pool = sources if IS_COMPILED and kind in NEED_SOURCES else own_build
             running.add(pool.submit(run, seed, kind, options))
             if len(running) == jobs:
                 done, running = wait(running, return_when=FIRST_COMPLETED)

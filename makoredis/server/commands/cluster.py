@@ -8,7 +8,7 @@ from makoredis.base.errors import ClientError, printable
 from makoredis.base.ids import SLOT_COUNT, NodeId, ShardId
 from makoredis.cluster.directory.slots import count_slots
 from makoredis.commands.arguments import int64
-from makoredis.data.keyspace import Slot
+from makoredis.data.slot_array import Slot
 from makoredis.data.slots import slot_of
 from makoredis.server.lookup.routes import NO_REPLY, session_command
 from makoredis.server.sessions.client import Client
