@@ -63,7 +63,7 @@ def set_limit(stack: ExitStack, name: str, value: float) -> bool:
 
     Returns False for one that the compiler has inlined.
     """
-    module_name, constant = name.split(".")
+    module_name, constant = name.rsplit(".", 1)
     modules = [each for key, each in sys.modules.items() if key.startswith("makoredis.") and constant in vars(each)]
     homes = [each for each in modules if each.__name__.endswith(f".{module_name}")]
     if len(homes) != 1:

@@ -195,7 +195,7 @@ def impossible(plan):
         (
             plan.driver == "chaos",
             "It changes the program's memory.",
-            " ".join([*LIMITS, *FORCED, "wrong-value", "slow-checkpoints", "slow-migrations"]),
+            " ".join([*LIMITS, *FORCED, "wrong-value", "slow-checkpoints", "slow-migrations", "small-sizes"]),
         ),
         (
             plan.driver == "chaos",

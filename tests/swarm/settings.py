@@ -31,6 +31,7 @@ DEPLOYMENTS = {
     "slow-sockets": (0.15, (True,)),
     "every-checkpoint": (0.03, (True,)),
     "repeats": (0.08, (True,)),
+    "small-sizes": (0.5, (True,)),
 }
 """A chase has its number of strikes, and a chance that gives it half of the CPU time.
 A long fault has its seconds: 45 outlast a request's timeout, a replica's staleness, and the memory of committed
@@ -39,7 +40,8 @@ LevelDB switch its logs and compact. A lone notifier is the only node whose file
 An old level is that of a much older release, whose upgrade the operator finishes with the first storm.
 Slow sockets of clients often take and give only a few bytes.
 With `every-checkpoint`, the check of checkpoints skips none to save time.
-With `repeats`, one storm runs at least six times, and `remains` compares the rests."""
+With `repeats`, one storm runs at least six times, and `remains` compares the rests.
+With `small-sizes`, a few elements have the forms and the steps of many."""
 FILE_KEYS = {
     "shards": (0.6, (2, 2, 2, 3, 3, 4)),
     "first_shards": (0.05, (1,)),

@@ -61,6 +61,7 @@ from tests.swarm.levels import LevelChecker
 from tests.swarm.limits import set_limit
 from tests.swarm.outages import RECOVERY_SECONDS
 from tests.swarm.quorums import Quorums
+from tests.swarm.small_sizes import lower_sizes
 from tests.swarm.strangers import stranger_for
 from tests.swarm.tasks import Event, Program, Task, substitute_threads
 
@@ -520,6 +521,8 @@ class Simulated(Driver):
     def _substitute(self, stack):
         for name, value in settings.chosen(self.plan, settings.LIMITS).items():
             set_limit(stack, name, value)
+        if "small-sizes" in self.plan:
+            lower_sizes(stack, self.plan.rng("sizes"))
         if "slow-checkpoints" in self.plan:
             _pause_checkpoints(stack, self.plan.rng("pauses"), self.plan["slow-checkpoints"])
         if "slow-migrations" in self.plan:
