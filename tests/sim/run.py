@@ -21,14 +21,14 @@ from math import inf
 from typing import NamedTuple
 
 from makoredis.consensus.core import ElectionRule
-from tests.sim.cluster import bystanders, regulars, sequences, traffic, upkeep, visitors, waits
+from tests.sim.cluster import bystanders, readers, regulars, sequences, traffic, upkeep, visitors, waits
 from tests.sim.cluster.system import IS_COMPILED, System
 from tests.sim.compiled import use_sources
 from tests.sim.consensus.chaos import Chaos
 from tests.sim.marks import all_marks, recording
 from tests.sim.txn.mutations import FOCUS, focus_of
 from tests.sim.txn.run import Simulation
-from tests.swarm import hunt, work
+from tests.swarm import hunt, searches, twins, work
 from tests.swarm.commands import SECTIONS
 from tests.swarm.events import When
 from tests.swarm.excuses import HARMLESS, IMPATIENT, LARGE, MILD, REFUSING
@@ -39,6 +39,7 @@ from tests.swarm.tours import BESIDE
 BOUNDS = {"bystanders": bystanders.AnySeed, "waits": waits.Waits, "overload": waits.Overload, "work": work.Scene}
 BOUNDS |= {"traffic": traffic.Traffic, "sequences": sequences.Sequences, "roamers": bystanders.Roamers}
 BOUNDS |= {"visitors": visitors.Visitors, "regulars": regulars.Regulars, "upkeep": upkeep.Upkeep}
+BOUNDS |= {"twins": twins.Twins, "searches": searches.Searches, "readers": readers.Readers}
 """Each of these takes a seed and a number of shards, and has `run`, `story` and `clock`."""
 PROTOCOLS = ("consensus", "model", "cluster")
 NEED_SOURCES = (*PROTOCOLS, "overload", "work", "regulars", "upkeep")

@@ -112,9 +112,9 @@ NOT_DRAWN = {
 }
 
 
-def _sections():
+def read_sections(path):
     sections = {}
-    for line in Path(__file__).with_suffix(".txt").read_text().splitlines():
+    for line in path.read_text().splitlines():
         if line.startswith("["):
             lines = sections[line.strip("[]")] = []
         elif line and not line.startswith("#"):
@@ -147,7 +147,7 @@ def uses_all_keys(name):
     return name in whole or name.startswith(("TS.MGET", "TS.MR", "TS.QUERY")) or TABLE[name].group == "search"
 
 
-SECTIONS = _sections()
+SECTIONS = read_sections(Path(__file__).with_suffix(".txt"))
 TYPED = [name for name, lines in SECTIONS.items() if types_in(lines)]
 
 

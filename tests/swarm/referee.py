@@ -71,6 +71,8 @@ class Referee:
             return None
         if (name == "PEXPIRE" and int(words[2]) < RELATIVE_MS) or (self.ahead_ms and name in OF_THE_CLOCK):
             return None
+        if self.ahead_ms and name == "XPENDING" and len(words) > 3:
+            return None  # it shows idle times
         if name == "XADD" and not {b"IDMP", b"IDMPAUTO"}.isdisjoint(words):
             return None  # Redis 7 takes the option for an id; tests/compat compares it with Redis 8
         loads = [
