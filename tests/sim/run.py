@@ -21,7 +21,8 @@ from math import inf
 from typing import NamedTuple
 
 from makoredis.consensus.core import ElectionRule
-from tests.sim.cluster import bystanders, readers, regulars, sequences, traffic, upkeep, visitors, waits
+from makoredis.server.memory.policy import STARTUP_BYTES
+from tests.sim.cluster import bystanders, caches, readers, regulars, sequences, traffic, upkeep, visitors, waits
 from tests.sim.cluster.system import IS_COMPILED, System
 from tests.sim.compiled import use_sources
 from tests.sim.consensus.chaos import Chaos
@@ -39,7 +40,7 @@ from tests.swarm.tours import BESIDE
 BOUNDS = {"bystanders": bystanders.AnySeed, "waits": waits.Waits, "overload": waits.Overload, "work": work.Scene}
 BOUNDS |= {"traffic": traffic.Traffic, "sequences": sequences.Sequences, "roamers": bystanders.Roamers}
 BOUNDS |= {"visitors": visitors.Visitors, "regulars": regulars.Regulars, "upkeep": upkeep.Upkeep}
-BOUNDS |= {"twins": twins.Twins, "searches": searches.Searches, "readers": readers.Readers}
+BOUNDS |= {"twins": twins.Twins, "searches": searches.Searches, "readers": readers.Readers, "cache": caches.Cache}
 """Each of these takes a seed and a number of shards, and has `run`, `story` and `clock`."""
 PROTOCOLS = ("consensus", "model", "cluster")
 NEED_SOURCES = (*PROTOCOLS, "overload", "work", "regulars", "upkeep")
@@ -96,6 +97,8 @@ PRESETS = {
     "mixed-listening": "nodes=3,witness,observer,listeners",
     "cold": f"{_PLACED},crowd,cold-values=always",
     "cold-foretold": "cold-values=always",
+    "evicting": f"chase=|3,maxmemory={STARTUP_BYTES + 30_000},maxmemory-policy,long-values,deadlines,-repeats",
+    "standby": "standby,chase=|3,-long-faults",
     "tour": f"{_STRICT},{_CALM},{','.join(SECTIONS)},"
     f"several-databases,-tags,nodes=|3,shards=|3|3|3,tour,{_COPIES}",
 }

@@ -14,6 +14,7 @@ from makoredis.consensus.raft import Raft
 from makoredis.data.values.list import List
 from makoredis.server.server import Server
 from tests.sim.cluster.bystanders import Roamers
+from tests.sim.cluster.caches import Cache
 from tests.sim.cluster.regulars import Regulars
 from tests.sim.cluster.sequences import Sequences
 from tests.sim.cluster.system import System
@@ -107,6 +108,11 @@ def test_regulars_and_their_data_gather_no_history(seed):
 @pytest.mark.parametrize("seed", [1, *(pytest.param(seed, marks=pytest.mark.release) for seed in range(2, 26))])
 def test_checkpoints_elections_and_reports_cost_the_same_beside_much_data(seed):
     Upkeep(seed).run()
+
+
+@pytest.mark.parametrize("seed", [0, *(pytest.param(seed, marks=pytest.mark.release) for seed in range(1, 28))])
+def test_a_full_cache_stays_near_its_limit_and_keeps_its_best_keys(seed):
+    Cache(seed).run()
 
 
 @pytest.mark.release

@@ -76,11 +76,14 @@ LOWERED = {
 """With these limits, what is cleaned up in batches is cleaned up within a few rounds."""
 LAG, FIRST_ROUNDS, ROUNDS_MAX = 8, 16, 512
 CYCLES_IN_A_CLUSTER = 10
+ACCOUNT_BYTES = 256
+"""So many bytes in `INFO memory` count as one element."""
 _KEY, _EARLIER = re.compile(r"\b[AB](?![A-Z])"), re.compile("@(?![a-z])")
+_ACCOUNT = re.compile(r"(mem_account_(?:keys|values|clients|in_flight|scripts)):(\d+)")
 
 
 class Regulars:
-    """One run. It doubles the rounds three times, and then for as long as something grows with them."""
+    """One run. It doubles the rounds twice, and then for as long as something grows with them."""
 
     def __init__(self, seed: int, shards: int | None = None) -> None:
         self.rng = rng = Random(f"regulars {seed}")
@@ -145,10 +148,12 @@ class Regulars:
     def _count(self) -> Counter[str]:
         world = self.world
         world.run(1000 * QUIET_SECONDS)
-        for process in world.up():
-            world.ask(process.id, "SAVE", "QUIT")
+        clients = [world.send(process.id, "SAVE", "INFO memory", "QUIT") for process in world.up()]
         world.run(2000)
-        return sum(map(holdings, world.up()), Counter())
+        counted = Counter[str]()
+        for name, size in (each for client in clients for each in _ACCOUNT.findall(replies(client)[1])):
+            counted[name] += int(size) // ACCOUNT_BYTES
+        return sum(map(holdings, world.up()), counted)
 
 
 def _parts(cycle: str) -> tuple[str, str, str]:
@@ -158,11 +163,11 @@ def _parts(cycle: str) -> tuple[str, str, str]:
 
 
 def _following(counts: list[Counter[str]]) -> dict[str, list[int]]:
-    """Returns what has grown by one in eight rounds or faster, in each of the last two doublings."""
-    rounds = [FIRST_ROUNDS << at for at in range(len(counts))][-3:]
+    """Returns what has grown by one in eight rounds or faster, in every doubling."""
+    rounds = [FIRST_ROUNDS << at for at in range(len(counts))]
     lengths = {name: [each[name] for each in counts] for name in counts[-1] if not is_bounded(name)}
     return {
         name: each
         for name, each in lengths.items()
-        if all(8 * (after - before) >= played for (before, after), played in zip(pairwise(each[-3:]), rounds))
+        if all(8 * (after - before) >= played for (before, after), played in zip(pairwise(each), rounds))
     }
