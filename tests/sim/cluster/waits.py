@@ -51,7 +51,8 @@ SEVERAL_SHARDS = {
 }
 ALL_KEYS = {"scan": "SCAN 0 COUNT 1000", "size": "DBSIZE", "purge": "EVAL purge 0", "keys": "MULTI; KEYS none; EXEC"}
 LOCKS_ALL_KEYS = ("size", "purge", "keys")
-"""If its coordinator is lost, such a transaction stays undecided for a while, and has every other client's keys."""
+"""Such a transaction has every other client's keys while it is undecided. If its coordinator is lost, that lasts for a
+while. If only a participant is lost, it lasts for the prepare timeout, which is half an election timeout."""
 KINDS = ONE_SHARD | SEVERAL_SHARDS | ALL_KEYS | {"producer": "RPUSH Ajobs 1"}
 """`A` and `B` are keys of two shards, `HOT` is always the same key, and `EACH` is a key of each shard."""
 COMPANIONS = {"queue": ["producer"], "purge": ["new keys"], "hot key and list": ["hot key", "move"]}
@@ -209,14 +210,16 @@ class Waits:
             self._endure(victim)
 
     def _watch(self, milliseconds: int, excused_ms: int = 0, spares_bystanders: bool = False) -> None:
-        usual_ms = WAIT_MS + WAIT_MS_PER_CLIENT * len(self.clients)
+        usual_ms, spared_ms = WAIT_MS + WAIT_MS_PER_CLIENT * len(self.clients), 2 * WAIT_MS
+        if excused_ms and any(each.group.kind in LOCKS_ALL_KEYS for each in self.clients):
+            spared_ms = max(spared_ms, WAIT_MS + self.drawn["election_ms"] // 2)
         for _ in range(milliseconds // 50):
             self.world.run(50)
             for client in (each for each in self.clients if each.process is not self.victim):
                 is_spared = client.group.is_bystander() and (spares_bystanders or not excused_ms)
                 waited_ms = (self.clock.now - client.waiting_since_us()) // MS
                 what = "a worker sleeps beside a job" if client.group.kind == "queue" else "a request waits too long"
-                assert waited_ms <= (2 * WAIT_MS if is_spared else usual_ms + excused_ms), (
+                assert waited_ms <= (spared_ms if is_spared else usual_ms + excused_ms), (
                     f"{what}{' beside a fault' * bool(excused_ms)}: {waited_ms} ms for {client.text} of {client.group}"
                 )
 
