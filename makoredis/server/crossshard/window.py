@@ -1,8 +1,8 @@
 """The one queue in which a node's transactions over several shards wait to begin (docs/adr/0240).
 
 * At most `IN_FLIGHT_MAX` transactions are in flight. The others wait in order of arrival, and no timer concerns them.
-* A transaction that needs a *stalled* shard, one that is silent or late, does not count. So a failed shard cannot use
-  up the window.
+* A transaction that needs a *stalled* shard, one that is silent or late, does not count. Nor does one that has seen
+  pending work of such a shard, and waits for its watermark. So a failed shard cannot use up the window.
 * One transaction at a time probes a stalled shard. Further ones are held, and return to the front of the queue when
   the shard responds or the probe ends.
 """
@@ -62,7 +62,7 @@ class Window:
         coordinator, liveness = self._coordinator, self._liveness
         count = len(coordinator)
         if count >= IN_FLIGHT_MAX and liveness.has_stalled():
-            count -= sum([len(liveness.stalled_among(each.plan.parts)) > 0 for each in coordinator.in_flight()])
+            count -= sum([len(liveness.stalled_among(each.needed_shards())) > 0 for each in coordinator.in_flight()])
         return count < IN_FLIGHT_MAX
 
     def _is_probed(self, shard: int) -> bool:

@@ -175,6 +175,10 @@ class Attempt:
             return shard in self.results
         return shard in (self.proposals if self.phase is Phase.PREPARING and self.way is Way.QUEUE else self.votes)
 
+    def needed_shards(self) -> list[int]:
+        """Returns its participants, and the shards whose watermarks it waits for."""
+        return [*self.plan.parts, *[shard for shard, _, _ in self.awaited]]
+
     def describe(self) -> str:
         """Returns what it waits for, as a phrase for the log."""
         if self.phase is Phase.PAUSING:

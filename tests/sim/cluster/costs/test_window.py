@@ -51,6 +51,20 @@ def test_tracked_readers_of_one_key_do_not_fill_the_window():
     assert other.waited_ms() < 100
 
 
+def test_transactions_that_depend_on_a_lost_shard_do_not_fill_the_window():
+    world, count = SpreadWorld(replication_factor=1), window.IN_FLIGHT_MAX + 10
+    world.node(3).rows.delay_us = 3600_000 * MS
+    world.send(1, ["MSET", "a", "1", *[w for n in range(count) for w in (f"{{b}}{n}", "1")]])
+    world.run(20)
+    world.node(3).crash()
+    for n in range(count):
+        world.send(1, "CLIENT NO-TOUCH ON", f"MSET {{b}}{n} 2 {{c}}{n} 2")
+    world.run(1000)
+    other = world.send(1, "MSET {b}x 1 {c}x 1")
+    world.run(100)
+    assert replies(other) == ["OK"]
+
+
 def test_a_script_that_follows_two_references_copies_no_shard():
     world = World(size=5, shards=3, replication_factor=3, labels=in_turn(5, zone="abcde"))
     world.run(2000)
