@@ -181,6 +181,7 @@ class PeerSocket:
         if room <= 0:
             raise BlockingIOError
         segment = bytes(data[:room])
+        self.world.sent_bytes += len(segment)
         self._transmit(segment)
         return len(segment)
 

@@ -25,6 +25,7 @@ _SCRIPTS = {
     "grow": "redis.call(ARGV[1], KEYS[2] or ARGV[3], unpack(ARGV, 4)) redis.call('INCR', KEYS[1]) "
     "return redis.call(ARGV[2], KEYS[2] or ARGV[3])",
     "gather": "local all = {} for at, key in ipairs(ARGV) do all[at] = redis.call('GET', key) end return all",
+    "both": "return {redis.call('INCR', KEYS[1]), redis.call('INCR', KEYS[2] or ARGV[1])}",
     "purge": "for _, key in ipairs(redis.call('KEYS', 'cache:*')) do redis.call('DEL', key) end",
 }
 ONE_SHARD = {
@@ -112,7 +113,7 @@ class Client(Connection):
         self.reader.feed(data)
         for reply in iter(self.reader.gets, ...):
             if isinstance(reply, hiredis.ReplyError):
-                assert self.process is run.victim, f"a request is refused: {reply}: {self.text}"
+                assert run.may_refuse(self), f"a request is refused: {reply}: {self.text}"
             elif isinstance(reply, list) and reply[:1] == ["invalidate"]:
                 self._invalidate(reply[1])
                 continue
@@ -123,7 +124,7 @@ class Client(Connection):
             self.due -= 1
             self._check(reply)
             if not self.due:
-                run.answered[self.group.kind] += 1
+                run.note_answer(self)
                 if not self.is_leaving:
                     run.clock.after(run.rng.randint(1, 2 * self.pause_us), self._send)
 
@@ -172,6 +173,12 @@ class Waits:
     def story(self) -> str:
         return str(self.drawn)
 
+    def may_refuse(self, client: Client) -> bool:
+        return client.process is self.victim
+
+    def note_answer(self, client: Client) -> None:
+        self.answered[client.group.kind] += 1
+
     def note_job(self, queue: str, change: int) -> None:
         if self.jobs[queue] <= 0:
             self.filled_us[queue] = self.clock.now
@@ -181,17 +188,23 @@ class Waits:
         self.world, self.clock, self.shards = world, world.clock, range(1, self.drawn["shards"] + 1)
         world.until(lambda: world.is_led() and len(set(map(world.leader, self.shards))) == min(3, len(self.shards)))
 
+    def _place(self, group: Group, victim: Any) -> tuple[list[int], list[Any]]:
+        """Returns the shards of a group's keys, and the nodes that its clients may connect to."""
+        world, avoids_victim = self.world, group.is_apart or group.kind in ("queue", "timed")
+        shards = [each for each in self.shards if not (group.is_apart and world.leader(each) is victim)] or [1]
+        return shards, [each for each in world.up() if each is not victim or not avoids_victim]
+
     def _add(self, group: Group, pause_us: int, victim: Any = None) -> list[Client]:
         world, shard_of = self.world, self.world.node(1).node.shards.slots.shard_of
         tags = _tags(shard_of, self.shards)
-        shards = [each for each in self.shards if not (group.is_apart and world.leader(each) is victim)] or [1]
-        keys = [[f"{{{tags[each]}}}{group.is_apart:d}-{at}" for at in range(group.keys)] for each in shards]
+        shards, nodes = self._place(group, victim)
+        owner = group.is_apart + group.is_bystander()
+        keys = [[f"{{{tags[each]}}}{owner}-{at}" for at in range(group.keys)] for each in shards]
         for key in (key for each in keys for key in each) if "list" in KINDS.get(group.kind, "") else ():
             filler = world.send(1, f"RPUSH {key}list" + " 1" * 100)
             world.until(lambda filler=filler: filler.replies)
             filler.close()
-        avoids_victim, new = group.is_apart or group.kind in ("queue", "timed"), self.CLIENTS.get(group.kind, Client)
-        nodes = [each for each in world.up() if each is not victim or not avoids_victim]
+        new = self.CLIENTS.get(group.kind, Client)
         clients = [new(self, self.rng.choice(nodes), group, keys, pause_us) for _ in range(group.size)]
         self.clients += clients
         return clients

@@ -37,6 +37,8 @@ class Network:
     message_us = 100
     window_bytes = 1 << 30
     """What may be in flight on a connection."""
+    sent_bytes = 0
+    """The nodes have sent one another this much."""
 
     def __init__(self, seed: object, size: int, **settings: Any) -> None:
         """
