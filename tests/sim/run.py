@@ -22,7 +22,22 @@ from typing import NamedTuple
 
 from makoredis.consensus.core import ElectionRule
 from makoredis.server.memory.policy import STARTUP_BYTES
-from tests.sim.cluster import bystanders, caches, readers, regulars, sequences, traffic, upkeep, visitors, waits
+from tests.sim.cluster import (
+    bystanders,
+    caches,
+    confirmations,
+    conversations,
+    expenses,
+    hardships,
+    laggards,
+    readers,
+    regulars,
+    sequences,
+    traffic,
+    upkeep,
+    visitors,
+    waits,
+)
 from tests.sim.cluster.system import IS_COMPILED, System
 from tests.sim.compiled import use_sources
 from tests.sim.consensus.chaos import Chaos
@@ -41,6 +56,8 @@ BOUNDS = {"bystanders": bystanders.AnySeed, "waits": waits.Waits, "overload": wa
 BOUNDS |= {"traffic": traffic.Traffic, "sequences": sequences.Sequences, "roamers": bystanders.Roamers}
 BOUNDS |= {"visitors": visitors.Visitors, "regulars": regulars.Regulars, "upkeep": upkeep.Upkeep}
 BOUNDS |= {"twins": twins.Twins, "searches": searches.Searches, "readers": readers.Readers, "cache": caches.Cache}
+BOUNDS |= {"hardships": hardships.Hardships, "laggards": laggards.Laggards, "expenses": expenses.Expenses}
+BOUNDS |= {"conversations": conversations.Conversations, "confirmations": confirmations.Confirmations}
 """Each of these takes a seed and a number of shards, and has `run`, `story` and `clock`."""
 PROTOCOLS = ("consensus", "model", "cluster")
 NEED_SOURCES = (*PROTOCOLS, "overload", "work", "regulars", "upkeep")
