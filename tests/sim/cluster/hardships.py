@@ -57,8 +57,8 @@ SLOWER_MAX, SLOWER_MS = 3, 30
 """A group's median wait may grow by this factor, and by these milliseconds."""
 BUSIER_MAX = 3
 """The nodes' turns, and the bytes that they send, may grow by this factor."""
-TURNS_AT_REST_MAX = 200
-"""A node takes at most this many turns a second when no client is left."""
+TURNS_AT_REST_MAX = 500
+"""A node takes at most this many turns a second when no client is left. Five nodes need about 200 for heartbeats."""
 COUNTING = (
     "INCR A",
     "INCR B",
