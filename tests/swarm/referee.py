@@ -89,7 +89,7 @@ class Referee:
         theirs = self.redis.read([(0, key) for key in keys], Contents(model.start_ms + self.ahead_ms)).families
 
         def judge(reply):
-            is_right = agrees(name, results[0], reply) or _are_equal_numbers(results[0], reply)
+            is_right = agrees(name, results[0], reply) or are_equal_numbers(results[0], reply)
             assert is_right, f"Redis replies otherwise: {short(words)}: {short(results[0])}, not {short(reply)}"
             mine = self._contents(model, keys).families
             assert mine == theirs, (
@@ -108,10 +108,10 @@ class Referee:
         return contents
 
 
-def _are_equal_numbers(one, other):
+def are_equal_numbers(one, other):
     """Redis 7.0 prints 17 digits, and later versions the shortest form."""
     if isinstance(one, list) and isinstance(other, list):
-        return len(one) == len(other) and all(map(_are_equal_numbers, one, other))
+        return len(one) == len(other) and all(map(are_equal_numbers, one, other))
     try:
         return one == other or (type(one) is type(other) is bytes and float(one) == float(other))
     except ValueError:

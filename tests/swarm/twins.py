@@ -3,9 +3,10 @@
 Without servers a command is cheap, so a seed sends thousands to a few keys. The first run has a leader and a replica.
 The replica applies the effects, answers each read before the leader has deleted what is due, and loads values anew.
 The leader rolls commands back, and `views` read both meanwhile. A real redis-server judges the model.
+Further sequences go to `newer_referee`.
 """
 
-from collections.abc import Generator, Iterator
+from collections.abc import Generator, Iterator, Sequence
 from contextlib import ExitStack
 from copy import copy
 from pathlib import Path
@@ -26,7 +27,7 @@ from makoredis.data.keyspace import Keyspace
 from resp.encode import encode
 from tests.recount import check_counts
 from tests.sim.consensus.network import Clock
-from tests.swarm import views
+from tests.swarm import newer_referee, views
 from tests.swarm.commands import SECTIONS, TYPED, Commands, read_sections
 from tests.swarm.contents import ABSOLUTE_MS, Contents, short
 from tests.swarm.limits import set_limit
@@ -39,7 +40,7 @@ from tests.swarm.weights import GENERIC, Words
 
 FURTHER = read_sections(Path(__file__).with_suffix(".txt"))
 SUBJECTS = [name for name in TYPED if name != "search"] + [*CORE, "field-deadlines"] * 2
-VISITS, COMMANDS, VIEWS_MAX = 12, 500, 3
+VISITS, REFEREED_VISITS, COMMANDS, VIEWS_MAX = 12, 4, 500, 3
 START_MS = ABSOLUTE_MS // 3
 LOWERED = {"parts.PART_LENGTH": 3, "parts.PART_BYTES": 100}
 _PAIRED = (b"WITHVALUES", b"WITHSCORES")
@@ -53,6 +54,9 @@ class Step(NamedTuple):
 
 class _Maker(Commands):
     """Makes commands on few keys, whose collections have tens of elements."""
+
+    is_timeless = False
+    """No deadline or idle time is near."""
 
     def _count(self) -> int:
         return self.rng.choice((1, 1, 2, 3, self.rng.randint(4, self.spread + 4)))
@@ -71,7 +75,8 @@ class _Maker(Commands):
         return 1 + self._place()
 
     def _soon(self) -> int:
-        return self.rng.randint(1, 40)
+        self.serial += 1
+        return self._ms() + 60_000 * (self.serial % 10_000 + 1) if self.is_timeless else self.rng.randint(1, 40)
 
     def _pattern(self) -> str:
         return "".join(self.rng.choices(("*", "*", "?", "m", "1", "[1-3]", "[^m2]", "[4m]", "\\1"), k=3))
@@ -108,7 +113,7 @@ class Copy:
         return {key: digest.total(digest.key_terms(self.space, db, key)) for key in self.keys()}
 
 
-def in_turn(choices: list[Any], seed: int, count: int) -> list[Any]:
+def in_turn(choices: Sequence[Any], seed: int, count: int) -> list[Any]:
     """Returns some choices. Consecutive seeds go through all of them."""
     return [choices[at % len(choices)] for at in range(seed * count, (seed + 1) * count)]
 
@@ -120,6 +125,7 @@ class Twins:
         self.clock, self.rng = Clock(), Random(f"twins {seed}")
         self.maker = _Maker(draw(seed, "sim", ",".join(SECTIONS), is_exact=True))
         self.subjects = in_turn(SUBJECTS, seed, VISITS)
+        self.refereed_subjects = in_turn(newer_referee.SUBJECTS, seed, REFEREED_VISITS * newer_referee.is_there())
         self.config = DataConfig(has_peers=True, stream_node_max_entries=self.rng.choice((2, 5, 100)))
 
     def story(self) -> str:
@@ -132,6 +138,10 @@ class Twins:
             for name, value in LOWERED.items():
                 set_limit(stack, name, value)
             visits = [self._visit(subject) for subject in self.subjects]
+            self.maker.is_timeless = True
+            timeless = [self._visit(subject)[0] for subject in self.refereed_subjects]
+        if timeless:
+            newer_referee.judge(timeless)
         judged = SimpleNamespace(model=Model(START_MS, has_scripts=False), referee=None)
         with refereed(judged):
             for steps, families in visits:
@@ -148,7 +158,9 @@ class Twins:
         for _ in range(COMMANDS // 50):
             weights = rng.choice((1, 4, 12)), 10, rng.choice((0, 1))
             for some in rng.choices((creators, lines, generic), weights, k=50):
-                yield maker.expand(rng.choice(some), 1)
+                words = maker.expand(rng.choice(some), 1)
+                if not maker.is_timeless or newer_referee.has(words):
+                    yield words
 
     def _visit(self, subject: str) -> tuple[list[Step], Any]:
         """Returns the steps on a new keyspace, and its contents afterwards."""
