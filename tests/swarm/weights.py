@@ -12,6 +12,7 @@ from itertools import chain, product
 from typing import NamedTuple
 
 from makobench import dead_weight
+from makoredis.data.values.set import PACKED_MEMBERS_MAX
 from tests.swarm.commands import SECTIONS, STREAM_MS, TYPED, TYPES, types_in
 from tests.swarm.contents import ABSOLUTE_MS
 
@@ -23,12 +24,78 @@ BATCH = 500
 GENERIC = ("deletions", "renames", "dumps", "deadlines")
 FURTHER_LINES = {
     "": ["FCALL count 1 <string>", "ACL SETUSER new on", "SCAN 0", "RANDOMKEY", "DBSIZE"],
-    "hash": ["HRANDFIELD <hash> <count>|-5"],
-    "list": ["LPOS <list> absent RANK 1|-1 MAXLEN 10"],
-    "set": ["SORT <set> BY nosort LIMIT 0 5"],
-    "stream": ["XREADGROUP GROUP g d COUNT 2 CLAIM 0|99999 STREAMS <stream> >", "MEMORY USAGE <stream>"],
+    "bits": ["BITCOUNT <bits> -9 -1 BYTE|BIT", "BITPOS <bits> 0|1 -9 -1 BYTE|BIT"],
+    "hash": [
+        "HRANDFIELD <hash> 5|-5 WITHVALUES|",
+        "HSCAN <hash> 2147483648 MATCH none*",
+        "HPEXPIRE <hash> <ms> FIELDS 1 f100099",
+    ],
+    "list": [
+        "LPOS <list> absent RANK 1|-1 MAXLEN 10",
+        "LPOS <list> z100099 COUNT 1",
+        "LREM <list> 1 z100099",
+        "LINSERT <list> AFTER z100099 new",
+        "LRANGE <list> -5 -1",
+        "LTRIM <list> 1 -2",
+        "SORT <list> BY nosort LIMIT 0 5",
+    ],
+    "set": [
+        "SORT <set> BY nosort LIMIT 0 5",
+        "SRANDMEMBER <set> 5",
+        "SRANDMEMBER <set> -5",
+        "SSCAN <set> 536870912 MATCH none*",
+    ],
+    "zset": [
+        "ZRANDMEMBER <zset> 5|-5 WITHSCORES|",
+        "ZRANGEBYSCORE <zset> -inf +inf LIMIT 2 3",
+        "ZREVRANGEBYSCORE <zset> +inf -inf LIMIT 2 3",
+        "ZRANGESTORE <prefix>new <zset> -inf +inf BYSCORE LIMIT 0 3",
+        "ZCOUNT <zset> -inf +inf",
+        "ZRANK|ZREVRANK <zset> z100099",
+        "ZINCRBY <zset> 99999 z100099",
+        "ZSCAN <zset> 2147483648 MATCH none*",
+    ],
+    "lex": ["ZRANGEBYLEX <prefix>lex - + LIMIT 2 3", "ZLEXCOUNT <prefix>lex - +"],
+    "stream": [
+        "XREADGROUP GROUP g d COUNT 2 CLAIM 0|99999 STREAMS <stream> >",
+        "XREADGROUP GROUP g d BLOCK 10 CLAIM 99999 STREAMS <stream> >",
+        "XREADGROUP GROUP g d BLOCK 10 STREAMS <stream> >",
+        "XREADGROUP GROUP g c|d COUNT 2 STREAMS <stream> 0",
+        "XREAD BLOCK 10 STREAMS <stream> $",
+        "XPENDING <stream> g - + 2 c|d|",
+        "XINFO STREAM <stream> FULL COUNT 2",
+        "XTRIM <stream> MAXLEN ~ 0 LIMIT 100",
+        "XAUTOCLAIM <stream> g d 99999 0 COUNT 2",
+        "MEMORY USAGE <stream>",
+    ],
 }
-"""These lines are always measured, by `Weight.kind`. The grammar lacks those that the random test cannot check."""
+"""These lines are always measured, by `Weight.kind`. The grammar lacks those that the random test cannot check.
+
+The elements include `z100099` and `f100099`.
+"""
+QUERIES = (
+    "FT.SEARCH i 'rare grey'",
+    "FT.SEARCH i '\"rare grey\"'",
+    "FT.SEARCH i 'rare -grey'",
+    "FT.SEARCH i 'rare ~grey' WITHSCORES",
+    "FT.SEARCH i 'rare|absent' SORTBY n",
+    "FT.SEARCH i 'rar* @tag:{old}' HIGHLIGHT",
+    "FT.SEARCH i 'rare @n:[-inf +inf]'",
+    "FT.SEARCH i '@n:[7 7] @tag:{old}' SUMMARIZE",
+    "FT.SEARCH i %rara%",
+    "FT.SEARCH i grey INKEYS 1 old1",
+    "FT.SEARCH i grey LIMIT 0 0",
+    "FT.SEARCH i grey LIMIT 0 2",
+    "FT.SEARCH i * SORTBY n LIMIT 0 2",
+    "FT.SEARCH i \"w'*a*a*a*b'\" DIALECT 2",
+    "FT.SEARCH i \"@tag:{w'*a*a*a*b'}\" DIALECT 2",
+    "FT.AGGREGATE i rare LOAD * APPLY @n+1 AS m SORTBY 1 @m",
+    "FT.AGGREGATE i * LOAD 1 @text LIMIT 0 2",
+    "FT.SPELLCHECK i rara",
+    "HSCAN repetitive 0 MATCH *a*a*a*b",
+    "HSCAN repetitive 0 MATCH *[a]*?*a*b",
+)
+"""These find or show few of many documents. The patterns almost match a word that grows with the weight."""
 
 
 class Weight(NamedTuple):
@@ -64,18 +131,20 @@ class Elements(NamedTuple):
     """This runs after the elements are added."""
     long_share: float = 1
     """Long elements are this many times as numerous."""
+    on_pairs: str = ""
+    """These commands are measured on two further keys with these elements, and with too many to be packed."""
 
 
 _ENTRY, _GROUP = f"{STREAM_MS}-#", "XGROUP DESTROY KEY g; XGROUP CREATE KEY g 0"
-_READ = "XREADGROUP GROUP g c STREAMS KEY >"
+_READ = "XREADGROUP GROUP g c STREAMS KEY >; XREADGROUP GROUP g c CLAIM 99999 STREAMS KEY >"
 ELEMENTS = {
     "string": Elements("APPEND KEY " + "x" * 100, much=10_000),
     "bits": Elements("BITFIELD KEY [SET i64 ##0 -1]", much=10_000),
     "list": Elements("RPUSH KEY [@]", "LPOP KEY", long_share=2.5),
     "hash": Elements("HSET KEY [f# @]", "HDEL KEY [f#]"),
     "field deadlines": Elements(f"HSETEX KEY PXAT {ABSOLUTE_MS} FIELDS 1 f# @", "HDEL KEY [f#]", "hash", 10_000),
-    "set": Elements("SADD KEY [@]", "SREM KEY [@]"),
-    "zset": Elements("ZADD KEY [# @]", "ZREM KEY [@]"),
+    "set": Elements("SADD KEY [@]", "SREM KEY [@]", on_pairs="SINTERCARD 2 KEY2 KEY3 LIMIT 3"),
+    "zset": Elements("ZADD KEY [# @]", "ZREM KEY [@]", on_pairs="ZINTERCARD 2 KEY2 KEY3 LIMIT 3"),
     "lex": Elements("ZADD KEY [0 @]", "ZREM KEY [@]"),
     "geo": Elements("GEOADD KEY [100.# 50.# @]", "ZREM KEY [@]", much=10_000),
     "stream": Elements(f"XADD KEY {_ENTRY} f @", f"XDEL KEY [{_ENTRY}]", much=10_000, first=_GROUP),
@@ -166,6 +235,10 @@ def _add_elements(row: Elements, key: str, life: str, length: int, count: int) -
     yield from commands_of(first.replace("COUNT", str(count)))
     yield from _repeated(add, numbers, length)
     yield from commands_of(then)
+    if row.on_pairs and not length:
+        yield from commands_of(f"COPY {key} {key}2")
+        yield from _repeated(row.add.replace("KEY", f"{key}2"), range(PACKED_MEMBERS_MAX))
+        yield from commands_of(f"COPY {key}2 {key}3")
     if life in LIVES:
         yield from _repeated(remove, LIVES[life](numbers), length)
     elif life == "just loaded":
@@ -177,7 +250,8 @@ def _on_elements(row: Elements, key: str, life: str, length: int, count: int) ->
     numbers = range(_FIRST_NUMBER, _FIRST_NUMBER + count)
     left = sorted({*numbers}.difference(LIVES[life](numbers) if life in LIVES else ()))
     lines = [(row.remove, left[at]) for at in (0, len(left) // 2, -1)] + [(row.add, numbers.stop)]
-    return [next(_repeated(line.replace("KEY", key), range(at, at + 1), length)) for line, at in lines]
+    own = [next(_repeated(line.replace("KEY", key), range(at, at + 1), length)) for line, at in lines]
+    return own + commands_of(row.on_pairs.replace("KEY", key))
 
 
 def _of_elements() -> Iterator[tuple[str, Weight]]:
@@ -222,6 +296,16 @@ def _article(count: int) -> list[Words]:
     return [[b"HSET", f"{LARGE}hash".encode(), b"text", b" ".join(b"word%d" % at for at in range(count))]]
 
 
+def _documents(count: int) -> Iterator[Words]:
+    yield from _repeated("HSET old# text grey n -#9 tag old", range(count))
+    word = "a" * (count // 25)
+    yield from commands_of(f"HSET rare text 'rare grey' n 7 tag old; HSET repetitive text {word} tag {word} {word} 1")
+
+
+def _queries(count: int) -> list[Words]:
+    return commands_of("; ".join(QUERIES))
+
+
 def _waiters(kind: str, section: str, pop: str) -> Weight:
     empty, wait = commands_of(f"DEL {LARGE}{kind}"), commands_of(f"{pop} {LARGE}{kind} 0")
     return Weight(1000, (section,), lambda _: empty, lambda count: [wait] * count, kind)
@@ -244,7 +328,7 @@ WEIGHTS = {
     **dict(_of_the_benchmark()),
     "keys": Weight(20_000, (*SECTIONS,), _numbered("MSET [old# 1]")),
     "keys in one slot": Weight(20_000, (*SECTIONS,), _numbered("MSET [{a}old# 1]")),
-    "documents": Weight(5000, ("search", "hashes"), _numbered("HSET old# text grey n -#9 tag old"), **_SEARCH),
+    "documents": Weight(5000, ("search", "hashes"), _documents, own=_queries, **_SEARCH),
     "words of a document": Weight(10_000, ("search", "hashes", "deadlines"), _article, kind="hash", **_SEARCH),
     "other series": Weight(3000, ("time-series",), _numbered("TS.CREATE old# LABELS of others")),
     "the connection's past": Weight(100, ()),

@@ -69,7 +69,7 @@ SCENES = [
 ]
 """A value's history costs the same in every deployment. The parts of a sum help to find which of them is costly."""
 _CORE = ("string", "list", "hash", "set", "zset", "stream", "pending entries", "keys", "the connection's past")
-_CORE += ("workers of a list", "workers of a group")
+_CORE += ("workers of a list", "workers of a group", "documents")
 GROWTH_MAX = 3
 ATTEMPTS_MAX = 3
 LINES_MAX = 500_000
