@@ -3,10 +3,10 @@
 Without servers a command is cheap, so a seed sends thousands to a few keys. The first run has a leader and a replica.
 The replica applies the effects, answers each read before the leader has deleted what is due, and loads values anew.
 The leader rolls commands back, and `views` read both meanwhile. A real redis-server judges the model.
-Further sequences go to `newer_referee`.
+Further sequences go to `newer_referee`, or come from `plain_values`.
 """
 
-from collections.abc import Generator, Iterator, Sequence
+from collections.abc import Generator, Iterable, Iterator, Sequence
 from contextlib import ExitStack
 from copy import copy
 from pathlib import Path
@@ -27,7 +27,7 @@ from makoredis.data.keyspace import Keyspace
 from resp.encode import encode
 from tests.recount import check_counts
 from tests.sim.consensus.network import Clock
-from tests.swarm import newer_referee, views
+from tests.swarm import newer_referee, plain_values, views
 from tests.swarm.commands import SECTIONS, TYPED, Commands, read_sections
 from tests.swarm.contents import ABSOLUTE_MS, Contents, short
 from tests.swarm.limits import set_limit
@@ -137,9 +137,12 @@ class Twins:
             lower_sizes(stack, self.rng)
             for name, value in LOWERED.items():
                 set_limit(stack, name, value)
-            visits = [self._visit(subject) for subject in self.subjects]
+            visits = [self._visit(self._commands(subject)) for subject in self.subjects]
             self.maker.is_timeless = True
-            timeless = [self._visit(subject)[0] for subject in self.refereed_subjects]
+            timeless = [self._visit(self._commands(subject))[0] for subject in self.refereed_subjects]
+            set_limit(stack, "effects.documents._ORDERED_MAX", self.rng.choice((2, 128)))
+            for checked in (plain_values.of_series(self.rng), plain_values.of_document(self.rng)):
+                self._follow([*checked])
         if timeless:
             newer_referee.judge(timeless)
         judged = SimpleNamespace(model=Model(START_MS, has_scripts=False), referee=None)
@@ -162,11 +165,18 @@ class Twins:
                 if not maker.is_timeless or newer_referee.has(words):
                     yield words
 
-    def _visit(self, subject: str) -> tuple[list[Step], Any]:
+    def _follow(self, checked: list[plain_values.Checked]) -> None:
+        steps, _ = self._visit(words for words, _ in checked)
+        for at, (step, (_, is_right)) in enumerate(zip(steps, checked)):
+            assert not isinstance(step.reply, Error) and (is_right is None or is_right(step.reply)), (
+                f"a reply is wrong: {step.words} gave {short(step.reply)} after {steps[at - 1].words}"
+            )
+
+    def _visit(self, commands: Iterable[Words]) -> tuple[list[Step], Any]:
         """Returns the steps on a new keyspace, and its contents afterwards."""
         rng, steps, readers = self.rng, list[Step](), list[Generator[None, None, None]]()
         self.leader, self.replica = leader, replica = Copy(self.config), Copy(self.config, is_replica=True)
-        for words in self._commands(subject):
+        for words in commands:
             leader.now_ms = replica.now_ms = leader.now_ms + rng.choice((0, 0, 1, 5))
             if rng.random() < 0.15:
                 self._roll_back(words)
@@ -179,7 +189,7 @@ class Twins:
                 self._reload(rng.choice(keys))
         for reader in readers:
             reader.close()
-        assert leader.digests() == replica.digests(), f"a replica differs after {subject}"
+        assert leader.digests() == replica.digests(), f"a replica differs: {leader.keys()}"
         check_counts(leader.space)
         check_counts(replica.space)
         return steps, self._contents(leader.space, leader.now_ms)
