@@ -33,6 +33,7 @@ BOUNDED = {
     **dict.fromkeys(("Coordinator._free_sessions", "RequestTable.sessions"), "window.IN_FLIGHT_MAX"),
     "RequestTable.latest": "window.IN_FLIGHT_MAX",
     "SameLibraries._done": "libraries.SAME_SECONDS",
+    "Checkpoint.blob": "replica.COMMITTED_KEEP_US",
     "Stats.errors": "counters.ERROR_CODES_MAX",
     "AclLog.entries": "acllog-max-len",
 }

@@ -7,15 +7,18 @@ Here each *cycle* repeats on the same connections and keys, and nothing that a n
 import re
 from collections import Counter
 from contextlib import ExitStack
-from importlib import import_module
 from itertools import pairwise
 from random import Random
 
+from makoredis.data.sizes import LARGE_LENGTH
+from tests.sim.cluster.cold import everything_cold
+from tests.sim.cluster.system import System
 from tests.sim.cluster.world import Client, World, replies
 from tests.sim.consensus.network import Clock
 from tests.swarm.contents import ABSOLUTE_MS
 from tests.swarm.limits import set_limit
 from tests.swarm.remains import QUIET_SECONDS, holdings, is_bounded
+from tests.swarm.small_sizes import lower_sizes
 from tests.swarm.weights import commands_of
 
 _SCHEMA = "SCHEMA text TEXT SORTABLE tag TAG WITHSUFFIXTRIE n NUMERIC at GEO"
@@ -47,6 +50,10 @@ CYCLES = (
     "> SADD A #LONG; SREM A @LONG; SSCAN A 0 COUNT 2; SRANDMEMBER A",
     "> ZADD A # #LONG # same; ZREM A @LONG; ZSCAN A 0 COUNT 2; ZRANK A same",
     "> RPUSH A #LONG #; LREM A 1 @LONG; LREM A -1 @; LINSERT A BEFORE # x; LREM A 1 x",
+    "> RPUSH A# MANY; RPUSH A MANY; LTRIM A -20 -1; COPY A# B#; LPOP A@ 3; RPUSH A@ 1; RENAME A@ B; DEL B@",
+    "> HSET A# MANY; SADD B# MANY; HSET A@ f 1; SET A@ 1 PX 1; SUNIONSTORE B B@; UNLINK B@",
+    "> XADD A# * MANY; XADD A# * MANY; XADD A# * MANY; XADD A MAXLEN 9 * MANY; MOVE A@ 2; SELECT 2; DEL A@; SELECT 0",
+    "> SELECT 4; RPUSH A# MANY; HSET B# MANY; SWAPDB 4 5; FLUSHDB; SELECT 0",
     "> SET A# LONG; RENAME A# B#; COPY B# A; MOVE B# 1; SELECT 1; UNLINK B# A; SELECT 0; DEL A",
     "> EVAL \"redis.call('SET', ARGV[1], 1) return redis.call('DEL', ARGV[1])\" 1 A B#; SORT A# BY B#*",
     f"> FUNCTION LOAD REPLACE {_LIBRARY}; FCALL f# 1 A",
@@ -70,15 +77,19 @@ LOWERED = {
     "write_times.WATCHED_BYTES_MAX": (5000,),
     "rules._TRIMMED_MIN": (4,),
     "keyspace.TOUCHED_MIN": (8,),
+    "sizes.LARGE_LENGTH": (3, 3, LARGE_LENGTH),
+    "parts.PART_LENGTH": (4,),
+    "paging.SHARED_BYTES_MIN": (300,),
     "index._DEAD_SIZE_MIN": (256,),
     "deadline_schedule.REBUILD_AT_ONCE_MAX": (0, 0, 10_000),
 }
-"""With these limits, what is cleaned up in batches is cleaned up within a few rounds."""
+"""With these limits, what is cleaned up in batches is cleaned up within a few rounds, and few elements are large."""
 LAG, FIRST_ROUNDS, ROUNDS_MAX = 8, 16, 512
 CYCLES_IN_A_CLUSTER = 10
 ACCOUNT_BYTES = 256
 """So many bytes in `INFO memory` count as one element."""
 _KEY, _EARLIER = re.compile(r"\b[AB](?![A-Z])"), re.compile("@(?![a-z])")
+_MANY = " ".join(f"{at}LONG" for at in range(8))
 _ACCOUNT = re.compile(r"(mem_account_(?:keys|values|clients|in_flight|scripts)):(\d+)")
 
 
@@ -99,9 +110,13 @@ class Regulars:
     def run(self) -> None:
         """Raises: AssertionError."""
         with ExitStack() as stack:
-            import_module("makoredis.search.index")  # a server loads it with the first index
+            if self.rng.random() < 0.5:
+                lower_sizes(stack, self.rng)
+            if self.rng.random() < 0.3:
+                stack.enter_context(everything_cold())
             for name, value in self.limits.items():
                 set_limit(stack, name, value)
+            stack.callback(System.shut_down)  # it recounts the memory, with the same sizes
             self._begin()
             counts: list[Counter[str]] = []
             while len(counts) < 3 or (_following(counts) and self.rounds < ROUNDS_MAX):
@@ -112,8 +127,10 @@ class Regulars:
 
     def _begin(self) -> None:
         settings = {"shards": self.shards, "log_bytes_keep": 4096, "tick_seconds": 0.25, "quiesce_seconds": 5}
+        settings["log_bytes_per_checkpoint"] = self.rng.choice((30_000, 30_000, 1 << 26))
         self.world = world = World(self.rng.getrandbits(30), self.size, spreads_leaders=True, **settings)
         self.clock = world.clock
+        world.ask(1, "CONFIG SET stream-node-max-entries 4")  # a node keeps the bytes of its deleted entries
         self.pairs = [[Client(self.rng.choice(world.up())) for _ in "><"] for _ in self.cycles]
         for client in (each for pair in self.pairs for each in pair):
             self._send(client, 0, "HELLO 3")
@@ -133,7 +150,7 @@ class Regulars:
     def _send(self, client: Client, at: int, text: str) -> None:
         number = 1000 + self.rounds
         text = _KEY.sub(lambda found: f"{{{found[0].lower()}}}{at}:", _EARLIER.sub(str(number - LAG), text))
-        blanks = {"\\#": "\0", "#": number, "\0": "#", "LONG": "x" * 70, "LATER": ABSOLUTE_MS}
+        blanks = {"\\#": "\0", "#": number, "\0": "#", "MANY": _MANY, "LONG": "x" * 70, "LATER": ABSOLUTE_MS}
         for blank, value in blanks.items():
             text = text.replace(blank, str(value))
         client.replies = b""
