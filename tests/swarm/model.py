@@ -173,6 +173,8 @@ class Model:
             return b"OK"
         name, reader = name_of(words), new_reader()
         self.space.search = self.space.changes = None  # each search builds its index from nothing
+        if name == "MAKO|RANGE":
+            self.access.build_key_order(1 << 40)  # a server repeats the request until its steps have done this
         try:
             with _plain_limits():
                 data = encode(_handlers()[name].handler(self.access, *words[1 + name.count("|") :]), protocol)
