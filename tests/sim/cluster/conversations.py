@@ -13,15 +13,16 @@ from typing import Any
 import hiredis
 
 from tests.sim.cluster import deployments
-from tests.sim.cluster.expectations import DATABASES, READS, Party, Transaction, agrees
+from tests.sim.cluster.expectations import DATABASES, READS, Party, Refusal, Transaction, agrees
 from tests.sim.cluster.sockets import ClientSocket
 from tests.sim.cluster.world import MS, Connection
 
-SPEAKERS, STEPS, DELIVERY_MS = 6, 200, 2000
+SPEAKERS, STEPS, DELIVERY_MS = 6, 160, 2000
 COUNTED_MS = 100
 """After this time, all nodes count a new subscription, and no longer count an ended one."""
 CALL = "return redis.call(unpack(ARGV))"
 KEYS, CHANNELS = ("a1", "a2", "ab", "b1", "b2", "c"), ("news", "new", "sport", "spa")
+NAMES = [each.encode() for each in KEYS + CHANNELS]
 SUBSCRIPTIONS = {"": CHANNELS, "S": CHANNELS, "P": ("new*", "n*s", "sp?", "[ns]*")}
 MODES = ("", "", "OPTIN", "OPTOUT", "BCAST", "BCAST PREFIX a", "BCAST PREFIX ab PREFIX b")
 READING = ("GET KEY", "GET KEY", "MGET KEY OTHER", "EXISTS KEY OTHER")
@@ -32,6 +33,11 @@ WHOLE = ("FLUSHDB", "FLUSHDB", "SWAPDB ONE TWO", "SWAPDB ONE TWO", "FLUSHALL", "
 FAILING = ("INCRBY KEY x", f"EVALSHA {'0' * 40} 1 KEY", "EVAL CALL 1 KEY STRLEN KEY")
 """The default user may not run STRLEN."""
 CONDITIONS = ("NX KEY", "XX KEY", "IFEQ KEY 1", "IFNE KEY 1")
+DISCARDS = (("DISCARD", ["OK"]), ("GET; EXEC", [Refusal("ERR"), Refusal("EXECABORT")]))
+QUEUES = ("q1", "q2", "q3")
+"""These lists exist only within a step, so the model lacks them."""
+SLEEPS = ("BLPOP q1 q2 q3 0", "BRPOP QUEUE 0", "BLMPOP 0 3 q1 q2 q3 LEFT", "WAIT 9 0", "WAITAOF 0 9 0")
+WAKES = ("RPUSH QUEUE job", "EVAL CALL 0 RPUSH QUEUE job", "MULTI; RPUSH QUEUE job; EXISTS q1 q2 q3; EXEC")
 PUSHES = ("message", "pmessage", "smessage")
 
 
@@ -41,6 +47,8 @@ class Speaker(Connection):
     def __init__(self, run: "Conversations", process: Any) -> None:
         super().__init__(ClientSocket(process, self._hear))
         self.run, self.party, self.replies = run, Party(), deque[Any]()
+        self.pipeline: tuple[list[list[str]], list[Any]] | None = None
+        """While this is set, `ask` only adds its commands and their replies to it."""
         self.cacher = self.party
         """It hears the invalidations of this party."""
         self.reader = hiredis.Reader(encoding="latin-1", notEnoughData=...)
@@ -80,6 +88,9 @@ class Speaker(Connection):
         return replies
 
     def ask(self, commands: list[list[str]], expected: list[Any]) -> list[Any]:
+        if self.pipeline is not None:
+            self.pipeline = self.pipeline[0] + commands, self.pipeline[1] + expected
+            return []
         self.tell(commands)
         return self.expect(expected)
 
@@ -115,11 +126,12 @@ class Conversations:
             world.run(200)
             steps = {self._command: 10, self._block: 5, self._watch: 3, self._track: 1, self._subscribe: 1.5}
             steps |= {self._select: 1, self._pause: 0.3, self._settle: 0.7, self._slow_links: 0.3}
+            steps |= {self._pipeline: 2, self._discard: 0.4, self._sleep: 0.6}
             for self.is_restless in (False, True):
                 for step in rng.choices([*steps], [*steps.values()], k=STEPS):
                     step(self._speaker())
                 self._settle()
-                steps |= {self._disturb: 0.3, self._add_shard: 0.2}
+                steps |= {self._disturb: 0.3, self._add_shard: 0.3}
 
     def _speaker(self) -> Speaker:
         return self.rng.choice([each for each in self.speakers if each.process is not self.away])
@@ -135,7 +147,8 @@ class Conversations:
         rng = self.rng
         words = self._words(rng.choice(WHOLE if rng.random() < whole_chance else PLAIN))
         keys = [each for each in words if each in KEYS][: rng.randint(0, 2)]
-        return ["EVAL", CALL, str(len(keys)), *keys, *words] if rng.random() < 0.2 else words
+        name = "EVAL_RO" if words[0] in READS and rng.random() < 0.5 else "EVAL"
+        return [name, CALL, str(len(keys)), *keys, *words] if rng.random() < 0.2 else words
 
     def _begin(self, speaker: Speaker) -> tuple[Transaction, list[list[str]], bool]:
         """Returns a transaction, the command that may precede it, and whether the client keeps what it reads."""
@@ -150,7 +163,7 @@ class Conversations:
 
     def _command(self, speaker: Speaker, words: list[str] | None = None) -> None:
         (transaction, before, caches), words = self._begin(speaker), words or self._draw()
-        is_vague = words[0] == "EVAL" or (words[0] in READS and self.drawn["shards"] > 1)
+        is_vague = "EVAL" in words[0] or speaker.pipeline or (words[0] in READS and self.drawn["shards"] > 1)
         speaker.party.note_named([words] if caches and is_vague else [])
         reply = transaction.run(words)
         transaction.commit(caches)
@@ -177,7 +190,7 @@ class Conversations:
         guards = [each for each in guards if rng.random() < 0.3]
         commands = [self._draw(0 if guards else 0.12) for _ in range(rng.randint(1, 3))]
         if rng.random() < (0.5 if guards else 0.3):
-            line = rng.choice(FAILING if guards else (*FAILING, *["SELECT ONE"] * 3))
+            line = rng.choice(FAILING if guards else (*FAILING, "ECHO NEW", "ECHO NEW", *["SELECT ONE"] * 3))
             commands.insert(rng.randint(0, len(commands)), self._words(line))
         if guards and guards[0][1] == "ONCE":
             self.blocks.append(guards + commands)
@@ -187,10 +200,44 @@ class Conversations:
         party, keys = speaker.party, self.rng.sample(KEYS, self.rng.choice((1, 1, 2)))
         party.watched |= {(party.db, key) for key in keys}
         speaker.ask([["WATCH", *keys]], ["OK"])
-        if self.rng.random() < 0.5:
+        if speaker.pipeline is None and self.rng.random() < 0.5:
             for _ in range(self.rng.randint(0, 3)):
                 self._command(self._speaker(), self._draw(0.35))
             self._block(speaker)
+
+    def _pipeline(self, speaker: Speaker) -> None:
+        speaker.pipeline, steps = ([], []), (self._command, self._block, self._watch, self._select, self._discard)
+        for step in self.rng.choices(steps, (5, 4, 3, 1, 1), k=self.rng.randint(2, 5)):
+            step(speaker)
+        (commands, expected), speaker.pipeline = speaker.pipeline, None
+        speaker.ask(commands, expected)
+
+    def _discard(self, speaker: Speaker) -> None:
+        """A block that does not run ends the watches all the same."""
+        party, (end, replies) = speaker.party, self.rng.choice(DISCARDS)
+        party.watched, party.is_spoiled, party.doubts = set(), False, 0
+        speaker.ask([["MULTI"], self._draw(), *map(str.split, end.split(";"))], ["OK", "QUEUED", *replies])
+
+    def _sleep(self, speaker: Speaker) -> None:
+        """A client blocks until a job comes, or until it is unblocked. Then it takes no later job."""
+        rng, sleeper, waker = self.rng, Speaker(self, speaker.process), Speaker(self, self._speaker().process)
+        queue, line, is_unblocked = rng.choice(QUEUES), rng.choice(SLEEPS), rng.random() < 0.5
+        for each in self.speakers:
+            each.party.allowed[queue] += 4
+        sleeper.tell([line.replace("QUEUE", queue).split()])
+        self.world.run(rng.choice((5, 30, 100)))
+        if is_unblocked := is_unblocked or "WAIT" in line:
+            how, helper = rng.choice(("TIMEOUT", "ERROR")), Speaker(self, speaker.process)
+            helper.ask([["CLIENT", "UNBLOCK", str(sleeper.session.id), how]], [1])
+            sleeper.expect([Refusal("UNBLOCKED") if how == "ERROR" else ... if "WAIT" in line else None])
+            helper.close()
+        commands = [self._words(each) for each in rng.choice(WAKES).replace("QUEUE", queue).split(";")]
+        waker.ask(commands, [...] * len(commands))
+        if not is_unblocked:
+            sleeper.expect([[queue, ["job"] if "BLMPOP" in line else "job"]])
+        waker.ask([["DEL", queue]], [int(is_unblocked)])
+        sleeper.close()
+        waker.close()
 
     def _select(self, speaker: Speaker) -> None:
         self._command(speaker, ["SELECT", str(self.rng.choice((0, *range(DATABASES))))])
@@ -225,7 +272,9 @@ class Conversations:
         kind, is_ended = rng.choice(("WRITE", "WRITE", "ALL")), rng.random() < 0.5
         words, pauser = self._draw(), Speaker(self, speaker.process)
         pauser.ask([["CLIENT", "PAUSE", "60000" if is_ended else "150", kind]], ["OK"])
-        is_held = kind == "ALL" or words[0] not in (*READS, "DBSIZE", "KEYS")
+        if rng.random() < 0.3:  # a shorter and milder pause changes nothing
+            pauser.ask([["CLIENT", "PAUSE", "10", "WRITE"]], ["OK"])
+        is_held = kind == "ALL" or words[0] not in (*READS, "DBSIZE", "KEYS", "EVAL_RO")
         if is_ended and is_held:
             self.clock.after(150 * MS, partial(pauser.tell, [["CLIENT", "UNPAUSE"]]))
         self._command(speaker, words)
@@ -264,12 +313,18 @@ class Conversations:
         self._end_absence()
         self.shard_count += 1
         if self.rng.random() < 0.7:
-            self.away = self.rng.choice([each for each in self.world.up() if each is not speaker.process])
+            others = [each for each in self.speakers if each.process is not speaker.process]
+            self.away = self.rng.choices(others, [1 + 5 * len(each.party.subscriptions) for each in others])[0].process
             self.away.pause()
             self.said.append(f"node {self.away.id} hangs")
         first, new = self.rng.choice((0, 4000, 8000)), self.shard_count
         self.world.send(speaker.process.id, f"MAKO ADDSHARD {new}", f"MAKO MOVE SLOTS {first} {first + 8000} TO {new}")
         self.said.append(f"shard {new} is added")
+        if self.rng.random() < 0.6:
+            slots, end_us = speaker.process.node.shards.slots, self.clock.now + 2500 * MS
+            self.world.until(lambda: self.clock.now > end_us or new in map(slots.shard_of, NAMES))
+            for line in (*(f"PUBLISH {each} NEW" for each in CHANNELS), *(f"INCR {each}" for each in KEYS)):
+                self._command(speaker, self._words(line))
 
     def _end_absence(self) -> None:
         if self.away is not None:

@@ -80,7 +80,7 @@ class Transaction:
         data = self.copies[self.db]
         self.events += [("read", key) for key in words[1:] if words[0] in READS]
         match words:
-            case ["EVAL", _, count, *rest]:
+            case ["EVAL" | "EVAL_RO", _, count, *rest]:
                 inner = rest[int(count) :]
                 return Refusal("ERR ACL") if inner[0] == "STRLEN" else self.run(inner)
             case ["EVALSHA", *_]:
@@ -93,6 +93,8 @@ class Transaction:
                 return [*map(data.get, keys)]
             case ["EXISTS", *keys]:
                 return sum(key in data for key in keys)
+            case ["ECHO", text]:
+                return text
             case ["DBSIZE"]:
                 return len(data)
             case ["KEYS", _]:
