@@ -318,13 +318,26 @@ class Conversations:
             self.away.pause()
             self.said.append(f"node {self.away.id} hangs")
         first, new = self.rng.choice((0, 4000, 8000)), self.shard_count
-        self.world.send(speaker.process.id, f"MAKO ADDSHARD {new}", f"MAKO MOVE SLOTS {first} {first + 8000} TO {new}")
+        self._operate(speaker, [f"MAKO ADDSHARD {new}", f"MAKO MOVE SLOTS {first} {first + 8000} TO {new}"])
         self.said.append(f"shard {new} is added")
         if self.rng.random() < 0.6:
             slots, end_us = speaker.process.node.shards.slots, self.clock.now + 2500 * MS
             self.world.until(lambda: self.clock.now > end_us or new in map(slots.shard_of, NAMES))
-            for line in (*(f"PUBLISH {each} NEW" for each in CHANNELS), *(f"INCR {each}" for each in KEYS)):
+            for key, channel in zip(KEYS * 2, CHANNELS * 3):
+                line = self.rng.choice((f"EVAL CALL 1 {key} PUBLISH {channel} NEW", f"SPUBLISH {channel} NEW"))
+                self._command(speaker, self._words(f"INCR {key}"))
                 self._command(speaker, self._words(line))
+
+    def _operate(self, speaker: Speaker, lines: list[str]) -> None:
+        """An operator repeats each command until it is accepted, while the speakers go on."""
+
+        def go_on(reply: bytes) -> None:
+            operator.close()
+            if rest := lines[reply.startswith(b"+OK") :]:
+                self.clock.after(50 * MS, partial(self._operate, speaker, rest))
+
+        operator = self.world.send(speaker.process.id, lines[0])
+        operator.socket.on_data = go_on
 
     def _end_absence(self) -> None:
         if self.away is not None:

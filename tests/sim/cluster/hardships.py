@@ -53,6 +53,8 @@ SPARING = ("hang", "crash", "isolation", "slow disk", "hung disk")
 """These faults excuse no wait for a single key whose leader is healthy."""
 RETURN_MS, JUDGED_MS, REST_MS = 1500, 1300, 1000
 """A node's return excuses as much as a failover. Each phase is judged for longer than any request may wait."""
+GRACE_MS = 600
+"""A short timeout may end a wait that is within its bound, as when a new leader waits before it relies on a witness."""
 SLOWER_MAX, SLOWER_MS = 3, 30
 """A group's median wait may grow by this factor, and by these milliseconds."""
 BUSIER_MAX = 3
@@ -277,7 +279,7 @@ class Hardships(Waits):
         self.turns += 1
 
     def may_refuse(self, client: Client) -> bool:
-        return not self._is_judged(client) or client.sent_us < self.excused_us
+        return not self._is_judged(client) or client.sent_us < self.excused_us + GRACE_MS * MS
 
     def note_answer(self, client: Client) -> None:
         super().note_answer(client)
