@@ -34,10 +34,13 @@ BOUNDED = {
     "RequestTable.latest": "window.IN_FLIGHT_MAX",
     "SameLibraries._done": "libraries.SAME_SECONDS",
     "Checkpoint.blob": "replica.COMMITTED_KEEP_US",
+    "Freshness._floors": "the number of nodes",
     "Stats.errors": "counters.ERROR_CODES_MAX",
     "AclLog.entries": "acllog-max-len",
 }
 """These containers fill up to a limit that the storms do not reach. Each has the name of its limit."""
+KEPT_LOG = ("Log.entries", "Entry.payload")
+"""These vary with the sizes of the last entries, so they are counted in larger units."""
 PACKED_BYTES_MIN = 64
 """A string can be a packed collection. It counts as one element for so many bytes."""
 _CONTAINERS = (list, dict, set, deque, bytearray, array)
@@ -164,6 +167,8 @@ def holdings(process: Any) -> Counter[str]:
             queue += [(f"{name}.{each}", getattr(value, each, None)) for each in (*own, *slots)]
             seen.add(id(own)) if own else None
         queue += [(name, each) for each in parts]
+    for name in KEPT_LOG:
+        found[name] //= 32
     found.update(f"rows {key[:1]!r}" for key in process.rows.by_key)
     rows = [value for key, value in process.rows.by_key.items() if key[:1] != b"m"]  # those store `BOUNDED` containers
     found["kilobytes of rows"] = sum(map(len, rows)) // 1000
