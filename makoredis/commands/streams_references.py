@@ -37,7 +37,7 @@ def xdelex(access: Access, key: bytes, *rest: bytes) -> Reply:
     results = _delete(access, key, stream, policy, list(dict.fromkeys(ids)))
     replies: list[Reply] = []
     for id in ids:
-        replies.append(results[id] if id in present else _ABSENT)
+        replies.append(results[id] if id in present or results[id] == _REFERRED_TO else _ABSENT)
         if results[id] == _DELETED:
             present.discard(id)  # it may be named twice
     return replies

@@ -25,7 +25,7 @@ SUBJECTS += ("streams", "newer-options", "arrays", "hyperloglogs")
 UNJUDGED = (*PICKS, "DUMP", "OBJECT", "MEMORY", "PFDEBUG", "XINFO|STREAM", "XINFO|CONSUMERS", "ARINFO")
 """These replies depend on chance, or on the form of a value."""
 NOT_REPLAYED = (b"MAKO.LOAD", b"DELIFEQ", b"REPLAYED", b"BYPOLYGON", b"~", b"XSETID")
-"""Redis 8 lacks these words, or their effect depends on the form of a value or on the version."""
+"""Redis 8 lacks these words, or their effect depends on the form of a value or on `max-deleted-entry-id`."""
 
 
 def is_there() -> bool:
@@ -62,8 +62,6 @@ def _judge(redis: NetworkSide, words: Words, reply: Any) -> None:
     theirs = theirs if isinstance(theirs := reader.gets(), Error) else theirs[0]
     if name.startswith(UNJUDGED):
         return
-    if name == "XDELEX" and isinstance(reply, list):  # with ACKED, Redis gives 2 for an id that no group has reached
-        theirs = [mine if (mine, other) == (-1, 2) else other for mine, other in zip(reply, theirs, strict=True)]
     theirs, reply = _comparable(words, theirs), _comparable(words, reply)
     is_right = agrees(name, theirs, reply) or are_equal_numbers(theirs, reply)
     assert is_right, f"Redis 8 replies otherwise: {short(words)}: {short(theirs)}, not {short(reply)}"
