@@ -60,7 +60,8 @@ BOUNDS |= {"hardships": hardships.Hardships, "laggards": laggards.Laggards, "exp
 BOUNDS |= {"conversations": conversations.Conversations, "confirmations": confirmations.Confirmations}
 """Each of these takes a seed and a number of shards, and has `run`, `story` and `clock`."""
 PROTOCOLS = ("consensus", "model", "cluster")
-NEED_SOURCES = (*PROTOCOLS, "overload", "work", "regulars", "upkeep")
+NEED_SOURCES = (*PROTOCOLS, "overload", "work", "regulars", "upkeep", "twins", "searches", "readers")
+NEED_SOURCES += ("hardships", "laggards", "expenses")
 KINDS = ("swarm", *PROTOCOLS, *BOUNDS)
 SWARM_WEIGHT = 2 * (len(KINDS) - 1)
 _PLACED = "nodes=5,replication_factor,dead_after_ms,zone,add,remove,death,unattended-death,move-replica"
