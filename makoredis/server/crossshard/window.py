@@ -33,6 +33,8 @@ class Window:
         self._queue: deque[Entry] = deque()
         self._held: dict[int, list[Entry]] = {}
         """The entries that wait for a stalled shard are listed under it, oldest first."""
+        self._attempts_max = 0
+        """Beside a stalled shard, the room that was last counted lasts until the coordinator has so many attempts."""
 
     def add(self, entry: Entry) -> None:
         self._queue.append(entry)
@@ -60,10 +62,12 @@ class Window:
 
     def _has_room(self) -> bool:
         coordinator, liveness = self._coordinator, self._liveness
-        count = len(coordinator)
-        if count >= IN_FLIGHT_MAX and liveness.has_stalled():
-            count -= sum([len(liveness.stalled_among(each.needed_shards())) > 0 for each in coordinator.in_flight()])
-        return count < IN_FLIGHT_MAX
+        if len(coordinator) < IN_FLIGHT_MAX or not liveness.has_stalled():
+            return len(coordinator) < IN_FLIGHT_MAX
+        if coordinator.attempts >= self._attempts_max:
+            count = sum([len(liveness.stalled_among(each.needed_shards())) == 0 for each in coordinator.in_flight()])
+            self._attempts_max = coordinator.attempts + IN_FLIGHT_MAX - count
+        return coordinator.attempts < self._attempts_max
 
     def _is_probed(self, shard: int) -> bool:
         """Returns whether a shard is stalled, and a transaction keeps asking it."""

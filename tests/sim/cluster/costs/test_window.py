@@ -1,9 +1,12 @@
 """Waiting in the window, and passing the order, changes no result and holds up no bystander."""
 
+from unittest.mock import Mock
+
 import pytest
 
 from makoredis.data.slot_table import position_of
 from makoredis.server.crossshard import fetching, window
+from makoredis.txn.coordinator.attempt import Attempt
 from tests.sim.cluster.spread import SpreadWorld
 from tests.sim.cluster.world import MS, World, in_turn, replies
 
@@ -63,6 +66,19 @@ def test_transactions_that_depend_on_a_lost_shard_do_not_fill_the_window():
     other = world.send(1, "MSET {b}x 1 {c}x 1")
     world.run(100)
     assert replies(other) == ["OK"]
+
+
+def test_transactions_that_depend_on_a_lost_shard_are_not_counted_for_each_other(monkeypatch):
+    world, count, looks = SpreadWorld(replication_factor=1), 4 * window.IN_FLIGHT_MAX, Mock(wraps=Attempt.needed_shards)
+    monkeypatch.setattr(Attempt, "needed_shards", lambda attempt: looks(attempt))
+    world.node(3).rows.delay_us = 3600_000 * MS
+    world.send(1, ["MSET", "a", "1", *[w for n in range(count) for w in (f"{{b}}{n}", "1")]])
+    world.run(20)
+    world.node(3).crash()
+    for n in range(count):
+        world.send(1, "CLIENT NO-TOUCH ON", f"MSET {{b}}{n} 2 {{c}}{n} 2")
+    world.run(1000)
+    assert len(world.node(1).node.shards.coordinator) >= count and looks.call_count < 50 * count
 
 
 def test_a_script_that_follows_two_references_copies_no_shard():
