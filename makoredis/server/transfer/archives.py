@@ -549,7 +549,8 @@ class Archives:
     def tick(self) -> None:
         retention, now = self._retention, self._node.now()
         self._first_due = self._first_due or now + FIRST_LOOK_SECONDS
-        is_wanted = now >= self._first_due or retention.holds or self._saved.holds or self._files.sizes
+        has_files = self._first_due == inf and self._files.sizes
+        is_wanted = now >= self._first_due or retention.holds or self._saved.holds or has_files
         if now < self._look_due or not is_wanted:
             return
         self._look_due, self._first_due = now + LOOK_SECONDS, inf

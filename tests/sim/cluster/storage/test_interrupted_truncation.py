@@ -26,3 +26,17 @@ def test_the_log_goes_without_another_checkpoint(monkeypatch, size):
     world.run(int(1000 * FIRST_LOOK_SECONDS))
     assert last_key not in process.rows.by_key and process.node.keepers.count() == 0
     assert world.ask(1, "DBSIZE") == 5
+
+
+def test_a_file_of_unfetched_log_waits_for_a_lost_hold_too():
+    world = World()
+    process = world.node(1)
+    file = process.node.store.directory.path / "unfetched" / "1-0-2"
+    process.crash()
+    file.parent.mkdir()
+    file.write_bytes(b"entries")
+    process.start()
+    world.run(3000)
+    assert file.exists()
+    world.run(int(1000 * FIRST_LOOK_SECONDS))
+    assert not file.exists()
