@@ -81,6 +81,8 @@ UNJUDGED = ("MemoryAccounts.release_arguments", "count_indexes", "_digest", "Key
 """These count only in the sum. They look at each connection or index about once a second, or do work that writes have
 put off: each library is hashed once, and up to 512 new documents are sorted in."""
 """Each measure has what is added to its value beside little, in lines, bytes or microseconds."""
+QUERY_BYTES = 150_000
+"""A query allocates arrays with an element for each document, so its memory has this further slack."""
 WINDOW_MS = 60
 """A request's costs are counted for this long, so that those of the followers are among them."""
 IDLE_MS = 1100
@@ -499,6 +501,7 @@ class Scene:
         def growth(name: str) -> float:
             slack = SLACK.get(name, FUNCTION_SLACK)
             slack += little["reply"] * (name in ("sent", "logged"))  # only some paths log the reply
+            slack += QUERY_BYTES * (name == "allocated" and self.name == "documents" and str(case).startswith("'FT."))
             return (much[name] - idle[name]) / max(1, max(0, little[name] - idle[name]) + slack, idle[name] / 2)
 
         allowed, is_apart = GROWTH_MAX, not (self.weight.kind or self.weight.forms or case.past)

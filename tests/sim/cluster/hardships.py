@@ -137,6 +137,8 @@ class Hardships(Waits):
         rng, is_patient = self.rng, self.drawn["timeout_ms"] == 30_000
         several = [each for each in SEVERAL_SHARDS if each != "queue"]
         kinds = [*rng.sample(several, 2), rng.choice([*ONE_SHARD, *ALL_KEYS])]
+        if self.drawn["settings"].get("witnesses"):  # WAIT counts no witness, so it would outlast the fault
+            kinds = [each for each in kinds if each != "wait"]
         kinds += rng.sample(["optimistic", "collecting", "owning", *["queue", "timed", "caching"] * is_patient], 2)
         kinds += [each for kind in kinds for each in COMPANIONS.get(kind, ())]
         greetings = {kind: rng.choice(GREETINGS) for kind in kinds} | {"caching": "CLIENT TRACKING ON"}
