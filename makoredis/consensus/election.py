@@ -57,8 +57,6 @@ def on_pre_vote_request(state: RaftState, sender: NodeId, message: PreVoteReques
         could_win = state.log.is_up_to_date(message.last_index, message.last_term)
     granted = could_win and message.term > state.term
     state.send(sender, PreVoteResponse(message.term if granted else state.term, granted))
-    if granted and sender < state.node and _has_just_asked(state):
-        state.become_follower(state.term, None)  # both would win the pre-vote, and then split the vote
 
 
 def on_pre_vote_response(state: RaftState, sender: NodeId, message: PreVoteResponse) -> None:
@@ -119,12 +117,6 @@ def other_voters(state: RaftState) -> list[NodeId]:
     """Everybody whose vote counts, but this node."""
     configuration = state.configuration
     return sorted({*configuration.voters, *configuration.outgoing} - {state.node})
-
-
-def _has_just_asked(state: RaftState) -> bool:
-    """Returns whether a Raft node's own pre-vote began within a tick. Ballots of Multi-Paxos never tie."""
-    is_raft = state.config.election_rule is ElectionRule.RAFT
-    return is_raft and state.role is Role.PRE_CANDIDATE and state.election_elapsed <= 1
 
 
 def _begin_election(state: RaftState, is_transfer: bool) -> None:

@@ -22,7 +22,6 @@ from tests.sim.cluster.traffic import MIB, Traffic
 from tests.sim.cluster.upkeep import Upkeep
 from tests.sim.cluster.visitors import Visitors
 from tests.sim.cluster.waits import FAULTS, Group, Overload, Waits
-from tests.sim.cluster.world import MS, World
 from tests.sim.run import PRESETS
 from tests.swarm import simulated, work
 from tests.swarm.connection import Connection, ask
@@ -128,19 +127,6 @@ def test_a_tour_finds_nothing_wrong(seed):
 def test_requests_beside_a_fault_have_the_times_of_the_guarantees(fault):
     groups = [Group("block", 2), Group("queue", 2), Group("producer", 1, pause_ms=150), Group("read", 2, is_apart=True)]
     Waits(1, 3, fault=fault, election_ms=500, groups=groups).run()
-
-
-@pytest.mark.parametrize("seeds", [range(12), pytest.param(range(12, 200), marks=pytest.mark.release)])
-def test_a_hung_leader_is_replaced_within_two_election_timeouts(seeds):
-    for seed in seeds:
-        world = World(seed, election_ticks=10)
-        world.until(world.is_led)
-        world.message_us = 2 * MS
-        world.run(200)
-        (old := world.leader()).pause()
-        world.run(1050)
-        assert any(each.group(1).is_leader for each in world.up() if each is not old), f"seed {seed}"
-        System.shut_down()
 
 
 def test_a_failover_that_takes_too_long_is_noticed():

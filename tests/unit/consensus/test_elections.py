@@ -40,29 +40,6 @@ def test_a_pre_vote_changes_nothing_in_the_voter() -> None:
     assert bench[1].status() == before
 
 
-@pytest.mark.parametrize(("logs", "winner"), [(([1], [1]), 2), (([1], [1, 1]), 3), (([1, 1], [1]), 2)])
-@pytest.mark.parametrize("order", [(2, 3), (3, 2)])
-def test_two_survivors_that_campaign_at_once_split_no_vote(order, logs, winner):
-    bench = Bench(THREE)
-    bench.crash(1)
-    for node, log in zip((2, 3), logs):
-        with_log(bench, node, log)
-    for node in order:
-        bench[node].campaign()
-        bench.perform(node)
-    bench.settle()
-    assert bench.role(winner) is Role.LEADER and bench.term(winner) == 2
-
-
-def test_a_rival_that_cannot_win_does_not_end_a_campaign_on_slow_links():
-    bench = Bench(THREE)
-    bench[3].campaign()
-    bench.tick(3, 2)
-    bench.step(3, 1, PreVoteRequest(Term(1), Index(0), Term(0)))
-    bench.settle()
-    assert bench.role(3) is Role.LEADER
-
-
 def test_a_pre_candidate_that_lags_behind_learns_the_term() -> None:
     bench = Bench(THREE)
     with_log(bench, 2, [1, 4], term=4)
