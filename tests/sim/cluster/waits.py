@@ -13,6 +13,7 @@ from unittest.mock import patch
 
 import hiredis
 
+from makoredis.consensus.types import Role
 from tests.sim.cluster import cores
 from tests.sim.cluster.sockets import ClientSocket
 from tests.sim.cluster.world import MS, Connection, World
@@ -66,6 +67,8 @@ ATTEMPTS_MAX = 4
 """A request over several shards takes at most this many attempts on average."""
 FAULTS = {"hang": (2, 0), "crash": (2, 0), "hung disk": (2, 4000), "cut link": (4, 4000)}
 """Requests that a fault touches may wait longer by these election timeouts and milliseconds (docs/guarantees.md)."""
+SPLIT_VOTES_MAX = 2
+"""A split vote adds up to two election timeouts to a failover. A run is excused this many, if it has them."""
 CALM_MS, AFTERMATH_MS = 2500, 1500
 
 
@@ -159,6 +162,7 @@ class Waits:
         } | focus
         self.answered, self.draws, self.jobs = Counter[str](), Counter[int](), Counter[str]()
         self.filled_us, self.clients, self.victim = dict[str, int](), list[Client](), None
+        self.split_votes = set[tuple[int, int]]()
 
     def _draw_groups(self) -> list[Group]:
         rng, keys = self.rng, self.rng.choice((1, 1, 3))
@@ -228,13 +232,23 @@ class Waits:
             spared_ms = max(spared_ms, WAIT_MS + self.drawn["election_ms"] // 2)
         for _ in range(milliseconds // 50):
             self.world.run(50)
+            limit_ms = usual_ms + (excused_ms and excused_ms + self._split_votes_ms())
             for client in (each for each in self.clients if each.process is not self.victim):
                 is_spared = client.group.is_bystander() and (spares_bystanders or not excused_ms)
                 waited_ms = (self.clock.now - client.waiting_since_us()) // MS
                 what = "a worker sleeps beside a job" if client.group.kind == "queue" else "a request waits too long"
-                assert waited_ms <= (spared_ms if is_spared else usual_ms + excused_ms), (
+                assert waited_ms <= (spared_ms if is_spared else limit_ms), (
                     f"{what}{' beside a fault' * bool(excused_ms)}: {waited_ms} ms for {client.text} of {client.group}"
                 )
+
+    def _split_votes_ms(self) -> int:
+        """Notes each term in which all healthy nodes are candidates, and returns the time that those terms excuse."""
+        nodes = [each for each in self.world.up() if each is not self.victim]
+        for shard in self.shards:
+            states = [each.group(shard).core.state for each in nodes]
+            if all(each.role is Role.CANDIDATE and each.term == states[0].term for each in states):
+                self.split_votes.add((shard, states[0].term))
+        return 2 * self.drawn["election_ms"] * min(len(self.split_votes), SPLIT_VOTES_MAX)
 
     def _check_counts(self) -> None:
         attempts = sum(each.node.shards.coordinator.attempts for each in self.world.up())
