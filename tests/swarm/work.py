@@ -369,7 +369,7 @@ class _Redis:
                 self._load()
             for key, dump in zip(keys, dumps):
                 self._ask([b"DEL", key], *[[b"RESTORE", key, b"0", dump]] * bool(dump))
-            self._ask(*commands_of("SELECT 1; FLUSHDB; SELECT 0"))
+            self._ask(*commands_of("SELECT 1; FLUSHDB; SELECT 2; FLUSHDB; SELECT 0"))
         return min(times)
 
 
