@@ -1,6 +1,6 @@
 """Checks what the features of connections promise, with clients of several nodes that speak in turn.
 
-Only one request is under way at a time, so a small model (`expectations`) knows every reply, message and invalidation.
+Requests overlap only if they commute, so a small model (`expectations`) knows every reply, message and invalidation.
 Messages and invalidations overlap the later requests. In the second half, leaders and slots move, and nodes lag.
 """
 
@@ -13,11 +13,22 @@ from typing import Any
 import hiredis
 
 from tests.sim.cluster import deployments
-from tests.sim.cluster.expectations import DATABASES, READS, Party, Refusal, Transaction, agrees
+from tests.sim.cluster.expectations import (
+    DATABASES,
+    FAR_BIT,
+    LOW_LIMIT,
+    READS,
+    USUAL_LIMIT,
+    Party,
+    Refusal,
+    Transaction,
+    agrees,
+    digest_of,
+)
 from tests.sim.cluster.sockets import ClientSocket
 from tests.sim.cluster.world import MS, Connection
 
-SPEAKERS, STEPS, DELIVERY_MS = 6, 160, 2000
+SPEAKERS, STEPS, DELIVERY_MS = 6, 180, 2000
 COUNTED_MS = 100
 """After this time, all nodes count a new subscription, and no longer count an ended one."""
 CALL = "return redis.call(unpack(ARGV))"
@@ -32,6 +43,20 @@ PLAIN = (*READING, *READING, *WRITING, *WRITING, *PUBLISHING, "RENAME KEY OTHER"
 WHOLE = ("FLUSHDB", "FLUSHDB", "SWAPDB ONE TWO", "SWAPDB ONE TWO", "FLUSHALL", "DBSIZE", "KEYS *")
 FAILING = ("INCRBY KEY x", f"EVALSHA {'0' * 40} 1 KEY", "EVAL CALL 1 KEY STRLEN KEY")
 """The default user may not run STRLEN."""
+SET_LIMIT = "CONFIG SET proto-max-bulk-len"
+SETTINGS = (
+    (f"{SET_LIMIT} {LOW_LIMIT}", f"GETBIT KEY {FAR_BIT}", f"EVAL CALL 1 KEY GETBIT KEY {FAR_BIT}"),
+    (
+        f"{SET_LIMIT} {LOW_LIMIT}",
+        f"GETBIT KEY {FAR_BIT}",
+        f"{SET_LIMIT} {USUAL_LIMIT}",
+        "CONFIG GET proto-max-bulk-len",
+    ),
+    ("SCRIPT LOAD SOURCE", "EVALSHA DIGEST 1 KEY", "EVALSHA DIGEST 2 KEY OTHER", "SCRIPT EXISTS DIGEST"),
+)
+"""Each has a command that changes the node, and then commands that show or undo the change, the first on a key."""
+ASIDES = ("SELECT ONE", "PING", "ECHO NEW", "TIME", "UNWATCH", "CLIENT SETNAME NEW")
+COMMUTING = ("SET KEY SAME", "MSET KEY SAME OTHER SAME", "EVAL CALL 1 KEY SET KEY SAME")
 CONDITIONS = ("NX KEY", "XX KEY", "IFEQ KEY 1", "IFNE KEY 1")
 DISCARDS = (("DISCARD", ["OK"]), ("GET; EXEC", [Refusal("ERR"), Refusal("EXECABORT")]))
 QUEUES = ("q1", "q2", "q3")
@@ -126,7 +151,7 @@ class Conversations:
             world.run(200)
             steps = {self._command: 10, self._block: 5, self._watch: 3, self._track: 1, self._subscribe: 1.5}
             steps |= {self._select: 1, self._pause: 0.3, self._settle: 0.7, self._slow_links: 0.3}
-            steps |= {self._pipeline: 2, self._discard: 0.4, self._sleep: 0.6}
+            steps |= {self._pipeline: 2, self._discard: 0.4, self._sleep: 0.6, self._mixed_block: 1.5, self._chorus: 1}
             for self.is_restless in (False, True):
                 for step in rng.choices([*steps], [*steps.values()], k=STEPS):
                     step(self._speaker())
@@ -136,11 +161,11 @@ class Conversations:
     def _speaker(self) -> Speaker:
         return self.rng.choice([each for each in self.speakers if each.process is not self.away])
 
-    def _words(self, line: str) -> list[str]:
+    def _words(self, line: str, **given: str) -> list[str]:
         rng = self.rng
         blanks = dict(zip(("KEY", "OTHER"), rng.sample(KEYS, 2))) | {"CALL": CALL, "CHANNEL": rng.choice(CHANNELS)}
         blanks |= dict(zip(("ONE", "TWO"), map(str, rng.sample(range(DATABASES), 2)))) | {"NEW": next(self.numbers)}
-        return [str(blanks.get(word, word)) for word in line.split()]
+        return [str((blanks | given).get(word, word)) for word in line.split()]
 
     def _draw(self, whole_chance: float = 0.12) -> list[str]:
         """Returns a command, or a script that calls it."""
@@ -169,11 +194,12 @@ class Conversations:
         transaction.commit(caches)
         speaker.ask([*before, words], ["OK"] * len(before) + [reply])
 
-    def _block(self, speaker: Speaker) -> None:
+    def _block(self, speaker: Speaker, given: list[list[str]] | None = None) -> None:
         rng, party = self.rng, speaker.party
         if (self.is_restless or party.doubts > 1) and party.watched and not party.is_spoiled:  # it may fail spuriously
             speaker.ask([["UNWATCH"]], ["OK"])
-        commands = rng.choice(self.blocks[-3:]) if self.blocks and rng.random() < 0.15 else self._draw_block()
+        is_repeat = self.blocks and rng.random() < 0.15
+        commands = given or (rng.choice(self.blocks[-3:]) if is_repeat else self._draw_block())
         condition = self._words(rng.choice(CONDITIONS)) if rng.random() < 0.15 else []
         transaction, before, caches = self._begin(speaker)
         reply, has_effect = transaction.run_block(commands, condition)
@@ -195,6 +221,40 @@ class Conversations:
         if guards and guards[0][1] == "ONCE":
             self.blocks.append(guards + commands)
         return guards + commands
+
+    def _mixed_block(self, speaker: Speaker) -> None:
+        """Commands on the node and the connection take effect in their places among those on keys."""
+        rng, source = self.rng, f"return {next(self.numbers)}"
+        change, *others = rng.choice(SETTINGS)
+        lines = [change, *rng.choices(ASIDES, k=rng.randint(0, 2)), others[0]]
+        for line in rng.choices([*others, *others, *ASIDES, *PLAIN[::3]], k=rng.randint(0, 3)):
+            lines.insert(rng.randint(0, len(lines)), line)
+        self._block(speaker, [self._words(line, SOURCE=source, DIGEST=digest_of(source)) for line in lines])
+        speaker.ask([[*SET_LIMIT.split(), USUAL_LIMIT]], ["OK"])
+
+    def _chorus(self, speaker: Speaker) -> None:
+        """Several clients write one value to the same keys at once. Each has to hear of the others' writes."""
+        rng = self.rng
+        if self.away is not None:
+            return  # settling would end its absence
+        if rng.random() < 0.5:
+            speaker = self._track(speaker, f"{rng.choice(('BCAST', *MODES[-3:], ''))} NOLOOP")
+        self._settle()
+        near = [each for each in self.speakers if each.process is speaker.process]
+        voices = [*dict.fromkeys([speaker, rng.choice(near), self._speaker(), self._speaker()])]
+        blanks, parts = dict(zip(("KEY", "OTHER", "SAME"), self._words("KEY OTHER NEW"))), []
+        for voice in voices:  # its own write may come first, and then it holds nothing
+            voice.party.cached -= {*blanks.values()} if "NOLOOP" in (voice.party.mode or ()) else set()
+        for voice in rng.sample(voices, len(voices)):
+            voice.pipeline = [], []
+            for line in rng.choices(COMMUTING, k=rng.choice((1, 1, 2))):
+                self._command(voice, self._words(line, **blanks))
+            (commands, expected), voice.pipeline = voice.pipeline, None
+            voice.tell(commands)
+            parts.append((voice, expected))
+        for voice, expected in parts:
+            voice.expect(expected)
+        self._settle()
 
     def _watch(self, speaker: Speaker) -> None:
         party, keys = speaker.party, self.rng.sample(KEYS, self.rng.choice((1, 1, 2)))
@@ -242,14 +302,14 @@ class Conversations:
     def _select(self, speaker: Speaker) -> None:
         self._command(speaker, ["SELECT", str(self.rng.choice((0, *range(DATABASES))))])
 
-    def _track(self, speaker: Speaker) -> None:
+    def _track(self, speaker: Speaker, given: str = "") -> Speaker:
         """A new connection takes the speaker's place, because a node remembers what the old one has read."""
         rng, new = self.rng, Speaker(self, speaker.process)
         speaker.socket.on_data = len
         speaker.close()
         self.subscribed_us = self.clock.now if speaker.party.subscriptions else self.subscribed_us
         self.speakers[self.speakers.index(speaker)] = new
-        new.party.mode = mode = rng.choice(MODES).split() + ["NOLOOP"] * (rng.random() < 0.3)
+        new.party.mode = mode = given.split() or rng.choice(MODES).split() + ["NOLOOP"] * (rng.random() < 0.3)
         redirection = []
         if rng.random() < 0.3:
             (target := Speaker(self, new.process)).cacher, new.cacher = new.party, Party()
@@ -257,6 +317,7 @@ class Conversations:
         self.world.run(rng.choice((0, 100)))
         new.party.allowed.update([*KEYS, *(f"once{at}" for at in range(20))] * 3 * ("BCAST" in mode))
         new.ask([["CLIENT", "TRACKING", "ON", *mode, *redirection]], ["OK"])
+        return new
 
     def _subscribe(self, speaker: Speaker) -> None:
         prefix, party = self.rng.choice([*SUBSCRIPTIONS]), speaker.party

@@ -3,12 +3,19 @@
 from collections import Counter, deque
 from dataclasses import dataclass, field
 from fnmatch import fnmatchcase
+from hashlib import sha1
 from typing import Any
 
 DATABASES = 3
 READS = ("GET", "MGET", "EXISTS")
 TRANSIENT = ("NOSCRIPT", "ERR ACL")
 """These errors roll back a block with MAKO ONCE."""
+LOW_LIMIT, USUAL_LIMIT, FAR_BIT = str(1 << 20), str(512 << 20), str(9 << 20)
+"""These are two values of `proto-max-bulk-len`, and an offset that only the second allows."""
+
+
+def digest_of(script: str) -> str:
+    return sha1(script.encode()).hexdigest()
 
 
 class Refusal(str):
@@ -68,6 +75,8 @@ class Transaction:
         self.databases, self.parties, self.own, self.counts = databases, parties, own, counts
         self.copies, self.db = [*map(dict, databases)], own.db
         self.events = list[tuple[Any, ...]]()
+        self.limit, self.scripts = USUAL_LIMIT, dict[str, int]()
+        """A block sets these on its node. No later request depends on them."""
 
     def put(self, db: int, key: str, value: Any) -> None:
         """None deletes the key."""
@@ -83,8 +92,12 @@ class Transaction:
             case ["EVAL" | "EVAL_RO", _, count, *rest]:
                 inner = rest[int(count) :]
                 return Refusal("ERR ACL") if inner[0] == "STRLEN" else self.run(inner)
-            case ["EVALSHA", *_]:
-                return Refusal("NOSCRIPT")
+            case ["EVALSHA", digest, *_]:
+                return self.scripts.get(digest, Refusal("NOSCRIPT"))
+            case ["GETBIT", *_]:
+                return Refusal("ERR") if self.limit == LOW_LIMIT else 0
+            case ["CONFIG" | "SCRIPT" | "CLIENT" | "PING" | "TIME" | "UNWATCH", *_]:
+                return self._run_on_node(words)
             case ["INCRBY", *_]:
                 return Refusal("ERR")
             case ["GET", key]:
@@ -106,6 +119,19 @@ class Transaction:
                 self.events.append(("publish", kind := "smessage" if name == "SPUBLISH" else "message", channel, text))
                 return sum(len(each.hears(kind, channel, text)) for each in self.parties) if self.counts else ...
         return self._write(words, data)
+
+    def _run_on_node(self, words: list[str]) -> Any:
+        match words:
+            case ["CONFIG", "SET", _, limit]:
+                self.limit = limit
+            case ["CONFIG", "GET", name]:
+                return {name: self.limit}
+            case ["SCRIPT", "LOAD", script]:
+                self.scripts[digest_of(script)] = int(script.split()[1])
+                return digest_of(script)
+            case ["SCRIPT", "EXISTS", digest]:
+                return [int(digest in self.scripts)]
+        return {"PING": "PONG", "TIME": [..., ...]}.get(words[0], "OK")
 
     def _write(self, words: list[str], data: dict[str, Any]) -> Any:
         match words:
