@@ -70,15 +70,42 @@ def _is_document(expected: Any, reply: Any) -> bool:
     return reply is not None and json.loads(reply) == expected
 
 
+def _merged(old: Any, patch: Any) -> Any:
+    """The patch has no null."""
+    if not isinstance(patch, dict):
+        return patch
+    kept = old if isinstance(old, dict) else {}
+    return kept | {name: _merged(kept.get(name), each) for name, each in patch.items()}
+
+
+def _change_children(rng: Random, path: str, place: Any, text: str) -> str:
+    """Has one command put a value into all children of a place, and returns that command."""
+    names = [*place] if isinstance(place, dict) else range(len(place))
+    command = rng.choice(("SET", "MSET", "MERGE", "ARRAPPEND", "ARRINSERT"))
+    for name in names:
+        child, new = place[name], json.loads(text)
+        if command.startswith("ARR"):
+            if isinstance(child, list):
+                child.insert(0 if command == "ARRINSERT" else len(child), new)
+        elif command == "MERGE":
+            place[name] = _merged(child, {"m": new})
+        else:
+            place[name] = new
+    tail = {"MERGE": f'{{"m":{text}}}', "ARRINSERT": f"0 {text}"}.get(command, text)
+    return f"{command} 1:json {path}{rng.choice(('.*', '[*]'))} {tail}"
+
+
 def of_document(rng: Random) -> Iterator[Checked]:
-    """Changes arrays and objects at any depth, and reads the whole document after each change."""
+    """Changes arrays and objects at any depth, also several at once, and reads the whole document after each change."""
     root: dict[str, Any] = {"kept": 0}  # a document goes with its last member
     yield _words('JSON.SET 1:json $ {"kept":0}'), None
     for _ in range(2 * CHANGES):
         path, place = rng.choice([*_places(root)])
         new = json.loads(text := rng.choice(("1", "7", '"text"', "[]", "[1,2,7,2]", "{}", '{"a":1,"b":[3],"c":2}')))
         name, at = rng.choice("abcdefgh"), rng.randint(-len(place), max(0, len(place) - 1))
-        if isinstance(place, dict):
+        if len(place) > 1 and rng.random() < 0.25:
+            line = _change_children(rng, path, place, text)
+        elif isinstance(place, dict):
             command = rng.choice(("SET", "SET", "DEL", "MERGE"))
             place.update({name: new}) if command == "SET" else place.pop(name, None)
             tails = {"SET": f".{name} {text}", "DEL": f".{name}", "MERGE": f' {{"{name}":null}}'}

@@ -1,7 +1,7 @@
 """Compares a search index that has `small_sizes` and a history with a new one, and with a look at each document.
 
-Documents change, expire and return in bursts, and a job follows them in steps. Between the bursts come random queries
-and aggregations. A few files of replies that were recorded from Redis 8 are also replayed with the small sizes.
+Documents and their fields change, expire and return in bursts, and a job follows them in steps. Between the bursts come
+random queries and aggregations. A few files of replies recorded from Redis 8 are also replayed with the small sizes.
 """
 
 import json
@@ -9,6 +9,7 @@ import struct
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack
 from fnmatch import fnmatchcase
+from math import inf
 from random import Random
 from typing import Any
 
@@ -21,10 +22,11 @@ from tests.sim.consensus.network import Clock
 from tests.swarm.contents import short
 from tests.swarm.replies import Error
 from tests.swarm.small_sizes import lower_sizes
-from tests.swarm.twins import Copy, in_turn
+from tests.swarm.twins import Copy, in_turn, without_expired_fields
 from tests.swarm.weights import Words
 
 Document = dict[str, Any]
+"""It has each field under its name, and the deadline of a field `n` under `n ends`."""
 Query = tuple[str, Callable[[Document], bool]]
 """This is a text, and what it means."""
 SCHEMA = {"t": "TEXT WEIGHT 2", "u": "TEXT", "n": "NUMERIC", "m": "NUMERIC", "g": "TAG", "p": "GEO"}
@@ -45,9 +47,12 @@ REQUESTS = (
     "FT.HYBRID i SEARCH Q VSIM @v $v PARAMS 2 v V",
     "FT.SPELLCHECK i w13|runn|x21 DISTANCE 1|2",
     "FT.TAGVALS i g",
+    "FT.SEARCH i Q LIMIT 0 50",
+    "FT.AGGREGATE i Q LOAD *",
+    "FT.MGET i d0 d1 d2 d3 d4 d5",
 )
 """`Q` is a query, `KNN` asks for the nearest documents of one, and `V` is a vector."""
-CHANGES = ("new", "new", "set", "set", "unset", "DEL", "RENAME", "expire")
+CHANGES = ("new", "new", "set", "set", "unset", "DEL", "RENAME", "expire", "expire fields")
 BURSTS, QUERIES, RECORDED_FILES = 40, 10, 7
 
 
@@ -73,11 +78,12 @@ class Searches:
             for path in self.recorded:
                 test_recorded.test_replies_are_those_of_redis_8(path)
         plain = Copy(DataConfig(has_peers=True))
-        for plain.now_ms, words, reply in steps:
-            if not words[0].startswith(b"FT."):
-                plain.space.search = plain.space.changes = None
-            expected = plain.call(words)
-            assert reply == expected, f"an index depends on its past: {words}: {short(reply)}, not {short(expected)}"
+        with without_expired_fields():
+            for plain.now_ms, words, reply in steps:
+                if not words[0].startswith(b"FT."):
+                    plain.space.search = plain.space.changes = None
+                right = plain.call(words)
+                assert reply == right, f"an index depends on its past: {words}: {short(reply)}, not {short(right)}"
 
     def play(self, copy: Copy) -> Iterator[tuple[int, Words, Any]]:
         """Runs commands, and yields each with its time and its reply."""
@@ -96,6 +102,9 @@ class Searches:
             copy.now_ms += rng.choice((0, 10))
             for key in [key for key, at_ms in self.deadlines.items() if at_ms <= copy.now_ms]:
                 del self.documents[key], self.deadlines[key]
+            for document in self.documents.values():
+                for name in [name for name in SCHEMA if document.get(f"{name} ends", inf) <= copy.now_ms]:
+                    del document[name], document[f"{name} ends"]
             for _ in range(QUERIES if burst >= created_at else 0):
                 text, is_meant = self._query(2)
                 yield (step := call([b"FT.SEARCH", b"i", text.encode(), *b"NOCONTENT LIMIT 0 99 DIALECT 2".split()]))
@@ -144,14 +153,20 @@ class Searches:
                 yield [b"HSET", key, *(word for name, field in stored.items() for word in (name.encode(), field))]
         elif kind == "set":
             documents[key][name] = field = self._field(name)
+            documents[key].pop(f"{name} ends", None)
             if self.is_json:
                 yield [b"JSON.SET", key, b"$." + name.encode(), json.dumps(self._stored(name, field)).encode()]
             else:
                 yield [b"HSET", key, name.encode(), self._stored(name, field)]
         elif kind == "unset":
             documents[key].pop(name, None)
+            documents[key].pop(f"{name} ends", None)
             yield [b"JSON.DEL", key, b"$." + name.encode()] if self.is_json else [b"HDEL", key, name.encode()]
-        elif kind == "expire":
+        elif kind == "expire fields" and not self.is_json:
+            names, at_ms = rng.sample([*SCHEMA], rng.randint(1, 5)), now_ms + rng.choice((5, 25))
+            documents[key] |= {f"{name} ends": at_ms for name in names if name in documents[key]}
+            yield [b"HPEXPIREAT", key, *f"{at_ms} FIELDS {len(names)} {' '.join(names)}".encode().split()]
+        elif kind.startswith("expire"):
             self.deadlines[key] = now_ms + rng.choice((5, 25))
             yield [b"PEXPIREAT", key, b"%d" % self.deadlines[key]]
         else:

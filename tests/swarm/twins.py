@@ -16,6 +16,7 @@ from typing import Any, NamedTuple
 
 from makoredis.base.errors import ClientError
 from makoredis.base.record import wire_encode
+from makoredis.commands.lua.engine import ScriptEngine
 from makoredis.commands.registry import load
 from makoredis.commands.table import TABLE
 from makoredis.data import digest
@@ -78,6 +79,12 @@ class _Maker(Commands):
         self.serial += 1
         return self._ms() + 60_000 * (self.serial % 10_000 + 1) if self.is_timeless else self.rng.randint(1, 40)
 
+    def _call(self) -> str:
+        return "return redis.call(unpack(ARGV))"
+
+    def _copy_by_dump(self) -> str:
+        return "return redis.call('RESTORE', KEYS[2], 0, redis.call('DUMP', KEYS[1]) or '', 'REPLACE')"
+
     def _pattern(self) -> str:
         return "".join(self.rng.choices(("*", "*", "?", "m", "1", "[1-3]", "[^m2]", "[4m]", "\\1"), k=3))
 
@@ -118,6 +125,12 @@ def in_turn(choices: Sequence[Any], seed: int, count: int) -> list[Any]:
     return [choices[at % len(choices)] for at in range(seed * count, (seed + 1) * count)]
 
 
+def without_expired_fields() -> ExitStack:
+    """Returns a context in which any use of a hash first deletes all its expired fields, so no handler meets one."""
+    set_limit(stack := ExitStack(), "data.access.FIELDS_AT_ONCE_MAX", 1 << 40)
+    return stack
+
+
 class Twins:
     """One run. The number of shards means nothing to it."""
 
@@ -146,7 +159,7 @@ class Twins:
         if timeless:
             newer_referee.judge(timeless)
         judged = SimpleNamespace(model=Model(START_MS, has_scripts=False), referee=None)
-        with refereed(judged):
+        with refereed(judged), without_expired_fields():
             for steps, families in visits:
                 self._judge(steps, families, judged.referee)
 
@@ -155,7 +168,7 @@ class Twins:
         maker, rng = self.maker, self.rng
         creators, lines = maker.focus_on_few_keys(subject)
         maker.name_count, maker.spread = rng.choice((1, 2, 3)), rng.choice((6, 20, 20, 90))
-        lines += FURTHER.get(subject, [])
+        lines += [*FURTHER.get(subject, []), "COPY <key> <key> REPLACE"]
         generic = [line.removeprefix("+ ") for name in GENERIC for line in SECTIONS[name] + FURTHER.get(name, [])]
         generic = [line for line in generic if "<db>" not in line or line.startswith("COPY")]
         for _ in range(COMMANDS // 50):
@@ -176,6 +189,7 @@ class Twins:
         """Returns the steps on a new keyspace, and its contents afterwards."""
         rng, steps, readers = self.rng, list[Step](), list[Generator[None, None, None]]()
         self.leader, self.replica = leader, replica = Copy(self.config), Copy(self.config, is_replica=True)
+        leader.space.scripting = ScriptEngine()
         for words in commands:
             leader.now_ms = replica.now_ms = leader.now_ms + rng.choice((0, 0, 1, 5))
             if rng.random() < 0.15:
@@ -230,13 +244,18 @@ class Twins:
             database.put(key, decode_value(encode_value(value)))
 
     def _judge(self, steps: list[Step], families: Any, referee: Any) -> None:
-        model = Model(START_MS, copy(self.config), has_scripts=False)
+        model = Model(START_MS, copy(self.config))
         for model.start_ms, words, reply in steps:
             if name_of(words) in PICKS and len(words) > 2:
                 _check_picks(model, words, reply)
             else:
                 complaint, _ = model.apply(0, [words], [reply], referee)
                 assert not complaint, f"a reply depends on sizes or on the past: {complaint}"
+                if model.access.effects:
+                    noted, found = model.families.get(1, {}), self._contents(model.space, model.start_ms)
+                    assert noted == found, (
+                        f"a write changes other keys: {short(words)}: {model.differing(noted, found)}"
+                    )
         found = self._contents(model.space, model.start_ms)
         assert found == families, f"a value depends on sizes or on the past: {model.differing(found, families)}"
 

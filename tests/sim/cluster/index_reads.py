@@ -24,7 +24,7 @@ BURSTS = 5
 def ask_an_index(run: Any) -> Script:
     searches = Searches(run.rng.getrandbits(30))
     searches.bursts, searches.requests = BURSTS, REQUESTS
-    searches.changes = tuple(each for each in CHANGES if each != "expire")
+    searches.changes = tuple(each for each in CHANGES if not each.startswith("expire"))
     writes = list[Words]()
     for _, words, expected in searches.play(Copy(DataConfig(has_peers=True))):
         if words[0] not in (b"FT.SEARCH", b"FT.AGGREGATE"):
