@@ -23,6 +23,9 @@ from tests.swarm.weights import commands_of
 
 _SCHEMA = "SCHEMA text TEXT SORTABLE tag TAG WITHSUFFIXTRIE n NUMERIC at GEO"
 _DOCUMENT = "text 'word# same' tag tag# n # at 1.#,2"
+_VECTOR = "6 TYPE FLOAT32 DIM 1 DISTANCE_METRIC L2"
+_JSON_SCHEMA = f"SCHEMA $.w TEXT $.n[*] NUMERIC $.n AS flat VECTOR FLAT {_VECTOR} $.n AS graph VECTOR HNSW {_VECTOR}"
+_JSON_DOCUMENT = """'{"w": "word#", "n": [#], "shape": "POINT(# 1)"}'"""
 _LIBRARY = "\"\\#!lua name=lib\nredis.register_function('f#', function() return # end)\""
 CYCLES = (
     "> BLPOP A 9999 < RPUSH A #",
@@ -62,6 +65,8 @@ CYCLES = (
     " < FT.SEARCH A 'word#|wor*' SORTBY text LIMIT 0 1",
     f"FT.CREATE A PREFIX 1 A {_SCHEMA}; HSET A1 n 1; HSET A2 n 2 > HSET A# n wrong; DEL A@; FT.SEARCH A '@n:[0 #]'"
     " < FT.DICTADD A w#; FT.DICTDEL A w@; FT.ALIASADD A# A; FT.ALIASDEL A#",
+    f"FT.CREATE A ON JSON PREFIX 1 A {_JSON_SCHEMA} $.shape GEOSHAPE FLAT > JSON.SET A1 $ {_JSON_DOCUMENT}"
+    " < JSON.NUMINCRBY A1 $.n[0] 1; COPY A1 A2 REPLACE; FT.SEARCH A * NOCONTENT",
     "JSON.SET A $ {} > JSON.SET A $.f# [#]; JSON.ARRAPPEND A $.f# 1; JSON.DEL A $.f@",
     "TS.CREATE A RETENTION 5 > TS.ADD A # 1; TS.CREATE B# LABELS l# v#; DEL B@",
     "> VADD A VALUES 2 # 1 e#; VREM A e@; FT.SUGADD B w# 1; FT.SUGDEL B w@",
@@ -94,7 +99,10 @@ _ACCOUNT = re.compile(r"(mem_account_(?:keys|values|clients|in_flight|scripts)):
 
 
 class Regulars:
-    """One run. It doubles the rounds twice, and then for as long as something grows with them."""
+    """One run. It doubles the rounds twice, and then for as long as something grows with them.
+
+    A lone node plays all cycles twice, because only cold values are stored in pages.
+    """
 
     def __init__(self, seed: int, shards: int | None = None) -> None:
         self.rng = rng = Random(f"regulars {seed}")
@@ -102,17 +110,23 @@ class Regulars:
         lone = [each for each in CYCLES if "READONLY" not in each]
         self.cycles = lone if self.size == 1 else rng.sample(CYCLES, CYCLES_IN_A_CLUSTER)
         self.limits = {name: rng.choice(values) for name, values in LOWERED.items()}
-        self.rounds, self.clock = 0, Clock()
+        self.rounds, self.is_cold, self.clock = 0, False, Clock()
 
     def story(self) -> str:
-        return f"{self.rounds} rounds on {self.size} nodes and {self.shards} shards with {self.limits}: {self.cycles}"
+        place = f"{self.size} nodes and {self.shards} shards{' with cold values' * self.is_cold}"
+        return f"{self.rounds} rounds on {place}: {self.limits}: {self.cycles}"
 
     def run(self) -> None:
         """Raises: AssertionError."""
+        for is_cold in (False, True) if self.size == 1 else (self.rng.random() < 0.3,):
+            self.rounds, self.is_cold = 0, is_cold
+            self._play()
+
+    def _play(self) -> None:
         with ExitStack() as stack:
             if self.rng.random() < 0.5:
                 lower_sizes(stack, self.rng)
-            if self.rng.random() < 0.3:
+            if self.is_cold:
                 stack.enter_context(everything_cold())
             for name, value in self.limits.items():
                 set_limit(stack, name, value)
