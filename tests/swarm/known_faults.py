@@ -66,7 +66,8 @@ def search(task):
     while True:
         kind, began = min(seeds, key=lambda each: spent.get(each, 0) / SHARES[each]), now()
         problem = problem_of(kind, seed := seeds[kind])
-        seeds[kind], spent[kind] = seed + 1, spent.get(kind, 0) + now() - began
+        account = "failures" if problem else kind  # a long failing run does not use up its kind's share
+        seeds[kind], spent[account] = seed + 1, spent.get(account, 0) + now() - began
         if problem or sum(spent.values()) >= seconds:
             return print(json.dumps([kind, seed, problem, seeds, spent]))
 
@@ -127,6 +128,7 @@ def measure(faults, seconds):
             elif found := tree.blame(faults, kind, seed):
                 print(f"{found[0].name}: found after {progress()}, by {name}: {found[1]}", flush=True)
                 faults = [each for each in faults if each != found[0]]
+                seeds[kind] = seed  # this fault may have hidden another one
             else:
                 print(f"{name} has failed, but with no fault alone: {problem}", flush=True)
     for fault in faults:
