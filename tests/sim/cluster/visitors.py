@@ -87,7 +87,7 @@ class Idler(Connection):
 
 
 class Visitors(Waits):
-    """One run of three rounds, or of up to five while something grows."""
+    """One run of three rounds, or of up to eight while something grows."""
 
     def __init__(self, seed: int, shards: int | None = None) -> None:
         super().__init__(seed, shards or (3, 3, 3, 1)[seed % 4])
@@ -107,7 +107,7 @@ class Visitors(Waits):
         self._begin(world := World(self.rng.getrandbits(30), **settings))
         world.message_us, self.names = MESSAGE_MS * MS, count()
         counts: list[Counter[str]] = []
-        while len(counts) < 3 or (rising(counts) and len(counts) < 5):
+        while len(counts) < 3 or (rising(counts) and len(counts) < 8):
             for group in self.drawn["groups"]:
                 self._add(group, group.pause_ms * MS * group.size)
             self._visit()
