@@ -245,8 +245,8 @@ class Waits:
         """Notes each term in which all healthy nodes are candidates, and returns the time that those terms excuse."""
         nodes = [each for each in self.world.up() if each is not self.victim]
         for shard in self.shards:
-            states = [each.group(shard).core.state for each in nodes]
-            if all(each.role is Role.CANDIDATE and each.term == states[0].term for each in states):
+            states = [each.group(shard).core.state for each in nodes if shard in each.node.shards.groups]
+            if len(states) > 1 and all(each.role is Role.CANDIDATE and each.term == states[0].term for each in states):
                 self.split_votes.add((shard, states[0].term))
         return 2 * self.drawn["election_ms"] * min(len(self.split_votes), SPLIT_VOTES_MAX)
 
