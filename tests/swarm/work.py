@@ -71,6 +71,8 @@ SCENES = [
 _CORE = ("string", "list", "hash", "set", "zset", "stream", "pending entries", "keys", "the connection's past")
 _CORE += ("workers of a list", "workers of a group", "documents")
 GROWTH_MAX = 3
+LINEAR_GROWTH_MIN = 10
+"""A time of redis-server that grows this much follows the size. Its fixed part, which varies, hides the rest."""
 ATTEMPTS_MAX = 3
 LINES_MAX = 500_000
 """Counting is slow, so it ends here. In a drawn scene it ends early for a command that Redis lets grow further."""
@@ -509,6 +511,8 @@ class Scene:
         if case.words and not case.past and max(map(growth, [*SLACK, *functions])) > allowed:
             few, many = map(_Redis.microseconds, self._redis(), (case.beside_little().words, case.words))
             allowed *= max(1, many / few if few else 0, much["reply"] / little["reply"])
+            if few and many >= LINEAR_GROWTH_MIN * few:
+                allowed = max(allowed, 100)
         if much["lines"] == lines_max < LINES_MAX and allowed * (little["lines"] - idle["lines"]) < LINES_MAX:
             much = site.measure(case, is_timed)
         for _ in range(3):
