@@ -44,6 +44,8 @@ FAULTS = {
     "deafness": 4500,
 }
 """Each fault excuses errors and waits for this many milliseconds."""
+WITNESS_MS = 1000
+"""Beside a witness only one survivor can lead. If the witness refuses its first campaign, another timeout passes."""
 ORDER = (*FAULTS, "lost majority", "hang", "second failover")
 _WITHOUT_WITNESS = tuple(each for each in deployments.LAYOUTS if each != "a witness")
 LAYOUTS = {"lost majority": ("five nodes",), "cut link": ("three nodes", "five voters")}
@@ -159,7 +161,7 @@ class Hardships(Waits):
                 self._add(group, group.pause_ms * MS * group.size)
             usual = self._judge(JUDGED_MS)
             self._strike()
-            self._judge_after(FAULTS[drawn["fault"]], usual)
+            self._judge_after(FAULTS[drawn["fault"]] + WITNESS_MS * bool(drawn["settings"].get("witnesses")), usual)
             self._check_slow_node()
             self._heal()
             self._judge_after(RETURN_MS, usual)
