@@ -44,6 +44,8 @@ FAULTS = {
     "deafness": 4500,
 }
 """Each fault excuses errors and waits for this many milliseconds."""
+SPLIT_VOTE_MS = 1000
+"""The next election begins at most this long after a split vote."""
 WITNESS_MS = 1000
 """Beside a witness only one survivor can lead. If the witness refuses its first campaign, another timeout passes."""
 ORDER = (*FAULTS, "lost majority", "hang", "second failover")
@@ -131,7 +133,7 @@ class Hardships(Waits):
         self.drawn.setdefault("groups", self._draw_clients())
         self.victims, self.lost, self.excused_us = list[Any](), set[int](), 0
         self.spared, self.turns, self.costs = list[Client](), 0, dict[str, int]()
-        self.is_struck = False
+        self.is_struck, self.excused_split_votes = False, 0
         self.waits_us = defaultdict[Group, list[int]](list)
 
     def _draw_clients(self) -> list[Group]:
@@ -321,6 +323,9 @@ class Hardships(Waits):
         usual_ms = WAIT_MS + WAIT_MS_PER_CLIENT * len(self.clients)
         for _ in range(milliseconds // 50):
             self.world.run(50)
+            if self.is_struck and (split_votes := self._note_split_votes()) > self.excused_split_votes:
+                self.excused_split_votes = split_votes
+                self.excused_us = max(self.excused_us, self.clock.now + SPLIT_VOTE_MS * MS)
             for client in filter(self._is_judged, self.clients):
                 waited_ms = (self.clock.now - max(client.waiting_since_us(), self.excused_us)) // MS
                 assert waited_ms <= usual_ms, f"a request waits too long: {waited_ms} ms for {client.text[:200]}"

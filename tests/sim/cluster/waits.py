@@ -232,23 +232,22 @@ class Waits:
             spared_ms = max(spared_ms, WAIT_MS + self.drawn["election_ms"] // 2)
         for _ in range(milliseconds // 50):
             self.world.run(50)
-            limit_ms = usual_ms + (excused_ms and excused_ms + self._split_votes_ms())
+            split_ms = 2 * self.drawn["election_ms"] * self._note_split_votes() if excused_ms else 0
             for client in (each for each in self.clients if each.process is not self.victim):
                 is_spared = client.group.is_bystander() and (spares_bystanders or not excused_ms)
                 waited_ms = (self.clock.now - client.waiting_since_us()) // MS
                 what = "a worker sleeps beside a job" if client.group.kind == "queue" else "a request waits too long"
-                assert waited_ms <= (spared_ms if is_spared else limit_ms), (
+                assert waited_ms <= (spared_ms if is_spared else usual_ms + excused_ms + split_ms), (
                     f"{what}{' beside a fault' * bool(excused_ms)}: {waited_ms} ms for {client.text} of {client.group}"
                 )
 
-    def _split_votes_ms(self) -> int:
-        """Notes each term in which all healthy nodes are candidates, and returns the time that those terms excuse."""
-        nodes = [each for each in self.world.up() if each is not self.victim]
+    def _note_split_votes(self) -> int:
+        """Notes each term that has several candidates, and returns how many of those terms are excused so far."""
         for shard in self.shards:
-            states = [each.group(shard).core.state for each in nodes if shard in each.node.shards.groups]
-            if len(states) > 1 and all(each.role is Role.CANDIDATE and each.term == states[0].term for each in states):
-                self.split_votes.add((shard, states[0].term))
-        return 2 * self.drawn["election_ms"] * min(len(self.split_votes), SPLIT_VOTES_MAX)
+            states = [each.group(shard).core.state for each in self.world.up() if each.has_group(shard)]
+            terms = Counter(each.term for each in states if each.role is Role.CANDIDATE)
+            self.split_votes |= {(shard, term) for term, candidates in terms.items() if candidates > 1}
+        return min(len(self.split_votes), SPLIT_VOTES_MAX)
 
     def _check_counts(self) -> None:
         attempts = sum(each.node.shards.coordinator.attempts for each in self.world.up())
