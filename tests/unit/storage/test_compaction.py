@@ -119,6 +119,15 @@ def test_a_write_buffer_that_an_unfinished_scan_pins_is_counted(engine: LevelDbE
     assert engine.memory_bytes() == 0
 
 
+def test_an_ended_scan_leaves_nothing_among_the_pins(engine: LevelDbEngine) -> None:
+    engine.write_ops([(b"a", b""), (b"b", b"")], sync=False)
+    rows = engine.scan(b"a", b"z")
+    next(rows)
+    assert engine._pins._files
+    rows.close()
+    assert not engine._pins._files
+
+
 @pytest.mark.parametrize("step_bytes", [1 << 20, 1 << 30])
 def test_compacting_frees_deleted_rows(
     engine: LevelDbEngine, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, step_bytes: int

@@ -58,6 +58,20 @@ def test_a_write_that_waits_for_a_lock_is_fenced(is_local):
     assert world.ask(1, "MGET a {a}locked") == ["new", None]
 
 
+def test_a_fence_that_a_broken_connection_has_lost_is_sent_again(monkeypatch):
+    world, shard = impatient_world()
+    follower, leader, lost = world.follower(shard), world.leader(shard), []
+    client = world.send(follower.id)
+    monkeypatch.setattr(Leader, "take", lambda *arguments: lost.append(arguments))
+    assert then_ask(world, client, "SET a old").startswith("UNKNOWN")
+    world.until(lambda: len(lost) == 2)
+    monkeypatch.undo()
+    world.cut((follower.id, leader.id))
+    world.heal()
+    assert then_ask(world, client, "SET a new") == "OK"
+    assert world.leader(shard) is leader
+
+
 def test_a_fence_holds_up_only_its_own_shard():
     world, shard = impatient_world(replication_factor=1)
     client = world.send(world.stranger(shard).id)
