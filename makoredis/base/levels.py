@@ -121,7 +121,7 @@ LIBRARY_DIGEST: Final = 9
 SHARD_LOOKS: Final = 9
 """The shards answer the searches, selections of time series, SCAN and RANDOMKEY of a block or script."""
 
-LEVEL_MAX: Final = 9
+LEVEL_MAX: Final = 10
 """CONTRIBUTING.md says how to add a level."""
 
 

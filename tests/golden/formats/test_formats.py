@@ -46,7 +46,7 @@ from makoredis.txn.state.journal import Journals
 from tests.golden.formats.shapes import broken_forms, by_name, shapes
 from tests.unit.storage.conftest import open_test_store
 
-RELEASED_LEVEL = 8
+RELEASED_LEVEL = 9
 """The files up to this level never change again."""
 
 OTHER_FORMS = [
