@@ -11,9 +11,7 @@ from itertools import accumulate
 from math import inf
 from typing import Any
 
-from tests.sim.cluster.checker import Operation
-from tests.sim.cluster.checker import check as check_order
-from tests.sim.txn.checkers import check
+from tests.sim.txn.checkers import check, require_one_order
 from tests.sim.txn.workload import Event
 from tests.swarm.clients import STALE_SECONDS
 from tests.swarm.excuses import Excuses
@@ -111,13 +109,11 @@ class Appends:
 
         Unless a node may have given up requests, that includes the writes whose connection was lost.
         """
-        operations = []
+        events = []
         for each in (each for each in self.requests if not (each.is_failed or each.is_stale)):
-            reads = each.of_kind("r") if each.completed_us else []
-            appends, end = each.of_kind("append"), each.completed_us or None
-            session = each.lost_session if is_patient and each.lost_session and not end else each.process
-            operations.append(Operation(str(each.process), session, each.invoked_us, appends, end, reads))
-        check_order(operations, self.final)
+            session = each.lost_session if is_patient and each.lost_session and not each.completed_us else each.process
+            events.append(Event(session, each.operations, each.invoked_us, each.completed_us))
+        require_one_order(events, self.final)
 
     def has_rival(self, watcher: Request, keys: list[str]) -> bool:
         """Returns whether one of some keys may have been written while a request watched them."""

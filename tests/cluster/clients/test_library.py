@@ -13,7 +13,8 @@ import pytest
 
 import makoredis
 from tests.cluster.processes import Cluster, wait_for
-from tests.sim.cluster.checker import Operation, check
+from tests.sim.txn import workload
+from tests.sim.txn.checkers import require_one_order
 
 SETTINGS = {"shards": 3, "disk_free_bytes_min": 0, "disk_ballast_bytes": 0}
 TOTAL = 600
@@ -24,7 +25,7 @@ class Workload:
     """Half of the lists are one value each. The others have a key per element, so an append is a phantom."""
 
     def __init__(self):
-        self.operations, self.impossible = [], set()
+        self.history = workload.History()
         self.numbers = count()
         self.appended = self.transferred = 0
         self.is_over = Event()
@@ -37,28 +38,26 @@ class Workload:
 
     def append(self, db, rng):
         number = next(self.numbers)
-        operation = Operation(str(number), number, time.monotonic_ns())
-        self.operations.append(operation)
+        event = self.history.invoke(number, [], time.monotonic_ns())
         try:
             with db.transaction() as txn:
                 for part in range(rng.choice((1, 2, 3))):
                     name = b"%s%d-%d" % (rng.choice((b"value", b"range")), number // 100, rng.randrange(3))
                     seen, element = self.read(txn, name), b"%d.%d" % (number, part)
+                    event.operations.append(["r", name, seen])
                     if rng.random() < 0.5:
-                        operation.reads.append((name, seen))
                         continue
-                    operation.appends.append((name, element))
-                    operation.lengths.append(((name, element), len(seen) + 1))
+                    event.operations.append(["append", name, element])
                     if name.startswith(b"value"):
                         txn.put(name, b" ".join([*seen, element]))
                     else:
                         txn.table("lists").put(b"%s:%04d:%s" % (name, len(seen), element), element)
         except (makoredis.Conflict, makoredis.Unavailable):
-            self.impossible.update(operation.appends)
+            event.is_failed = True
         except makoredis.UnknownOutcome:
-            operation.reads.clear()
+            return
         else:
-            operation.end = time.monotonic_ns()
+            event.completed_us = time.monotonic_ns()
             self.appended += 1
 
     def bank(self, db, rng):
@@ -93,10 +92,8 @@ class Workload:
         wait_for(lambda: self.is_over.is_set() or (self.appended > appended and self.transferred > transferred), "work")
 
     def check(self, db):
-        names = {name for each in self.operations for name, _ in (*each.appends, *each.reads)}
-        final = {name: self.read(db, name) for name in names}
-        assert self.impossible.isdisjoint((name, element) for name in final for element in final[name])
-        check(self.operations, final)
+        names = {name for each in self.history.events for _, name, _ in each.operations}
+        require_one_order(self.history.events, {name: self.read(db, name) for name in names})
         assert total(db.table("accounts")) == TOTAL
 
 

@@ -7,6 +7,7 @@ import subprocess
 import threading
 import time
 from collections.abc import Iterator
+from itertools import cycle, islice
 from pathlib import Path
 from typing import Any
 
@@ -14,8 +15,9 @@ import pytest
 import redis
 
 from tests.cluster.processes import Cluster, Node, wait_for
+from tests.cluster.shards_chaos import check_end, check_history, has_done_enough, start_clients
+from tests.cluster.shards_workload import Workload, close_ring, open_accounts
 from tests.cluster.threads import Threads
-from tests.cluster.workload import Appender, Banker, Client, check_appends, open_accounts
 from tools.chaos import failover
 
 
@@ -41,20 +43,21 @@ def test_a_leader_that_is_cut_off_shows_nothing_old_and_acknowledges_nothing(clu
     assert answers == [b"after"]
 
 
-def test_a_rolling_restart_fails_no_command_of_a_client_that_reconnects(cluster: Cluster) -> None:
+@pytest.mark.parametrize("stops", [3, pytest.param(100, marks=pytest.mark.long)])
+def test_a_rolling_restart_fails_no_command_of_a_client_that_reconnects(cluster: Cluster, stops: int) -> None:
     open_accounts(cluster)
-    appenders = [Appender(node, 1) for node in cluster.nodes]
-    clients: list[Client] = [*appenders, *(Banker(node, 2) for node in cluster.nodes)]
-    for client in clients:
-        client.start()
-    for node in cluster.nodes:
-        assert node.stop() == 0
-        cluster.start(node)
-        done = [client.done for client in clients]
-        wait_for(lambda done=done: all(c.done > d for c, d in zip(clients, done)), "all go on")  # type: ignore[misc]
-    for client in clients:
-        client.stop()
-    check_appends(cluster, appenders)
+    close_ring(cluster)
+    with Workload(cluster, 1) as work:
+        start_clients(work, per_node=1)
+        for node in islice(cycle(cluster.nodes), stops):
+            assert node.stop() == 0, node.output()
+            cluster.start(node)
+            goal = work.done.get("append", 0) + 30
+            wait_for(lambda goal=goal: work.done.get("append", 0) > goal, "the clients go on")
+        wait_for(lambda: has_done_enough(work), "each kind of client has worked")
+    assert all(error.startswith(("connection", "STALE")) for error in work.errors)  # only READONLY clients get STALE
+    check_end(cluster, work)
+    check_history(work)
 
 
 def test_no_write_through_any_node_vanishes(cluster: Cluster) -> None:
@@ -277,14 +280,3 @@ def test_the_next_write_after_a_leader_is_killed_comes_soon() -> None:
     times = failover(20)
     assert statistics.median(times) <= 1.0
     assert max(times) <= 2.5
-
-
-@pytest.mark.long
-def test_a_hundred_orderly_stops_under_load(cluster: Cluster) -> None:
-    clients = [Appender(node, 1).start() for node in cluster.nodes]
-    for number in range(100):
-        node = cluster.nodes[number % 3]
-        assert node.stop() == 0, node.output()
-        cluster.start(node)
-    for client in clients:
-        client.stop()

@@ -5,9 +5,10 @@ from functools import partial
 from typing import Any
 
 from makoredis.cluster.net.batch_messages import RecordBatch
-from tests.sim.cluster.checker import Operation, check
 from tests.sim.cluster.node import Process
 from tests.sim.cluster.world import MS, Client, World, replies
+from tests.sim.txn.checkers import require_one_order
+from tests.sim.txn.workload import Event
 
 WAY_MS = 10
 
@@ -28,18 +29,16 @@ class Story(World):
         self.run(200)
         self.first = self.leader()
         *self.others, self.near = [each for each in self.up() if each is not self.first]
-        self._sent: list[tuple[Operation, Client, list[bytes], int]] = []
+        self._sent: list[tuple[Event, Client, int]] = []
         """Each with the position of its reply."""
 
     def begin(self, through: Process | Client, text: str) -> Client:
         """RPUSH, RPUSHX or LRANGE. A connection's previous request must have been answered."""
         client = through if isinstance(through, Client) else Client(through)
-        words = text.encode().split()
-        operation = Operation(text, len(self._sent), self.clock.now)
-        if words[0] != b"LRANGE":
-            operation.appends.append((words[1], words[2]))
-        self._sent.append((operation, client, words, len(replies(client))))
-        client.say(words)
+        name, key, value, *_ = text.split()
+        event = Event(len(self._sent), [["r" if name == "LRANGE" else "append", key, value]], self.clock.now)
+        self._sent.append((event, client, len(replies(client))))
+        client.say(text.encode().split())
         return client
 
     def silence_leader(self) -> None:
@@ -83,19 +82,20 @@ class Story(World):
         self.until(self.is_led)
         self.run(1000)
 
-    def check(self) -> dict[bytes, list[bytes]]:
-        """Returns the lists. Raises: Inconsistent."""
+    def check(self) -> None:
+        """Asserts that one order of the requests explains their replies and the final lists."""
         self.recover_all()
-        for operation, client, words, at in self._sent:
+        keys = sorted({event.operations[0][1] for event, _, _ in self._sent})
+        final = {key: self.ask(1, f"LRANGE {key} 0 -1") for key in keys}
+        lengths = []
+        for event, client, at in self._sent:
+            [operation] = event.operations
             for reply in replies(client)[at : at + 1]:
-                operation.end = client._heard_us
-                if words[0] == b"LRANGE":
-                    operation.reads.append((words[1], [each.encode() for each in reply]))
+                event.completed_us, event.is_failed = client._heard_us, reply == 0
+                if operation[0] == "r":
+                    operation[2] = reply
                 elif reply:
-                    operation.lengths.append((operation.appends[0], reply))
-                else:
-                    operation.appends.clear()
-        keys = sorted({words[1] for _, _, words, _ in self._sent})
-        final = {key: [each.encode() for each in self.ask(1, f"LRANGE {key.decode()} 0 -1")] for key in keys}
-        check([operation for operation, *_ in self._sent], final)
-        return final
+                    lengths.append((*operation[1:], reply))
+        require_one_order([event for event, _, _ in self._sent], final)
+        for key, value, length in lengths:
+            assert final[key][length - 1 : length] == [value], f"{value} was told to be number {length}: {final[key]}"

@@ -32,7 +32,22 @@ def check(events: list[Event], skew_us: int = 0) -> list[str]:
     return problems
 
 
-def _check(events: list[Event], skew_us: int) -> list[str]:
+def require_one_order(events: list[Event], final: dict[str, list[int]]) -> None:
+    """Asserts that whole transactions in one order explain a history and the final lists.
+
+    That order also keeps the requests of each process as they were sent, which matters in a pipeline.
+    """
+    end_us = 1 + max(max(event.invoked_us, event.completed_us) for event in events) if events else 1
+    last = Event(-1, [["r", key, values] for key, values in final.items()], end_us, end_us)
+    problems = _check([*events, last], 0, keeps_pipelines=True)
+    present = {(key, value) for key, values in final.items() for value in values}
+    for event in events:
+        if len({(key, value) in present for kind, key, value in event.operations if kind == "append"}) > 1:
+            problems.append(f"partial: {event.operations}")
+    assert not problems, f"no order explains the history: {problems[0][:3000]}"
+
+
+def _check(events: list[Event], skew_us: int, *, keeps_pipelines: bool = False) -> list[str]:
     problems: list[str] = []
     writer = {
         (key, value): number
@@ -48,6 +63,8 @@ def _check(events: list[Event], skew_us: int) -> list[str]:
     _data_edges(events, order, writer, graph)
     _time_edges(events, graph, skew_us)
     _session_edges(events, writer, graph)
+    if keeps_pipelines:
+        _pipeline_edges(events, graph)
     for component in _components(graph):
         if len(component) > 1:
             problems.append(_name(graph, component, events))
@@ -164,6 +181,16 @@ def _session_edges(events: list[Event], writer: dict[tuple[str, int], int], grap
         elif event.completed_us:
             last = [(key, value[-1]) for kind, key, value in event.operations if kind == "r" and value]
             before[event.process] += [writer[name] for name in last if name in writer]
+
+
+def _pipeline_edges(events: list[Event], graph: Graph) -> None:
+    """Orders the requests of a process as they were sent, even if they overlap in time."""
+    last: dict[int, int] = {}
+    for number, event in enumerate(events):
+        if not event.is_failed:
+            if event.process in last:
+                graph[last[event.process]][number].add("rt")
+            last[event.process] = number
 
 
 def _components(graph: Graph) -> list[list[int]]:

@@ -11,7 +11,6 @@ from makoredis.fastpath import quorum
 from makoredis.fastpath.pool import Pool
 from makoredis.server.execute import leader
 from makoredis.txn.dedup.table import ForgetAnswers
-from tests.sim.cluster.checker import Inconsistent
 from tests.sim.cluster.fast_path import WAY_MS, Story
 from tests.sim.cluster.system import System
 from tests.sim.cluster.world import MS, Client
@@ -179,14 +178,14 @@ def rollback_keeps_sequences(patch: pytest.MonkeyPatch) -> None:
 
 
 CAUGHT_BY: dict[Callable[[pytest.MonkeyPatch], None], tuple[Callable[[Story], None], str]] = {
-    prepare_without_freezing: (records_arrive_behind_the_prepare, "acknowledged and is lost"),
-    stale_finish: (records_arrive_behind_the_prepare, "acknowledged and is lost"),
-    majority_as_fast_quorum: (records_reach_only_a_majority, "acknowledged and is lost"),
+    prepare_without_freezing: (records_arrive_behind_the_prepare, "lost: acknowledged"),
+    stale_finish: (records_arrive_behind_the_prepare, "lost: acknowledged"),
+    majority_as_fast_quorum: (records_reach_only_a_majority, "lost: acknowledged"),
     leader_ignores_conflicts: (a_write_follows_a_pending_one, "was told to be number 2"),
-    pools_ignore_conflicts: (a_write_follows_a_refused_one, "appended by nobody"),
-    serve_before_the_reproposal: (read_during_the_failover, "no order explains"),
-    refusals_are_not_logged: (a_refused_write_is_committed, "appended by nobody"),
-    rollback_keeps_sequences: (a_recovery_is_rolled_back, "acknowledged and is lost"),
+    pools_ignore_conflicts: (a_write_follows_a_refused_one, "G1a"),
+    serve_before_the_reproposal: (read_during_the_failover, "real-time"),
+    refusals_are_not_logged: (a_refused_write_is_committed, "G1a"),
+    rollback_keeps_sequences: (a_recovery_is_rolled_back, "lost: acknowledged"),
 }
 
 
@@ -210,5 +209,5 @@ def test_the_checker_accepts(story: Callable[[Story], None], seeds: range) -> No
 def test_the_checker_catches(mutate: Callable[[pytest.MonkeyPatch], None], monkeypatch: pytest.MonkeyPatch) -> None:
     story, complaint = CAUGHT_BY[mutate]
     mutate(monkeypatch)
-    with pytest.raises(Inconsistent, match=complaint):
+    with pytest.raises(AssertionError, match=complaint):
         _tell(story)
