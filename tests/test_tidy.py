@@ -71,7 +71,6 @@ SET_LATER = {
     "rounds": "the rounds that one group commit is in",
     "on_event": "the handler of one socket",
     "hold": "set only while values may be on disk, so that other requests pay one test for None",
-    "active_level": "the parameters exist before the node that knows the feature level",
     "throttle": "set only while there are search indexes, for the same reason",
 }
 """Attributes that may be given a callback from outside their object, each with its reason."""

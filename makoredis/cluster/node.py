@@ -10,7 +10,6 @@ from typing import Final, Protocol
 
 from makoredis.base import console
 from makoredis.base.ids import NodeId, ShardId
-from makoredis.base.levels import AGREED_ORDER, ARCHIVE, DELAYS, DISK_ROOM, FIELD_COUNTS, INTEREST, UNLOGGED_RESULTS
 from makoredis.base.record import changed
 from makoredis.base.tls import Poller
 from makoredis.base.uptime import uptime_seconds
@@ -204,7 +203,6 @@ class Node(Host):
         self.inbox.add_receivers()
         self.identity = NodeIdentity(self.store, self.membership, self.resizer.hosting, self.outbox, self.rng)
         self.levels = self.identity.levels
-        self._follow_level()
         if self.durability is Durability.INTERVAL:
             self._choose_syncs()
         load_decided(self.store, shards.knowledge)
@@ -372,9 +370,9 @@ class Node(Host):
         """The committed function libraries and index definitions, in a keyspace without keys. Only to be read."""
         return self._definitions.of(self.shards.definitions)
 
-    def library_digests(self) -> tuple[list[bytes], list[bytes]]:
-        """Returns the two forms of `Submit.libraries`, the older one first."""
-        return self._definitions.digests_of(self.definitions().libraries)
+    def library_digest(self) -> list[bytes]:
+        """Returns `Submit.libraries`."""
+        return self._definitions.digest_of(self.definitions().libraries)
 
     def adopt_definitions(self, copy: Definitions) -> None:
         """A node whose replica gets none has fetched them from the metadata leader."""
@@ -519,7 +517,6 @@ class Node(Host):
         self.account_time()
         if self.identity.is_busy() or self.now() >= self._look_due:
             self.identity.tick()
-        self._follow_level()
         self._resize()
         if self.durability is Durability.INTERVAL:
             self._choose_syncs()
@@ -579,14 +576,6 @@ class Node(Host):
             disk.submit([(b"", None)], Written(nothing))
         self._write_count = count
 
-    def _follow_level(self) -> None:
-        self.connectivity.reports_delay = self.levels.active >= DELAYS
-        self.shards.coordinator.ways.agrees_on_order = self.levels.active >= AGREED_ORDER
-        self.shards.coordinator.confirms_results = self.levels.active >= UNLOGGED_RESULTS
-        self.shards.freshness.may_register = self.levels.active >= INTEREST
-        self.shards.roster.reports_clocks = self.levels.active >= ARCHIVE
-        self.summaries.sends_field_counts = self.levels.active >= FIELD_COUNTS
-
     def _resize(self) -> None:
         """Follows the shard set. Commands on all keys wait until every shard has a new one, so that is hurried."""
         self.resizer.tick(self.now())
@@ -602,7 +591,7 @@ class Node(Host):
         self.repairs.tick()
         self.verifier.tick()
         self.full_disk.look(self.now())
-        self.connectivity.shortage = self.full_disk.shortage() if self.levels.active >= DISK_ROOM else 0
+        self.connectivity.shortage = self.full_disk.shortage()
         if self.transport is not None:
             self.balancer.tick(self.now(), is_full=self.full_disk.must_not_lead())
             self.full_disk.note_peers(self.shards.groups, self.connectivity.peer_shortages())

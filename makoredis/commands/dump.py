@@ -3,9 +3,7 @@
 from typing import Final
 
 from makoredis.base.errors import ClientError
-from makoredis.base.levels import ARRAYS, STREAM_NACKS
 from makoredis.commands.arguments import INT64_MAX, SYNTAX_ERROR, int64
-from makoredis.commands.levels import active_level, require_level
 from makoredis.commands.registry import command
 from makoredis.commands.time_series.ties import cut_ties
 from makoredis.data import blocks, events
@@ -18,7 +16,7 @@ from makoredis.data.rdb.payload import dump as dump_value
 from makoredis.data.rdb.payload import is_intact
 from makoredis.data.rdb.payload import restore as restore_value
 from makoredis.data.uses import USE_COUNT_MAX
-from makoredis.data.values import Array, Document, Stream, TimeSeries
+from makoredis.data.values import Document, TimeSeries
 from resp.replies import OK, Reply
 
 KEY_EXISTS = ClientError("BUSYKEY Target key name already exists.")
@@ -62,10 +60,6 @@ def restore(access: Access, key: bytes, time_to_live: bytes, payload: bytes, *wo
         value = restore_value(payload)
     except BadFormat:
         raise BAD_FORMAT from None
-    if isinstance(value, Array):
-        require_level(access, ARRAYS, "an array")
-    elif isinstance(value, Stream) and active_level(access) < STREAM_NACKS:
-        value.downgrade()
     db = access.database.id
     deadline_ms = ttl_ms if options.is_absolute or not ttl_ms else access.now_ms + ttl_ms
     if deadline_ms > INT64_MAX or (deadline_ms and access.has_passed(deadline_ms)):  # in Redis the sum wraps around

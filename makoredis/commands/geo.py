@@ -3,7 +3,6 @@
 from collections.abc import Iterator
 from itertools import islice
 
-from makoredis.base.levels import VALKEY_OPTIONS
 from makoredis.commands.arguments import SYNTAX_ERROR
 from makoredis.commands.geo_arguments import (
     GeoCommand,
@@ -22,7 +21,6 @@ from makoredis.commands.geohash import (
     integer_score,
     standard_geohash,
 )
-from makoredis.commands.levels import require_level
 from makoredis.commands.registry import command
 from makoredis.commands.sorted_set_changes import store_scores
 from makoredis.commands.sorted_sets import put_scores
@@ -173,8 +171,6 @@ def _search_command(
 ) -> Reply:
     query = GeoQuery(access.sorted_set(key), destination=destination)
     parse_options(query, GeoCommand(name, is_search=True), options)
-    if query.polygon is not None and destination is not None:
-        require_level(access, VALKEY_OPTIONS, "GEOSEARCHSTORE BYPOLYGON")
     return _answer(access, query)
 
 

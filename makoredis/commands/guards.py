@@ -14,7 +14,6 @@ from hashlib import blake2b, sha1
 from typing import Final
 
 from makoredis.base.errors import ClientError, printable
-from makoredis.base.levels import KEYED_GUARDS, RETRIES
 from makoredis.commands.arguments import wrong_arity
 from makoredis.commands.deadlines import deadline_from
 from makoredis.commands.table import CommandRow, condition_positions
@@ -56,11 +55,6 @@ def aborted(reason: str) -> ClientError:
 def not_allowed(row: CommandRow) -> ClientError:
     """EXEC's error for a command that can be neither rolled back nor recorded."""
     return aborted(f"'{row.name.lower()}' is not allowed with MAKO ONCE or MAKO ATOMIC, because it is not on keys")
-
-
-def level_of(row: CommandRow, argv: Sequence[bytes]) -> int:
-    """The feature level that a guard needs."""
-    return RETRIES if row.name == ONCE or (row.name == ATOMIC and len(argv) == 2) else KEYED_GUARDS
 
 
 def once_key(row: CommandRow, argv: Sequence[bytes]) -> bytes | None:

@@ -6,11 +6,9 @@ Each of 7.4 answers an array with one integer per field, in which -2 stands for 
 from collections.abc import Callable, Sequence
 
 from makoredis.base.errors import ClientError, printable
-from makoredis.base.levels import VALKEY_OPTIONS
 from makoredis.commands.arguments import INT64_MAX, SYNTAX_ERROR, int64, ranged, wrong_arity
 from makoredis.commands.deadlines import KEYWORDS
 from makoredis.commands.hashes import remove_fields
-from makoredis.commands.levels import require_level
 from makoredis.commands.publishing import publish_fields
 from makoredis.commands.registry import command
 from makoredis.data import events
@@ -257,7 +255,6 @@ def _hsetex_arguments(access: Access, rest: Sequence[bytes]) -> tuple[bytes, byt
                 raise wrong_arity("HSETEX")
             return of_key, condition, keyword, deadline, pairs
         if word in (b"NX", b"XX"):
-            require_level(access, VALKEY_OPTIONS, f"HSETEX {word.decode()}")
             if of_key not in (b"", word):
                 raise SYNTAX_ERROR
             of_key = word

@@ -13,7 +13,6 @@ from typing import Any, TypeVar
 
 from makoredis import commands
 from makoredis.base.record import record
-from makoredis.commands.levels import guarded
 from makoredis.commands.table import TABLE, CommandRow
 from makoredis.data.key_order import KeyRange
 from resp.replies import Reply
@@ -77,7 +76,7 @@ def command(name: str, summary: str, key_range: RangeOf | None = None) -> Callab
     def bind(handler: _Bound) -> _Bound:
         assert name not in COMMANDS, name
         row = TABLE[name]
-        COMMANDS[name] = Command(row, guarded(name, handler), summary, key_range)
+        COMMANDS[name] = Command(row, handler, summary, key_range)
         return handler
 
     return bind

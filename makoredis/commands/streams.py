@@ -3,10 +3,8 @@
 from collections.abc import Sequence
 
 from makoredis.base.errors import ClientError
-from makoredis.base.levels import STREAM_PRODUCERS
 from makoredis.commands.arguments import INT64_MAX, SYNTAX_ERROR, int64, wrong_arity
 from makoredis.commands.keys import NO_SUCH_KEY
-from makoredis.commands.levels import require_level
 from makoredis.commands.long_ranges import check_stream
 from makoredis.commands.registry import command
 from makoredis.commands.stream_arguments import (
@@ -151,7 +149,7 @@ def _add_options(access: Access, rest: Sequence[bytes]) -> AddOptions:
             options.is_replayed = True
             at += 1
         elif word in _PRODUCER_WORDS and at + _PRODUCER_WORDS[word] < len(rest):
-            _take_producer(access, options, word.decode(), rest[at + 1 : at + 1 + _PRODUCER_WORDS[word]])
+            _take_producer(options, word.decode(), rest[at + 1 : at + 1 + _PRODUCER_WORDS[word]])
             at += 1 + _PRODUCER_WORDS[word]
         else:
             options.milliseconds, options.sequence = _partial_id(rest[at])
@@ -162,8 +160,7 @@ def _add_options(access: Access, rest: Sequence[bytes]) -> AddOptions:
     return options
 
 
-def _take_producer(access: Access, options: AddOptions, option: str, words: Sequence[bytes]) -> None:
-    require_level(access, STREAM_PRODUCERS, f"XADD {option}")
+def _take_producer(options: AddOptions, option: str, words: Sequence[bytes]) -> None:
     if options.producer:
         raise ClientError("ERR syntax error, IDMP/IDMPAUTO specified multiple times")
     if not all(words):

@@ -11,7 +11,7 @@ from typing import Final
 from makoredis.base.errors import Fatal
 from makoredis.base.ids import Index, NodeId
 from makoredis.base.marks import rare_branch
-from makoredis.consensus import heartbeat, retention, snapshot, support
+from makoredis.consensus import retention, snapshot, support
 from makoredis.consensus.messages import AppendRequest, AppendResponse, Heartbeat, HeartbeatResponse, SnapshotChunk
 from makoredis.consensus.state import RaftState
 from makoredis.consensus.types import Entry, EntryKind, Role, decode_configuration
@@ -62,8 +62,6 @@ def on_append(state: RaftState, sender: NodeId, message: AppendRequest) -> None:
 def on_heartbeat(state: RaftState, sender: NodeId, message: Heartbeat) -> None:
     """The leader lives, and may have committed more."""
     hear_leader(state, sender)
-    if message.patience:
-        heartbeat.be_patient(state, message.patience)
     if state.installing is None and message.commit > state.log.commit_index:
         state.log.commit_to(message.commit)
     if message.supported > state.supported_index:

@@ -57,7 +57,7 @@ def note_alive(state: RaftState, node: NodeId, is_working: bool) -> None:
             progress.heard_at = state.now
     elif node == state.leader and state.alive_ticks < timeouts_max * state.config.election_ticks:
         state.alive_ticks += 1
-        be_patient(state, max(state.heard_at - state.now, 0))
+        state.election_elapsed, state.heard_at = 0, state.now
 
 
 def signs_of_life(state: RaftState) -> list[Outgoing]:
@@ -66,21 +66,3 @@ def signs_of_life(state: RaftState) -> list[Outgoing]:
         return []
     heartbeat = Heartbeat(state.term, Index(0), 0, state.log.last_index)
     return [(node, heartbeat) for node in state.peers]
-
-
-def limited(state: RaftState, patience: int) -> int:
-    """For how many ticks a silent node is waited for that has asked for so many. Only 0.8.0 and earlier ask."""
-    return min(patience, PATIENCE_TIMEOUTS_MAX * state.config.election_ticks)
-
-
-def be_patient(state: RaftState, patience: int) -> None:
-    """Follower: the leader may be silent for so long. Until then nobody is to be elected, as if it were heard."""
-    ticks = limited(state, patience)
-    state.election_elapsed = -ticks
-    state.heard_at = state.now + ticks
-
-
-def end_patience(state: RaftState) -> None:
-    """Follower: the leader's process is gone, and with it what it was busy with. It was heard now at the latest."""
-    state.election_elapsed = max(state.election_elapsed, 0)
-    state.heard_at = min(state.heard_at, state.now)

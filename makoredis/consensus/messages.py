@@ -76,10 +76,9 @@ class Heartbeat(Wire, tag=7):
     round: int
     """Echoed by the response: proves leadership at the time the round began (thesis §6.4); 0: no answer wanted."""
     last_index: Index = Index(0)
-    """Of the leader's log, which has all that is chosen: who has applied that much lacks nothing; 0: an earlier version
-    does not say it."""
+    """Of the leader's log, which has all that is chosen: who has applied that much lacks nothing; 0: not stated."""
     patience: int = 0
-    """The leader begins something long, and may be silent for so many ticks more than otherwise."""
+    """Unused; it keeps the place of the later field."""
     supported: Index = Index(0)
     """Up to here the log is on enough disks to be chosen with this receiver's (`support`); 0: nothing is said."""
 
@@ -89,12 +88,10 @@ class HeartbeatResponse(Wire, tag=8):
 
     term: Term
     round: int
-    """0: nobody has asked; the follower begins something long."""
     patience: int = 0
-    """As in `Heartbeat`."""
+    """Unused, as in `Heartbeat`."""
     synced: Index | None = None
-    """So much of what is chosen not even a power cut takes from this follower; None: all that it has acknowledged, or
-    an earlier version does not say it."""
+    """So much of what is chosen not even a power cut takes from this follower; None: all that it has acknowledged."""
 
 
 class SnapshotChunk(Wire, tag=9):

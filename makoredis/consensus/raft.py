@@ -289,7 +289,6 @@ class Raft:
                 quiesce.wake(self.state)
             replication.unreachable(self.state, node)
         elif node == self.state.leader:
-            heartbeat.end_patience(self.state)
             quiesce.wake(self.state)
         elif node == self.state.vote:
             self.end_back_off()

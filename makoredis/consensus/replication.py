@@ -17,7 +17,7 @@ from typing import Final
 
 from makoredis.base.errors import Fatal
 from makoredis.base.ids import Index, NodeId, Term
-from makoredis.consensus import change, heartbeat, reads, snapshot, support, transfer
+from makoredis.consensus import change, reads, snapshot, support, transfer
 from makoredis.consensus.messages import AppendRequest, AppendResponse, Heartbeat, HeartbeatResponse
 from makoredis.consensus.progress import Progress, ProgressState
 from makoredis.consensus.quorum import majority_value
@@ -171,8 +171,6 @@ def on_heartbeat_response(state: RaftState, sender: NodeId, message: HeartbeatRe
     progress.heard_at = state.now
     if message.round:
         progress.synced_index = message.synced
-    if message.patience:
-        progress.busy_until = state.now + heartbeat.limited(state, message.patience)
     if message.round > progress.acknowledged_round:
         progress.acknowledged_round = message.round
         progress.acknowledged_tick = state.round_ticks.get(message.round, progress.acknowledged_tick)

@@ -1,6 +1,5 @@
 """The parameters that the data layer looks at; the server's CONFIG SET changes them in place."""
 
-from collections.abc import Callable
 from dataclasses import dataclass, field
 
 from makoredis.base.record import record
@@ -65,7 +64,7 @@ class DataConfig:
     value_bytes_max: int = 0
     """With such values, a command may not grow one beyond this unless it is a list or a stream; 0: no limit."""
     query_bytes_max: int = 0
-    """How much of such values a search query may hold; 0: all. It implies the feature level `CLIENT_MEMORY`."""
+    """How much of such values a search query may hold; 0: all."""
     series_retention_ms: int = 0
     series_chunk_bytes: int = 4096
     series_is_compressed: bool = True
@@ -83,17 +82,13 @@ class DataConfig:
     notify_events: int = 0
     """Which keyspace notifications are on: a mask of `makoredis.data.events` classes."""
     is_followed: bool = False
-    """Whether the change feed has a consumer. It implies the feature level `CHANGE_FEED`."""
+    """Whether the change feed has a consumer."""
     is_followed_in_part: bool = False
     """Whether a consumer takes only some keys, so that no effect may refer to another key's value."""
     has_peers: bool = False
     """Whether other nodes may answer the same queries, so that no reply may depend on this node's history."""
-    logs_packed: bool = False
-    """Whether the feature level `PACKED_PUTS` is active."""
     is_standby: bool = False
     """Whether the cluster follows another one. Then nothing expires: the source's deletions arrive as commands."""
     databases: int = 1 << 31
     """Clients may not use the databases from this number on, because another member may lack them."""
-    active_level: Callable[[], int] | None = None
-    """Returns the cluster's feature level. None outside a server, where every feature may be used."""
     filters: FilterConfig = field(default_factory=FilterConfig)

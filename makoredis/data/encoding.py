@@ -127,7 +127,7 @@ def encode_put(value: Value, space: Keyspace, *, is_new: bool) -> bytes:
     """
     if not isinstance(value, (Hash, List, Set, SortedSet)) or (isinstance(value, List) and value.is_paged):
         return encode_moved(value)
-    tag, body = encode_packed(value) if space.config.logs_packed else encode_apart(value)
+    tag, body = encode_packed(value)
     encoded = b"%b%b%b" % (b"f" + BYTE[value.form] if value.form else b"", BYTE[tag], body)
     if is_new or tag <= PACKED_LIST:
         space.decoded = encoded, value if is_new else value.copy()

@@ -37,7 +37,7 @@ class Marked(Cold):
         self.body = body
 
     def encoded(self) -> bytes:
-        """Returns the bytes of a `PutValue` that marks a key. Only the feature level `MARKS` has them."""
+        """Returns the bytes of a `PutValue` that marks a key."""
         return b"!" + (self.body if self.letter == NO_VALUE else bytes([self.letter]) + self.body)
 
 

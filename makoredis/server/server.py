@@ -192,8 +192,6 @@ class Server(Stages):
         self.leases = PeerLeases(node)
         self.conditions = Conditions(node, config, self.clock, self.monitors)
         self.routes = Routes(config.renamed, self.usable_databases, self)
-        self.routes.require_level = node.levels.require
-        config.data.active_level = lambda: node.levels.active
 
     def _build_request_path(self, config: Config, node: Node) -> None:
         """From the last stage to the first."""
@@ -455,7 +453,7 @@ class Server(Stages):
     def _move_slots(self) -> bool:
         """Begins the next batch of each shard that gives slots away."""
         shards = self.node.shards
-        if shards.mover.proceed(shards.coordinator, self.node.levels.active):
+        if shards.mover.proceed(shards.coordinator):
             shards.stir()
             self.router.end_turn()
         return False

@@ -71,8 +71,6 @@ class Part(Wire):
 class Way(IntEnum):
     """What a participant does with a `Prepare`."""
 
-    SHARD_ORDER = 0
-    """Below feature level 3: it locks and votes, and refuses if it can neither lock nor wait (`shard_order`)."""
     QUEUE = 1
     """It gives the transaction a place in its order, and proposes a timestamp."""
     TRY = 2
@@ -95,7 +93,7 @@ class Prepare(Wire, tag=1):
     part: Part
     is_read_only: bool
     may_wait: bool
-    """For `Way.SHARD_ORDER` and `Way.LEND`: whether it waits for its keys."""
+    """For `Way.LEND`: whether it waits for its keys."""
     patience_us: int = 0
     """So much later than it does else a participant gives up a coordinator that it hears no more."""
     replaces: TransactionId | None = None
@@ -103,7 +101,7 @@ class Prepare(Wire, tag=1):
     earliest_ts: int = 0
     """Not 0 in a copy that only says that the coordinator is alive, and has this shard's response."""
     may_lack: bool = False
-    """Only from nodes of feature level 2; ignored."""
+    """Unused; it keeps the places of the later fields."""
     set_version: int = 0
     """Of the shard set from which the participants were picked."""
     way: int = 0
@@ -118,10 +116,9 @@ class Prepare(Wire, tag=1):
     session: int = 0
     """Of an independent transaction that writes: under which number the deduplication table keeps its results."""
     confirms_results: bool = False
-    """Whether the coordinator answers `Committed.is_unlogged`; from feature level 4 on."""
+    """Always sent as true, because 0.9.0 reads it."""
     wants_exposed: bool = False
-    """Whether the response lists the *exposed* keys: those with pending work of a shard that does not take part. From
-    feature level 4 on."""
+    """Whether the response lists the *exposed* keys: those with pending work of a shard that does not take part."""
 
 
 class Proposed(Wire, tag=10):
@@ -182,7 +179,7 @@ class Refused(Wire, tag=3):
     moved: bytes = b""
     """For `MOVED`: where to (`handover.decode_moved`)."""
     blocked: list[KeyLock] = field(default_factory=list)
-    """For `CONFLICT`, and nodes of feature level 2: which of the locks others hold, or wait for."""
+    """Unused; 0.9.0 may send it."""
 
 
 class Commit(Wire, tag=4):
@@ -202,7 +199,7 @@ class Commit(Wire, tag=4):
     session: int = 0
     """See `Prepare`."""
     shown_us: int = 0
-    """The last time that TIME has given its scripts; from feature level 4 on."""
+    """The last time that TIME has given its scripts."""
 
 
 class Committed(Wire, tag=5):
@@ -268,7 +265,7 @@ class Refusal(IntEnum):
     EPOCH = 1
     """It is in another epoch."""
     CONFLICT = 2
-    """Others have its keys; only for `Way.SHARD_ORDER` and `Way.LEND`."""
+    """Others have its keys; only for `Way.LEND`."""
     WATCH = 3
     """A watched key was written."""
     OVER = 4

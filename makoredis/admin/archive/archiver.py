@@ -205,12 +205,12 @@ class Archiver:
         stop.wait(until - monotonic())
 
     def _place_holds(self, *, closes_logs: bool = True) -> Answers:
-        """Also reads the leaders' clocks. A node of 0.6.0 or earlier does not send its wall clock."""
+        """Also reads the leaders' clocks."""
         request = HoldRequest(self.manifest.history, self._archive.location, self._hold(), self.manifest.id)
         request = changed(request, closes_logs=closes_logs)
         sent_us, answers, last = _uptime_us(), self._nodes.hold(request), self._reading
         leaders = [each for each in answers.values() if each.led] or list(answers.values())
-        if leaders and all(each.wall_us for each in leaders):
+        if leaders:
             wall_us, logged_ts = max(each.wall_us for each in leaders), committed_ts(answers)
             ts, ahead_ts = max(wall_us, logged_ts), max(each.ahead_ts for each in leaders)
             is_shared = closes_logs and all(each.clock_ts >= ts for each in leaders)

@@ -201,12 +201,8 @@ def newest_set(answers: Answers) -> ShardSet:
 
 
 def committed_ts(answers: Answers) -> int:
-    """Returns the highest committed timestamp, which all logs will reach. A clock's may die with its node.
-
-    A node of 0.7.0 or earlier does not report it. If that node leads, its clock has to do.
-    """
-    clocks = [each.clock_ts for each in answers.values() if each.committed_ts is None and each.led]
-    return max([0, *clocks, *(each.committed_ts or 0 for each in answers.values())])
+    """Returns the highest committed timestamp, which all logs will reach. A clock's may die with its node."""
+    return max((each.committed_ts or 0 for each in answers.values()), default=0)
 
 
 def is_complete(answers: Answers) -> bool:

@@ -14,8 +14,8 @@ STALLED_MS = 30_000
 
 
 def status_lines(status: dict[str, Any]) -> list[str]:
-    """One for each archive in a reply to MAKO STATUS. An earlier release lists none."""
-    return [_line(each) for each in status.get("archives", ())]
+    """One for each archive in a reply to MAKO STATUS."""
+    return [_line(each) for each in status["archives"]]
 
 
 def _line(archive: dict[str, Any]) -> str:

@@ -96,15 +96,11 @@ def _has_lost_files(wire: Wire, deadline: float) -> bool:
 def _prepare(wire: Wire, deadline: float) -> None:
     # Answered by the leaders: from then on this connection sees nothing older.
     _ask_patiently(wire, (b"DBSIZE",), deadline, "a shard's leader has not responded yet")
-    for words in (_PREPARE, (b"MAKO", b"SNAPSHOT")):  # a node of 0.6.0 or earlier has only the second
-        try:
-            _ask_patiently(wire, words, deadline, _WRITING)
-        except Refused as error:
-            if str(error).startswith("ERR syntax"):
-                continue
-            if not str(error).startswith("MISCONF"):  # on a full disk, the backup carries a longer log
-                raise
-        break
+    try:
+        _ask_patiently(wire, _PREPARE, deadline, _WRITING)
+    except Refused as error:
+        if not str(error).startswith("MISCONF"):  # on a full disk, the backup carries a longer log
+            raise
     # A node that redirects has only now learned that this is a tool, for which it asks the other leaders too.
     _ask_patiently(wire, (b"DBSIZE",), deadline, "a shard's leader has not responded yet")
 

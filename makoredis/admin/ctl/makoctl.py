@@ -67,7 +67,7 @@ def run(client: Client, options: argparse.Namespace) -> Any:
     before: Status = client.call("MAKO", "STATUS")
     _check_members(options, before)
     words = [command.upper(), *_arguments(options)]
-    if command == "remove" and "is_committed" in before:  # an earlier release does not wait, and has no such option
+    if command == "remove":
         words.append("NOWAIT")
     answer = _request_change(client, words)
     warnings = balancing.shortage(before, options.id) if command == "remove" else []
@@ -110,7 +110,7 @@ def _finalize(client: Client, options: argparse.Namespace) -> Any:
 
 
 def _with_health(client: Client, status: Status) -> Status:
-    """With the cluster's verdict, if the node gives one in time: an earlier release and a busy node do not."""
+    """With the cluster's verdict, if the node gives one in time: a busy node does not."""
     try:
         return {**status, "health": _on_node(client, client.address.place, HEALTH_SECONDS, "MAKO", "HEALTH")}
     except Failure:
@@ -118,7 +118,7 @@ def _with_health(client: Client, status: Status) -> Status:
 
 
 def _is_planned(status: Status) -> bool:
-    """Whether the planner decides where replicas or leaders are. An earlier release has none."""
+    """Whether the planner decides where replicas or leaders are."""
     placement = status.get("placement") or {}
     return any(placement.get(name) for name in ("replication_factor", "leader_region", "preferred_leader"))
 
@@ -331,8 +331,7 @@ def table(status: Status) -> str:
     extras = [name for name in ("region", "zone", "machine") if any(node.get(name) for node in status["nodes"])]
     leaders = [shard["leader"] for shard in status["shards"]]
     rows: list[tuple[str, ...]] = [(*titles, *map(str.upper, extras), *("REPLICAS", "LEADS") * has_factor)]
-    has_versions = "feature_level" in status  # an earlier release has none
-    rows[0] += ("VERSION",) * has_versions
+    rows[0] += ("VERSION",)
     for node in status["nodes"]:
         role = node["role"] + "".join(f" ({state})" for state in ("drained", "leaving") if node.get(state))
         live = "dead" if node.get("health") == "dead" else {None: "?", 0: "no", 1: "yes"}[node["live"]]
@@ -342,7 +341,7 @@ def table(status: Status) -> str:
         cells = (str(node["id"]), role, *("?" if value is None else str(value) for value in shown))
         counts = (str(node["replicas"]), str(leaders.count(node["id"]))) if has_factor else ()
         rows.append((*cells, *(node.get(name) or "-" for name in extras), *counts))
-        rows[-1] += (node.get("version") or "?",) * has_versions
+        rows[-1] += (node.get("version") or "?",)
     lines = _aligned(rows)
     if status["shards"]:
         lines += ["", *_shard_lines(status)]
@@ -361,8 +360,7 @@ def table(status: Status) -> str:
     if status["leader"] is not None:
         leader = f"leader {status['leader']}"
     title = f"cluster {status['cluster']}: {leader}, term {status['term']}, commit index {status['commit_index']}{goal}"
-    level = f", feature level {status['feature_level']}" if has_versions else ""
-    return "\n".join([title + level, "", *lines])
+    return "\n".join([f"{title}, feature level {status['feature_level']}", "", *lines])
 
 
 def _shard_lines(status: Status) -> list[str]:

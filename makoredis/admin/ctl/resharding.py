@@ -140,8 +140,8 @@ def _wait_for_set(client: Sender, condition: Callable[[Facts], bool], what: str)
 
 
 def is_committed(status: Facts) -> bool:
-    """Whether the members and shards of a MAKO STATUS will stay. An earlier release says so by `is_changing`."""
-    return bool(status.get("is_committed", not status["is_changing"]))
+    """Whether the members and shards of a MAKO STATUS will stay."""
+    return bool(status["is_committed"])
 
 
 def _check_moved(facts: Facts, moves: Iterable[Move]) -> None:
@@ -193,9 +193,8 @@ def _still_migrating(facts: Facts) -> str:
 
 
 def _waits(facts: Facts, *, has_progress: bool) -> list[str]:
-    """An earlier release reports none."""
     lines = []
-    for each in facts.get("waits_for", ()):
+    for each in facts["waits_for"]:
         left = f" ({each['bytes_left'] / 1e6:,.0f} MB to go)" if has_progress and each["bytes_left"] else ""
         lines.append(f"shard {each['shard']}, key {each['key']!r} in database {each['db']}: {each['reason']}{left}")
     return lines

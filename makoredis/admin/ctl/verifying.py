@@ -8,7 +8,6 @@ from collections.abc import Callable, Iterator
 from typing import Any, Protocol
 
 from makoredis.admin.common.progress import Progress
-from makoredis.base.levels import MARKS
 from makoredis.base.uptime import monotonic
 
 POLL_SECONDS = 0.1
@@ -40,7 +39,7 @@ def run(client: Sender, options: argparse.Namespace) -> Facts:
     shards = [options.shard]
     if options.shard.lower() == "all":
         status = client.call("MAKO", "STATUS")
-        shards = [str(shard["id"]) for shard in status["shards"]] + ["0"] * (status.get("feature_level", 0) >= MARKS)
+        shards = [str(shard["id"]) for shard in status["shards"]] + ["0"]
     name = secrets.token_hex(8)
     reports = [_compare(client, shard, name, options) for shard in shards]
     counted = "undecided_keys" if options.trust else "differing_keys"

@@ -43,7 +43,6 @@ from makoredis.admin.feed.timeline import Item, Timeline
 from makoredis.admin.feed.translation import INTERNAL_KEYS, NotPublished, Wanted, commands_of, in_databases, steps_of
 from makoredis.admin.loader import bulk
 from makoredis.admin.loader.backup_file import NotABackup
-from makoredis.base.levels import CHANGE_FEED
 from makoredis.base.record import changed, record
 from makoredis.base.uptime import monotonic
 from makoredis.cluster.directory.shard_set import METADATA
@@ -280,14 +279,12 @@ class Feed:
     # -- the start
 
     def check_cluster(self) -> str:
-        """Returns its history. A node of an earlier release would take the hold for an archive's."""
+        """Returns the cluster's history."""
         while not (answers := self._ask(HoldRequest(self._history, "", None, closes_logs=False))):
             self.add_members(self._fallback)
             self._pause(IDLE_ROUND_SECONDS)
         if self._nodes.seed.failure.startswith(OTHER_HISTORY):  # only the members of an earlier run have responded
             raise _other_cluster(self._nodes.seed.failure)
-        if max(each.level for each in answers.values()) < CHANGE_FEED:
-            raise Failed("the change feed needs feature level 3: upgrade all nodes, and run `makoctl finalize`")
         self._history = next(iter(answers.values())).history
         return self._history
 

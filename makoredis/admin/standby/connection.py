@@ -94,13 +94,12 @@ class Standby:
                 self.role = changed(self.role, mark=noted)
 
     def has_takeovers(self) -> bool:
-        """Returns whether it has records of takeovers from Redis. That needs feature level 8."""
+        """Returns whether it has records of takeovers from Redis."""
         return bool(self._ask(b"TAKEOVERS"))
 
     def forget_source(self) -> None:
-        """Ends the hold from when the source was this cluster's standby. Version 0.4.0 cannot."""
-        with suppress(Failed):
-            self._ask(b"FORGET", b"" if self.role.mark is None else self.role.mark.token)
+        """Ends the hold from when the source was this cluster's standby."""
+        self._ask(b"FORGET", b"" if self.role.mark is None else self.role.mark.token)
 
     def check_token(self) -> None:
         """Raises Fenced if the mark that this process has set was replaced."""
@@ -121,9 +120,8 @@ class Standby:
             except AllRefused as error:
                 if FENCED in error.failures:
                     raise Fenced from None
-                remedy = "; a standby needs makoredis 0.4.0 or later" * str(error).startswith("ERR unknown")
                 kind = Failed if str(error).startswith(REFUSALS) else Refused
-                raise kind(f"{self.seed.place}: {error}{remedy}") from None
+                raise kind(f"{self.seed.place}: {error}") from None
 
         return retried(attempt, self.patience_seconds)
 

@@ -10,7 +10,6 @@ from makoredis.admin.loader.target import Target
 from makoredis.admin.standby.connection import Standby
 from makoredis.admin.standby.overview import user_lines
 from makoredis.admin.standby.writer import Writer
-from makoredis.base.levels import TAKEOVER
 from makoredis.server.transfer.standby_position import POSITION_KEY, ts_of
 from resp.replies import Error, Reply
 
@@ -44,7 +43,7 @@ def promote(standby: Standby) -> int:
     standby.set_mark(mark)
     with closing(Writer(standby, standby.patience_seconds)) as writer:
         writer.take_over()
-    if standby.role.level >= TAKEOVER and not mark.is_switching and standby.has_takeovers():
+    if not mark.is_switching and standby.has_takeovers():
         with closing(Target(standby.address, standby.patience_seconds)) as target:
             for source in fail_copied_takeovers(target):
                 state = "its deadlines are corrected, but keys of that Redis may be missing; see `makoctl health`"

@@ -35,7 +35,6 @@ from makoredis.admin.standby.connection import Fenced, Standby
 from makoredis.admin.standby.overview import user_lines
 from makoredis.admin.standby.users import Users
 from makoredis.admin.standby.writer import Writer
-from makoredis.base.levels import SWITCHOVER
 from makoredis.base.record import changed, record
 from makoredis.base.uptime import monotonic
 from makoredis.server.transfer.standby import Mark, consumer_of
@@ -168,8 +167,6 @@ class Switchover:
         old, new, source, target = self._old, self._new, self._source, self._target
         if set(old.role.ids) & set(new.role.ids):
             raise Failed(f"{source} and {target} are the same cluster")
-        if min(old.role.level, new.role.level) < SWITCHOVER:
-            raise Failed("a switchover needs feature level 5 on both sides: upgrade them, and run `makoctl finalize`")
         if old.role.mark is not None:
             if not new.has_history(old.mark.history):
                 raise Failed(f"{source} is a standby of {old.mark.source}; promote it first")

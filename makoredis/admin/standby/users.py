@@ -45,8 +45,7 @@ def _listing(client: ClusterClient) -> _Listing:
     except Refused as error:
         if not str(error).startswith(REFUSALS):
             raise Refused(f"{client.seed.place}: {error}") from None
-        remedy = "; it needs feature level 5" * str(error).startswith("ERR syntax")
-        raise Failed(f"{client.seed.place} does not list its users: {error}{remedy}") from None
+        raise Failed(f"{client.seed.place} does not list its users: {error}") from None
 
 
 def _read(wire: Wire) -> _Listing:

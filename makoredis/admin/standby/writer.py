@@ -126,11 +126,7 @@ class Writer:
     def _try_set_takeovers(self, encoded: bytes) -> bool:
         wire, read = self._connection(), (b"MAKO", b"STANDBY", b"TAKEOVERS")
         (stored,) = wire.ask_all([read])
-        if isinstance(stored, Error) and stored.text.startswith(b"ERR"):
-            if encoded:
-                remedy = "if it is promoted meanwhile, run `makoredis follow REDIS:PORT --abandon` there at level 8"
-                report("warning", f"the standby cannot record its source's takeover below feature level 8; {remedy}")
-        elif _check([stored]) != [encoded]:
+        if _check([stored]) != [encoded]:
             _check(wire.ask_all([(b"MAKO", b"STANDBY", b"SETTAKEOVERS", cast(bytes, stored), encoded)]))
             if _check(wire.ask_all([read])) != [encoded]:
                 raise Refused("it has not stored the record of its source's takeover")

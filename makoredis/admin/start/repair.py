@@ -201,7 +201,7 @@ def obstacle_in(status: Facts, given_up: Collection[int]) -> str:
     if not any(node["id"] in given_up for node in status["nodes"]):
         return ""
     down = {node["id"] for node in status["nodes"] if node["live"] == 0 or node["id"] in given_up}
-    damaged = status["placement"].get("damaged", ())  # 0.7.0 and earlier do not name them
+    damaged = status["placement"]["damaged"]
     obstacles = (why_needed(each["id"], _group_of(each, down), given_up, down, damaged) for each in status["shards"])
     return next(filter(None, obstacles), "")
 

@@ -4,7 +4,6 @@ from collections.abc import Callable
 from typing import Any
 
 from makoredis.base.ids import NodeId
-from makoredis.base.levels import VITALS
 from makoredis.cluster.net.messages import Ping, Pong
 from makoredis.server.server import Server
 
@@ -23,7 +22,7 @@ class Pings:
     def send(self) -> None:
         """Pings every connected peer, and forgets the round trips of nodes that have left."""
         node = self._node
-        if node.transport is None or node.levels.active < VITALS:
+        if node.transport is None:
             return
         for peer in self._round_trips.keys() - node.transport.links.keys():
             del self._round_trips[peer]

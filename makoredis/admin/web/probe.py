@@ -19,7 +19,6 @@ from makoredis.admin.web.reports import (
 from makoredis.base.addresses import address_text
 from makoredis.base.ids import ShardId
 from makoredis.base.latencies import Latencies
-from makoredis.base.levels import BLOCKS, CLIENT_MEMORY, DELAYS, FORWARDED_CLIENTS, INTEREST, VITALS
 from makoredis.base.record import record
 from makoredis.cluster.directory.shard_set import METADATA
 from makoredis.cluster.directory.slots import count_slots
@@ -65,13 +64,11 @@ def vitals(server: Server, sync_p99_us: int | None, errors_per_second: float) ->
     since = server.clock.now - HISTORY_SECONDS
     recent = [entry for entry in islice(server.slowlog.entries, SLOW_ENTRIES_MAX) if entry.at > since]
     slowest = nlargest(SLOW_COMMANDS_MAX, recent, key=lambda entry: entry.duration_us)
-    may_mark = server.node.levels.active >= FORWARDED_CLIENTS
     own_names = {secret: name for name, secret in server.config.renamed.items()}  # the console needs no login
     typed = [each.argv[0].upper().decode("latin-1") for each in slowest]
     slow = [
         SlowCommand(each.at, own_names.get(name, name), each.duration_us, each.is_forwarded)
         for each, name in zip(slowest, typed)
-        if may_mark or not each.is_forwarded
     ]
     limit = server.config.maxmemory_bytes
     counted = server.eviction.counted_bytes() if limit else 0
@@ -172,11 +169,11 @@ def node_state(server: Server, memory_bytes: int, watermark_lag_us: int, vitals:
         refused_clocks=sorted(node.clocks.ahead),
         shards=[_shard_state(server, shard, core.status()) for shard, core in node.cores().items()],
         cold=_cold_state(server),
-        accounts=server.census.accounts() if node.levels.active >= CLIENT_MEMORY else None,
-        snapshot_lag_us=node.shards.freshness.lag_us(node.now()) if node.levels.active >= INTEREST else None,
-        vitals=vitals if node.levels.active >= VITALS else None,
-        problems=_problems(server) if node.levels.active >= BLOCKS else None,
-        is_slow=node.levels.active >= DELAYS and bool(node.connectivity.slowness.problem()),
+        accounts=server.census.accounts(),
+        snapshot_lag_us=node.shards.freshness.lag_us(node.now()),
+        vitals=vitals,
+        problems=_problems(server),
+        is_slow=bool(node.connectivity.slowness.problem()),
     )
 
 

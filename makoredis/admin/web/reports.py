@@ -89,7 +89,7 @@ class SlowCommand(Wire):
     name: str
     duration_us: int
     is_forwarded: bool = False
-    """Whether it ran for a client of another node, which may report it too; from feature level 6 on."""
+    """Whether it ran for a client of another node, which may report it too."""
 
 
 class Vitals(Wire):
@@ -123,15 +123,12 @@ class NodeState(Wire):
     cold: ColdState | None = None
     """None while `cold-values` is off and all values are in memory."""
     accounts: dict[str, int] | None = None
-    """Bytes of memory; None below the feature level `CLIENT_MEMORY`."""
+    """Bytes of memory."""
     snapshot_lag_us: int | None = None
-    """None below the feature level `INTEREST`."""
     vitals: Vitals | None = None
-    """None below the feature level `VITALS`."""
     problems: list[str] | None = None
-    """Sentences for health that only this node knows; None below the feature level `BLOCKS`."""
+    """Sentences for health that only this node knows."""
     is_slow: bool = False
-    """False below the feature level `DELAYS`."""
 
 
 class Report(Wire):

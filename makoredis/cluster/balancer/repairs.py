@@ -17,7 +17,6 @@ from typing import Any
 from makoredis.base import console
 from makoredis.base.errors import ClientError, Retryable, StorageError
 from makoredis.base.ids import NodeId, ShardId
-from makoredis.base.levels import REPAIR
 from makoredis.base.record import changed
 from makoredis.cluster.balancer.damage import NO_MEMBER, Damage
 from makoredis.cluster.balancer.driver import Balancer
@@ -151,7 +150,7 @@ class Repairs:
 
     def _may_report(self) -> bool:
         settings = self._balancer.settings
-        return settings.is_replicated and not settings.is_witness and self._store.identity.level >= REPAIR
+        return settings.is_replicated and not settings.is_witness
 
     def _hand_over(self, now: float) -> None:
         for shard, group in self._membership.shards.groups.items():

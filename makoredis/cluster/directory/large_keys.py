@@ -12,7 +12,6 @@ from typing import cast
 
 from makoredis.base import console
 from makoredis.base.errors import Unreadable
-from makoredis.base.levels import STAGED_EFFECTS
 from makoredis.cluster.directory.journal_copy import Collection, JournalCopy
 from makoredis.cluster.group.replica import ShardReplica
 from makoredis.cluster.state.page_store import PageStore
@@ -50,12 +49,12 @@ class Unmovable(Exception):
         self.reason = reason
 
 
-def whole_bytes(replica: ShardReplica, space: Keyspace, name: Name, level: int) -> int | None:
+def whole_bytes(replica: ShardReplica, space: Keyspace, name: Name) -> int | None:
     """What a key takes in a batch; None if it goes in parts. Raises: Unmovable."""
     db, key = name
     try:
         value = space.by_id[db].get(key)
-        if _goes_by_pages(replica, value) or (level >= STAGED_EFFECTS and _goes_by_journal(space, name, value)):
+        if _goes_by_pages(replica, value) or _goes_by_journal(space, name, value):
             return None
         size = len(key) + len(content(space, db, key)[0])
     except Unreadable as error:
@@ -66,10 +65,10 @@ def whole_bytes(replica: ShardReplica, space: Keyspace, name: Name, level: int) 
     return size
 
 
-def large_values(replica: ShardReplica, space: Keyspace, position: int, level: int) -> dict[Name, Collection]:
+def large_values(replica: ShardReplica, space: Keyspace, position: int) -> dict[Name, Collection]:
     """The values at a position that are sent in chunks. Raises: Unmovable."""
     names = [(db, key) for _, db, key in keys_in(space, position, position)]
-    large = [name for name in names if whole_bytes(replica, space, name, level) is None]
+    large = [name for name in names if whole_bytes(replica, space, name) is None]
     return {(db, key): cast(Collection, space.by_id[db].get(key)) for db, key in large}
 
 
@@ -88,7 +87,7 @@ def _goes_by_pages(replica: ShardReplica, value: object) -> bool:
 
 def _writable_pages(replica: ShardReplica) -> PageStore | None:
     pages, config = replica.pages, replica.snapshot.local[replica.shard].space.config
-    is_used = pages is not None and pages.is_used(config) and pages.has_room() and not replica.is_volatile
+    is_used = pages is not None and config.cold_values and pages.has_room() and not replica.is_volatile
     return pages if is_used else None
 
 

@@ -18,7 +18,6 @@ from dataclasses import dataclass
 from functools import partial
 
 from makoredis.base.ids import ShardId
-from makoredis.base.levels import BLOCKS, FIRST_LEVEL
 from makoredis.cluster.directory.large_keys import Receiver, Sender, Unmovable, large_values, warn, whole_bytes
 from makoredis.cluster.directory.slots import SlotMap
 from makoredis.cluster.group.replica import ShardReplica
@@ -87,7 +86,6 @@ class Mover:
         self.wanted_ts = 0
         """Of the last step of a copy. Replicas have it in memory until all shards' watermarks are there."""
         self._ticks = 0
-        self._level = FIRST_LEVEL
 
     def tick(self) -> None:
         """Time has passed: goals may have come, or leaderships; and what failed is tried again."""
@@ -123,11 +121,11 @@ class Mover:
             if not sender.is_current(self.replicas.get(ShardId(number))):
                 self._end_copies(ShardId(number))
 
-    def proceed(self, coordinator: Coordinator, level: int) -> bool:
+    def proceed(self, coordinator: Coordinator) -> bool:
         """Begins the next batch of each shard that has something to move. Returns whether there was anything."""
         if not self.is_due:
             return False
-        self.is_due, self._level = False, level
+        self.is_due = False
         has_begun = False
         for replica in self.replicas.values():
             participant = replica.participant
@@ -189,7 +187,7 @@ class Mover:
             coordinator.begin(ticket, {ticket.target: part}, is_read_only=False, result_bytes=len(part.operation))
             return True
         copies = [] if ticket.sender is None else ticket.sender.outgoing.copies
-        parts = batch(ticket.shard, ticket.target, ticket.first, ticket.last, copies, is_packed=self._level >= BLOCKS)
+        parts = batch(ticket.shard, ticket.target, ticket.first, ticket.last, copies)
         combine = partial(self._combine, ticket)
         coordinator.begin(ticket, parts, is_read_only=False, combine=combine, result_bytes=ticket.size)
         return True
@@ -214,14 +212,14 @@ class Mover:
 
     def _ticket(self, replica: ShardReplica, space: Keyspace, ticket: MoveTicket, process: int) -> MoveTicket:
         """Cuts a run down to a batch, or to a step for its first position. Raises: Unmovable."""
-        end = batch_end(replica, space, ticket.first, ticket.last, self._level)
+        end = batch_end(replica, space, ticket.first, ticket.last)
         if end >= ticket.first:
             ticket.last = end
             self._end_copies(ticket.shard)
             self._send_ahead(space, ticket)
             return ticket
         ticket.last = ticket.first
-        values = large_values(replica, space, ticket.first, self._level)
+        values = large_values(replica, space, ticket.first)
         outgoing, sender = staging.outgoing(space), self._senders.get(ticket.shard)
         if sender is None or not sender.is_for(outgoing, ticket.target, values):
             self._end_copies(ticket.shard)
@@ -268,7 +266,7 @@ def drain_goals(table: SlotTable, shard: int, targets: Sequence[int]) -> list[Go
     return goals
 
 
-def batch_end(replica: ShardReplica, space: Keyspace, first: int, last: int, level: int) -> int:
+def batch_end(replica: ShardReplica, space: Keyspace, first: int, last: int) -> int:
     """Where a batch ends that begins at `first` and must not go beyond `last`.
 
     Before `first`, if a value there goes in parts. Raises: Unmovable, of a key there.
@@ -282,7 +280,7 @@ def batch_end(replica: ShardReplica, space: Keyspace, first: int, last: int, lev
         if position > last:
             break
         try:
-            length = whole_bytes(replica, space, (db, key), level)
+            length = whole_bytes(replica, space, (db, key))
         except Unmovable:
             if position == first:
                 raise

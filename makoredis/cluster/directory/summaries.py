@@ -7,7 +7,6 @@ A leader sends a shard's summary to the nodes that are not its voters, whenever 
 from itertools import islice
 
 from makoredis.base.ids import NodeId, ShardId
-from makoredis.base.record import changed
 from makoredis.cluster.group.replica import ShardReplica
 from makoredis.cluster.membership.members import wanted_group
 from makoredis.cluster.net.messages import ShardSummary, Summaries
@@ -28,7 +27,6 @@ class ShardSummaries:
         self._sent: dict[NodeId, dict[int, ShardSummary]] = {}
         """On the present connection to each peer."""
         self._due = 0.0
-        self.sends_field_counts = False
         self.expired_count = self.expired_field_count = 0
         """How many keys and fields have expired in the shards that this node lacks, as their leaders report."""
         self._expired_before: dict[int, tuple[int, int]] = {}
@@ -70,8 +68,6 @@ class ShardSummaries:
         for shard, replica in shards.replicas.items():
             peers = [peer for peer in shards.peers() if not _is_voter(replica.core.state.configuration, peer)]
             if peers and replica.is_settled() and (summary := self.of(shard)) is not None:
-                if not self.sends_field_counts:
-                    summary = changed(summary, expired_field_count=0, volatile_hashes={})
                 for peer in peers:
                     sent = self._sent.setdefault(peer, {})
                     if sent.get(shard) != summary:

@@ -8,7 +8,6 @@ from collections import deque
 from collections.abc import Callable
 
 from makoredis.base.ids import Index
-from makoredis.base.levels import REPLAY_MARKS
 from makoredis.base.record import Wire, wire_decoder, wire_encode
 from makoredis.cluster.group.log_owner import Disk, Written, nothing
 from makoredis.cluster.group.replica import ShardReplica
@@ -73,7 +72,7 @@ class ReplayMarks:
 
     def _decided_ops(self, shards: Shards) -> Ops:
         identity = self._store.identity
-        if identity.level < REPLAY_MARKS or all(map(shards.holds, shards.knowledge.shards)):
+        if all(map(shards.holds, shards.knowledge.shards)):
             return []
         ts = max(local.ts for local in shards.snapshot.local.values())
         known = finish(ShardCheckpoint(0, 0, 0, 0, 0, [], [], [], [], []), ts, shards.knowledge)

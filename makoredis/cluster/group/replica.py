@@ -71,8 +71,6 @@ class Roster:
         """Of all replicas, since the start."""
         self.is_archived = False
         """Whether timestamps have to follow real time closely."""
-        self.reports_clocks = False
-        """Whether the feature level has the reports of `succession`."""
         self.slow_sync_seconds = 0.0
         """The time of the last write if the node's disk is slow, and otherwise 0."""
         self.take_over_us = 0
@@ -211,9 +209,7 @@ class ShardReplica(LogOwner):
     def new_loader(self, metadata: SnapshotMetadata, blob: bytes) -> ShardLoader:
         """For a checkpoint that the leader sends."""
         space = self.snapshot.local[self.shard].space
-        return ShardLoader(
-            self.shard, space.empty_like(), blob, metadata.index
-        )
+        return ShardLoader(self.shard, space.empty_like(), blob, metadata.index)
 
     def give_up_state(self) -> list[Database]:
         """Leaves this replica without keys and behind the node's snapshot, so that nothing reads it. Returns the keys.
@@ -535,7 +531,7 @@ class ShardReplica(LogOwner):
             self.elections_won += 1
             self.succession.elected_us = self.roster.time_us
         if was_leader or self.term != old_term:
-            self.succession.report(self.clock_offset_us, self.roster.time_us, may_send=self.roster.reports_clocks)
+            self.succession.report(self.clock_offset_us, self.roster.time_us)
         if self.fast is not None:
             self.fast.change_role()
 

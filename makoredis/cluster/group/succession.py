@@ -43,14 +43,14 @@ class Succession:
         self._reports: dict[NodeId, tuple[LastPromise, int]] = {}
         """Each with the time at which its wait is over."""
 
-    def report(self, offset_us: int, now_us: int, *, may_send: bool) -> None:
+    def report(self, offset_us: int, now_us: int) -> None:
         """This replica has left a term or a leadership: tells every voter, since any may be the next leader."""
         owner, state = self._owner, self._owner.core.state
         silent = 0.0 if state.heard_at >= state.now else max(0.0, owner.now() - self.silent_since)
         lease = CLOCK_RATE_MAX * self.tick_seconds * max(0, lease_ticks(state.config.election_ticks))
         message = LastPromise(owner.shard, owner.term, *self.led, max(0, int(1e6 * (lease - silent)) + offset_us))
         self.hear(state.node, message, now_us)
-        for voter in other_voters(state) if may_send else ():
+        for voter in other_voters(state):
             self._send(voter, message)
 
     def hear(self, sender: NodeId, message: LastPromise, now_us: int) -> None:

@@ -30,7 +30,7 @@ def adopt_settings(store: Store, settings: NodeSettings, databases: int, progres
 
 def usable_databases(store: Store, databases: int, peers: Iterable[NodeId], hellos: Mapping[NodeId, Hello]) -> int:
     """Returns how many databases clients may use. That number rises when every peer has stated a higher one."""
-    stated = [(hellos[peer].databases or databases) if peer in hellos else 0 for peer in peers]
+    stated = [hellos[peer].databases if peer in hellos else 0 for peer in peers]
     if (common := min([databases, *stated])) > store.identity.databases:
         with suppress(StorageError):  # the next call tries again
             store.keep_settings(store.identity.election_ms, common)

@@ -7,9 +7,8 @@
 from collections.abc import Mapping
 
 from makoredis.base.ids import NodeId
-from makoredis.base.levels import REPAIR
 from makoredis.base.record import changed
-from makoredis.cluster.membership.joining import repairing, without
+from makoredis.cluster.membership.joining import repairing
 from makoredis.cluster.membership.members import (
     NEVER_STARTED,
     UNRECORDED,
@@ -81,8 +80,6 @@ def replacing(current: Configuration, hello: Hello) -> Configuration:
     is_leaving = node not in wanted_members(current) or node in placement_of(current).leaving
     if known is None or known.id == hello.credentials.directory or is_leaving or node in current.witnesses:
         return current
-    if notes_of(current).level < REPAIR:
-        return without(current, node)
     return repairing(current, node, Repair(known.id, (hello.host, hello.peer_port)))
 
 

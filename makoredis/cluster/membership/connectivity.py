@@ -86,8 +86,6 @@ class Connectivity:
         self.shortage = 0
         """What this node reports of its disk's room."""
         self.slowness = Slowness()
-        self.reports_delay = False
-        """Whether the feature level allows that."""
         self.is_measuring = False
         """Whether any node lags, so that all need fresh measurements."""
         self._peers: frozenset[NodeId] = frozenset()
@@ -203,9 +201,8 @@ class Connectivity:
     def _report(self, own: Links, now: float, leader: NodeId | None, report: NodeReport) -> None:
         is_due, is_news = own != self._own or now >= self._report_due, (leader, report) != self._own_report
         self._own, self._own_report = own, (leader, report)
-        if self.reports_delay:
-            delay = self.slowness.report()
-            own, is_due = changed(own, delay=delay), is_due or delay.is_suspect or self.is_measuring
+        delay = self.slowness.report()
+        own, is_due = changed(own, delay=delay), is_due or delay.is_suspect or self.is_measuring
         if is_due:
             self._report_due = now + REPORT_SECONDS
         for peer in sorted(self._peers) if is_due or is_news else ():
@@ -227,7 +224,7 @@ class Connectivity:
         """Transfers one group to a node with the greatest reach among those of `better` that can lead it."""
         status = group.core.status()
         wanted = wanted_voters(status.configuration)  # any other would hand it back
-        candidates = successors(group, is_urgent=self.reports_delay)  # an earlier release would hand it back
+        candidates = successors(group, is_urgent=True)
         able = [node for node in candidates if node in better and node in wanted]
         if not able or status.transferring_to is not None:
             return

@@ -182,7 +182,7 @@ class WakeWaiter(Wire, tag=31):
     incarnation: int
     session: int
     key: bytes | None = None
-    """One that has an element for it. It is only a hint, from the level `WAKE_HINTS` on."""
+    """One that has an element for it. It is only a hint."""
 
 
 class ForgetWaiter(Wire, tag=32):

@@ -6,7 +6,6 @@ from typing import TYPE_CHECKING, Any, Final, get_args
 from makoredis.base import console
 from makoredis.base.errors import Diverged
 from makoredis.base.ids import NodeId, ShardId
-from makoredis.base.levels import KEEPALIVES
 from makoredis.cluster.directory.shard_set import METADATA
 from makoredis.cluster.net.batch_messages import BatchMessage
 from makoredis.cluster.net.long_work import COMMAND, LongWork
@@ -99,7 +98,7 @@ class Inbox:
             if message.round:  # the peer's loop has ticked
                 self.long_work.end(sender, COMMAND)
             elif not message.commit:  # a sign of life
-                self.note_working(sender, COMMAND, message.patience)
+                self.note_working(sender, COMMAND, 0)
         if shard == METADATA and sender == node.metadata.leader:
             self._hear_leader(message)
         if shard in node.shards.groups:
@@ -154,8 +153,7 @@ class Inbox:
     def peer_called(self, peer: NodeId) -> None:
         transport = self.node.transport
         assert transport is not None
-        if min(transport.hello.level_max, transport.callers.hellos[peer].level_max) >= KEEPALIVES:
-            self.node.keepalives.add(peer, transport.callers.socket_of(peer))
+        self.node.keepalives.add(peer, transport.callers.socket_of(peer))
         self.node.wake()
         for core in self.node.cores().values():
             core.end_back_off()

@@ -107,9 +107,9 @@ class Hello(Wire, tag=1):
     cluster_replica_ports: tuple[int, int] = (0, 0)
     """Where cluster clients reach it as a replica while it is a master, without and with TLS; 0: nowhere."""
     promise_us: int = 0
-    """The caller refuses to vote for so long after a heartbeat (`consensus.reads`). Up to 0.7.0 it is not sent."""
+    """The caller refuses to vote for so long after a heartbeat (`consensus.reads`)."""
     databases: int = 0
-    """The number of the caller's databases. Up to 0.7.0 it is not sent."""
+    """The number of the caller's databases."""
 
 
 class Consensus(Wire, tag=2):
@@ -185,9 +185,8 @@ class Links(Wire, tag=50):
     report: NodeReport | None = None
     """For the metadata leader only (`balancer`)."""
     delay: Delay | None = None
-    """None below the level `DELAYS`."""
     shortage: int = 0
-    """What the sender's disk refuses (`FullDisk.shortage`). It is 0 below the level `DISK_ROOM`."""
+    """What the sender's disk refuses (`FullDisk.shortage`)."""
 
 
 class DamageReport(Wire, tag=155):
@@ -199,7 +198,7 @@ class DamageReport(Wire, tag=155):
     obstacle: str
     """That of the last verdict, for the health check."""
     is_withdrawn: bool = False
-    """Whether a comparison has found the data equal again. From the level `MARKS`."""
+    """Whether a comparison has found the data equal again."""
 
 
 class RepairVerdict(Wire, tag=156):
@@ -216,7 +215,7 @@ class RepairVerdict(Wire, tag=156):
 
 
 class Ping(Wire, tag=72):
-    """Requests a `Pong` with the same fields, to measure the round trip. From the level `VITALS`."""
+    """Requests a `Pong` with the same fields, to measure the round trip."""
 
     incarnation: int
     sent_us: int
@@ -377,7 +376,7 @@ class ShardSummary(Wire):
     """The leader's counter of expired keys. It is comparable only within a term."""
     expired_field_count: int = 0
     volatile_hashes: dict[int, int] = field(default_factory=dict)
-    """By database, the hashes with deadlines of fields. Both are from the level `FIELD_COUNTS`."""
+    """By database, the hashes with deadlines of fields."""
 
 
 class Summaries(Wire, tag=64):
@@ -480,9 +479,9 @@ class EvictRequest(Wire, tag=105):
     ts: int
     """The sender has counted the evictions up to here."""
     is_for_disk: bool = False
-    """Whether the bytes are those of rows, for a follower whose disk is filling. From the level `CLIENT_MEMORY`."""
+    """Whether the bytes are those of rows, for a follower whose disk is filling."""
     rank_max: int = 0
-    """Keys of a higher rank stay, because another shard has colder ones; 0: none. From the level `EVICTION_RANKS`."""
+    """Keys of a higher rank stay, because another shard has colder ones; 0: none."""
 
 
 class FullShards(Wire, tag=106):
@@ -490,7 +489,7 @@ class FullShards(Wire, tag=106):
 
     shards: list[int]
     ranks: list[tuple[int, int]] = []  # noqa: RUF012
-    """The shards that it leads, each with the rank of its coldest keys. From the level `EVICTION_RANKS`."""
+    """The shards that it leads, each with the rank of its coldest keys."""
 
 
 ShardPeerMessage = (

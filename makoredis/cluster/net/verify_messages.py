@@ -1,4 +1,4 @@
-"""Messages by which the replicas of a shard compare their data, from the feature level `VERIFY` (docs/adr/0143).
+"""Messages by which the replicas of a shard compare their data (docs/adr/0143).
 
 They belong to `messages.PeerMessage`, and the same rule holds: append fields, never reuse a tag.
 """
@@ -20,7 +20,7 @@ class Cursor(Wire):
     position: int = 0
     row: bytes = b""
     last: int = 0
-    """In the listing of one run, its last position. From the feature level `BLOCKS`."""
+    """In the listing of one run, its last position."""
 
 
 class Run(Wire):
@@ -48,7 +48,7 @@ class DigestRequest(Wire, tag=170):
     cursor: Cursor | None
     """If it is set, the next names of the replica's own keys are wanted."""
     runs: list[Run] = field(default_factory=list)
-    """In place of `keys`: the digest of each is wanted, as of `ts`. From the feature level `BLOCKS`."""
+    """In place of `keys`: the digest of each is wanted, as of `ts`."""
 
 
 class DigestResponse(Wire, tag=171):
@@ -64,15 +64,6 @@ class DigestResponse(Wire, tag=171):
     """Where the names go on; None at their end."""
     problem: str = ""
     """Why the replica cannot take part at all."""
-
-
-class Differences(Wire, tag=172):
-    """Below the feature level `MARKS`, a leader tells the replicas which keys of a shard differ."""
-
-    shard: int
-    names: list[Name]
-    outvoted: list[int]
-    """The nodes that differ from a majority of the voters."""
 
 
 class Finding(Wire):
@@ -91,7 +82,7 @@ class Finding(Wire):
 
 
 class Findings(Wire, tag=176):
-    """A leader tells all nodes what holds for a shard after its latest comparison. From the feature level `MARKS`."""
+    """A leader tells all nodes what holds for a shard after its latest comparison."""
 
     shard: int
     epoch: int
@@ -107,7 +98,7 @@ class Findings(Wire, tag=176):
 
 
 class Suspects(Wire, tag=177):
-    """A node asks a shard's leader to compare some keys, and to send its `Findings`. From the feature level `MARKS`."""
+    """A node asks a shard's leader to compare some keys, and to send its `Findings`."""
 
     shard: int
     names: list[Name]
@@ -115,4 +106,4 @@ class Suspects(Wire, tag=177):
     """Whether all other keys are to be compared too."""
 
 
-VerifyMessage = DigestRequest | DigestResponse | Differences | Findings | Suspects
+VerifyMessage = DigestRequest | DigestResponse | Findings | Suspects

@@ -84,7 +84,7 @@ class Capture:
         """
         Args:
             increment: None for a full checkpoint.
-            has_blocks: False below feature level 6, and in the metadata group. Every key then gets a row.
+            has_blocks: False in the metadata group, where every key gets a row.
         """
         self.local = local
         before = None if increment is None else increment.before

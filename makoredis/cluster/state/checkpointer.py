@@ -26,7 +26,6 @@ from contextlib import suppress
 
 from makoredis.base.errors import Retryable, StorageError
 from makoredis.base.ids import Index
-from makoredis.base.levels import BLOCKS
 from makoredis.base.record import wire_encode
 from makoredis.base.uptime import monotonic
 from makoredis.cluster.directory.shard_set import METADATA
@@ -206,7 +205,7 @@ class ShardCheckpointer:
     def used_pages(self) -> PageStore | None:
         """None if values are not paged out here."""
         is_data = self.replica.shard != METADATA and not self.replica.is_volatile
-        return self.pages if is_data and self.pages.is_used(self.state().space.config) else None
+        return self.pages if is_data and self.state().space.config.cold_values else None
 
     def set_budget(self, budget: Budget) -> None:
         """Takes over the limits. Too many changed keys are forgotten, so the next checkpoint is a full one."""
@@ -333,7 +332,7 @@ class ShardCheckpointer:
         """Starts one, unless nothing new is chosen or what there is can't be begun with: then the next tick tries."""
         replica = self.replica
         index = replica_of(local).index
-        has_blocks = self.store.identity.level >= BLOCKS and replica.shard != METADATA
+        has_blocks = replica.shard != METADATA
         has_flush = is_held_back(local) if has_blocks else any(each.key is None for each in executed_ahead(local))
         if index <= self.table.checkpoint.index:
             if self.is_requested:  # the last one has all that is committed, and clients poll LASTSAVE

@@ -28,18 +28,17 @@ class CommittedDefinitions:
         """Of the last copy from the metadata leader. It counts until this node's own replica is as new."""
         self._digested: dict[bytes, bytes] | None = None
         self._by_source: dict[bytes, bytes] = {}
-        self._digests: tuple[list[bytes], list[bytes]] = ([], [])
+        self._digest: list[bytes] = []
 
-    def digests_of(self, libraries: dict[bytes, bytes]) -> tuple[list[bytes], list[bytes]]:
-        """Returns the sorted digests of the copy's libraries, and the digest of those. A change makes a new dict."""
+    def digest_of(self, libraries: dict[bytes, bytes]) -> list[bytes]:
+        """Returns one digest of all libraries of the copy, in a list. A change makes a new dict."""
         if libraries is not self._digested:
             if libraries != self._digested:
                 known = self._by_source
                 self._by_source = {source: known.get(source) or _digest(source) for source in libraries.values()}
-                each = sorted(self._by_source.values())
-                self._digests = each, [_digest(b"".join(each))]
+                self._digest = [_digest(b"".join(sorted(self._by_source.values())))]
             self._digested = libraries
-        return self._digests
+        return self._digest
 
     def adopt(self, libraries: dict[bytes, bytes], catalog: dict[bytes, bytes], ts: int) -> None:
         """Takes the metadata leader's state."""

@@ -34,7 +34,7 @@ class Hold(Wire):
     placed_us: int = 0
     """When a node got it from the archiver. Nodes pass their holds on, and the latest counts."""
     location: str = ""
-    """Of an archive that is known by its id. Before the feature level `RESTORE`, the location is the hold's name."""
+    """Of an archive that is known by its id. A hold that 0.2.0 has stored is named by its location instead."""
     full_backup_ts: int = 0
     """Of the newest full backup; 0: none, or unknown."""
     is_consumer: bool = False

@@ -14,12 +14,10 @@ from weakref import WeakValueDictionary
 
 from makoredis.base.errors import StorageError, Unreadable
 from makoredis.base.ids import ShardId
-from makoredis.base.levels import COLD_PARTS
 from makoredis.base.uptime import monotonic
 from makoredis.cluster.group.log_owner import Disk, Written, nothing
 from makoredis.cluster.state.cold_rows import ColdReads, LoopReader, unreadable
 from makoredis.data import paging, parts
-from makoredis.data.config import DataConfig
 from makoredis.data.encoding_stream import decode_items
 from makoredis.data.values import List, Stream, Value
 from makoredis.data.values.list_blocks import ELEMENT_BYTES
@@ -109,10 +107,6 @@ class PageStore:
         """The replica is deleted, with its pages. A later one of the same shard uses their numbers again."""
         self._is_closed, self._cache_bytes = True, 0
         self._cache.clear()
-
-    def is_used(self, config: DataConfig) -> bool:
-        """Whether the forms of feature level `COLD_PARTS` are written."""
-        return config.cold_values and self._store.identity.level >= COLD_PARTS
 
     def _limits(self) -> paging.Sizes:
         return paging.TINY if self.reads.is_eager else paging.USUAL

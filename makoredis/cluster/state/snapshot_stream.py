@@ -3,7 +3,7 @@
     stream = frame(header) frame(row)* frame(log part)* frame(end)
 
 The header has the checkpoint's blob, each row is one of the state table's, tombstones too (`frames`).
-Log parts are for archivers (`log_retention`), so they need that feature level.
+Log parts are for archivers (`log_retention`).
 """
 
 from collections.abc import Iterable, Iterator

@@ -12,13 +12,11 @@ from typing import TYPE_CHECKING, Any
 
 from makoredis.base.errors import ClientError
 from makoredis.base.ids import SLOT_COUNT, NodeId, ShardId
-from makoredis.base.levels import BLOCKS, MARKS, VERIFY
 from makoredis.base.record import changed
 from makoredis.cluster.directory.shard_set import METADATA
 from makoredis.cluster.group.replica import ShardReplica
 from makoredis.cluster.jobs import Job, Steps
 from makoredis.cluster.net.verify_messages import (
-    Differences,
     DigestRequest,
     DigestResponse,
     Finding,
@@ -28,11 +26,10 @@ from makoredis.cluster.net.verify_messages import (
     VerifyMessage,
 )
 from makoredis.cluster.verify.comparison import DIFFERENCES_MAX, Comparison
-from makoredis.cluster.verify.findings import is_difference, is_outvoted, merged
+from makoredis.cluster.verify.findings import is_outvoted, merged
 from makoredis.cluster.verify.repair import is_too_large, repair
 from makoredis.cluster.verify.responder import Responder, failure_text
 from makoredis.cluster.verify.standing import Standing
-from makoredis.data.digest import MARKED
 from makoredis.data.slot_table import SLOT_TABLE_DB, SLOT_TABLE_KEY
 
 if TYPE_CHECKING:
@@ -80,7 +77,7 @@ class Verifier:
         """The keys of shards that comparisons on this node have covered since its start."""
         self.standing = Standing(node, self._send)
         self._responder = Responder(
-            node.shards, node.keepers, self._respond, node.now, self._report, lambda: node.jobs.slice.is_over()
+            node.shards, node.keepers, self._send, node.now, self._report, lambda: node.jobs.slice.is_over()
         )
         self._running: dict[tuple[int, bytes | _Own], _Running] = {}
         """By shard, and the name that its requester has chosen or its kind."""
@@ -96,7 +93,6 @@ class Verifier:
         return {
             DigestRequest: self._take_request,
             DigestResponse: self._take_response,
-            Differences: self.standing.learn_differences,
             Findings: self.standing.learn,
             Suspects: self._take_suspects,
         }
@@ -135,9 +131,8 @@ class Verifier:
             is_over = running.comparison.is_done or not running.comparison.is_led()
             if is_over if isinstance(key[1], _Own) else now > running.asked_at + ABANDONED_SECONDS:
                 self._running.pop(key).job.cancel()
-        for shard, group in node.shards.groups.items():
-            if node.levels.active >= (MARKS if shard == METADATA else VERIFY):
-                self._start_due(group, now)
+        for group in node.shards.groups.values():
+            self._start_due(group, now)
 
     def _start_due(self, group: ShardReplica, now: float) -> None:
         shard, has_log = group.shard, not group.is_volatile
@@ -147,7 +142,6 @@ class Verifier:
             self._wanted_whole.discard(shard)
         if may_run and shard in self._suspects and (shard, _Own.RECHECK) not in self._running:
             is_stored = any(each.is_stored for each in self.standing.findings(shard))
-            is_stored |= self._node.levels.active < MARKS  # those findings do not say where a key differs
             self._start(group, _Own.RECHECK, [*self._suspects.pop(shard)], range(0), is_stored=is_stored and has_log)
         is_due = shard in self._wanted_whole and now >= self._whole_at.get(shard, now)
         if may_run and is_due and (shard, _Own.WHOLE) not in self._running:
@@ -201,17 +195,13 @@ class Verifier:
         exchanged_count = space.exchanged_count
         names = dict.fromkeys([*[_SLOT_TABLE] * bool(slots), *(each.name for each in known), *asked])
         try:
-            uses_runs = self._node.levels.active >= BLOCKS and shard != METADATA
-            yield from comparison.steps([*names], slots, self._node.jobs.slice, uses_runs=uses_runs)
+            yield from comparison.steps([*names], slots, self._node.jobs.slice, uses_runs=shard != METADATA)
         except Exception as error:  # noqa: BLE001 - a check must not end the node that it checks
             comparison.give_up(failure_text(error))
         self.key_count += comparison.key_count if shard != METADATA else 0
         if not comparison.is_done or self._node.settings.id not in comparison.nodes:
             return
         findings = merged(self.standing.findings(shard), comparison, names)
-        if self._node.levels.active < MARKS:
-            self._publish_names(group, comparison, findings)
-            return
         message = self._message(group, comparison, findings, is_whole=slots == _ALL_SLOTS)
         if not slots or findings or message.cleared or self.standing.findings(shard):
             message = changed(message, compared=asked if comparison.has_quorum() else [])
@@ -260,14 +250,6 @@ class Verifier:
             repair(group, confirmed)
             self._suspects.setdefault(group.shard, {})
 
-    def _publish_names(self, group: ShardReplica, comparison: Comparison, findings: list[Finding]) -> None:
-        """Below the feature level `MARKS`, every outvoted replica is replaced."""
-        names = [each.name for each in findings if is_difference(each)]
-        if names or self.standing.findings(group.shard):
-            message = Differences(group.shard, names, sorted(comparison.outvoted & {*comparison.nodes}))
-            for node in sorted(group.core.state.configuration.members()):
-                self._send(node, message)
-
     def close(self) -> None:
         self._responder.close()
 
@@ -278,15 +260,6 @@ class Verifier:
             self.receivers()[type(message)](to, message)
         else:
             self._node.outbox.send(to, message)
-
-    def _respond(self, to: NodeId, response: DigestResponse) -> None:
-        if self._node.levels.active < MARKS and to != self._node.settings.id:
-            # An older leader must not count two marks as a majority.
-            own = MARKED + self._node.settings.id
-            digests = response.digests and [own if each == MARKED else each for each in response.digests]
-            stored = response.stored and [own if each == MARKED else each for each in response.stored]
-            response = changed(response, digests=digests, stored=stored)
-        self._send(to, response)
 
     def _take_request(self, sender: NodeId, request: DigestRequest) -> None:
         was_idle = not self._responder.tasks
@@ -303,7 +276,7 @@ class Verifier:
     def _take_suspects(self, sender: NodeId, message: Suspects) -> None:
         suspects = self._suspects.setdefault(message.shard, {})
         suspects.update(dict.fromkeys(message.names))
-        if message.is_whole and self._node.levels.active >= MARKS:
+        if message.is_whole:
             self._wanted_whole.add(message.shard)
 
     def _report(self, reason: str) -> None:

@@ -16,11 +16,10 @@ from makoredis.base import console
 from makoredis.base.errors import Unreadable
 from makoredis.base.files import replace_file
 from makoredis.base.ids import NodeId, ShardId
-from makoredis.base.levels import MARKS
 from makoredis.base.record import changed, wire_decoder, wire_encode
 from makoredis.cluster.balancer.repairs import OUTVOTED
 from makoredis.cluster.directory.shard_set import METADATA
-from makoredis.cluster.net.verify_messages import Differences, Finding, Findings, Name, Suspects, VerifyMessage
+from makoredis.cluster.net.verify_messages import Finding, Findings, Name, Suspects, VerifyMessage
 from makoredis.cluster.verify import findings as rules
 from makoredis.cluster.verify.comparison import DIFFERENCES_MAX
 from makoredis.cluster.verify.repair import keep_values
@@ -128,7 +127,7 @@ class Standing:
             else:
                 self._ask(shard, each)
         self._restrict()
-        if self._node.levels.active >= MARKS and not any(each.is_to_be_replaced for each in self._shards.values()):
+        if not any(each.is_to_be_replaced for each in self._shards.values()):
             self._node.repairs.withdraw()
 
     def _note_marks(self, shard: int, space: Keyspace) -> None:
@@ -149,7 +148,7 @@ class Standing:
         if leader == known.asked and now < known.asked_at + RECHECK_SECONDS:
             return
         node.shards.wake(shard)
-        if leader[0] and (node.levels.active >= MARKS or leader[0] == node.settings.id):
+        if leader[0]:
             names = [*known.doubts, *(finding.name for finding in known.latest.findings), *known.marks]
             waits = known.is_to_be_replaced and node.repairs.damage is not None and node.repairs.damage.verdict.obstacle
             is_whole = known.latest.is_partial or known.has_many_new_marks or bool(waits)
@@ -158,16 +157,11 @@ class Standing:
 
     # -- messages
 
-    def learn_differences(self, sender: NodeId, message: Differences) -> None:
-        """Takes the findings of a leader below the feature level `MARKS`, which has only replicas replaced."""
-        findings = [Finding(name, [], [], []) for name in message.names]
-        self.learn(sender, Findings(message.shard, 0, findings, message.outvoted))
-
     def learn(self, sender: NodeId, message: Findings) -> None:
         """Takes a leader's findings in place of the earlier ones."""
         shard, own = message.shard, self._node.settings.id
         known = self._of(shard)
-        if 0 < message.epoch < known.latest.epoch:
+        if message.epoch < known.latest.epoch:
             return
         before, known.latest = {each.name: each for each in known.latest.findings}, message
         new = [each for each in message.findings if each.name not in before or each.right != before[each.name].right]
@@ -216,8 +210,7 @@ class Standing:
         decided = [each for known in self._shards.values() for each in known.latest.findings if each.right]
         losers = [{*each.wrong, *each.marked} - {*each.right} for each in decided]
         self._node.membership.outvoted = set[int]().union(*losers)
-        if self._node.store.identity.level >= MARKS:
-            self._save([self._shards[shard].latest for shard in sorted(disputed)])
+        self._save([self._shards[shard].latest for shard in sorted(disputed)])
 
     def _save(self, messages: list[Findings]) -> None:
         if [each.findings for each in messages] != [each.findings for each in self._saved]:

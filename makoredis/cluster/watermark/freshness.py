@@ -38,8 +38,6 @@ class Freshness:
 
     def __init__(self, shards: "Shards", interested: dict[NodeId, float]) -> None:
         self.shards = shards
-        self.may_register = False
-        """Whether the feature level has `Interest`."""
         self.read_at = -inf
         """When a client last read it, or listened for what it shows."""
         self.has_readers = False
@@ -84,7 +82,7 @@ class Freshness:
 
     def _renew(self, now: float) -> None:
         self._renew_at = now + INTEREST_SECONDS / 3
-        for peer in self.shards.peers() if self.may_register else ():
+        for peer in self.shards.peers():
             self.shards.send(peer, Interest(int(1000 * INTEREST_SECONDS)))
 
     def register(self, sender: NodeId, message: Interest) -> None:

@@ -1,4 +1,4 @@
-"""Effects on arrays. They need the feature level `ARRAYS`."""
+"""Effects on arrays."""
 
 from makoredis.base.record import Wire, record
 from makoredis.data.effects.base import Forget, Undo, remove_key

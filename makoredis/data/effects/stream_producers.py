@@ -1,4 +1,4 @@
-"""Effects on what a stream remembers of its producers. They need the feature level `STREAM_PRODUCERS`."""
+"""Effects on what a stream remembers of its producers."""
 
 from makoredis.base.record import Wire, record
 from makoredis.data.effects.base import Undo

@@ -104,7 +104,7 @@ class StreamDeletePending(CoreEffect, tag=69):
 
 
 class StreamRelease(CoreEffect, tag=134):
-    """Makes entries pending for no consumer (XNACK). It needs the feature level `STREAM_NACKS`."""
+    """Makes entries pending for no consumer (XNACK)."""
 
     db: int
     key: bytes

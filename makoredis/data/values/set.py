@@ -238,16 +238,10 @@ class Set:
     def scan(self, cursor: int, count: int) -> tuple[int, list[bytes]]:
         """Returns about `count` members and the cursor to go on with; 0 begins and ends.
 
-        A cursor is `HASHES` plus a hash, so it fits a signed 32-bit integer. In 0.8.0 and earlier it is a place, and
-        one beyond the end restarts the scan. A scan that such a release has begun goes on by places, from the last to
-        the first. Members only move to lower ones.
+        A cursor is `HASHES` plus a hash, so it fits a signed 32-bit integer.
         """
         if cursor == 0 and len(self) <= count:
             return 0, self.between(0, len(self))
-        if 0 < cursor < HASHES:
-            end = min(cursor, len(self))
-            start = max(end - count, 0)
-            return start, self.between(start, end)
         following, members = scan_members(self._ranges(), min(max(0, cursor - HASHES), HASHES), count)
         return HASHES + following if following < HASHES else 0, members
 

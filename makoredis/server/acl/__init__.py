@@ -1,5 +1,5 @@
 """Access control lists.
 
 `control` holds the users and checks commands, also for the keys that they leave `unnamed`. `log` is ACL LOG.
-`audit` decides what the audit log records, and `audit_file` writes it. `repair_login` admits a damaged 0.4.0 node.
+`audit` decides what the audit log records, and `audit_file` writes it.
 """

@@ -15,7 +15,6 @@ from makoredis.base.files import replace_file
 from makoredis.base.yaml_text import as_utf8
 from makoredis.cluster.node import Node
 from makoredis.commands.table import CommandRow
-from makoredis.server.acl import repair_login
 from makoredis.server.acl import unnamed as acl_unnamed
 from makoredis.server.acl.audit import Audit
 from makoredis.server.acl.log import AclLog
@@ -220,8 +219,6 @@ class AccessControl:
         """The same as a reason. `context`: toplevel, multi or lua."""
         user = session.user
         found = user.check(row, argv)
-        if found is None and user is repair_login.USER and not repair_login.is_repair(self.node, argv):
-            found = Denied.COMMAND, 0
         if found is None:
             return None
         self.note_denial(session, user, row, argv, found, context)
@@ -239,9 +236,7 @@ class AccessControl:
     def log_in(self, session: Client, name: bytes, password: bytes) -> None:
         """Makes a session that user's. Raises: ClientError WRONGPASS, which is noted in the log."""
         user = self.users.get(name)
-        if (repairing := repair_login.user_of(self.node, name, password)) is not None:
-            user = repairing
-        elif user is None or not user.accepts(password):
+        if user is None or not user.accepts(password):
             if isinstance(session, Session):  # else it is foreseen, not tried
                 context = "toplevel" if session.multi is None else "multi"
                 word = session.last_command[0] if session.last_command else b"AUTH"

@@ -5,9 +5,7 @@ from typing import TYPE_CHECKING, Any
 
 from makoredis.base import console
 from makoredis.base.errors import ClientError, SubcommandError, printable
-from makoredis.base.levels import ARRAYS
 from makoredis.commands.arguments import int64, wrong_arity
-from makoredis.commands.levels import rules_beyond_level_8
 from makoredis.commands.table import TABLE
 from makoredis.server.acl.control import user_name
 from makoredis.server.acl.log import LogEntry
@@ -73,8 +71,6 @@ def acl_setuser(server: "Server", session: Session, name: bytes, *rules: bytes) 
     local, request = server.settings.local, digest([b"SETUSER", name, *rules])
     if local.repeated(request) is not None:
         return OK
-    for rule in rules_beyond_level_8(rules):
-        server.node.levels.require(ARRAYS, f"the rule {rule}")
     before = local.users([name])[USER + name]
     server.acl.set_user(name, list(rules))
     hashed = [hashed_rule(rule) for rule in join_selectors(list(rules))]

@@ -5,7 +5,6 @@ from typing import TYPE_CHECKING
 
 from makoredis.base.config import SECRET_PARAMETERS, ConfigError
 from makoredis.base.errors import ClientError, printable
-from makoredis.base.levels import ARRAYS, SHOWN_CLUSTER
 from makoredis.commands.arguments import wrong_arity
 from makoredis.server.config import redis_conf
 from makoredis.server.config.config_file import rewrite
@@ -33,10 +32,6 @@ def config_set(server: "Server", session: Session, *pairs: bytes) -> Reply:
     changes = [(printable(name), _text(value)) for name, value in zip(pairs[::2], pairs[1::2])]
     if not _is_local(session):
         server.config.table.check_remote([name for name, _ in changes])
-    if any(name.lower() == "notify-keyspace-events" and "a" in value for name, value in changes):
-        server.node.levels.require(ARRAYS, "the event class a")
-    if any(name.lower() == "shows-cluster" for name, _ in changes):  # else one node would have it, until its restart
-        server.node.levels.require(SHOWN_CLUSTER, "CONFIG SET shows-cluster")
     server.set_parameters(changes)
     local = server.settings.local
     return server.settings.replicate(session, local.edits(local.parameters(name for name, _ in changes)), OK)

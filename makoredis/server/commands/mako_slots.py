@@ -11,7 +11,6 @@ from typing import TYPE_CHECKING
 
 from makoredis.base.errors import ClientError, printable
 from makoredis.base.ids import SLOT_COUNT
-from makoredis.base.levels import COLD_PARTS
 from makoredis.commands.arguments import unsigned
 from makoredis.data.slot_goals import Goal
 from makoredis.data.slot_table import SlotTable
@@ -55,17 +54,17 @@ def _move(router: "Router", session: Session, goal: Goal) -> None:
 
 @session_command("MAKO|SLOTS", "Returns the slots of each shard and the slot migrations in progress.")
 def mako_slots(server: "Server", session: Session) -> Reply:
-    _look(_router(server), session, server.node.levels.active >= COLD_PARTS)
+    _look(_router(server), session)
     return NO_REPLY
 
 
-def _look(router: "Router", session: Session, has_notes: bool) -> None:
+def _look(router: "Router", session: Session) -> None:
     def finished(result: Finished) -> None:
         names_keys = session.user is None or session.user.reads_every_key()
         router.clients.reply(session, encode(_answer(router, result, names_keys=names_keys), session.protocol))
 
-    again = partial(_look, router, session, has_notes)
-    router.coordinate(session, describe(router.slots.shards, has_notes=has_notes), finished, again, is_read_only=True)
+    again = partial(_look, router, session)
+    router.coordinate(session, describe(router.slots.shards), finished, again, is_read_only=True)
 
 
 def _answer(router: "Router", result: Finished, *, names_keys: bool) -> Map:

@@ -6,8 +6,6 @@ import msgspec
 
 from makoredis.base.errors import ClientError, printable
 from makoredis.base.ids import DATABASES_MAX, ShardId
-from makoredis.base.levels import MARKS, SWITCHOVER, TAKEOVER, VERIFY
-from makoredis.base.levels import STANDBY as STANDBY_LEVEL
 from makoredis.base.record import changed, wire_encode
 from makoredis.cluster.net.verify_messages import Name
 from makoredis.cluster.verify.comparison import Difference
@@ -136,7 +134,6 @@ def _filter_copy(copies: FullCopies, session: Session, value: bytes) -> None:
 @session_command("MAKO|STANDBY", "Makes the cluster a standby or promotes it, and lets `follow` write to a standby.")
 def mako_standby(server: "Server", session: Session, action: bytes, *words: bytes) -> Reply:
     """For the tools of `makoredis.admin.standby`. It runs once the metadata leader has confirmed the settings."""
-    server.node.levels.require(STANDBY_LEVEL, "MAKO STANDBY")
     form = action.upper(), len(words)
     if form == (b"GET", 0):
         node = server.node
@@ -152,7 +149,6 @@ def mako_standby(server: "Server", session: Session, action: bytes, *words: byte
     if form == (b"SET", 2):
         return _set_mark(server, session, *words)
     if form in ((b"TAKEOVERS", 0), (b"SETTAKEOVERS", 2)):
-        server.node.levels.require(TAKEOVER, "MAKO STANDBY TAKEOVERS")
         return _set_takeovers(server, session, *words) if words else server.settings.local.takeovers()
     raise ClientError("ERR syntax error: MAKO STANDBY GET | SET token mark | ATTACH token | FORGET token")
 
@@ -190,7 +186,7 @@ def _compare_and_set(server: "Server", session: Session, key: bytes, present: by
     if server.node.is_replicated and server.node.full_disk.refusal is not None and encoded != present:
         raise ClientError(server.node.full_disk.refusal)
     edits = local.edits({key: [encoded] if encoded else None})
-    if server.node.is_replicated and server.node.levels.active >= SWITCHOVER:
+    if server.node.is_replicated:
         edits = [changed(edit, seen_version=local.committed.version) for edit in edits]
     return server.settings.replicate(session, edits, OK)
 
@@ -205,7 +201,6 @@ def users_to_compare(server: "Server", session: Client) -> Reply:
     def permits(name: str) -> bool:
         return server.acl.permits(session.user, TABLE[name], name.encode().split(b"|"))
 
-    server.node.levels.require(SWITCHOVER, "MAKO STATUS USERS")
     has_hashes = permits("ACL|LIST")
     if not (has_hashes or permits("MAKO|ARCHIVE") or permits("MAKO|STANDBY")):
         raise ClientError("NOPERM MAKO STATUS USERS also needs +acl|list, +mako|archive or +mako|standby")
@@ -235,11 +230,10 @@ def mako_verify(server: "Server", session: Client, word: bytes, name: bytes, *op
     if word != b"0" and shard not in server.node.shards.slots.set.replicated():
         raise ClientError(f"ERR there is no shard '{printable(word[:64])}'; MAKO STATUS lists the shards")
     if isinstance(session, Session):
-        server.node.levels.require(MARKS if rest or not shard else VERIFY, "MAKO VERIFY")
         server.metadata.administer(session, shard, [b"MAKO", b"VERIFY", word, name, *options], is_change=False)
         return NO_REPLY
     comparison = server.node.verifier.requested(shard, name, is_stored=is_stored, trusted=trusted)
-    reasons, has_repairs = comparison.left_out.items(), server.node.levels.active >= MARKS
+    reasons = comparison.left_out.items()
     left_out: list[Reply] = [Map([(b"node", node), (b"reason", reason.encode())]) for node, reason in reasons]
     return Map(
         [
@@ -252,7 +246,7 @@ def mako_verify(server: "Server", session: Client, word: bytes, name: bytes, *op
             (b"outvoted", sorted(comparison.outvoted)),
             (b"differences", [_difference(shard, each) for each in [*comparison.differences.values()][:LISTED_MAX]]),
             (b"undecided_keys", comparison.undecided_count),
-            (b"replaced", sorted(comparison.replaced if has_repairs else comparison.outvoted)),
+            (b"replaced", sorted(comparison.replaced)),
             (b"damaged", [Map(_named(shard, each)) for each in comparison.damaged[:LISTED_MAX]]),
         ]
     )

@@ -10,7 +10,6 @@ Without WATCH such a transaction is *independent*: it takes no locks, and each s
 from collections.abc import Mapping
 from typing import Any, Final
 
-from makoredis.base.levels import FORWARDED_CLIENTS
 from makoredis.base.record import wire_encode
 from makoredis.data.slot_table import SlotTable
 from makoredis.server.crossshard.member import Group, Member
@@ -193,8 +192,7 @@ class Division:
             share.request.set_commands(share.routes, share.commands)
             least = share.least if group.is_read_only else len(share.routes)
             batch = message_of(scripting, [share.request])
-            clients = share.clients if scripting.node.levels.active >= FORWARDED_CLIENTS else None
-            operation = wire_encode(RunPart(batch, now_ms, least, False, share.positions, clients))
+            operation = wire_encode(RunPart(batch, now_ms, least, False, share.positions, share.clients))
             names = self._divided[shard] if group.is_shared else list(dict.fromkeys(self._divided[shard]))
             if is_independent:
                 parts[shard] = Part(operation, [], [], after_ts, False, names)

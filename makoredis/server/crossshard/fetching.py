@@ -14,7 +14,6 @@ from typing import Final
 from makoredis.base import console
 from makoredis.base.clock import HybridClock
 from makoredis.base.errors import ClientError, Fatal, Unreadable
-from makoredis.base.levels import SCRIPT_TIME, SHARD_LOOKS, STREAM_READERS
 from makoredis.base.record import changed, from_wire_text, wire_encode
 from makoredis.cluster.full_disk import refusal_for
 from makoredis.cluster.node import Node
@@ -101,7 +100,7 @@ class Fetching:
         member.needs = needs
         for at, route in enumerate(request.routes) if request.kinds & (CENSUS | OTHER) else ():
             is_left = route.name in QUESTIONS or route.name in _LEFT_TO_SHARDS  # its first run says what it asks
-            if route.reach is Reach.EVERYTHING and not (is_left and self.node.levels.active >= SHARD_LOOKS):
+            if route.reach is Reach.EVERYTHING and not is_left:
                 database = request.context_at(at)[0]
                 needs.walks = needs.walks or set()
                 needs.ranges.update(dict.fromkeys(ranges_of(route.row, request.commands[at], database)))
@@ -222,7 +221,7 @@ class Fetching:
         no_touch = first.request.caller.no_touch
         walks = None if needs.walks is None else sorted(needs.walks)
         whole = [] if walks is None else lock_on_all(is_exclusive=writes)
-        readers = _readers_of(group) if self.node.levels.active >= STREAM_READERS else None
+        readers = _readers_of(group)
         for shard, names in group.divided().items():
             known_ts = self.borrowing.known_ts(shard) if may_borrow else 0
             fetch = Fetch(names, no_touch, writes, known_ts, walks, [*needs.ranges], needs.is_escalated)
@@ -272,8 +271,7 @@ class Fetching:
         if not self.oversize.takes((scratch.effects, scratch.notices)):  # a commit has them all
             return self._fail(group, TOO_LARGE)
         if first.request.is_write:
-            shown_us = clock.shown_us if self.node.levels.active >= SCRIPT_TIME else 0
-            self.shards.coordinator.notify(scratch.notices, shown_us)
+            self.shards.coordinator.notify(scratch.notices, clock.shown_us)
         return scratch.effects_by_shard(owner, results)
 
     def _fail(self, group: Group, error: ClientError | None) -> dict[int, list[Effect]] | None:

@@ -221,7 +221,7 @@ class Scheduler:
             parts = self.fetching.parts(group)
         else:
             division = self._divisions[group] = Division(group, is_notifying=self._is_notifying())
-            is_independent = self.coordinator.ways.agrees_on_order and is_independent_request(first.request)
+            is_independent = is_independent_request(first.request)
             parts = division.parts(self.scripting, self.scripting.clock.now_ms, is_independent=is_independent)
         self._begun[group], group.leaders_version = None, self.shards.leaders.version()
         self.coordinator.begin(

@@ -18,7 +18,6 @@ from functools import partial
 from random import Random
 from typing import Any
 
-from makoredis.base.levels import ORDINALS, SHARD_LOOKS, USE_COUNTS
 from makoredis.base.record import changed
 from makoredis.cluster.node import Node
 from makoredis.commands.glob import matcher
@@ -134,8 +133,7 @@ class _ScratchAccess(Access):
         """Databases, and patterns of keys whose names the run was told there."""
         self.use_counts: dict[Name, int] | None = None
         """The known LFU counters, by the names that were fetched. It is None if effects carry no counters."""
-        self.answers: Answers | None = None
-        """It is None if the shards cannot be asked."""
+        self.answers: Answers = {}
 
     def select(self, number: int) -> None:
         _open(self.space, number)
@@ -247,7 +245,7 @@ class _ScratchAccess(Access):
 
     def leaves_looks_to_shards(self, number: int) -> bool:
         """The shards know nothing of a run's changes of definitions and of whole databases."""
-        if self.answers is None or self._read_other is not None or isinstance(self.space.by_id[number], Whole):
+        if self._read_other is not None or isinstance(self.space.by_id[number], Whole):
             return False
         return all(effect.key is not None for effect in self.effects)
 
@@ -256,7 +254,7 @@ class _ScratchAccess(Access):
         asked = asked_by(self.in_database(number), Look(number, [*words], definition=definition), len(missing.asked))
         key = name_of(asked)
         missing.asked[key] = asked
-        parts = None if self.answers is None else self.answers.get(key)
+        parts = self.answers.get(key)
         is_partial = parts is not None and any(part.is_partial for part in parts)  # a compaction's source is elsewhere
         if is_partial or sum(map(len, missing.asked)) - len(key) > ASKED_BYTES_MAX:
             missing.asked.clear()
@@ -397,9 +395,7 @@ class Scratch:
         self.access = _ScratchAccess(
             self.space, rng, set(names), self.missing, guess, values.read_other, values.home, node.keep_alive, ranges
         )
-        if node.levels.active >= SHARD_LOOKS:
-            self.access.answers = {}
-        if config.config.counts_uses and node.levels.active >= USE_COUNTS:
+        if config.config.counts_uses:
             self.access.use_counts = values.use_counts.copy()
         for (database, key), (value, deadline_ms) in values.rows.items():
             _put(_open(self.space, database), key, value, deadline_ms)
@@ -484,8 +480,7 @@ class Scratch:
             everywhere: the shards that take part, for what is done to whole databases.
         """
         divided: dict[int, list[Effect]] = {}
-        is_followed = self.space.config.is_followed and self.node.levels.active >= ORDINALS
-        is_ordered, last_shard = is_followed and not _ORDERED.isdisjoint(map(type, self.effects)), -1
+        is_ordered, last_shard = self.space.config.is_followed and not _ORDERED.isdisjoint(map(type, self.effects)), -1
         for place, effect in enumerate(self.effects):
             for shard in everywhere if effect.key is None else (owner(effect.key),):
                 if is_ordered and effect.key is not None and shard != last_shard:

@@ -6,7 +6,6 @@ Its changes of the copy are submitted to the metadata group once the keys are co
 from collections.abc import Iterable
 
 from makoredis.base.errors import ClientError
-from makoredis.base.levels import SEEN_DEFINITIONS
 from makoredis.base.record import changed
 from makoredis.cluster.node import Node
 from makoredis.cluster.state.definitions import CHANGES
@@ -47,14 +46,9 @@ class lent:
             access.undo[:] = [undo for undo in access.undo if not is_change(undo)]
 
 
-def seen_version(node: Node) -> int:
-    """Returns the version of the definitions that a transaction on this node sees, for `Log.seen_ts`."""
-    return node.definitions_ts() if node.levels.active >= SEEN_DEFINITIONS else 0
-
-
 def seen_dictionaries(node: Node, deleted: list[bytes]) -> dict[bytes, bytes]:
     """Returns the dictionaries among some entries of the catalog, for `Log.dictionaries`."""
-    catalog = node.definitions().catalog if node.levels.active >= SEEN_DEFINITIONS else {}
+    catalog = node.definitions().catalog
     return {name: catalog[name] for name in deleted if name.startswith(dictionary_entry(b"")) and name in catalog}
 
 
@@ -64,7 +58,7 @@ def note_changes(node: Node, request: Request, changes: list[Effect]) -> None:
         notes = request.own_notes()
         changes = notes.definitions + changes
         seen = seen_dictionaries(node, [change.name for change in changes if isinstance(change, DeleteDefinition)])
-        request.set_notes(changed(notes, definitions=changes, definitions_ts=seen_version(node), dictionaries=seen))
+        request.set_notes(changed(notes, definitions=changes, definitions_ts=node.definitions_ts(), dictionaries=seen))
 
 
 def apply_changes(

@@ -16,8 +16,6 @@ from functools import partial
 from typing import Final
 
 from makoredis.base.ids import NodeId, ShardId
-from makoredis.base.levels import WAKE_HINTS
-from makoredis.base.record import changed
 from makoredis.cluster.net.batch_messages import AwaitKeys, BatchAnswered, ForgetWaiter, Stop, Submit, WakeWaiter
 from makoredis.cluster.node import Node
 from makoredis.cluster.shards import Shards
@@ -333,7 +331,7 @@ class Leader:
                 locks = lock_on_all(is_exclusive=is_write) if each.mode == WHOLE else []
                 locks = locks or locks_on(each.names(), is_exclusive=is_write)
                 part = Part(b"", locks, after_ts=batch.ts, is_logged=each.is_recorded)
-                program = partial(self.performer.run_request, request, batch.shard, batch.node == self.shards.node)
+                program = partial(self.performer.run_request, request, batch.shard)
             if not self.shards.submit(batch.shard, ticket, part, program):
                 self.shards.turn_away(ticket)
 
@@ -478,7 +476,7 @@ class Leader:
         if node == self.shards.node:
             self.woken.append(message)
         else:
-            self.shards.send(node, message if self.node.levels.active >= WAKE_HINTS else changed(message, key=None))
+            self.shards.send(node, message)
 
     def _waiters_of(self, participant: Participant) -> Waiters:
         waiters = self.waiters.get(participant.shard)

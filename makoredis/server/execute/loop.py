@@ -13,7 +13,6 @@ from typing import Any, Final
 
 from makoredis.base import console
 from makoredis.base.errors import ClientError, Fatal, NotInExcerpt, Unreadable
-from makoredis.base.levels import HOME_LAST, LOOKUP_COUNTS
 from makoredis.base.uptime import monotonic
 from makoredis.cluster.full_disk import refusal_for
 from makoredis.cluster.net.batch_messages import Blocked, Stop
@@ -238,8 +237,7 @@ class Execution:
         block, self._block = self._block, None
         if block is None:
             is_elsewhere = self.is_shared and self._bounds is not None and self._bounds.is_elsewhere
-            may_say = is_elsewhere and self.handlers.scripting.node.levels.active >= HOME_LAST
-            request.stop_with(Stop.ELSEWHERE if may_say else Stop.DECLINED)
+            request.stop_with(Stop.ELSEWHERE if is_elsewhere else Stop.DECLINED)
         elif not at:
             on_timeout = encode(block.on_timeout, request.protocol)
             started, self._clock = self._clock, _nanoseconds()
@@ -344,9 +342,8 @@ class Execution:
 
     def _with_lookups(self, route: Route, took: int) -> int:
         hits, misses = self.access.hits, self.access.misses
-        is_one_miss = route.counts_lookups and misses == 1 and not hits
-        if is_one_miss or self.handlers.conditions.node.levels.active < LOOKUP_COUNTS:
-            return took if hits or not misses else ~took
+        if route.counts_lookups and misses == 1 and not hits:
+            return ~took
         return lookups.pack(took, hits, misses)
 
     def _call_rare(self, request: Request, at: int, route: Route, argv: list[bytes]) -> Any:

@@ -34,7 +34,7 @@ class RunPart(Wire, tag=1):
     positions: list[int] = field(default_factory=list)
     """If given, where each command stands among those of all shards. Its notices say so (`events.POSITION_SHIFT`)."""
     clients: dict[int, tuple[str, bytes]] | None = None
-    """By position, the address and name of the client of each command that is not `fast`; from feature level 6 on."""
+    """By position, the address and name of the client of each command that is not `fast`."""
 
 
 class RunOnDefinitions(Wire, tag=21):
@@ -55,7 +55,7 @@ class Log(Wire, tag=22):
     notices: list[Notice]
     """`Notes.notices`, for a shard."""
     seen_ts: int = 0
-    """Unless it is 0, definitions that were changed after it stay as they are; from feature level 8 on."""
+    """Unless it is 0, definitions that were changed after it stay as they are."""
     dictionaries: dict[bytes, bytes] = field(default_factory=dict)
     """The dictionaries that `changes` delete, as they were at `seen_ts`."""
 
@@ -88,9 +88,9 @@ class Fetch(Wire, tag=2):
     refuses_large: bool = False
     """Of a loan: whether the results are a refusal, in place of a large value that would have to be sent whole."""
     readers: list[Reader] | None = None
-    """If given, a stream that is sent needs no other groups and consumers; from feature level 6 on."""
+    """If given, a stream that is sent needs no other groups and consumers."""
     looks: "list[Asked]" = field(default_factory=list)
-    """Only with `walks`; from feature level 9 on."""
+    """Only with `walks`."""
 
 
 class Look(Wire, tag=3):
@@ -106,7 +106,7 @@ class Look(Wire, tag=3):
     definition: Definition | None = None
     """The index that a question is about (`makoredis.commands.search.questions`)."""
     client: tuple[int, str, bytes] | None = None
-    """Its node's incarnation, its address and its name, for the slow log; from feature level 6 on."""
+    """Its node's incarnation, its address and its name, for the slow log."""
 
 
 class Expire(Wire, tag=4):
@@ -152,7 +152,7 @@ class Fetched(Wire):
     difference: Difference | None = None
     """In place of value and deadline."""
     use_count: int | None = None
-    """The key's counter under an LFU policy; from feature level 6 on."""
+    """The key's counter under an LFU policy."""
 
 
 class Asked(Wire):
@@ -222,7 +222,7 @@ class Surveyed(Wire):
     error: str = ""
     """In place of all that: why a value on disk cannot be read."""
     shown_us: int = 0
-    """The last time that TIME has given a script on this shard's keys; from feature level 4 on."""
+    """The last time that TIME has given a script on this shard's keys."""
     changed: list[WatchedKey] = field(default_factory=list)
     """Of `Fetch.watches`."""
     looked: list[Looked] = field(default_factory=list)

@@ -11,7 +11,6 @@ from typing import Any, Final
 
 from makoredis.base import console
 from makoredis.base.errors import ClientError, Fatal, Unreadable
-from makoredis.base.levels import AWAITED_INDEXES, COLD_VALUES, SCRIPT_TIME, USE_COUNTS
 from makoredis.base.record import changed, to_wire_text, wire_encode
 from makoredis.base.uptime import monotonic
 from makoredis.cluster.net.batch_messages import Result, Stop
@@ -80,9 +79,9 @@ class Performer:
         self.libraries = SameLibraries(node, handlers.routes)
         self._count_receivers = pubsub.count_receivers
 
-    def run_request(self, request: Request, shard: int, is_local: bool, access: Access) -> bytes:
+    def run_request(self, request: Request, shard: int, access: Access) -> bytes:
         """Runs a request as a transaction of its own. Returns its encoded `Result`."""
-        return self._guarded(access, partial(self._run_request, access, request, shard, is_local), None)
+        return self._guarded(access, partial(self._run_request, access, request, shard), None)
 
     def run_part(self, access: Access, encoded: bytes) -> bytes:
         """Does a shard's part of a transaction."""
@@ -118,7 +117,7 @@ class Performer:
             return results
         except Unreadable as damage:
             console.log("error", str(damage))
-            if type(operation) is Fetch and self.node.levels.active >= COLD_VALUES:
+            if type(operation) is Fetch:
                 access.rollback()
                 return wire_encode(Surveyed([], error=to_wire_text(f"{damage.code} {damage}")))
             error = self.handlers.stats.error_reply(ClientError(f"{damage.code} {damage}"))
@@ -180,13 +179,13 @@ class Performer:
         execution.limit(-1 if self.conditions.oversize.is_measured() else limits.PIPELINE_SECONDS_MAX)
         return execution
 
-    def _run_request(self, access: Access, request: Request, shard: int, is_local: bool) -> bytes:
+    def _run_request(self, access: Access, request: Request, shard: int) -> bytes:
         redirection = _elsewhere(access, shard, 0, POSITION_MAX) if request.mode == WHOLE else b""
         if redirection:
             return redirection
         execution = self._begin(access, request, is_leader=True)
         if request.mode == WHOLE:
-            self._run_on_all(execution, request, is_local)
+            self._run_on_all(execution, request)
         else:
             execution.run(request)
             access.unnamed = set(execution.unnamed or ()).union(() if request.count else execution.locked())
@@ -194,11 +193,11 @@ class Performer:
             execution.watching.end()
         return wire_encode(request.result())
 
-    def _run_on_all(self, execution: Execution, request: Request, is_local: bool) -> None:
+    def _run_on_all(self, execution: Execution, request: Request) -> None:
         """Runs a request with no bounds to keep to."""
         access, scripting = execution.access, self.scripting
         execution.is_bounded, access.space.scripting = False, scripting.engine
-        access.may_await_index = is_local or self.node.levels.active >= AWAITED_INDEXES
+        access.may_await_index = True
         with lent(self.node.definitions(), access) as changes:
             execution.run(request)
         if access.lacks_index:
@@ -245,7 +244,6 @@ class Performer:
         participant = shards.leader_on(access.space)
         names, shown_us = participant.awaited.names, participant.clock.shown_before_us()
         awaited = [name for name in keys if name in names] if names else []
-        shown_us = shown_us if self.node.levels.active >= SCRIPT_TIME else 0
         if operation.refuses_large and has_large(participant, keys, operation.known_ts):
             return Surveyed([], _NOT_LENT)
         if operation.walks is None:
@@ -259,7 +257,7 @@ class Performer:
         return changed(found, values=values, refusal=refusal, awaited=awaited, delta=delta, shown_us=shown_us)
 
     def _with_use_counts(self, access: Access, rows: list[Fetched]) -> list[Fetched]:
-        if not access.space.config.counts_uses or self.node.levels.active < USE_COUNTS:
+        if not access.space.config.counts_uses:
             return rows
         databases = access.space.databases
         return [changed(row, use_count=databases[row.database].use_count(row.key, access.now_ms)) for row in rows]

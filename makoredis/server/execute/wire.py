@@ -4,7 +4,6 @@ from functools import lru_cache
 from typing import Final
 
 from makoredis.base.errors import ClientError
-from makoredis.base.levels import FORWARDED_CLIENTS, HOME_LAST, LIBRARY_DIGEST, SCRIPT_SEEDS
 from makoredis.cluster.net.batch_messages import BatchedRequest, RequestOptions, Submit
 from makoredis.commands.guards import UNKNOWN_SCRIPT
 from makoredis.server.execute.bounds import BY_SHA1
@@ -29,13 +28,12 @@ def message_of(
     """The arguments behind `requests` are fields of the message; a request inside an operation needs none."""
     node, scripts, has_functions = scripting.node, dict[bytes, bytes](), False
     sent: list[BatchedRequest] = []
-    names_clients = node.levels.active >= FORWARDED_CLIENTS
     for each in requests:
         commands, options, caller = each.commands if each.part is None else NO_COMMANDS, None, each.caller_at(0)
         if each.kinds & (SCRIPT | BETWEEN) and each.part is None:
             commands = [_with_script(scripting, scripts, route, argv) for route, argv in zip(each.routes, commands)]
             has_functions = has_functions or _calls_functions(each)
-        has_rights = each.kinds & _CHECKED != 0 and each.part is None and node.levels.active >= HOME_LAST
+        has_rights = each.kinds & _CHECKED != 0 and each.part is None
         has_rights = has_rights and (caller.is_restricted() or _must_state_rights(each))
         has_options = each.mode != SHARED or len(each.watches) > 0 or caller.no_touch or each.is_recorded
         if has_options or each.switches is not None or each.part is not None or has_rights:
@@ -44,16 +42,16 @@ def message_of(
                 each.watches, each.switches, each.mode, caller.no_touch, each.is_recorded, each.part, rules
             )
         address, name = "", b""
-        if names_clients and isinstance(each, ClientRequest) and each.session is not None:
+        if isinstance(each, ClientRequest) and each.session is not None:
             address, name = each.session.address, each.session.name
-        seed = each.seed if each.kinds & SCRIPT and node.levels.active >= SCRIPT_SEEDS else 0
+        seed = each.seed if each.kinds & SCRIPT else 0
         number, attempt, protocol = each.sequence, each.attempt, each.protocol
         sent.append(
             BatchedRequest(each.id, number, attempt, each.database, protocol, commands, options, address, name, seed)
         )
     # A node without libraries may rely on the leader's only if no call can fall back to running here.
     is_compared = has_functions and (node.is_member() or not node.shards.slots.sole_shard())
-    libraries = node.library_digests()[node.levels.active >= LIBRARY_DIGEST] if is_compared else None
+    libraries = node.library_digest() if is_compared else None
     return Submit(shard, term, node.incarnation, after_ts, sent, scripts or None, libraries, now_ms)
 
 
@@ -61,7 +59,7 @@ def requests_in(scripting: Scripting, message: Submit) -> list[Request]:
     """The inverse of `message_of`. A request has no routes, and is declined, if this node does not know all of its
     commands or its caller, or if it calls functions and the libraries differ."""
     table = scripting.routes
-    is_outdated = message.libraries is not None and message.libraries not in scripting.node.library_digests()
+    is_outdated = message.libraries is not None and message.libraries != scripting.node.library_digest()
     is_forwarded = message.incarnation != scripting.node.incarnation
     requests: list[Request] = []
     for sent in message.requests:
@@ -90,7 +88,7 @@ def _permissions_of(caller: Caller) -> tuple[bytes, ...]:
 def _must_state_rights(request: Request) -> bool:
     """Returns whether a request's caller is unknown unless its permissions are stated.
 
-    Otherwise every release leaves them out only for a user that may do everything, or for commands that read no keys.
+    Otherwise they are left out only for a user that may do everything, or for commands that read no keys.
     """
     if request.mode == WHOLE:
         return request.kinds & _CHECKED != 0

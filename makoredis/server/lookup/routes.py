@@ -14,7 +14,6 @@ from makoredis.base.errors import ClientError, printable
 from makoredis.base.latencies import no_latencies, record_latency
 from makoredis.commands.arguments import wrong_arity
 from makoredis.commands.counters import Counters
-from makoredis.commands.levels import COMMAND_LEVELS
 from makoredis.commands.registry import COMMANDS, load
 from makoredis.commands.table import TABLE, CommandRow
 from makoredis.data.keyspace import DATABASE_COUNT_DEFAULT
@@ -172,11 +171,9 @@ class Routes:
         self.direct: dict[bytes, Route] = {}
         """The commands without subcommands, by the spellings that clients use."""
         for name, route in self.by_name.items():
-            if "|" not in name and name not in self.containers and name not in COMMAND_LEVELS:
+            if "|" not in name and name not in self.containers:
                 self.direct[name.encode()] = route
                 self.direct[name.lower().encode()] = route
-        self.require_level: Callable[[int, str], None] = _any_level
-        """Refuses a command whose feature level is not active."""
         self._meant: dict[str, str] = {}
         """What is said → which command is meant (empty: none), where that is not the same."""
         for name, other in (renamed or {}).items():
@@ -222,8 +219,6 @@ class Routes:
             route = self._subcommand(name, argv)
         if route is None:
             raise ClientError(_unknown_command(argv))
-        if name in COMMAND_LEVELS:
-            self.require_level(COMMAND_LEVELS[name], name)
         return route
 
     def meant_name(self, word: bytes) -> str:
@@ -267,10 +262,6 @@ def _with_arity(route: Route, argv: Sequence[bytes]) -> Route:
         route.rejected += 1
         raise wrong_arity(route.name)
     return route
-
-
-def _any_level(level: int, name: str) -> None:
-    """Allows every command."""
 
 
 def _unknown_command(argv: Sequence[bytes]) -> str:

@@ -13,7 +13,6 @@ A turn evicts for a time that grows with its writes, as in Redis. A job does the
 from math import inf
 
 from makoredis.base.ids import NodeId, ShardId
-from makoredis.base.levels import CLIENT_MEMORY, EVICTION_RANKS, PACKED_PUTS
 from makoredis.base.uptime import monotonic
 from makoredis.cluster.jobs import SLICE_SECONDS, repeat
 from makoredis.cluster.net.messages import EvictRequest
@@ -149,8 +148,7 @@ class Eviction:
     def _limit_commands(self) -> None:
         """With cold values, a search query may hold a quarter of the limit, and one value may take three quarters."""
         data, node = self.config.data, self.node
-        data.query_bytes_max = self.limit // 4 if self.cold.is_on and node.levels.active >= CLIENT_MEMORY else 0
-        data.logs_packed = node.levels.active >= PACKED_PUTS
+        data.query_bytes_max = self.limit // 4 if self.cold.is_on else 0
         data.drops_values = self.cold.is_on and node.durability is not Durability.MEMORY
         is_bounded = data.drops_values and self.limit > 0 and not data.is_standby
         data.value_bytes_max = value_bytes_max(self.limit) if is_bounded else 0
@@ -381,7 +379,7 @@ class Eviction:
             led = {int(shard): each.participant.space for shard, each in self._of_shards.items()}
             found = {shard: typical_rank(space, policy, rng, now_ms) for shard, space in led.items()}
             ranks = [(shard, rank) for shard, rank in found.items() if rank is not None]
-            self.pressure.set_ranks(ranks, is_announced=self.node.levels.active >= EVICTION_RANKS)
+            self.pressure.set_ranks(ranks)
 
 
 def _mean_key_bytes(space: Keyspace, is_for_disk: bool) -> int:

@@ -6,8 +6,6 @@
 """
 
 from makoredis.base.ids import NodeId, ShardId
-from makoredis.base.levels import CLIENT_MEMORY, EVICTION_RANKS
-from makoredis.base.record import changed
 from makoredis.cluster.net.messages import EvictRequest, FullShards
 from makoredis.cluster.node import Node
 from makoredis.server.state.conditions import Conditions
@@ -30,18 +28,18 @@ class Pressure:
 
     def ask(self, request: EvictRequest) -> None:
         """Has a followed shard's leader evict, unless it was asked a moment ago."""
-        shards, shard, level = self._node.shards, ShardId(request.shard), self._node.levels.active
+        shards, shard = self._node.shards, ShardId(request.shard)
         leader, _ = shards.leaders.of(shard)
-        if leader in (0, shards.node) or (request.is_for_disk and level < CLIENT_MEMORY):
+        if leader in (0, shards.node):
             return
         if shards.turn_began >= self._asked_at.get(shard, 0.0) + ASK_SECONDS:
             self._asked_at[shard] = shards.turn_began
-            shards.send(NodeId(leader), request if level >= EVICTION_RANKS else changed(request, rank_max=0))
+            shards.send(NodeId(leader), request)
 
-    def set_ranks(self, ranks: list[tuple[int, int]], *, is_announced: bool) -> None:
+    def set_ranks(self, ranks: list[tuple[int, int]]) -> None:
         """Takes the `typical_rank` of each shard that is led here."""
         self.ranks.update(ranks)
-        for peer in self._node.shards.peers() if is_announced and ranks else ():
+        for peer in self._node.shards.peers() if ranks else ():
             self._node.shards.send(peer, FullShards(self._own, ranks))
 
     def forget_ranks(self) -> None:

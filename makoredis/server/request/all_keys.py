@@ -16,7 +16,6 @@ from typing import Any
 
 from makoredis.base import console
 from makoredis.base.errors import ClientError, Fatal
-from makoredis.base.levels import FORWARDED_CLIENTS
 from makoredis.base.record import from_wire_text, wire_encode
 from makoredis.cluster.full_disk import refusal_for
 from makoredis.commands.databases import flushed_definitions
@@ -29,7 +28,7 @@ from makoredis.commands.time_series.selections import SELECTIONS
 from makoredis.data.effects import DeleteDefinition, Effect
 from makoredis.data.slot_table import POSITION_MAX, position_of
 from makoredis.search.catalog import index_entry
-from makoredis.server.execute.definitions import seen_dictionaries, seen_version
+from makoredis.server.execute.definitions import seen_dictionaries
 from makoredis.server.execute.handlers import INTERNAL_ERROR, Handlers
 from makoredis.server.execute.looks import is_behind, joined
 from makoredis.server.execute.operations import Look, Looked, RunPart, decode_looked, decode_voted
@@ -115,7 +114,7 @@ class AllKeys:
         """Has every shard run `each` on its part of whole databases. Unless that fails, `dropped` leave the catalog."""
         operation = wire_encode(RunPart(message_of(self.handlers.scripting, [each]), self.clock.now_ms, 1, True))
         part = Part(operation, lock_on_all(is_exclusive=True), after_ts=session.seen_ts)
-        seen_ts, dictionaries = seen_version(self.node), seen_dictionaries(self.node, dropped)
+        seen_ts, dictionaries = self.node.definitions_ts(), seen_dictionaries(self.node, dropped)
 
         def finished(result: Finished) -> None:
             ran = [decode_voted(results) for results in result.results.values()]
@@ -170,10 +169,9 @@ class AllKeys:
         else:
             self.router.coordinate(session, dict.fromkeys(shards, part), finished, again, is_read_only=True)
 
-    def client_of(self, session: Session) -> tuple[int, str, bytes] | None:
+    def client_of(self, session: Session) -> tuple[int, str, bytes]:
         """Returns `Look.client`."""
-        is_named = self.node.levels.active >= FORWARDED_CLIENTS
-        return (self.node.incarnation, session.address, session.name) if is_named else None
+        return self.node.incarnation, session.address, session.name
 
     def _is_local(self, shards: list[int]) -> bool:
         """Whether the snapshot has these shards. If they are all, that includes one that is being removed."""

@@ -10,7 +10,6 @@ from typing import Final
 from makoredis.base.errors import ClientError
 from makoredis.cluster.node import Node
 from makoredis.commands.arguments import database_number
-from makoredis.commands.guards import level_of
 from makoredis.server.acl.control import AccessControl
 from makoredis.server.execute.limits import COMMANDS_MAX, REQUEST_BYTES_MAX
 from makoredis.server.lookup.reach import (
@@ -140,7 +139,7 @@ class Cutter:
         if kind == WATCH:
             return self.slots.table.shard_of_all(argv[1:]) != 0
         if kind == GUARD:
-            return is_in_block and self.node.levels.active >= level_of(route.row, argv)
+            return is_in_block
         if kind == CENSUS:
             return self.slots.table.sole_shard != 0 and not (session.reads_here or self.conditions.redirects(session))
         return kind != SELECT or _database_of(route, argv) >= 0

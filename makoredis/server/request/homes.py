@@ -7,7 +7,6 @@ the other shards' keys are often hot too, loans would lock those for one request
 
 from typing import Final
 
-from makoredis.base.levels import HOME_LAST
 from makoredis.cluster.node import Node
 from makoredis.server.crossshard.home_last import HomeLast
 from makoredis.server.lookup.keys import Name
@@ -98,6 +97,4 @@ class Homes:
             return False
         if session.tracking is not None:  # a home's record does not name the client, and no reads are noted for it
             return False
-        node = self._node
-        is_possible = node.levels.active >= HOME_LAST and not node.settings.is_synchronous
-        return is_possible and not needs_connection(self._scripting.conditions, session)
+        return not (self._node.settings.is_synchronous or needs_connection(self._scripting.conditions, session))

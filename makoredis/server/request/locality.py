@@ -1,6 +1,5 @@
 """Decides whether a request has to run on its client's node. The router and every attempt ask here."""
 
-from makoredis.base.levels import HOME_LAST
 from makoredis.server.lookup.reach import CENSUS, OPEN, OTHER, SCRIPT, Reach
 from makoredis.server.sessions.request import HOME, SHARED, Request
 from makoredis.server.sessions.session import Session
@@ -17,9 +16,8 @@ def needs_connection(conditions: Conditions, session: Session) -> bool:
         return True
     if not session.is_restricted():
         return False
-    # A declined script has often met a denial, which its own node logs. Leaders before 0.8.0 check only in these modes.
-    is_bounded = session.request.mode in (SHARED, HOME) and not session.request.kinds & (OPEN | CENSUS | OTHER)
-    return not is_bounded or conditions.node.levels.active < HOME_LAST
+    # A declined script has often met a denial, which its own node logs.
+    return session.request.mode not in (SHARED, HOME) or session.request.kinds & (OPEN | CENSUS | OTHER) != 0
 
 
 def _needs_own_node(request: Request) -> bool:

@@ -4,7 +4,6 @@ from collections.abc import Callable
 from functools import partial
 
 from makoredis.base.ids import ShardId
-from makoredis.base.levels import FENCED_DEFINITIONS
 from makoredis.base.record import wire_encode
 from makoredis.cluster.directory.shard_set import METADATA
 from makoredis.cluster.group.log_owner import nothing
@@ -37,7 +36,7 @@ class Metadata:
             self._await_propagation(session, partial(self.requests.end, session), reply)
 
         role = self.scripting.conditions.standby
-        token = role.token if session.id in role.writers and self.node.levels.active >= FENCED_DEFINITIONS else b""
+        token = role.token if session.id in role.writers else b""
         operation = RunOnDefinitions(message_of(self.scripting, [session.request]), self.node.shards.node, token)
         part = Part(wire_encode(operation), lock_on_all(is_exclusive=True))
         self.requests.ask(session, METADATA, part, answered, nothing)

@@ -16,10 +16,9 @@ from functools import partial
 from typing import Final
 
 from makoredis.base.errors import ClientError
-from makoredis.base.levels import RETRIES
 from makoredis.base.uptime import monotonic
 from makoredis.cluster.net.batch_messages import Stop
-from makoredis.commands.guards import NO_ROOM, aborted, level_of, not_allowed, once_key
+from makoredis.commands.guards import NO_ROOM, aborted, not_allowed, once_key
 from makoredis.server.acl.control import AccessControl
 from makoredis.server.execute.handlers import Handlers
 from makoredis.server.lookup.keys import divide, is_routed
@@ -78,7 +77,7 @@ def _never(key: bytes) -> list[bytes]:
 
 def _replayable_key(router: Router, queued: Queued, refusal: ClientError) -> bytes | None:
     may_ask = refusal.text.startswith(NO_ROOM) and not router.conditions.is_busy
-    return _record_key(queued) if may_ask and router.node.levels.active >= RETRIES else None
+    return _record_key(queued) if may_ask else None
 
 
 def look_for_record(
@@ -150,7 +149,7 @@ class Transactions:
         """EXEC; the reply follows. Raises: ClientError."""
         watches = watches_of(session)
         session.leave_transaction()
-        self._check_guards(session, queued, conditions)
+        self._check_guards(session, queued)
         if self.handlers.conditions.monitors.sessions:
             self._show(session, [*queued, (self.handlers.routes.by_name["EXEC"], session.last_command)])
         block = _Block(self, session, queued, conditions, is_watched=len(watches) > 0)
@@ -186,7 +185,7 @@ class Transactions:
         key = _replayable_key(self.router, queued, refusal)
         if key is None:
             raise error
-        self._check_guards(session, queued, [])
+        self._check_guards(session, queued)
         self._replay(session, queued, key, error)
 
     def _replay(self, session: Session, queued: Queued, key: bytes, error: ClientError | None) -> None:
@@ -204,17 +203,10 @@ class Transactions:
         session.request.continue_with(answered)
         self.router.start(session)
 
-    def _check_guards(self, session: Session, queued: Queued, conditions: list[bytes]) -> None:
-        """Raises: ClientError for what the cluster cannot do yet, or what a guard could not roll back."""
-        guards = [(route, argv) for route, argv in queued if route.kind == GUARD]
-        try:
-            for route, argv in guards:
-                self.node.levels.require(level_of(route.row, argv), route.name.replace("|", " "))
-            if conditions:
-                self.node.levels.require(RETRIES, "EXEC with conditions")
-        except ClientError as error:
-            raise aborted(error.text) from None
-        for route, argv in queued if guards else []:
+    def _check_guards(self, session: Session, queued: Queued) -> None:
+        """Raises: ClientError for what a guard could not roll back."""
+        has_guards = any(route.kind == GUARD for route, _ in queued)
+        for route, argv in queued if has_guards else []:
             is_own = route.reach in (Reach.ELSEWHERE, Reach.DEFINITIONS) and route.kind != GUARD
             if is_own or route.name in _DROPS_INDEX:
                 raise not_allowed(route.row)

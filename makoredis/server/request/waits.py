@@ -10,7 +10,6 @@ from collections import OrderedDict
 from typing import Any
 
 from makoredis.base.errors import ClientError
-from makoredis.base.levels import READ_FLOOR
 from makoredis.cluster.group.replica import ShardReplica
 from makoredis.cluster.node import Node
 from makoredis.server.sessions.clients import ClientTable
@@ -47,7 +46,7 @@ class Waiting(Job):
         """Whether what was acknowledged is not on the disks yet, and has to be."""
         self.known = owner.majority(needs_sync=self.needs_sync)
         """This number of replicas has the writes in any case, because an acknowledged write is on a majority."""
-        self.read_ts = seen_ts if disks is None and replicas > 0 and owner.node.levels.active >= READ_FLOOR else 0
+        self.read_ts = seen_ts if disks is None and replicas > 0 else 0
         """The timestamp that the replicas' readers have to see; 0 if that does not count."""
         self.question = 0
         """The number of what leaders are asked (`cluster.watermark.replicated`)."""

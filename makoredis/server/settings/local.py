@@ -15,7 +15,6 @@ from zlib import crc32
 from makoredis.base import console
 from makoredis.base.errors import Fatal, printable
 from makoredis.base.files import replace_file
-from makoredis.base.levels import LEFT_OUT
 from makoredis.base.record import Wire, changed, field, wire_decoder, wire_encode
 from makoredis.cluster.node import Node
 from makoredis.server.acl.control import AccessControl, check_users
@@ -28,7 +27,6 @@ from makoredis.server.settings.model import (
     ENCODING_LIMITS,
     REQUIREPASS,
     SHARED_PARAMETERS,
-    SHARED_SINCE,
     USER,
     Edit,
     Entries,
@@ -130,8 +128,7 @@ class LocalSettings:
         before = {key: known for key, known in stored.left_out.items() if key not in lacking} | stored.stated
         new = {key: value for key, value in self.stated.items() if before.get(key) != self._digests[key]}
         removed = [key for key in before if key.startswith(USER) and key not in self.stated and key != DEFAULT_USER]
-        if self._node.levels.active >= LEFT_OUT:
-            self._left_out = {key: before[key] for key in before if key not in self.stated and key not in removed}
+        self._left_out = {key: before[key] for key in before if key not in self.stated and key not in removed}
         return self.edits(new | dict.fromkeys(removed), Source.EDITED_FILE)
 
     def restore_password(self) -> None:
@@ -212,12 +209,8 @@ class LocalSettings:
         default = self._acl.default.rules()
         return [
             Edit(key, value, default_user=default if key == REQUIREPASS else None, source=source)
-            for key, value in self.shareable(entries).items()
+            for key, value in entries.items()
         ]
-
-    def shareable(self, entries: Entries) -> Entries:
-        """Those that the active feature level shares."""
-        return {key: value for key, value in entries.items() if self._node.levels.active >= SHARED_SINCE.get(key, 0)}
 
     def share_cold_values(self) -> None:
         """A cluster whose `maxmemory` is shared gets `cold-values` too if this node has it, as after an upgrade."""

@@ -6,7 +6,6 @@ from enum import IntEnum
 from hashlib import sha256
 from itertools import filterfalse, repeat
 
-from makoredis.base.levels import CLIENT_MEMORY, SHOWN_CLUSTER
 from makoredis.base.record import Wire, changed, field, wire_decoder, wire_encode
 from makoredis.server.users.selector import BadRule
 from makoredis.server.users.user import DEFAULT, User, password_rules, user_from
@@ -18,8 +17,6 @@ ENCODING_LIMITS = (
 )
 COLD_VALUES = b"cold-values"
 SHOWS_CLUSTER = b"shows-cluster"
-SHARED_SINCE = {COLD_VALUES: CLIENT_MEMORY, b"maxmemory-clients": CLIENT_MEMORY, SHOWS_CLUSTER: SHOWN_CLUSTER}
-"""Below that feature level, each node has its own."""
 SHARED_PARAMETERS = frozenset((
     *("requirepass", "acl-pubsub-default", "maxmemory", "maxmemory-policy", "maxmemory-clients", "cold-values"),
     *("notify-keyspace-events", "min-replicas-to-write", "shows-cluster", *ENCODING_LIMITS),

@@ -15,7 +15,6 @@ from math import inf
 
 from makoredis.base.errors import BadValue, ClientError
 from makoredis.base.ids import NodeId
-from makoredis.base.levels import MARKS
 from makoredis.base.record import changed, wire_encode
 from makoredis.cluster.directory.shard_set import METADATA
 from makoredis.cluster.group.log_owner import nothing
@@ -107,7 +106,7 @@ class SharedSettings:
         is_alone = not self._node.is_replicated
         self.local.start(self._logged() if is_alone else Settings())
         has_logged = self._node.shards.definitions.local[METADATA].space.by_id[0].stored(KEY) is not None
-        if has_logged and not is_alone and self._node.levels.active >= MARKS:  # before an edit builds on it
+        if has_logged and not is_alone:  # before an edit builds on it
             self._node.verifier.standing.doubt(METADATA, (0, KEY), nothing)
         if self.local.pending or not is_alone:
             self.ask()
@@ -268,7 +267,7 @@ class SharedSettings:
         if content is not self._checked[0] or committed is not self._checked[1]:
             logged = self._logged()
             self._checked = content, committed, logged.version == committed.version and logged != committed
-        if not (self._checked[2] and node.is_replicated and node.levels.active >= MARKS):
+        if not (self._checked[2] and node.is_replicated):
             return False
         node.verifier.standing.doubt(METADATA, (0, KEY), lambda: self.local.adopt(self._logged(), is_repair=True))
         return True
@@ -291,7 +290,7 @@ class SharedSettings:
         for peer, request in list(self._inbox.items()):
             settings = edited(local.committed, peer, decode_edits(request.edits))
             if request.has_joined and not settings.shares_files:
-                settings = with_files(settings, local.shareable(local.stated))
+                settings = with_files(settings, local.stated)
             if group.is_leaseless() and self._proven.get(peer) != (request.incarnation, group.term):
                 settings = changed(settings, version=settings.version + 1)  # a deposed leader cannot commit it
             if settings is local.committed:

@@ -19,7 +19,7 @@ from makoredis.base import console
 from makoredis.base.errors import ClientError, Retryable, StorageError
 from makoredis.base.files import replace_file
 from makoredis.base.ids import NodeId, ShardId
-from makoredis.base.levels import ARCHIVE, CHANGE_FEED, HOLD_USERS, LEVEL_MAX, RESTORE, STANDBY
+from makoredis.base.levels import LEVEL_MAX
 from makoredis.base.record import Wire, changed, field, record, wire_decoder, wire_encode
 from makoredis.cluster.directory.shard_set import METADATA, ShardSet
 from makoredis.cluster.net.messages import Advance, Holds
@@ -75,11 +75,11 @@ class HoldRequest(Wire):
     hold: Hold | None
     """None leaves the holds as they are."""
     id: str = ""
-    """Of the archive. An archiver of level 2 sends none."""
+    """Of the archive."""
     closes_logs: bool = True
     wants_facts: bool = False
     level_max: int = 0
-    """The highest feature level that the tool supports. Versions 0.2.0 and 0.3.0 send none."""
+    """The highest feature level that the tool supports."""
     keeps_user: bool = False
     """Whether the hold stays its present user's. A new one then belongs to no user, so any may take it over."""
 
@@ -99,7 +99,7 @@ class Description(Wire):
     """The number of the last recovery from a lost majority, which may have dropped committed entries."""
     backup_wanted_ts: int = 0
     """When this node was last asked for a full backup of the archive."""
-    level: int = ARCHIVE
+    level: int = 0
     """The active feature level."""
     clock_ts: int = 0
     """No transaction that this node has executed or logged is later."""
@@ -109,7 +109,7 @@ class Description(Wire):
     ahead_ts: int = 0
     """The last `committed_ts` that was far ahead of the wall clock. An archiver may have been away at that time."""
     committed_ts: int | None = None
-    """The highest timestamp that this node knows to be in a committed log. Version 0.7.0 and earlier send none."""
+    """The highest timestamp that this node knows to be in a committed log."""
 
 
 class ReadRequest(Wire):
@@ -147,7 +147,6 @@ class _Reader:
     kind: str
     name: str
     level_max: int
-    host: str
 
 
 _decode_hold: Callable[[bytes], HoldRequest] = wire_decoder(HoldRequest)
@@ -263,7 +262,6 @@ class Archives:
 
     def command(self, session: Session, action: bytes, argument: bytes) -> Reply:
         """MAKO ARCHIVE. Without it a node has no holds, so it writes nothing new. Raises: ClientError."""
-        self._node.levels.require(ARCHIVE, "MAKO ARCHIVE")
         try:
             if action == b"HOLD":
                 request = _decode_hold(argument)
@@ -271,14 +269,13 @@ class Archives:
                 if request.hold is None:
                     self._described_levels[session.id] = request.level_max
                 else:
-                    level_max = request.level_max or (CHANGE_FEED if request.id else ARCHIVE)
                     kind = "consumer" if request.hold.is_consumer else "archiver"
-                    self._note_reader(session, _Reader(kind, request.location, level_max, _host_of(session)))
+                    self._note_reader(session, _Reader(kind, request.location, request.level_max))
                 return _in_parts(description)
             if action == b"READ":
                 entries = self._read(_decode_read(argument))
                 if session.id not in self._readers:
-                    self._note_reader(session, _Reader("consumer", "", LEVEL_MAX, ""))
+                    self._note_reader(session, _Reader("consumer", "", LEVEL_MAX))
                 return _in_parts(entries)
             if action == b"FORGET":
                 self._check_may_retire(session, argument.decode())
@@ -310,14 +307,8 @@ class Archives:
             raise ClientError(f"NOPERM {action} also needs the permission +mako|remove")
 
     def check_backup_reader(self, session: Session) -> None:
-        """Refuses a backup to an archiver or a consumer that could not read it, and would retry. Raises: ClientError.
-
-        Up to 0.4.0, a tool names its level only on the connection of its hold, and NOPERM is what ends its retries.
-        """
+        """Refuses a backup to an archiver or a consumer that could not read it. Raises: ClientError."""
         level_max, active = self._described_levels.get(session.id, LEVEL_MAX), self._node.levels.active
-        if not level_max:
-            levels = [each.level_max for each in self._readers.values() if each.host == _host_of(session)]
-            level_max = min(STANDBY, max(levels, default=STANDBY))
         if level_max < active:
             levels_text = f"supports feature levels up to {level_max}, and the cluster is at {active}"
             raise ClientError(f"NOPERM this tool or library {levels_text}; upgrade it to {VERSION}")
@@ -370,17 +361,12 @@ class Archives:
         return max(shards.knowledge.highest_ts, shards.knowledge.logged_ts, *(each.complete_to for each in groups))
 
     def _place(self, session: Session, request: HoldRequest, hold: Hold) -> None:
-        holds = self._retention.holds
-        if hold.is_consumer:
-            self._node.levels.require(CHANGE_FEED, "the change feed")
-            name, hold = request.id, changed(hold, location=request.location)
-        elif request.id and self._node.levels.active >= RESTORE:
-            name, hold = request.id, changed(hold, location=request.location)
-            if name not in holds and request.location in holds:  # its name at the earlier level
-                self._check_may_replace(session, holds[request.location], hold)
-                self._retire(request.location)
-        else:
-            name, hold = request.location, changed(hold, location="", full_backup_ts=0)
+        holds, name, hold = self._retention.holds, request.id, changed(hold, location=request.location)
+        if not name:
+            raise ClientError(f"NOPERM this archiver names no archive; upgrade it to {VERSION}")
+        if not hold.is_consumer and name not in holds and request.location in holds:  # as 0.2.0 has stored it
+            self._check_may_replace(session, holds[request.location], hold)
+            self._retire(request.location)
         self._check_may_replace(session, holds.get(name), hold)
         if request.keeps_user:
             hold = changed(hold, user=holds[name].user if name in holds else b"")
@@ -414,7 +400,6 @@ class Archives:
 
     def _want_backup(self, name: str) -> list[Reply]:
         """Returns the request's timestamp, and the ids of the archives. Their next holds pick the request up."""
-        self._node.levels.require(RESTORE, "MAKO ARCHIVE BACKUP")
         holds, now_ts = self._retention.holds, self._clock_ts()
         named = [(id, hold) for id, hold in holds.items() if name in ("", id, hold.location)]
         ids = [id for id, hold in named if hold.location and not hold.is_consumer]
@@ -495,14 +480,9 @@ class Archives:
     # -- the other nodes
 
     def tell(self, peer: NodeId) -> None:
-        """Without an archive nothing is sent, so the feature level is active."""
+        """Sends the holds to a peer, if there are any."""
         if self._retention.holds or self._forgotten_us:
-            self._node.shards.send(peer, Holds(self._shared_holds(), self._forgotten_us))
-
-    def _shared_holds(self) -> dict[str, Hold]:
-        """Returns the holds as they are sent and stored."""
-        has_users = self._node.levels.active >= HOLD_USERS
-        return {name: hold if has_users else changed(hold, user=b"") for name, hold in self._retention.holds.items()}
+            self._node.shards.send(peer, Holds(dict(self._retention.holds), self._forgotten_us))
 
     def adopt(self, sender: NodeId, message: Holds) -> None:
         """Takes over what is newer than this node's. An old position only keeps more of the log."""
@@ -590,7 +570,7 @@ class Archives:
     # -- the file
 
     def _state(self) -> _Saved:
-        return _Saved(self._shared_holds(), dict(self._retention.orphans), self._forgotten_us)
+        return _Saved(dict(self._retention.holds), dict(self._retention.orphans), self._forgotten_us)
 
     def _save(self, state: _Saved, now: float) -> None:
         self._saved, self._save_due = state, now + SAVE_SECONDS
@@ -613,10 +593,6 @@ class Archives:
         groups = self._node.shards.groups
         self._retention.holds, self._forgotten_us = saved.holds, saved.forgotten_us
         self._retention.orphans = {shard: log for shard, log in saved.orphans.items() if shard not in groups}
-
-
-def _host_of(session: Session) -> str:
-    return session.address.rpartition(":")[0]
 
 
 def _goes_on(log: KeptLog | None, after: int) -> bool:

@@ -5,7 +5,6 @@ from collections.abc import Callable, Iterator
 from typing import cast
 
 from makoredis.base.ids import Index
-from makoredis.base.levels import BLOCKS
 from makoredis.base.record import wire_encode
 from makoredis.cluster.state.backup import NUMBER, Covered, Frozen, Piece, ShardPart
 from makoredis.cluster.state.checkpointer import ShardCheckpointer
@@ -56,7 +55,7 @@ def _rows(keeper: ShardCheckpointer) -> Iterator[Row]:
     for db, database in space.used_by_number():
         first = 0
         while first <= POSITION_MAX:
-            found = blocks.cut(database, first, POSITION_MAX, keeper.store.identity.level >= BLOCKS)
+            found = blocks.cut(database, first, POSITION_MAX)
             if found.keys:
                 head = Head(first, found.last, len(found.keys), len(found.others))
                 yield block_row(db, head, 0, blocks.capture(database, found, {}).encode())

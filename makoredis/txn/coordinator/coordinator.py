@@ -30,7 +30,6 @@ from typing import Any, Final
 from makoredis.base.marks import rare_branch
 from makoredis.base.record import wire_encode
 from makoredis.data.effects import Effect
-from makoredis.txn.coordinator import level2
 from makoredis.txn.coordinator.attempt import Attempt, Combine, Conclude, Finished, Phase, Plan, Verdict
 from makoredis.txn.coordinator.liveness import Liveness
 from makoredis.txn.coordinator.timeouts import (
@@ -81,8 +80,6 @@ class Coordinator:
         self.liveness = Liveness()
         self.ways = Ways()
         self.now_us = 0
-        self.confirms_results = True
-        """Kept by the driver: whether the cluster's feature level allows that (`Prepare`)."""
         self.are_shards_near = False
         """Kept by the driver: whether watermarks come from the leaders sooner than from this node's replicas."""
         self.begun = 0
@@ -141,7 +138,7 @@ class Coordinator:
         """Starts a transaction. `Finished` with this ticket follows, in bounded time.
 
         Args:
-            is_independent: see `Prepare`. Its parts have `names`, and it needs `Ways.agrees_on_order`.
+            is_independent: see `Prepare`. Its parts have `names`.
             is_tentative: whether it is declined if the first attempt fails, for whatever reason, or would wait for a
                 silent shard or a long-held lock: it is that of several clients, and only some may have to.
             replaces: the attempt whose `combine` is running (`combined`), and will decline it; see `Prepare`.
@@ -160,7 +157,7 @@ class Coordinator:
         plan.is_independent, plan.is_tentative, plan.is_mixed = is_independent, is_tentative, is_mixed
         plan.uses_time, plan.author = uses_time, author
         plan.set_version = self.knowledge.set_version if set_version is None else set_version
-        plan.wants_exposed, plan.avoids_exposed = wants_exposed and self.confirms_results, avoids_exposed
+        plan.wants_exposed, plan.avoids_exposed = wants_exposed, avoids_exposed
         self.timeouts.set_limits(plan, since_us or self.now_us, result_bytes, combine_us)
         if is_independent and not is_read_only:
             plan.session = self._take_session()
@@ -312,8 +309,7 @@ class Coordinator:
         attempt.epochs = [(shard, self._epoch_of(shard)) for shard in sorted(plan.parts)]
         has_all_shards = len(plan.parts) >= len(self.knowledge.shards)
         attempt.is_wide = plan.session > 0 and has_all_shards and self.are_shards_near
-        is_queued = level2.waits_in_shard_order(attempt) or len(blocked) > 0
-        attempt.enter(Phase.PREPARING, self.now_us, self.timeouts.phase_us(plan, is_queued=is_queued))
+        attempt.enter(Phase.PREPARING, self.now_us, self.timeouts.phase_us(plan, is_queued=len(blocked) > 0))
         self._send_prepares(attempt)
 
     def _epoch_of(self, shard: int) -> int:
@@ -368,7 +364,7 @@ class Coordinator:
         self._note_sent(attempt)
         missing = attempt.missing()
         first = [shard for shard in missing if shard in attempt.asked_first]
-        for shard in first or level2.next_to_prepare(attempt, missing):
+        for shard in first or missing:
             self._send_prepare(attempt, shard)
 
     def _send_prepare(self, attempt: Attempt, shard: int) -> None:
@@ -383,7 +379,7 @@ class Coordinator:
             attempt.started_ts,
             plan.parts[shard],
             plan.is_read_only,
-            level2.waits_in_shard_order(attempt) or attempt.may_wait_at(shard),
+            attempt.may_wait_at(shard),
             plan.patience_us,
             attempt.replaces,
             int(attempt.has_answered(shard)),
@@ -394,7 +390,7 @@ class Coordinator:
             plan.is_independent,
             attempt.is_wide,
             plan.session,
-            self.confirms_results,
+            True,
             plan.wants_exposed,
         )
 
@@ -509,8 +505,7 @@ class Coordinator:
         """The first response of a shard to an attempt that is preparing."""
         if not attempt.plan.conflict_count and shard not in attempt.withheld and attempt.way is not Way.LEND:
             self.liveness.note_response(shard, self.now_us - attempt.started_ts)
-        is_next = level2.waits_in_shard_order(attempt) or shard in attempt.asked_first
-        if is_next and len(attempt.missing()) > 0:
+        if shard in attempt.asked_first and len(attempt.missing()) > 0:
             self._send_prepares(attempt)
 
     def _queue_everywhere(self, attempt: Attempt) -> None:
@@ -656,7 +651,7 @@ class Coordinator:
     def _has_to_await(self, attempt: Attempt) -> bool:
         """Whether a reader keeps its locks until what it saw is final. It has no record, so later writers of its other
         keys would not wait for that (`PendingList.readers`)."""
-        if not attempt.plan.is_read_only or not level2.may_await(attempt):
+        if not attempt.plan.is_read_only:
             return False
         return any(row[0] != vote.shard for vote in attempt.votes.values() for row in vote.vector)
 

@@ -11,16 +11,12 @@ class Ways:
     """What one coordinator has learned of the short ways' chances."""
 
     def __init__(self) -> None:
-        self.agrees_on_order = True
-        """Kept by the driver: whether the cluster's feature level allows that (`level2`)."""
         self.is_contended = False
         """Whether the last transaction that locks has met another one. Then the next does not try."""
 
     def first(self, plan: Plan, replaced: Attempt | None, global_ts: int) -> Attempt:
         """A transaction's first attempt. It may take over the locks of another transaction's."""
         attempt = self.next(plan)
-        if not self.agrees_on_order:
-            return attempt
         if replaced is not None:
             attempt.way, attempt.known_ts = Way.TRY, replaced.ts or replaced.known_ts
         elif plan.uses_time or (plan.is_independent and not plan.is_read_only):
@@ -34,9 +30,7 @@ class Ways:
 
     def next(self, plan: Plan) -> Attempt:
         """Any later one, and each of a loan."""
-        if plan.home is not None:
-            return Attempt(plan, Way.LEND)
-        return Attempt(plan, Way.QUEUE if self.agrees_on_order else Way.SHARD_ORDER)
+        return Attempt(plan, Way.QUEUE if plan.home is None else Way.LEND)
 
 
 def _may_read(plan: Plan, global_ts: int) -> bool:

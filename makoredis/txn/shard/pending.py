@@ -83,8 +83,6 @@ class PendingList:
         self.items: list[PendingTransaction] = []
         self.writers: dict[tuple[int, bytes], PendingTransaction] = {}
         self.readers: dict[tuple[int, bytes], list[PendingTransaction]] = {}
-        self.logs_reads = False
-        """Whether records say what they have read: from the first transaction with an agreed order on."""
         self.barrier: PendingTransaction | None = None
         """The last that changed the shard as a whole."""
         self.handovers: list[PendingTransaction] = []

@@ -59,8 +59,6 @@ def _replay(participant: Participant, logged: LoggedTransaction) -> None:
     participant.clock.observe(record.ts)
     item = PendingTransaction(record, vector_of_record(record), logged.index)
     cross = record.cross
-    if cross is not None and cross.reads is not None:
-        participant.pending.logs_reads = True
     if cross is not None and cross.id is not None:  # somebody may ask about it
         participant.outcomes[cross.id] = item
     if not participant.knowledge.is_broken(item.vector):

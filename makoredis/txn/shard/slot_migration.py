@@ -64,7 +64,7 @@ class Leave(Wire, tag=1):
     target: int
     staged: Stamps = field(default_factory=list)
     is_packed: bool = False
-    """Whether small values go in the form that blocks have, which needs feature level 6."""
+    """Always sent as true, because 0.9.0 reads it."""
 
 
 class Arrive(Wire, tag=2):
@@ -100,6 +100,7 @@ class Describe(Wire, tag=5):
 
     shard: int
     has_notes: bool = False
+    """Always sent as true, because 0.9.0 reads it."""
 
 
 class Described(Wire):
@@ -128,14 +129,12 @@ def table_lock() -> KeyLock:
     return KeyLock(SLOT_TABLE_DB, SLOT_TABLE_KEY, True)
 
 
-def batch(
-    source: int, target: int, first: int, last: int, copies: Iterable[Copy] = (), *, is_packed: bool = False
-) -> dict[int, Part]:
+def batch(source: int, target: int, first: int, last: int, copies: Iterable[Copy] = ()) -> dict[int, Part]:
     """What two shards have to do for a run to go from one to the other."""
     locks = [table_lock(), KeyLock(0, None, True, first, last)]
     staged = [(copy.name, copy.stamp) for copy in copies]
     return {
-        source: Part(HANDOVER + wire_encode(Leave(source, first, last, target, staged, is_packed)), locks),
+        source: Part(HANDOVER + wire_encode(Leave(source, first, last, target, staged, True)), locks),
         target: Part(HANDOVER + wire_encode(Arrive(staged)), locks + _staged_locks(name for name, _ in staged)),
     }
 
@@ -172,10 +171,10 @@ def aim(shards: Iterable[int], goal: Goal | None) -> dict[int, Part]:
     return {shard: Part(HANDOVER + wire_encode(Aim(shard, goal)), [table_lock()]) for shard in shards}
 
 
-def describe(shards: Iterable[int], *, has_notes: bool) -> dict[int, Part]:
+def describe(shards: Iterable[int]) -> dict[int, Part]:
     """What all shards have to do to say at one moment whose slots are whose."""
     lock = KeyLock(SLOT_TABLE_DB, SLOT_TABLE_KEY, False)
-    return {shard: Part(HANDOVER + wire_encode(Describe(shard, has_notes)), [lock]) for shard in shards}
+    return {shard: Part(HANDOVER + wire_encode(Describe(shard, True)), [lock]) for shard in shards}
 
 
 def perform(access: Access, encoded: bytes) -> bytes:
@@ -236,7 +235,7 @@ def _leave(space: Keyspace, operation: Leave) -> Left:
     if [(copy.name, copy.stamp) for copy in copies] != operation.staged:
         return None
     by_name = {(copy.db, copy.key): copy for copy in copies}
-    left, others = _small_keys(space, first, last, is_packed=operation.is_packed and not copies)
+    left, others = _small_keys(space, first, last, is_packed=not copies)
     for db, key in others:
         database, copy = space.by_id[db], by_name.get((db, key))
         if copy is None and not paging.exceeds_memory(database.stored(key)):
@@ -322,7 +321,7 @@ def _describe(space: Keyspace, operation: Describe) -> Described:
     keys = space.key_count()
     if table is None:
         return Described(b"", keys, [])
-    notes = staging.outgoing(space).notes() if operation.has_notes and table.goals else []
+    notes = staging.outgoing(space).notes() if table.goals else []
     return Described(table.encode(), keys, [_left(space, shard, goal) for goal in table.goals], notes)
 
 

@@ -193,7 +193,7 @@ class ShardState:
             names: the keys that it has touched; needed only while others are bound, or have places.
         """
         vector = vector_of(seen, self.knowledge) if self.pending.has_bound else {}
-        cross = CrossShard(None, to_wire(vector), [], [], self.reads_of(names, access.effects)) if vector else None
+        cross = CrossShard(None, to_wire(vector), [], [], only_read(names, access.effects)) if vector else None
         due = self.order.due
         if ts:
             self.clock.observe(ts)
@@ -230,14 +230,10 @@ class ShardState:
         if self.space.changes is not None:
             self.space.changes.note(effects)
 
-    def reads_of(self, names: list[Name], effects: list[Effect]) -> list[Name] | None:
-        """For the record of a transaction that depends on other shards."""
-        return only_read(names, effects) if self.pending.logs_reads else None
-
     def must_log(self, names: list[Name], seen: list[PendingTransaction]) -> bool:
         """Whether a read gets a record. If it shows a transaction that may lack its place on another shard, the next
         writers of its other keys have to wait for that one too (`PendingList.readers`)."""
-        is_needed = self.pending.logs_reads and has_bound(seen) and len(set(names)) > 1
+        is_needed = has_bound(seen) and len(set(names)) > 1
         if is_needed:
             rare_branch("order: a read of several keys is logged")
         return is_needed
@@ -347,9 +343,9 @@ class ShardState:
         """Whether this leader has never said no to an attempt."""
         return id not in self.refused and started_ts > self.refused.floors.get(id[0], 0)
 
-    def refuse(self, prepare: Prepare, reason: Refusal, moved: bytes = b"", blocked: Iterable[KeyLock] = ()) -> None:
+    def refuse(self, prepare: Prepare, reason: Refusal, moved: bytes = b"") -> None:
         """Says no to a coordinator."""
-        self.send(prepare.coordinator, Refused(prepare.id, self.shard, self.epoch, reason, moved, list(blocked)))
+        self.send(prepare.coordinator, Refused(prepare.id, self.shard, self.epoch, reason, moved))
 
     def give_up(self, transaction: Undecided, reason: Refusal, moved: bytes = b"") -> None:
         """Says no to a transaction that has no promise of this shard, and aborts it."""

@@ -10,7 +10,6 @@ from functools import partial
 from typing import Final
 
 from makoredis.base.ids import ShardId
-from makoredis.base.levels import AGREED_ORDER, CHAINED_TRIES
 from makoredis.server.execute.operations import AWAIT_TRIES
 from makoredis.server.lookup.keys import Name
 from makoredis.server.lookup.reach import BLOCKING
@@ -73,16 +72,15 @@ def awaits_tries(requests: Requests, session: Session) -> bool:
 
     Only a move that was itself woken does that, because its pusher's next command waits for its end.
     """
-    request, levels, job = session.request, requests.node.levels, session.wait.job
+    request, job = session.request, session.wait.job
     names = request.own_notes().awaited
     if not names or (request.routes[0].kind == BLOCKING and request.routes[0].name not in _MOVES):
         return False  # a pop wakes nobody
-    if job is not None and job.has_waited() and levels.active >= CHAINED_TRIES:
+    if job is not None and job.has_waited():
         # A client that was woken earlier may be waiting for this one.
         _ask(requests, session, names, session.seen_ts, partial(requests.end, session), follows_commit=True)
         return True
-    if levels.active >= AGREED_ORDER or all(each.level_max >= AGREED_ORDER for each in levels.programs().values()):
-        session.follow_reply(_Hold(requests, session, list(names)).begin)
+    session.follow_reply(_Hold(requests, session, list(names)).begin)
     return False
 
 

@@ -3,7 +3,6 @@
 * `two_phase` has the table of (stage, message)
 * `inquiry` decides without the coordinator
 * `home` decides a transaction on keys that other shards are `lending`
-* `level2` has what only a cluster at feature level 2 needs
 * `ordering` proposes timestamps, and runs independent transactions; it leaves their `results` to be sent
 * `voting` locks, votes and commits
 * `undecided` is the state per transaction, which `makoredis.txn.shard.state` holds

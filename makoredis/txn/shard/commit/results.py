@@ -23,7 +23,7 @@ class ResultSender:
     def of_run(self, prepare: Prepare, results: bytes, ts: int) -> Results:
         """Those of a transaction that has just run. `hand_over` has to follow."""
         is_excess = len(results) > len(prepare.part.operation) + LOGGED_EXCESS_BYTES
-        is_unlogged = is_excess and prepare.session > 0 and prepare.confirms_results
+        is_unlogged = is_excess and prepare.session > 0
         message = Committed(prepare.id, self.state.shard, results, is_unlogged)
         return Results(prepare.coordinator, message, ts, len(results), prepare.session)
 

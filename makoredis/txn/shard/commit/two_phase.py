@@ -22,7 +22,6 @@ from makoredis.txn.messages import (
     ShardMessage,
     Way,
 )
-from makoredis.txn.shard.commit import level2
 from makoredis.txn.shard.commit.home import Home
 from makoredis.txn.shard.commit.inquiry import Inquiry
 from makoredis.txn.shard.commit.lending import Lending
@@ -107,10 +106,6 @@ class TwoPhaseCommit:
             return  # a late copy: what is committed must not be prepared, and committed, once more
         elif message.way != Way.READ or not self.voting.read(message):
             transaction = state.prepared[id] = Undecided(message, state.deadline_us(message))
-            if message.way == Way.SHARD_ORDER:
-                level2.prepare(self.voting, transaction)
-                return
-            state.pending.logs_reads = True
             if message.way == Way.LEND:
                 self.lending.lend(transaction)
             elif message.way != Way.TRY or not self.voting.try_to_vote(transaction):

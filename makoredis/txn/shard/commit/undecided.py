@@ -22,11 +22,11 @@ REFUSED_MAX = 100_000
 class Stage(IntEnum):
     """How far a transaction has got on one shard. A frozen one takes a commit only from another participant.
 
-        WAITING ──▶ PROPOSED ──Lock──▶ PLACED ──at its place──▶ VOTED ──Commit──▶ a record
-           ▲         │  └────Commit──▶ DECIDED ──at its place──▶ a record
-           │         └──an inquiry──▶ FROZEN_PROPOSAL ──Answer──▶ DECIDED
-           └── a VOTED try, when another shard has queued the transaction
-        VOTED ──an inquiry──▶ FROZEN_VOTE ──Answer──▶ a record
+    WAITING ──▶ PROPOSED ──Lock──▶ PLACED ──at its place──▶ VOTED ──Commit──▶ a record
+       ▲         │  └────Commit──▶ DECIDED ──at its place──▶ a record
+       │         └──an inquiry──▶ FROZEN_PROPOSAL ──Answer──▶ DECIDED
+       └── a VOTED try, when another shard has queued the transaction
+    VOTED ──an inquiry──▶ FROZEN_VOTE ──Answer──▶ a record
     """
 
     ABSENT = 0
@@ -102,7 +102,7 @@ class Undecided:
 
     def is_ordered(self) -> bool:
         """Whether it takes a place if it cannot vote at once."""
-        return self.prepare.way != Way.SHARD_ORDER and self.prepare.way != Way.LEND
+        return self.prepare.way != Way.LEND
 
     def new_place(self, when_due: Callable[[], None]) -> Place:
         prepare = self.prepare
