@@ -16,7 +16,6 @@ from typing import Any
 import redis
 import yaml
 
-from makoredis.base.levels import VERIFY
 from tests.cluster.proxy import Proxy
 from tests.forked_process import ForkedProcess, pause, start_forked
 from tools.ports import free_ports
@@ -340,10 +339,10 @@ class Cluster:
         return contents[0]
 
     def verify(self) -> None:
-        """Checks that the running replicas agree, in memory and on disk, if the feature level can compare them."""
+        """Checks that the running replicas agree, in memory and on disk. Releases before 0.5.0 cannot."""
         with self.running()[0].client(protocol=3, decode_responses=True) as client:
             status = client.execute_command("MAKO", "STATUS")
-            for shard in status["shards"] if status.get("feature_level", 0) >= VERIFY else ():
+            for shard in status["shards"] if status.get("feature_level", 0) >= 5 else ():
                 words = ("MAKO", "VERIFY", shard["id"], time.monotonic_ns(), "STORED")
                 wait_for(lambda words=words: client.execute_command(*words)["is_done"], "a comparison ends", 120)
                 report = client.execute_command(*words)

@@ -2,12 +2,13 @@
 
 from random import Random
 
-from makoredis.commands.levels import COMMAND_LEVELS
 from makoredis.commands.table import TABLE, documents
 from tests.compat.test_random_documented import START, Maker
 from tests.swarm.model import name_of
 
 GROUPS = ("generic", "string", "list", "hash", "set", "sorted_set", "stream", "bitmap", "hyperloglog", "geo")
+BY_HAND = ("INCREX", "XCFGSET", "XIDMPRECORD", "XNACK", "MAKO.LOAD")
+"""These commands are drawn only from `commands.txt`."""
 LEFT_OUT = ("RAND", "SPOP", "SCAN", "EXPIRE", "SETEX", "TTL", "CLAIM", "SORT", "LEX", "OBJECT", "RESTORE", "MIGRATE")
 """The result of a command with one of these in its name may depend on chance, the time, or a value's encoding."""
 LEFT_OUT_WORDS = {b"EX", b"PX", b"EXAT", b"PXAT", b"BLOCK", b"IDLE", b"~", b"BYLEX", b"DB", b"MOVE", b"PFDEBUG"}
@@ -26,7 +27,7 @@ def _encoded(documented):
 COMMANDS = [
     (name, row.group.replace("_", "-"), _encoded(documents()[name].get("arguments", [])))
     for name, row in sorted(TABLE.items())
-    if row.group in GROUPS and row.key_specs and name in documents() and name not in COMMAND_LEVELS
+    if row.group in GROUPS and row.key_specs and name in documents() and name not in BY_HAND
     if "blocking" not in row.flags or row.group == "stream"
     if not any(part in name for part in LEFT_OUT)
 ]

@@ -193,7 +193,7 @@ class ShardState:
             names: the keys that it has touched; needed only while others are bound, or have places.
         """
         vector = vector_of(seen, self.knowledge) if self.pending.has_bound else {}
-        cross = CrossShard(None, to_wire(vector), [], [], only_read(names, access.effects)) if vector else None
+        cross = CrossShard(None, to_wire(vector), [], [], self.reads_of(names, access.effects)) if vector else None
         due = self.order.due
         if ts:
             self.clock.observe(ts)
@@ -229,6 +229,10 @@ class ShardState:
             self.awaited.note(effects)
         if self.space.changes is not None:
             self.space.changes.note(effects)
+
+    def reads_of(self, names: list[Name], effects: list[Effect]) -> list[Name]:
+        """For the record of a transaction that depends on other shards."""
+        return only_read(names, effects)
 
     def must_log(self, names: list[Name], seen: list[PendingTransaction]) -> bool:
         """Whether a read gets a record. If it shows a transaction that may lack its place on another shard, the next

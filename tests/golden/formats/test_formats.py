@@ -2,7 +2,7 @@
 
 `level1.txt` has all forms of the first level, and each later file those that its level adds or extends. ACCEPT_GOLDEN=1
 rewrites the file of the highest level, unless that is released or an earlier form would change. Where only a name or a
-module has changed, edit the files by hand.
+module has changed, edit the files by hand. Do the same to drop a message that the previous release never sends.
 """
 
 import os

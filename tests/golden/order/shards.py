@@ -42,11 +42,10 @@ class Story:
         self.leaders[int(shard)].wall_ahead_us = int(micros)
 
     def _begin(self, number, kind, *keys):
-        """`independent`; `locking`, which may try; `queued`, which does not; or `level-2`."""
+        """`independent`; `locking`, which may try; or `queued`, which does not."""
         node, parts = int(number), _parts(number, keys)
         coordinator = self.coordinators[node] = Coordinator(node, node, self.knowledge)
         coordinator.now_us, coordinator.ways.is_contended = self.now_us, kind == "queued"
-        coordinator.ways.agrees_on_order = kind != "level-2"
         if kind == "independent":
             parts = {shard: independent(part) for shard, part in parts.items()}
         is_read_only = not any(key.startswith("+") for key in keys)

@@ -4,14 +4,12 @@ from contextlib import suppress
 from functools import partial
 
 from makoredis.base.errors import ClientError
-from makoredis.base.levels import VERIFY
 from tests.sim.cluster.world import MS
 
 
 def start_where_led(process, name, found=None):
     """Has a node compare the shards that it leads, or look how far that is. `found` gets the comparisons by shard."""
-    if process.node.levels.active >= VERIFY:
-        process.deliver(partial(_request, process.node, name, {} if found is None else found))
+    process.deliver(partial(_request, process.node, name, {} if found is None else found))
 
 
 def _request(node, name, found):
@@ -34,9 +32,8 @@ def compare(world, name=b"end"):
 
 def check(world):
     """Every replica has to take part, and all have to agree in memory and on disk."""
-    if all(process.node.levels.active >= VERIFY for process in world.up()):
-        for shard, comparison in compare(world).items():
-            assert not comparison.differences, f"the replicas differ in shard {shard}: {comparison.differences}"
-            assert not comparison.damaged, f"all replicas of shard {shard} have marked {comparison.damaged}"
-            left_out = {node: reason for node, reason in comparison.left_out.items() if node not in world.dead}
-            assert not left_out, f"shard {shard} was not compared on {left_out}"
+    for shard, comparison in compare(world).items():
+        assert not comparison.differences, f"the replicas differ in shard {shard}: {comparison.differences}"
+        assert not comparison.damaged, f"all replicas of shard {shard} have marked {comparison.damaged}"
+        left_out = {node: reason for node, reason in comparison.left_out.items() if node not in world.dead}
+        assert not left_out, f"shard {shard} was not compared on {left_out}"

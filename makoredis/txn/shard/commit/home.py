@@ -12,7 +12,7 @@ from makoredis.txn.dedup.records import JointAnswers
 from makoredis.txn.entries import CrossShard, TransactionRecord
 from makoredis.txn.messages import Commit, Prepared, TransactionId
 from makoredis.txn.shard.locks import Name
-from makoredis.txn.shard.pending import PendingTransaction, only_read, vector_of
+from makoredis.txn.shard.pending import PendingTransaction, vector_of
 from makoredis.txn.shard.state import ShardState
 from makoredis.txn.watermark.vectors import Vector, from_wire, join_into, to_wire
 
@@ -64,7 +64,7 @@ class Home:
         dependencies, own = to_wire(vector), run.effects.get(state.shard, [])
         lent = [(shard, run.effects.get(shard, [])) for shard in sorted(votes)]
         decision = Commit(id, node, state.epoch, ts, dependencies, lent)
-        cross = CrossShard(id if votes else None, dependencies, [(state.shard, [])], [], only_read(run.names, own))
+        cross = CrossShard(id if votes else None, dependencies, [(state.shard, [])], [], state.reads_of(run.names, own))
         record = TransactionRecord(ts, own, None, run.notices, [], cross, run.answers[0] if run.answers else None)
         item = state.append(PendingTransaction(record, vector))
         state.note_used(run.names, [])

@@ -19,7 +19,7 @@ from makoredis.txn.shard.commit.results import ResultSender
 from makoredis.txn.shard.commit.undecided import INQUIRIES_MAX, Stage, Undecided, only_reads
 from makoredis.txn.shard.commit.voting import Voting
 from makoredis.txn.shard.order import Place, key_names
-from makoredis.txn.shard.pending import PendingTransaction, only_read, vector_of
+from makoredis.txn.shard.pending import PendingTransaction, vector_of
 from makoredis.txn.shard.state import ShardState
 from makoredis.txn.watermark.vectors import WireVector, from_wire, to_wire
 
@@ -246,7 +246,7 @@ class Ordering:
             return
         kept = self.results.of_run(prepare, results, place.ts)
         logged = (prepare.session, results) if prepare.session and not kept.is_long else None
-        reads = only_read(place.names, access.effects)
+        reads = state.reads_of(place.names, access.effects)
         cross = CrossShard(prepare.id, transaction.dependencies, [], [], reads, logged)
         record = TransactionRecord(place.ts, access.effects, None, access.notices, [], cross)
         state.outcomes[prepare.id] = state.append(PendingTransaction(record, transaction.vector), access.undo)

@@ -13,7 +13,7 @@ from makoredis.txn.messages import Answer, Commit, Committed, Prepare, Prepared,
 from makoredis.txn.shard.commit.undecided import Stage, Undecided, only_reads
 from makoredis.txn.shard.locks import Name
 from makoredis.txn.shard.order import Place
-from makoredis.txn.shard.pending import PendingTransaction, has_bound, latest_ts, only_read, vector_of
+from makoredis.txn.shard.pending import PendingTransaction, has_bound, latest_ts, vector_of
 from makoredis.txn.shard.state import ShardState
 from makoredis.txn.timing import sending_us
 from makoredis.txn.watermark.vectors import from_wire, join_into, to_wire
@@ -245,7 +245,7 @@ class Voting:
         by_shard = dict(decision.effects)
         effects = by_shard.get(state.shard, []) if by_shard else transaction.effects
         notices = (decision.notices if state.shard == min(by_shard) else []) if by_shard else transaction.notices
-        reads = only_read(transaction.names(), effects)
+        reads = state.reads_of(transaction.names(), effects)
         cross = CrossShard(id, decision.vector, [(state.shard, [])] if by_shard else [], [], reads)
         if by_shard:
             state.decisions[id] = decision
