@@ -5,7 +5,6 @@ something), or with MAKOREDIS_PLAIN=1, all modules run as they are, and more slo
 With MAKOREDIS_REQUIRE_COMPILED=1, as in CI and the Dockerfile, the build fails instead.
 
 mypyc translates all hot modules at every build. The C compiler sees only what has changed (docs/adr/0133).
-Cython translates one more module, the accelerator of scripts, which is optional too (docs/adr/0153).
 """
 
 import gc
@@ -77,7 +76,6 @@ FULLY_OPTIMISED = (
     "resp makoredis/base makoredis/data/values makoredis/server makoredis/server/execute makoredis/server/request"
 )
 """The groups that earn -O2, with the most instructions per line of C. The others get -O1, in about half the time."""
-ACCELERATOR = "makoredis.commands.lua.accelerator"
 GENERATED = Path("build/c")
 CACHE = Path("build/objects")
 WARNINGS = ("-Wno-all", "-Wno-unknown-attributes", "-Werror=implicit-function-declaration")
@@ -184,16 +182,7 @@ def extensions() -> list[Extension]:
     except SystemExit as error:  # how mypyc reports errors
         fall_back(f"mypyc failed ({error})")
         return []
-    return found + accelerator()
-
-
-def accelerator() -> list[Extension]:
-    """Returns the extension that accelerates scripts, or nothing if Cython fails or is missing."""
-    source, target = ACCELERATOR.replace(".", "/") + ".pyx", GENERATED / "accelerator.c"
-    if subprocess.run([sys.executable, "-m", "cython", source, "-o", target]).returncode != 0:
-        fall_back("Cython failed", "scripts run without their accelerator")
-        return []
-    return [Extension(ACCELERATOR, [str(target)], extra_compile_args=["-g0"])]
+    return found
 
 
 class Build(build):
@@ -261,7 +250,7 @@ class BuildExtensions(build_ext):
             headers = [Path(each).read_text(encoding="utf-8") for each in extension.depends if "__native" in each]
         elif is_shim(extension):
             command = self._command(extension, "-O0", f"-I{precompiled}")
-        else:  # mypyc's runtime, or the accelerator
+        else:  # mypyc's runtime
             command = self._command(extension, "-O2")
         # In an isolated build the headers of mypyc and Python have a new path each time, so their versions stand in.
         flags = [word for word in command if not word.startswith("-I")]
@@ -289,7 +278,7 @@ class BuildExtensions(build_ext):
 
 
 def is_shim(extension: Extension) -> bool:
-    return len(extension.sources) == 1 and extension.name != ACCELERATOR
+    return len(extension.sources) == 1
 
 
 def produce(target: Path, command: list[str], code: str = "") -> None:

@@ -2,11 +2,7 @@
 
 import pytest
 
-from tests.accelerator import both_ways  # noqa: F401
 from tests.compat.harness import Differential, unchecked
-from tests.differential_cluster import NODES, SHARDS
-
-pytestmark = [pytest.mark.usefixtures("both_ways")] if SHARDS == NODES == 1 else []
 
 LIBRARY = b"""#!lua name=mylib
 local calls = 0

@@ -12,12 +12,8 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from tests.accelerator import both_ways  # noqa: F401
 from tests.compat.harness import Differential
 from tests.compat.versions import can_run
-from tests.differential_cluster import NODES, SHARDS
-
-pytestmark = [pytest.mark.usefixtures("both_ways")] if SHARDS == NODES == 1 else []
 
 SCRIPTS = (Path(__file__).parent.parent / "data" / "scripts.lua.txt").read_text().split("\n%%\n")[1:]
 

@@ -4,7 +4,6 @@ import socket
 import time
 from collections.abc import Iterator
 from contextlib import suppress
-from functools import partial
 
 import pytest
 import redis
@@ -12,8 +11,6 @@ import redis
 from makoredis.data.rdb.payload import dump_libraries
 from tests.busy_script import busy_loop
 from tests.conftest import ServerFactory
-from tests.differential_cluster import NODES, SHARDS
-from tests.forked_process import MAKOREDIS, start_forked
 from tests.server_process import ServerProcess
 
 
@@ -25,23 +22,6 @@ ENDLESS = "while true do end"
 BUSY_SCRIPT = "BUSY Redis is busy running a script. You can only call SCRIPT KILL or SHUTDOWN NOSAVE."
 BUSY_FUNCTION = "BUSY Redis is busy running a script. You can only call FUNCTION KILL or SHUTDOWN NOSAVE."
 KILLED = "Script killed by user with SCRIPT KILL... script: "
-WITHOUT_SYMBOLS = "from makoredis.commands.lua import acceleration; acceleration.link = lambda module: False\n"
-
-
-@pytest.fixture(scope="module", params=["as built", "plain"] if SHARDS == NODES == 1 else ["as built"])
-def makoredis_server(makoredis_server, request, tmp_path_factory):
-    """The shared server, which has the accelerator in CI; then one whose lupa seems to lack the symbols for it."""
-    if request.param == "as built":
-        yield makoredis_server
-        return
-    with pytest.MonkeyPatch.context() as patch:
-        patch.setattr("tests.server_process.start_forked", partial(start_forked, program=WITHOUT_SYMBOLS + MAKOREDIS))
-        server = ServerProcess(tmp_path_factory.mktemp("plain")).start()
-    try:
-        assert client_of(server).info("server")["makoredis_scripts"] == "plain"
-        yield server
-    finally:
-        server.kill()
 
 
 @pytest.fixture

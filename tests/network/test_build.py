@@ -28,9 +28,9 @@ def output_of(*words: object, cwd: Path = ROOT, **variables: str) -> str:
     return done.stdout
 
 
-def build_of(server: ServerProcess, field: str = "makoredis_build") -> str:
+def build_of(server: ServerProcess) -> str:
     with redis.Redis(port=server.port) as client:
-        return client.info("server")[field]
+        return client.info("server")["makoredis_build"]
 
 
 @pytest.fixture
@@ -54,16 +54,15 @@ def test_info_and_version_say_whether_compiled_modules_are_loaded(makoredis_serv
     assert output_of(*server_command(), "--version").endswith(f", {expected}\n")
 
 
-def test_info_says_whether_the_accelerator_of_scripts_is_loaded(makoredis_server: ServerProcess) -> None:
-    is_loaded = "/lua/accelerator." in Path(f"/proc/{makoredis_server.pid}/maps").read_text()
-    assert build_of(makoredis_server, "makoredis_scripts") == ("accelerated" if is_loaded else "plain")
+def test_a_server_starts_without_numpy() -> None:
+    program = "import sys, makoredis.admin.start.serving; makoredis.commands.registry.load(); print(*sys.modules)"
+    assert "numpy" not in output_of(sys.executable, "-c", program).split()
 
 
 @pytest.mark.skipif(not os.environ.get(REQUIRE_COMPILED), reason=f"{REQUIRE_COMPILED} is not set, as it is in CI")
 def test_limits_and_faults_are_tested_on_the_compiled_build(makoredis_server: ServerProcess) -> None:
     """Tests start their servers in these two ways. CI has built the package in a clean environment."""
     assert build_of(makoredis_server) == "compiled"
-    assert build_of(makoredis_server, "makoredis_scripts") == "accelerated"
     assert output_of(*server_command(), "--version").endswith(", compiled\n")
 
 
@@ -103,8 +102,6 @@ def test_a_build_in_a_clean_environment_is_compiled_and_complete(sources: Path, 
     output_of(*pip, "install", *(sources / "dist").iterdir(), cwd=tmp_path)
 
     assert output_of(programs / "makoredis", "--version", cwd=tmp_path).endswith(", compiled\n")
-    probe = "from makoredis.commands.lua.acceleration import installed_accelerator as find; print(find() is not None)"
-    assert output_of(programs / "python", "-c", probe, cwd=tmp_path) == "True\n"
     for name in EXAMPLES:
         file = tmp_path / f"{name}.yml"
         file.write_text(output_of(programs / "makoredis", "example", name, cwd=tmp_path))

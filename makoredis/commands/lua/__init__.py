@@ -4,7 +4,6 @@ Reading order: `interpreter` (one Lua state, and what crosses its border) → `s
 (the environment of user code) → `crossing`, `tailcalls` → `scripts`, `function_libraries` → `run` (what a script may do
 to the keyspace) → `engine`. `seeded` repeats a script's random numbers. `cjson.lua`, `cmsgpack.lua`, `struct.lua` and
 `bit.lua` stand for the C libraries that redis-server links in.
-`accelerator.pyx` has optional C versions of the hottest Lua functions; `acceleration` finds it.
 
 What is left out: the debugger (SCRIPT DEBUG), and `redis.set_repl` has no effect, since effects are always replicated.
 """

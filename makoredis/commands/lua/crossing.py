@@ -61,7 +61,7 @@ CHUNK_BYTES: Final = 64 << 20
 
 _INT64_MIN: Final = -(2**63)
 _DIGITS: Final = tuple([b"%d" % number for number in range(1000)])
-_PLAIN: Final = frozenset((bytes, int))
+_FLAT_HEAD: Final[list[object]] = [0, FLAT]
 _NULLS: Final = (type(None), NullArray)
 _LINE_BREAKS_TO_SPACES: Final = bytes.maketrans(b"\r\n", b"  ")
 
@@ -103,14 +103,15 @@ def _flat(items: list[object], protocol: int) -> tuple[object, ...] | None:
     """An array of plain values as it crosses; None if it has others, or is too large."""
     if len(items) > CHUNK_TOKENS:
         return None
-    values: list[object] = [0, FLAT]
+    values = _FLAT_HEAD + items
     size = 0
-    for item in items:
-        if type(item) is bytes:
+    for at, item in enumerate(items):
+        if isinstance(item, bytes):
             size += len(item)
-        elif type(item) is not int and (item is not None or protocol != 2):
+        elif item is None and protocol == 2:
+            values[2 + at] = False
+        elif type(item) is not int:
             return None
-        values.append(False if item is None else item)
     return tuple(values) if size <= CHUNK_BYTES else None
 
 
@@ -251,15 +252,9 @@ def incoming(result: Any, kept: Sequence[Token]) -> Reply:
         return value
     if kind is int or kind is float:
         return integer(result)
-    tokens: Sequence[Token] = result
-    if tokens[1] == CHUNKED:
-        tokens = kept
-    if tokens[1] == ARRAY:
-        items = tokens[3:]
-        if _PLAIN.issuperset(map(type, items)):
-            return list(items)
-    elif tokens[1] == PASSED_ON:
-        return PassedOnError(tokens[2].partition(b"\0")[0])  # type: ignore[union-attr]
+    tokens: tuple[Any, ...] = tuple(kept) if result[1] == CHUNKED else result
+    if tokens[1] == PASSED_ON:
+        return PassedOnError(tokens[2].partition(b"\0")[0])
     return _Reader(tokens).read()
 
 
@@ -273,23 +268,23 @@ def integer(number: int | float) -> int:
 class _Reader:
     """Reads a reply from its tokens."""
 
-    def __init__(self, tokens: Sequence[Token]) -> None:
-        self._tokens = iter(tokens)
+    def __init__(self, tokens: tuple[Any, ...]) -> None:
+        self._tokens = tokens
+        self._at = 0
 
     def read(self) -> Reply:
-        token: Any = next(self._tokens)
-        kind = type(token)
-        if kind is bytes:
-            text: bytes = token
-            return text
-        if kind is bool:
+        token = self._next()
+        if isinstance(token, bytes):
+            return token
+        if isinstance(token, bool):
             return self._read_marked() if token else None
         return integer(token)
 
     def _read_marked(self) -> Reply:
-        kind = self._next()
+        kind: int = self._next()
         if kind == ARRAY:
-            return [self.read() for _ in range(self._next())]
+            count: int = self._next()
+            return [self.read() for _ in range(count)]
         if kind == MAP:
             return Map([(self.read(), self.read()) for _ in range(self._next())])
         if kind == SET:
@@ -303,7 +298,8 @@ class _Reader:
         return _text_reply(kind, self._next())
 
     def _next(self) -> Any:
-        return next(self._tokens)
+        self._at += 1
+        return self._tokens[self._at - 1]
 
 
 def _text_reply(kind: int, text: bytes) -> Reply:

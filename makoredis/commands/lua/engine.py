@@ -1,12 +1,10 @@
 """Scripts and functions of one keyspace on this node: the Lua state, what is compiled, and how a run is set up."""
 
-from collections.abc import Callable, Mapping, Sequence
-from types import ModuleType
+from collections.abc import Mapping, Sequence
 from typing import Any
 
 from makoredis.base.errors import ClientError, CountedError
 from makoredis.commands.counters import Counters
-from makoredis.commands.lua.acceleration import installed_accelerator
 from makoredis.commands.lua.crossing import PassedOnError
 from makoredis.commands.lua.function_libraries import Function, Library, LibraryTable
 from makoredis.commands.lua.interpreter import MEMORY_BYTES_MAX, REDIS_VERSION, Interpreter
@@ -16,7 +14,6 @@ from makoredis.data.access import Access
 from resp.replies import Error, Reply
 
 _WRITES_IN_READ_ONLY = ClientError("ERR Can not execute a script with write flag using *_ro command.")
-_find_accelerator: Callable[[], ModuleType | None] = installed_accelerator
 
 
 class ScriptEngine:
@@ -36,8 +33,7 @@ class ScriptEngine:
             redis_version: what `redis.REDIS_VERSION` is.
         """
         self.surroundings = surroundings
-        accelerator = _find_accelerator()
-        self.interpreter = Interpreter(memory_bytes_max, redis_version=redis_version, accelerator=accelerator)
+        self.interpreter = Interpreter(memory_bytes_max, redis_version=redis_version)
         self.scripts = ScriptCache(self.interpreter)
         self.libraries = LibraryTable(self.interpreter)
         self._last_host: ScriptRun | None = None
@@ -45,7 +41,6 @@ class ScriptEngine:
             counters or {},
             has_server=surroundings is not None,
             only_keys=None if surroundings is None else surroundings.only_keys(),
-            invoke=None if accelerator is None else accelerator.invoke,
         )
 
     def rename(self, renamed: Mapping[str, str]) -> None:

@@ -19,14 +19,12 @@ import struct
 from collections.abc import Callable, Iterator, Sequence
 from functools import cache
 from importlib.resources import files
-from types import ModuleType
 from typing import Any, Final, NoReturn, Protocol
 
 from lupa import lua51
 
 from makoredis.base.record import record
 from makoredis.commands.lua import crossing
-from makoredis.commands.lua.acceleration import ENTRY_POINT, path_of
 from makoredis.commands.lua.run import ScriptRun
 from makoredis.commands.lua.tailcalls import keep_all_frames, keep_library_frames
 from resp.replies import OK, Error, Reply
@@ -116,8 +114,6 @@ class _Bridge:
         """What Lua is about to fetch."""
         self.kept: list[crossing.Token] = []
         """What Lua gave in pieces: a result, or the arguments of a command."""
-        self.array: list[Reply] | None = None
-        """The result of the run, if the accelerator has built it."""
         self.position: bytes | None = None
         """The source and line at which the run was ended."""
         self.declare: Callable[[FunctionDeclaration], bytes | None] | None = None
@@ -149,17 +145,13 @@ class _Bridge:
     def call(self, *values: Any) -> Any:
         arguments: tuple[bytes, ...] | None = values
         for value in values:
-            if type(value) is not bytes:
+            if not isinstance(value, bytes):
                 arguments = _as_arguments(values)
                 if arguments is None:
                     return _NOT_TEXT
                 break
         if not arguments:
             return _NO_ARGUMENTS
-        return self.execute(arguments)
-
-    def execute(self, arguments: tuple[bytes, ...]) -> Any:
-        """Returns a command's reply as it crosses. It never raises, or the accelerator would repeat the command."""
         if self.host is None or self.failure is not None:
             return _ABORTED if self.failure else _NO_RUN
         run = self.run
@@ -234,9 +226,6 @@ class _Bridge:
             self.kept = []  # an error may have ended what was given before
         self.kept.extend(tokens)
 
-    def keep_array(self, array: list[Reply]) -> None:
-        self.array = array
-
     def register(self, handle: int, name: bytes, description: bytes | None, flags: bytes) -> bytes | None:
         assert self.declare is not None
         chosen = set(flags.split(b","))
@@ -252,7 +241,6 @@ class Interpreter:
         memory_bytes_max: int = MEMORY_BYTES_MAX,
         reserve_bytes: int = RESERVE_BYTES,
         redis_version: str = REDIS_VERSION,
-        accelerator: ModuleType | None = None,
     ) -> None:
         self._runtime = lua51.LuaRuntime(
             encoding=None,
@@ -264,9 +252,7 @@ class Interpreter:
         )
         self._memory_used: Callable[[], int] = self._runtime.get_memory_used
         self._bridge = _Bridge()
-        self._owner: object = None
-        """What the accelerator's functions borrow."""
-        core = self._boot(memory_bytes_max, redis_version, accelerator)
+        core = self._boot(memory_bytes_max, redis_version)
         self._run_script = core[b"run_script"]
         self._run_function = core[b"run_function"]
         self._compile_source = core[b"compile_source"]
@@ -278,7 +264,7 @@ class Interpreter:
         self._runtime.gccollect()
         self._memory_at_start = self._memory_used()
 
-    def _boot(self, memory_bytes_max: int, redis_version: str, accelerator: ModuleType | None) -> Any:
+    def _boot(self, memory_bytes_max: int, redis_version: str) -> Any:
         table = self._runtime.table_from
         major, minor, patch = [*map(int, re.findall("[0-9]+", redis_version)), 0, 0, 0][:3]
         core = table(
@@ -294,11 +280,6 @@ class Interpreter:
                 b"version_number": major << 16 | minor << 8 | patch,
             }
         )
-        if accelerator is not None:
-            bridge, kb_max = self._bridge, memory_bytes_max // 1024
-            self._owner = accelerator.Owner(bridge.execute, crossing.number_argument, bridge.keep_array, kb_max)
-            core[b"make_closure"] = self._runtime.globals()[b"package"][b"loadlib"](path_of(accelerator), ENTRY_POINT)
-            core[b"accelerator_owner"] = id(self._owner)
         load = self._runtime.globals()[b"loadstring"]
         for name in LIBRARY_CHUNKS:
             load(_library_code(name))(core)
@@ -381,9 +362,6 @@ class Interpreter:
         if kind is bytes or kind is Error:
             reply: Reply = result
             return reply
-        if result is True:
-            array, self._bridge.array = self._bridge.array, None
-            return array
         return crossing.incoming(result, self._bridge.kept)
 
     def _guarded(self, function: Any, values: tuple[Any, ...], host: Host) -> Any:
@@ -415,15 +393,13 @@ class Interpreter:
 
 def _as_arguments(values: tuple[Any, ...]) -> tuple[bytes, ...] | None:
     """Lua values as a command's arguments; None if one of them is neither a string nor a number."""
-    arguments = []
-    for value in values:
-        kind = type(value)
-        if kind is bytes:
-            arguments.append(value)
-        elif kind is int or kind is float:
-            arguments.append(crossing.number_argument(value))
-        else:
-            return None
+    arguments = list(values)
+    for at, value in enumerate(values):
+        if not isinstance(value, bytes):
+            kind = type(value)
+            if kind is not int and kind is not float:
+                return None
+            arguments[at] = crossing.number_argument(value)
     return tuple(arguments)
 
 

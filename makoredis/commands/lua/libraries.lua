@@ -5,14 +5,12 @@ local core = ...
 
 local error, floor, pairs, select = error, math.floor, pairs, select
 local argument_error, fail, check_int, check_string = core.argument_error, core.fail, core.check_int, core.check_string
-local accelerated = core.accelerated
 
 local table_library = {}
 for name, value in pairs(table) do
   table_library[name] = value
 end
-table_library.insert = accelerated("use_table", core.insert, table.insert)
-table_library.concat = accelerated("concat", table.concat, table.concat)
+table_library.insert = core.insert
 core.table_library = table_library
 
 local rep = string.rep
@@ -73,10 +71,6 @@ function string.gsub(...)
   return gsub(...)
 end
 
--- `gsub` keeps its Lua guard: a C guard would halve the depth to which its callbacks can nest.
-for name, original in pairs { find = find, match = match, gmatch = gmatch } do
-  string[name] = accelerated("match", string[name], original)
-end
 string.gfind = string.gmatch
 
 local STACK_MAX = 8000
@@ -103,8 +97,6 @@ function core.builtins.unpack(...)
   end
   return unpack(...)
 end
-
-core.builtins.unpack = accelerated("unpack", core.builtins.unpack, unpack)
 
 -- The state x is 48 bits, kept as two halves of 24, since a double holds products up to 53 bits exactly:
 -- x' = (0x5DEECE66D x + 11) mod 2^48.

@@ -13,8 +13,7 @@ local host_call, host_register = host.call, host.register
 local receive, receive_or_raise, check_memory = core.receive, core.receive_or_raise, core.check_memory
 local set_protocol, reset_cjson = core.set_protocol, core.reset_cjson
 local send_error, fetch_all, describe_error = core.send_error, core.fetch_all, core.describe_error
-local accelerated = core.accelerated
-local send = accelerated("send", core.send)
+local send = core.send
 
 -- Raises an error table, as the functions of the redis table do.
 local function raise(text)
@@ -94,9 +93,6 @@ function api.pcall(...)
   end
   return receive(host_call(...))
 end
-
-api.call = accelerated("call", api.call, receive_or_raise)
-api.pcall = accelerated("call", api.pcall, receive)
 
 function api.acl_check_cmd(...)
   check_memory()
@@ -267,8 +263,6 @@ local function gather(key_count, ...)
   end
   return keys, arguments
 end
-
-gather = accelerated("gather", gather)
 
 -- What one run chose does not hold for the next.
 local function reset()

@@ -3,7 +3,7 @@
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Mapping, Sequence
 from enum import Enum
-from typing import Final
+from typing import Any, Final
 
 from makoredis.base.clock import HybridClock
 from makoredis.base.errors import ClientError
@@ -20,8 +20,6 @@ _WRONG_ARITY: Final = ClientError("ERR Wrong number of args calling Redis comman
 _NOT_ALLOWED: Final = ClientError("ERR This Redis command is not allowed from script")
 _READ_ONLY: Final = ClientError("ERR Write commands are not allowed from read-only scripts.")
 _FLUSHES: Final = frozenset(("FLUSHALL", "FLUSHDB", "SWAPDB"))
-
-Invoke = Callable[[Callable[..., Reply], Access, tuple[bytes, ...]], Reply]
 
 
 class RunEnded(Exception):
@@ -135,24 +133,17 @@ class ScriptCommand:
     """A command as scripts see it, with all that does not depend on the run worked out before."""
 
     __slots__ = (
-        "arity", "changes", "counters", "denies_oom", "handler", "invoke", "is_container", "is_forbidden", "is_plain",
-        "is_write", "may_be_audited", "name", "only_key", "reads", "row", "skip",
+        "arity", "changes", "counters", "denies_oom", "handler", "is_container", "is_forbidden", "is_plain", "is_write",
+        "may_be_audited", "name", "only_key", "reads", "row", "skip",
     )  # fmt: skip
 
     def __init__(
-        self,
-        row: CommandRow,
-        handler: Callable[..., Reply] | None,
-        counters: Counters | None,
-        invoke: Invoke | None,
-        only_key: int,
+        self, row: CommandRow, handler: Callable[..., Reply] | None, counters: Counters | None, only_key: int
     ) -> None:
         self.row = row
         self.name = row.name
         self.handler = handler
         """None for commands that are not on keys."""
-        self.invoke = invoke
-        """The accelerator's way to call the handler, if there is one."""
         self.only_key = only_key
         """The position from `Surroundings.only_keys`, or 0."""
         self.arity = row.arity
@@ -173,11 +164,7 @@ class ScriptCommand:
 
 
 def script_commands(
-    counters: Mapping[str, Counters],
-    *,
-    has_server: bool,
-    only_keys: Mapping[str, int] | None = None,
-    invoke: Invoke | None = None,
+    counters: Mapping[str, Counters], *, has_server: bool, only_keys: Mapping[str, int] | None = None
 ) -> dict[bytes, ScriptCommand]:
     """All commands as scripts find them: by name in upper and lower case; subcommands in upper case, with `|`."""
     found: dict[bytes, ScriptCommand] = {}
@@ -186,7 +173,7 @@ def script_commands(
         handler = command.handler if command is not None else None
         if name == "SELECT":
             handler = _select
-        known = ScriptCommand(row, handler, counters.get(name), invoke, only_keys.get(name, 0) if only_keys else 0)
+        known = ScriptCommand(row, handler, counters.get(name), only_keys.get(name, 0) if only_keys else 0)
         if handler is None and not has_server and not known.is_forbidden and not known.is_container:
             continue
         found[name.encode()] = known
@@ -209,7 +196,8 @@ def _invoke(handler: Callable[..., Reply], access: Access, argv: tuple[bytes, ..
         return handler(access, argv[skip], argv[skip + 1])
     if count == 3:
         return handler(access, argv[skip], argv[skip + 1], argv[skip + 2])
-    return handler(access, *argv[skip:])
+    first: tuple[Any, ...] = (access,)
+    return handler(*(first + argv[skip:]))  # Any other form builds a list first.
 
 
 class ScriptRun:
@@ -273,13 +261,13 @@ class ScriptRun:
         command.counters.calls += 1
         if command.is_write:
             self.has_written = True
-        access, handler, invoke = self._access, command.handler, command.invoke
+        access, handler = self._access, command.handler
         assert handler is not None  # plain commands have one
         access.counts_lookups = command.counters.counts_lookups
         if protocol != self._protocol:
             access.protocol = self._protocol = protocol
         try:
-            return _invoke(handler, access, argv, 1) if invoke is None else invoke(handler, access, argv)
+            return _invoke(handler, access, argv, 1)
         except ClientError as error:
             command.counters.failed += 1
             return self._error(error)

@@ -21,30 +21,14 @@ local shown_metatable = {}
 
 core.real_of = real_of
 
--- The entry point of `accelerator.pyx`, or nil. A C function that stands in for one of our Lua functions is our frame.
-local make_closure, owner = core.make_closure, core.accelerator_owner
-local is_stand_in = {}
-
--- Returns the accelerator's function of that name, which falls back to the given one; or else the given one.
-local function accelerated(name, fallback, helper)
-  if not make_closure then
-    return fallback
-  end
-  local stand_in = make_closure(name, fallback, helper, owner)
-  is_stand_in[stand_in] = getinfo(fallback, "S").source == TRUSTED
-  return stand_in
-end
-
-core.accelerated = accelerated
-
 local function is_ours(info)
-  return info and (info.source == TRUSTED or is_stand_in[info.func])
+  return info and info.source == TRUSTED
 end
 
 -- The level, seen from the caller of this function, of the first frame that is not ours.
 local function user_level()
   local level = 2
-  while is_ours(getinfo(level, "Sf")) do
+  while is_ours(getinfo(level, "S")) do
     level = level + 1
   end
   return level - 1
@@ -216,17 +200,12 @@ function builtins.setmetatable(...)
   return setmetatable(target, metatable)
 end
 
-local function check_table(value, count)
-  if type(value) ~= "table" then
-    type_error(1, "table", value, count)
-  end
-end
-
 function builtins.rawset(...)
   local target, key, value = ...
   local count = select("#", ...)
-  check_table(target, count)
-  if count < 3 then
+  if type(target) ~= "table" then
+    type_error(1, "table", target, count)
+  elseif count < 3 then
     argument_error(count + 1, "value expected")
   elseif real_of[target] then
     error(READ_ONLY, 0)
@@ -236,33 +215,29 @@ end
 
 function builtins.rawget(...)
   local target, key = ...
-  local count = select("#", ...)
-  check_table(target, count)
-  if count < 2 then
+  if type(target) ~= "table" then
+    type_error(1, "table", target, select("#", ...))
+  elseif key == nil and select("#", ...) < 2 then
     argument_error(2, "value expected")
   end
   return rawget(real_of[target] or target, key)
 end
 
-local function user_next(...)
+function builtins.next(...)
   local target, key = ...
-  check_table(target, select("#", ...))
+  if type(target) ~= "table" then
+    type_error(1, "table", target, select("#", ...))
+  end
   return next(real_of[target] or target, key)
 end
 
-builtins.next = accelerated("use_table", user_next, next)
-builtins.rawget = accelerated("use_table", builtins.rawget, rawget)
-
 function builtins.pairs(...)
   local target = ...
-  check_table(target, select("#", ...))
-  if real_of[target] then
-    return builtins.next, target, nil
+  if type(target) ~= "table" then
+    type_error(1, "table", target, select("#", ...))
   end
-  return next, target, nil
+  return real_of[target] and builtins.next or next, target, nil
 end
-
-builtins.pairs = accelerated("pairs", builtins.pairs, next)
 
 local insert = table.insert
 
@@ -277,8 +252,9 @@ end
 function core.insert(...)
   local target, position_or_value, value = ...
   local count = select("#", ...)
-  check_table(target, count)
-  if real_of[target] then
+  if type(target) ~= "table" then
+    type_error(1, "table", target, count)
+  elseif real_of[target] then
     error(READ_ONLY, 0)
   elseif count == 2 then
     return insert(target, position_or_value)
@@ -325,11 +301,11 @@ end
 local function describe_error(failure)
   local level = 2
   local info = getinfo(level, "Sl")
-  local follower = getinfo(level + 1, "Slf")
+  local follower = getinfo(level + 1, "Sl")
   local is_library = info and (info.what == "C" or info.source == TRUSTED)
   while is_library and is_ours(follower) do
     level = level + 1
-    info, follower = follower, getinfo(level + 1, "Slf")
+    info, follower = follower, getinfo(level + 1, "Sl")
   end
   if is_library then
     info = follower
@@ -432,10 +408,8 @@ end
 core.check_memory = check_memory
 
 local sethook, max, min = debug.sethook, math.max, math.min
--- With the accelerator, a loop over library calls takes as little as an eighth of the instructions.
-local SHARE = make_closure and 1 / 8 or 1
-local HOOK_INSTRUCTIONS, HOOK_INSTRUCTIONS_MIN = 100000 * SHARE, 1000 * SHARE
-local INSTRUCTIONS_TIMES_KB = 2 ^ 26 * SHARE
+local HOOK_INSTRUCTIONS, HOOK_INSTRUCTIONS_MIN = 100000, 1000
+local INSTRUCTIONS_TIMES_KB = 2 ^ 26
 
 -- How many instructions to let pass. Each may be a call that goes over all of memory, as table.remove(t, 1) does, and
 -- takes up to a microsecond for each KB.
@@ -560,8 +534,7 @@ function builtins.collectgarbage(...)
 end
 
 for _, name in ipairs {
-  "assert", "error", "gcinfo", "ipairs", "rawequal", "select", "tonumber", "type", "_VERSION",
+  "assert", "error", "gcinfo", "ipairs", "rawequal", "select", "tonumber", "tostring", "type", "_VERSION",
 } do
   builtins[name] = _G[name]
 end
-builtins.tostring = accelerated("tostring", tostring, tostring)

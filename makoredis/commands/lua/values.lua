@@ -11,8 +11,7 @@
 --   0, CHUNKED                     the same tokens, too many for the stack: to be fetched piece by piece
 --   0, ABORT                       the run is over
 --
--- and a result goes back as one plain value, or as `true` followed by tokens. `true` alone means that the accelerator
--- has built the array (`_Bridge.array`).
+-- and a result goes back as one plain value, or as `true` followed by tokens.
 --
 -- Tokens are values in pre-order. `true` marks what is not a plain value and is followed by its kind, then: ARRAY, SET:
 -- count, items; MAP: count, key, value, key, value...; STATUS, ERROR, BIG_NUMBER: text; DOUBLE: number; VERBATIM:
@@ -175,6 +174,7 @@ end
 
 local encode
 local protocol = 2
+local EMPTY = {}
 
 function core.set_protocol(version)
   protocol = version
@@ -199,12 +199,13 @@ local function encode_pairs(out, length, kind, items, depth)
   return length
 end
 
-local function tags(value)
-  if getmetatable(value) == nil then
-    return value.err, value.ok, value.double, value.big_number, value.verbatim_string, value.map, value.set
+-- Returns a copy of a table without its metatable, because results are read raw.
+local function without_metatable(value)
+  local copy = {}
+  for key, item in next, value do
+    copy[key] = item
   end
-  return rawget(value, "err"), rawget(value, "ok"), rawget(value, "double"), rawget(value, "big_number"),
-    rawget(value, "verbatim_string"), rawget(value, "map"), rawget(value, "set")
+  return copy
 end
 
 local function encode_verbatim(out, length, verbatim)
@@ -222,7 +223,9 @@ local function error_kind(failure)
 end
 
 -- A table with one of the fields that say what kind of reply it is; nil if none of them fits.
-local function encode_tagged(out, length, depth, value, err, ok, double, big_number, verbatim, map, set)
+local function encode_tagged(out, length, value, depth)
+  local err, ok, double, big_number = value.err, value.ok, value.double, value.big_number
+  local verbatim, map, set = value.verbatim_string, value.map, value.set
   if type(err) == "string" then
     return mark(out, length, error_kind(value), err)
   elseif type(ok) == "string" then
@@ -242,37 +245,33 @@ local function encode_tagged(out, length, depth, value, err, ok, double, big_num
   end
 end
 
-local function encode_array(out, length, items, depth)
-  local count_at = length + 3
+local function encode_table(out, length, value, depth)
+  if depth == DEPTH_MAX then
+    return mark(out, length, ERROR, "ERR reached lua stack limit")
+  elseif getmetatable(value) then
+    value = without_metatable(value)
+  end
+  if value.err or value.ok or value.double or value.big_number or value.verbatim_string or value.map or value.set then
+    local after = encode_tagged(out, length, value, depth + 1)
+    if after then
+      return after
+    end
+  end
+  local count_at, index, item = length + 3, 1, value[1]
   length = mark(out, length, ARRAY, 0)
-  local index, item = 1, rawget(items, 1)
   while item ~= nil do
     local kind = type(item)
     if kind == "string" or kind == "number" then
       length = length + 1
       out[length] = item
     else
-      length = encode(out, length, item, depth)
+      length = encode(out, length, item, depth + 1)
     end
     index = index + 1
-    item = rawget(items, index)
+    item = value[index]
   end
   out[count_at] = index - 1
   return length
-end
-
-local function encode_table(out, length, value, depth)
-  if depth == DEPTH_MAX then
-    return mark(out, length, ERROR, "ERR reached lua stack limit")
-  end
-  local err, ok, double, big_number, verbatim, map, set = tags(value)
-  if (err or ok or double or big_number or verbatim or map or set) ~= nil then
-    local after = encode_tagged(out, length, depth + 1, value, err, ok, double, big_number, verbatim, map, set)
-    if after then
-      return after
-    end
-  end
-  return encode_array(out, length, value, depth + 1)
 end
 
 function encode(out, length, value, depth)
@@ -300,7 +299,7 @@ function core.send(value)
   elseif kind ~= "table" and not (kind == "boolean" and protocol == 3) then
     return value == true and 1 or nil
   end
-  local out = {}
+  local out = { unpack(EMPTY, 1, 32) } -- The nils reserve room: growing to 32 entries would rehash six times.
   local length = encode(out, 0, value, 0)
   if length <= CHUNK_TOKENS then
     return unpack(out, 1, length)

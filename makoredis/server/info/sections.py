@@ -13,7 +13,6 @@ from typing import TYPE_CHECKING
 
 from makoredis.base.ids import ShardId
 from makoredis.base.latencies import percentile
-from makoredis.commands.lua.acceleration import installed_accelerator
 from makoredis.search.catalog import is_index_entry
 from makoredis.server.info.cluster import mako, raft, replication
 from makoredis.server.info.shards import Lines
@@ -48,7 +47,7 @@ def _server(server: "Server") -> Lines:
         "redis_mode": "cluster" if shows_cluster(server.node, server.config) else "standalone",
         "makoredis_version": VERSION,
         "makoredis_build": build_kind(),
-        "makoredis_scripts": "plain" if installed_accelerator() is None else "accelerated",
+        "makoredis_scripts": "plain",
         "os": f"{platform.system()} {platform.release()} {platform.machine()}",
         "arch_bits": 64 if sys.maxsize > 2**32 else 32,
         "monotonic_clock": "POSIX clock_gettime",

@@ -9,10 +9,7 @@ from makoredis.server.server import Server
 from makoredis.server.sessions.caller import SERVER
 from makoredis.server.sessions.request import ALONE, SHARED, Request
 from makoredis.txn.messages import KeyLock
-from tests.accelerator import both_ways  # noqa: F401
 from tests.unit.server.test_shard_time_series import Client
-
-pytestmark = pytest.mark.usefixtures("both_ways")
 
 APPEND = "redis.call('rpush', {0}, 'x') return redis.call('llen', {0})"
 

@@ -26,8 +26,8 @@ def register(interpreter: Interpreter):
     return lambda: interpreter.run_function(declared[0].handle, b"f", (), 0, RecordingHost())
 
 
-def test_functions_work_after_another_library_has_timed_out(accelerator) -> None:
-    interpreter, host = Interpreter(accelerator=accelerator), RecordingHost()
+def test_functions_work_after_another_library_has_timed_out() -> None:
+    interpreter, host = Interpreter(), RecordingHost()
     call = register(interpreter)
     host.ticks_max = 1
     with pytest.raises(TimeoutError):
@@ -35,8 +35,8 @@ def test_functions_work_after_another_library_has_timed_out(accelerator) -> None
     assert call() == 3
 
 
-def test_the_arguments_of_a_script_take_no_memory_from_later_functions(accelerator) -> None:
-    interpreter = Interpreter(2 << 20, accelerator=accelerator)
+def test_the_arguments_of_a_script_take_no_memory_from_later_functions() -> None:
+    interpreter = Interpreter(2 << 20)
     call = register(interpreter)
     assert run(interpreter, "return 1", bytes(3 << 20)) == 1
     assert call() == 3

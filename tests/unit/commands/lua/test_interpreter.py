@@ -37,8 +37,8 @@ class RecordingHost:
 
 
 @pytest.fixture(scope="module")
-def interpreter(accelerator) -> Interpreter:
-    return Interpreter(memory_bytes_max=8 << 20, reserve_bytes=64 << 20, accelerator=accelerator)
+def interpreter() -> Interpreter:
+    return Interpreter(memory_bytes_max=8 << 20, reserve_bytes=64 << 20)
 
 
 def run(interpreter: Interpreter, source: str, host: RecordingHost | None = None, *arguments: bytes) -> Reply:

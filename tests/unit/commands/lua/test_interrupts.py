@@ -1,5 +1,7 @@
 """What a script can make Lua or the library do in one step takes little time, or can be interrupted."""
 
+import sys
+import threading
 import time
 from collections.abc import Sequence
 
@@ -14,8 +16,8 @@ SECONDS_MAX = 5.0
 
 
 @pytest.fixture(scope="module")
-def interpreter(accelerator) -> Interpreter:
-    return Interpreter(accelerator=accelerator)
+def interpreter() -> Interpreter:
+    return Interpreter()
 
 
 def run(interpreter: Interpreter, source: str, host: RecordingHost) -> Reply:
@@ -68,3 +70,32 @@ def test_no_pattern_takes_more_stack_than_there_is(interpreter: Interpreter) -> 
     source = "return pcall(string.find, ('a'):rep(2e5), ('a?'):rep(2e5)) and 1 or 0"
     assert run(interpreter, source, RecordingHost()) == 0
     assert run(interpreter, "return (('a'):rep(9999):find(('a?'):rep(9999)))", RecordingHost()) == 1
+
+
+def test_other_threads_run_during_a_script(interpreter):
+    """With this interval a thread gets the GIL only when it is released."""
+    has_begun, has_run = threading.Event(), threading.Event()
+
+    class Host(RecordingHost):
+        def call(self, argv, protocol):
+            has_begun.set()
+            return int(has_run.is_set())
+
+    thread = threading.Thread(target=lambda: has_begun.wait() and has_run.set())
+    thread.start()
+    interval = sys.getswitchinterval()
+    sys.setswitchinterval(1000)
+    try:
+        source = "for i = 1, 1e6 do if redis.call('x') == 1 then return 1 end end"
+        assert run(interpreter, source, Host()) == 1
+    finally:
+        sys.setswitchinterval(interval)
+        thread.join()
+
+
+def test_a_result_that_repeats_its_tables_can_be_interrupted(interpreter):
+    host = RecordingHost()
+    host.ticks_max = 3
+    source = "local t = {} for i = 1, 7 do local u = {} for j = 1, 100 do u[j] = t end t = u end return t"
+    with pytest.raises(TimeoutError):
+        run(interpreter, source, host)

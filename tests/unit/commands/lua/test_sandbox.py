@@ -28,8 +28,8 @@ class QuietHost:
 
 
 @pytest.fixture(scope="module")
-def interpreter(accelerator) -> Interpreter:
-    return Interpreter(accelerator=accelerator)
+def interpreter() -> Interpreter:
+    return Interpreter()
 
 
 def run(interpreter: Interpreter, source: str) -> Reply:
@@ -195,14 +195,9 @@ string.byte string.char string.dump string.format string.len string.lower string
 table.concat table.foreach table.foreachi table.getn table.maxn table.remove table.setn table.sort
 """
 """Beside those of `math`. None recurses in C on its input, except `table.sort` to a logarithmic depth."""
-STAND_INS = """
-next pairs rawget unpack redis.call redis.pcall string.find string.gfind string.gmatch string.match
-table.insert
-"""
-"""The accelerator's guards. The other tests of this file check them."""
 
 
-def test_every_function_of_c_in_reach_is_known_to_be_safe(interpreter: Interpreter, accelerator) -> None:
+def test_every_function_of_c_in_reach_is_known_to_be_safe(interpreter: Interpreter) -> None:
     """A guarded function must not be in reach under a second name. `string.dump` refuses the functions of C."""
     source = """
     local found = {}
@@ -217,8 +212,7 @@ def test_every_function_of_c_in_reach_is_known_to_be_safe(interpreter: Interpret
     end
     return found
     """
-    expected = UNGUARDED + (STAND_INS if accelerator else "")
-    assert sorted(run(interpreter, source)) == sorted(expected.encode().split())
+    assert sorted(run(interpreter, source)) == sorted(UNGUARDED.encode().split())
 
 
 @pytest.mark.sample(13)
