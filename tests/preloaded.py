@@ -7,7 +7,8 @@ import makoredis.admin.archive.restore
 import makoredis.admin.feed.printing
 import makoredis.admin.makoctl
 import makoredis.admin.standby.switchover
-import makoredis.command_line  # noqa: F401
+import makoredis.command_line
+import makoredis.commands.search.windows  # noqa: F401
 from makoredis.commands.lua.interpreter import Interpreter
 from makoredis.server.lookup.routes import Routes
 

@@ -21,6 +21,9 @@ Handler = Callable[..., Any]
 RangeOf = Callable[[Sequence[bytes]], KeyRange]
 """The range of keys that a command reads, by its arguments. Raises: ClientError."""
 _Bound = TypeVar("_Bound", bound=Handler)
+_NEEDS_NUMPY = "makoredis.commands.search.windows"
+"""This module binds no handler, and is imported at its first use. numpy takes 17 MB and 0.2 s, and its libquadmath
+slows down every `sprintf` of the process, with which Lua converts numbers."""
 
 
 class WouldBlock:
@@ -85,5 +88,6 @@ def command(name: str, summary: str, key_range: RangeOf | None = None) -> Callab
 def load() -> dict[str, Command]:
     """Imports all modules from this package down, which binds the handlers of each family. Returns the sealed table."""
     for module in walk_packages(commands.__path__, f"{commands.__name__}."):
-        import_module(module.name)
+        if module.name != _NEEDS_NUMPY:
+            import_module(module.name)
     return COMMANDS
