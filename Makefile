@@ -18,7 +18,7 @@ THROUGH_SHARDS := DIFFERENTIAL_SHARDS=3 DIFFERENTIAL_NODES=3
 # What `make test` runs: these folders whole, new files included, and some files of every other kind.
 SHORT := tests/test_tidy.py tests/golden tests/unit tests/swarm/test_tables.py tests/swarm/test_oracle.py \
 	$(patsubst %,tests/sim/%.py,cluster/replication/test_cluster cluster/transactions/test_transactions \
-		consensus/test_simulation txn/test_moves) \
+		consensus/test_simulation cluster/placement/test_moves) \
 	tests/cluster/replication/test_three_replicas.py tests/cluster/transactions/test_shards.py \
 	$(patsubst %,tests/compat/test_%.py,strings keys hashes lists sets sorted_sets streams scripting pubsub) \
 	$(patsubst %,tests/network/test_%.py,framing pipelines http_api) \
@@ -135,7 +135,7 @@ performance: setup ## Measures for about 20 minutes, and writes the figures of d
 screenshot: setup ## Writes docs/console.png; needs Chromium
 	$(RUN) -m tools.screenshot
 
-sim: $(if $(findstring --sources,$(ARGS)),$(VENV)/.tools,setup) ## Runs simulated clusters with random faults for MINUTES=30, or SEED= again (ARGS='--kind cluster')
+sim: $(if $(findstring --sources,$(ARGS)),$(VENV)/.tools,setup) ## Runs simulated clusters with random faults for MINUTES=30, or SEED= again (ARGS='--kind model')
 	$(RUN) -m tests.sim $(if $(SEED),--seed $(SEED)) $(if $(MINUTES),--minutes $(MINUTES)) $(ARGS)
 
 chaos: setup ## Runs the random test on real processes for ten minutes (ARGS='shards --seconds N')

@@ -59,7 +59,7 @@ BOUNDS |= {"twins": twins.Twins, "searches": searches.Searches, "readers": reade
 BOUNDS |= {"hardships": hardships.Hardships, "laggards": laggards.Laggards, "expenses": expenses.Expenses}
 BOUNDS |= {"conversations": conversations.Conversations, "confirmations": confirmations.Confirmations}
 """Each of these takes a seed and a number of shards, and has `run`, `story` and `clock`."""
-PROTOCOLS = ("consensus", "model", "cluster")
+PROTOCOLS = ("consensus", "model")
 NEED_SOURCES = (*PROTOCOLS, "overload", "work", "regulars", "upkeep", "twins", "searches", "readers")
 NEED_SOURCES += ("hardships", "laggards", "expenses")
 KINDS = ("swarm", *PROTOCOLS, *BOUNDS)
@@ -167,9 +167,9 @@ def _run_consensus(seed: int, kind: str, shards: int | None) -> tuple[list[str],
 def _run_protocol(seed: int, kind: str, shards: int | None) -> tuple[list[str], str, int]:
     """Half of the seeds have the options that make one of the mutations' rare cases likely."""
     rng = random.Random(f"focus {seed}")
-    focus = focus_of(rng.choice([*FOCUS]), is_cluster=kind == "cluster") if rng.random() < 0.5 else {}
+    focus = focus_of(rng.choice([*FOCUS])) if rng.random() < 0.5 else {}
     focus = focus if shards is None else {**focus, "shards": shards}
-    simulation = Simulation(seed, is_cluster=kind == "cluster", focus=focus)
+    simulation = Simulation(seed, focus=focus)
     problems = simulation.run()
     return problems, f"{simulation.options}\n  {simulation.world.statistics}", simulation.world.now_us
 

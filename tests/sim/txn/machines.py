@@ -34,5 +34,3 @@ class Machines:
     recover: Callable[..., Participant] = recover
     is_checkpoint_early: bool = False
     """Whether rows are written that may still be void."""
-    is_log_enough: bool = False
-    """Whether a log answers by itself what depends on others."""

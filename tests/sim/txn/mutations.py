@@ -177,26 +177,6 @@ class MaximumForMinimum(Knowledge):
             self.global_ts = max(self.global_ts, max(ts for _, ts in self.watermarks.values()))
 
 
-class IgnoresRemoteWatermarks(Knowledge):
-    """W is the minimum over the shards that the node holds."""
-
-    held: list[int]
-
-    def advance(self, shard: int, epoch: int, ts: int) -> bool:
-        has_moved = super().advance(shard, epoch, ts)
-        self.global_ts = max(self.global_ts, min(self.watermarks.get(each, (0, 0))[1] for each in self.held))
-        return has_moved
-
-
-class TrustsRemoteShards(Knowledge):
-    """Nothing waits for the watermark of a shard that the node does not hold."""
-
-    held: list[int]
-
-    def is_durable(self, shard: int, epoch: int, ts: int) -> bool:
-        return shard not in self.held or super().is_durable(shard, epoch, ts)
-
-
 class AppliesStragglers(Snapshot):
     """A replica that has waited for long enough takes what is undecided for final."""
 
@@ -532,8 +512,6 @@ MUTATIONS: dict[str, Callable[[], Machines]] = {
     "read-new-keys": lambda: voting(ReadsNewKeys),
     "run-when-frozen": lambda: voting(RunsWhenFrozen),
     "max-for-min": lambda: Machines(knowledge=MaximumForMinimum),
-    "ignore-remote-watermark": lambda: Machines(knowledge=IgnoresRemoteWatermarks),
-    "trust-remote-shard": lambda: Machines(knowledge=TrustsRemoteShards),
     "apply-stragglers": lambda: Machines(snapshot=AppliesStragglers),
     "checkpoint-stragglers": lambda: Machines(participant=CheckpointsStragglers),
     "show-passed": lambda: Machines(snapshot=ShowsWhatWasPassed),
@@ -564,12 +542,10 @@ MUTATIONS: dict[str, Callable[[], Machines]] = {
     "in-place-late-copies": lambda: in_place(RunsCopiesTogether),
     "in-place-shared-gate": lambda: Machines(participant=SharesGates),
     "checkpoint-too-early": lambda: Machines(is_checkpoint_early=True),
-    "log-answers-for-others": lambda: Machines(is_log_enough=True),
 }
 
 
 _FAILOVERS = {"crash_every_us": 100_000, "cut_every_us": 150_000, "loss": 0.0, "delay_us": 1000, "slow_us": 0}
-_PLACED = _FAILOVERS | {"nodes": 5, "factor": 3, "shards": 4, "patience_seconds": 2.0, "is_synchronous": False}
 _PASSING = _FAILOVERS | {"shards": 3, "patience_seconds": 0.005, "checkpoints": 0.2, "is_synchronous": False}
 _ORDERED = {"shards": 3, "ordered_from_us": 0, "is_synchronous": False, "refusals": 0.0, "chosen_us": 1000}
 CALM = _ORDERED | {"crash_every_us": 0, "cut_every_us": 0, "deafen_every_us": 0, "slow_us": 0, "delay_us": 300}
@@ -582,9 +558,6 @@ FOCUS: dict[str, dict[str, Any]] = {
     "pass-places": _ORDERED | _FAILOVERS,
     # Participants have to ask each other while the decision is on its way.
     "run-when-frozen": CALM | {"loss": 0.2, "resolve_after_us": 10_000, "commit_delay_us": 15_000},
-    # A shard has to lose what another one has committed, on a node that holds only the other one.
-    "ignore-remote-watermark": _PLACED,
-    "trust-remote-shard": _PLACED,
     # Replicas have to go on alone during a failover.
     "apply-stragglers": _PASSING,
     "checkpoint-stragglers": _PASSING,
@@ -623,50 +596,32 @@ FOCUS: dict[str, dict[str, Any]] = {
         "chosen_us": 1000,
         "delay_us": 1000,
     },
-    # A shard's leader has to die when another one's log has what depends on it.
-    "log-answers-for-others": {
-        "shards": 3,
-        "nodes": 3,
-        "is_far": True,
-        "loss": 0.0,
-        "delay_us": 1000,
-        "crash_every_us": 80_000,
-        "cut_every_us": 100_000,
-        "reconfigure_every_us": 0,
-        "quiesce_ticks": 0,
-        "lull_every_us": 0,
-        "skipped_ticks": 0,
-        "checkpoints": 0.0,
-        "is_synchronous": False,
-    },
     # A copy has to arrive when a register has got the value that the request waited for.
     "late-copy-of-nothing": {"others": 3, "duplication": 0.3, "slow_us": 60_000, "delay_us": 1000},
 }
 """Options with which a rule matters often enough in the model. Without the broken rule all is well with them too."""
 
 
-def is_noticed(name: str, seed: int, *, is_cluster: bool = False) -> bool:
+def is_noticed(name: str, seed: int) -> bool:
     """Whether a run with this mutation ends in a violation, or stops itself because of one."""
-    return bool(verdict(name, seed, is_cluster=is_cluster))
+    return bool(verdict(name, seed))
 
 
-def focus_of(name: str, *, is_cluster: bool = False) -> dict[str, Any]:
+def focus_of(name: str) -> dict[str, Any]:
     """The options for a run with a mutation. Clients end their sessions only where it is about that; lists and accounts
     are enough to notice it."""
-    is_general = is_cluster and name not in ("late-copy-of-gone", "log-answers-for-others", "forget-what-clients-saw")
-    is_general = is_general and FOCUS.get(name) not in (_PLACED, _PASSING, CALM)
-    return {"hang_up": 0.0, "others": 0} | ({} if is_general else FOCUS.get(name, {}))
+    return {"hang_up": 0.0, "others": 0} | FOCUS.get(name, {})
 
 
-def verdict(name: str, seed: int, *, is_cluster: bool = False) -> str:
+def verdict(name: str, seed: int) -> str:
     """What a run with this mutation ends with: a checker's verdict or a failed assertion; empty if all seems well.
 
     An accident, such as a key that is missing somewhere, is no verdict and ends the test.
     """
     from tests.sim.txn.run import Simulation
 
-    focus = focus_of(name, is_cluster=is_cluster)
-    simulation = Simulation(seed, MUTATIONS[name](), is_cluster=is_cluster, focus=focus)
+    focus = focus_of(name)
+    simulation = Simulation(seed, MUTATIONS[name](), focus=focus)
     try:
         return "".join(simulation.run()[:1])
     except Fatal as error:

@@ -2,7 +2,6 @@
 
 from dataclasses import dataclass
 
-from makoredis.consensus.core import ElectionRule
 from makoredis.txn.state.follower import PATIENCE_SECONDS
 
 
@@ -12,14 +11,11 @@ class Options:
 
     shards: int
     nodes: int = 3
-    factor: int = 0
-    """How many nodes have a replica of each shard; 0: all (only with real cores)."""
     loss: float = 0.0
     misses_commits: bool = False
-    """Whether the last participant never gets a commit with effects from its coordinator (only in the model)."""
+    """Whether the last participant never gets a commit with effects from its coordinator."""
     duplication: float = 0.0
     delay_us: int = 1000
-    reports_clocks: bool = True
     skew_us: int = 0
     crash_every_us: int = 0
     cut_every_us: int = 0
@@ -30,24 +26,7 @@ class Options:
     slow_us: int = 0
     resolve_after_us: int = 300_000
     """When participants ask each other for want of a decision; if soon, while the coordinator is still at it."""
-    moves_slots: bool = False
-    """Whether keys belong to shards by their slots, which may move."""
     is_synchronous: bool = False  # locks are held until what they are for is durable
-    election_rule: ElectionRule = ElectionRule.RAFT
-    reconfigure_every_us: int = 0
-    """How often a shard's members change (only real cores have members)."""
-    stop_every_us: int = 0
-    """How often a process is stopped for a while, and then finds everything that has arrived meanwhile (the same)."""
-    hand_over_every_us: int = 0
-    """How often a leadership is handed over in order (the same)."""
-    quiesce_ticks: int = 0
-    """After how many ticks without use a group falls silent; 0: never (the same)."""
-    lull_every_us: int = 0
-    """How often all clients rest for a while."""
-    skipped_ticks: int = 0
-    """How many ticks a node leaves out that has nothing to do (the same)."""
-    is_far: bool = False
-    """Whether leaders take their followers for far away (cluster)."""
     patience_seconds: float = PATIENCE_SECONDS  # after which replicas go on without the snapshot
     chosen_us: int = 4000
     checkpoints: float = 0.0
@@ -61,7 +40,7 @@ class Options:
     others: int = 0
     """How many clients of registers there are, and of the ring."""
     commit_delay_us: int = 0
-    """How much longer a decision may take to a leader (only in the model)."""
+    """How much longer a decision may take to a leader."""
     ordered_from_us: int = 0
     """When the nodes learn, one after the other, that they may agree on an order."""
     widens: bool = False

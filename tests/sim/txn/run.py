@@ -9,14 +9,12 @@ from random import Random
 from typing import Any
 from unittest import mock
 
-from makoredis.consensus.core import ElectionRule
 from makoredis.txn import timing
 from makoredis.txn.coordinator.attempt import Finished, Verdict
 from makoredis.txn.dedup.records import RequestRecord
 from makoredis.txn.shard.output import Reply
 from makoredis.txn.state import replica
 from tests.sim.txn.checkers import check
-from tests.sim.txn.cluster import ClusterWorld
 from tests.sim.txn.machines import Machines
 from tests.sim.txn.registers import check_registers
 from tests.sim.txn.workload import (
@@ -36,8 +34,6 @@ from tests.sim.txn.world import Node, Options, Violation, World
 
 CLIENTS = 8
 PATIENCE_US = 400_000
-PLACED = {"nodes": 5, "factor": 3, "shards": 4}
-"""Options with which every node lacks some shards."""
 
 
 class Client:
@@ -67,9 +63,6 @@ class Client:
             return
         if not self.node.is_up:
             self.world.at(20_000, self.next)
-            return
-        if self.world.now_us < self.simulation.lull_until_us:
-            self.world.at(self.simulation.lull_until_us - self.world.now_us + 1000 * self.number, self.next)
             return
         self._begin()
 
@@ -281,7 +274,6 @@ class Simulation:
         seed: int,
         machines: Machines | None = None,
         *,
-        is_cluster: bool = False,
         focus: Mapping[str, Any] | None = None,
     ) -> None:
         """
@@ -306,21 +298,6 @@ class Simulation:
             is_synchronous=rng.random() < 0.2,
             resolve_after_us=rng.choice([300_000, 60_000, 15_000]),
         )
-        if is_cluster:
-            self.options.nodes = rng.choice([3, 3, 5])
-            self.options.run_us = 2_500_000
-            members = Random(f"members {seed}")
-            self.options.reconfigure_every_us = members.choice([0, 0, 100_000, 300_000])
-            self.options.hand_over_every_us = members.choice([0, 0, 200_000])
-            self.options.stop_every_us = members.choice([0, 0, 150_000])
-            self.options.calm_us += 2_000_000 * bool(self.options.reconfigure_every_us)
-            self.lulls = Random(f"lulls {seed}")
-            self.options.quiesce_ticks = self.lulls.choice([0, 3, 8, 15])
-            self.options.lull_every_us = self.lulls.choice([200_000, 600_000]) * bool(self.options.quiesce_ticks)
-            self.options.skipped_ticks = self.lulls.choice([0, 4, 8])
-            self.options.election_rule = Random(f"protocol {seed}").choice(list(ElectionRule))
-            self.options.is_far = Random(f"far {seed}").random() < 0.5
-            self.options.reports_clocks = Random(f"clocks {seed}").random() < 0.8
         self.options.hang_up = Random(f"sessions {seed}").choice([0.0, 0.02, 0.2])
         self.options.others = Random(f"others {seed}").choice([0, 1, 3])
         self.options.patience_seconds = Random(f"patience {seed}").choice([2.0, 0.08, 0.02, 0.005])
@@ -332,16 +309,11 @@ class Simulation:
         self.options.long_bytes = order.choice([1 << 20, 1 << 20, 40])
         for name, value in (focus or {}).items():
             setattr(self.options, name, value)
-        if self.options.factor:
-            self.options.reconfigure_every_us = 0
-        self.world: World = (ClusterWorld if is_cluster else World)(seed, self.options, machines or Machines())
+        self.world = World(seed, self.options, machines or Machines())
         self.history = History()
         self.registers = History()
         self._written = 0
         self.is_over = False
-        self.lull_until_us = 0
-        if self.options.lull_every_us:
-            self.world.at(self.options.lull_every_us, self._begin_lull)
         self._values: dict[str, int] = {}
         self._generation = 0
         for number in range(CLIENTS):
@@ -351,13 +323,6 @@ class Simulation:
             self.world.at(100_000, RingClient(self, number + self.options.others).next)
         for node in self.world.nodes:
             self.world.at(150_000, self._read_snapshot, node)
-
-    def _begin_lull(self) -> None:
-        if not self.is_over:
-            self.world.count("lull")
-            self.lull_until_us = self.world.now_us + self.lulls.randint(50_000, 700_000)
-            pause_us = self.lulls.randint(0, 2 * self.options.lull_every_us)
-            self.world.at(self.lull_until_us - self.world.now_us + pause_us, self._begin_lull)
 
     def key_names(self) -> list[str]:
         return lists(self.options.shards, self._generation)
@@ -457,19 +422,15 @@ def main() -> int:
     parser.add_argument("end", type=int, nargs="?")
     parser.add_argument("--mutation", choices=sorted(MUTATIONS))
     parser.add_argument("--history")
-    parser.add_argument("--cluster", action="store_true")
-    parser.add_argument("--placed", action="store_true", help="with --cluster: nodes hold only some shards")
     parser.add_argument("--synchronous", action="store_true")
     arguments = parser.parse_args()
     failures = 0
     for seed in range(arguments.seed, arguments.end or arguments.seed + 1):
         machines = MUTATIONS[arguments.mutation]() if arguments.mutation else None
-        focus = focus_of(arguments.mutation, is_cluster=arguments.cluster) if arguments.mutation else {}
+        focus = focus_of(arguments.mutation) if arguments.mutation else {}
         if arguments.synchronous:
             focus["is_synchronous"] = True
-        if arguments.placed:
-            focus |= PLACED
-        simulation = Simulation(seed, machines, is_cluster=arguments.cluster, focus=focus)
+        simulation = Simulation(seed, machines, focus=focus)
         problems = simulation.run()
         failures += bool(problems)
         if arguments.history:

@@ -234,7 +234,9 @@ class World:
         """(from, to): nothing arrives."""
         self.shards = range(1, options.shards + 1)
         self.groups = {shard: Group(shard) for shard in self.shards}
-        self.nodes = [self.make_node(id) for id in range(options.nodes)]
+        self.nodes = [
+            Node(self, id, self.rng.randint(-options.skew_us, options.skew_us)) for id in range(options.nodes)
+        ]
         for node in self.nodes:
             self.at(self.rng.randint(0, TICK_US), self._tick, node)
         for group in self.groups.values():
@@ -248,10 +250,6 @@ class World:
         if options.jump_every_us and options.skew_us:
             self._again(options.jump_every_us, self._jump)
         self.rng.choice(self.nodes).slow_us = options.slow_us
-
-    def make_node(self, id: int) -> Any:
-        """A node whose clock is wrong by as much as is allowed."""
-        return Node(self, id, self.rng.randint(-self.options.skew_us, self.options.skew_us))
 
     # -- time
 
@@ -757,10 +755,6 @@ class World:
             raise Violation(f"shard {shard}: leaders {[node.id for node in leaders]}")
         return leaders[0].participants[shard]
 
-    def holders(self, shard: int) -> list[Any]:
-        """The nodes with a replica."""
-        return [node for node in self.nodes if shard in node.snapshot.local]
-
     def check_rest(self) -> None:
         """After the calm: nothing unfinished, all replicas alike, the watermark has moved."""
         for shard in self.shards:
@@ -771,14 +765,14 @@ class World:
                 raise Violation(f"shard {shard}: left over {left}")
             expected = contents(participant.space)
             self._check_sessions(shard)
-            for node in self.holders(shard):
+            for node in self.nodes:
                 if contents(node.snapshot.local[shard].space) != expected:
                     raise Violation(f"shard {shard}: node {node.id} differs from the leader")
         self._check_coordinators()
 
     def _check_sessions(self, shard: int) -> None:
         """Nothing is kept of the sessions that are over."""
-        for node in self.holders(shard):
+        for node in self.nodes:
             left = [origin for origin in node.snapshot.local[shard].requests.sessions if origin[1] in self._ended]
             if left:
                 raise Violation(f"shard {shard}: node {node.id} keeps answers of sessions {left} that are over")
