@@ -5,7 +5,7 @@
 # Stamp files remember what is installed, so it costs nothing until something changes.
 
 VENV := .venv
-SOURCES := $(shell find makoredis makobench resp -regex '.*\.\(py\|json\|lua\|pyx\|html\|yml\)')
+SOURCES := $(shell find makoredis makobench resp -regex '.*\.\(py\|json\|lua\|html\|yml\)')
 RUN := $(VENV)/bin/python
 PIP := $(RUN) -m pip install --quiet --disable-pip-version-check
 PORT ?= 6380
