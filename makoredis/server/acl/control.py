@@ -80,15 +80,10 @@ class AccessControl:
 
         Raises: Fatal.
         """
-        for rule in password_rules(self.config.requirepass):
-            self.default.apply(rule, allows_all_channels=False)
-        try:
-            named = [] if self.file() is None else self.load(None)
-            for name, *rules in _user_lines(self.config):
-                self.set_user(name, rules)
-        except ClientError as error:
-            raise Fatal(error.text.removeprefix("ERR ")) from None
-        return [*named, *(name for name, *_ in self.config.users)]
+        named = _named_users(self.config)
+        for user in _with_default(named, _default_user(), self.config).values():
+            self._install(user)
+        return list(named)
 
     # -- changing users
 
@@ -150,19 +145,17 @@ class AccessControl:
 
     # -- files
 
-    def load(self, present: Session | None) -> list[bytes]:
-        """ACL LOAD: replaces all users by those of the file, or none. Returns their names.
+    def load(self, present: Session | None) -> None:
+        """ACL LOAD: replaces all users by those of the file, or none. The default user stays unless the file has it.
 
         Raises: ClientError with all that is wrong.
         """
-        users = _read_users(self.config)
-        named = list(users)
-        self._install(users.pop(DEFAULT, _default_user()))
+        users = _with_default(_read_users(self.config), deepcopy(self.default), self.config)
+        self._install(users.pop(DEFAULT))
         old, self.users = self.users, {DEFAULT: self.default, **users}
         for user in old.values():
             if user is not self.default:
                 self._close_connections(present, user)
-        return named
 
     def save(self) -> None:
         """ACL SAVE. Raises: OSError."""
@@ -306,35 +299,26 @@ class AccessControl:
 
 def check_users(config: Config) -> dict[bytes, User]:
     """Returns the configured users, as a start reads them. Raises: Fatal."""
+    return _with_default(_named_users(config), _default_user(), config)
+
+
+def _named_users(config: Config) -> dict[bytes, User]:
+    """Returns the users of `aclfile` and of the `user` directives. Each begins without rights. Raises: Fatal."""
     try:
-        if _file(config) is None:
-            users = {DEFAULT: _changed(_default_user(), DEFAULT, password_rules(config.requirepass), config)}
-        else:
-            users = {DEFAULT: _default_user()} | _read_users(config)
-        for name, *rules in _user_lines(config):
+        users = {} if _file(config) is None else _read_users(config)
+        for name, *rules in config.users:
             users[name] = _changed(users.get(name), name, rules, config)
     except ClientError as error:
         raise Fatal(error.text.removeprefix("ERR ")) from None
     return users
 
 
-def _user_lines(config: Config) -> list[list[bytes]]:
-    """Returns the `user` directives. The default user's first one replaces the keys, channels or commands that it
-    grants. Otherwise it would add them to all rights, and restrict nothing."""
-    lines = list(config.users)
-    names = [line[0] for line in lines]
-    if DEFAULT in names and _file(config) is None:
-        at = names.index(DEFAULT)
-        rules, resets = lines[at][1:], list[bytes]()
-        signs = b"".join([rule[:1] for rule in rules])
-        if b"~" in signs or b"%" in signs:
-            resets.append(b"resetkeys")
-        if b"&" in signs:
-            resets.append(b"resetchannels")
-        if b"(" in signs or b"+" in signs.partition(b"-")[0]:
-            resets.append(b"-@all")
-        lines[at] = [DEFAULT, *resets, *rules]
-    return lines
+def _with_default(named: dict[bytes, User], otherwise: User, config: Config) -> dict[bytes, User]:
+    """Adds the default user if it is missing. It gets `requirepass` if it would need no password."""
+    default = named.get(DEFAULT, otherwise)
+    if default.needs_no_password:
+        default = _changed(default, DEFAULT, password_rules(config.requirepass), config)
+    return named | {DEFAULT: default}
 
 
 def _allows_all_channels(config: Config) -> bool:

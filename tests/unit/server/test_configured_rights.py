@@ -14,7 +14,7 @@ from makoredis.server.config.parameters import ParameterTable
 from makoredis.server.config.redis_conf import RedisConf, rewrite
 from makoredis.server.server import Server
 from makoredis.server.sessions.client import Client
-from makoredis.server.users.user import user_from
+from makoredis.server.users.user import hash_of, user_from
 
 
 def read(path: Path) -> tuple[RedisConf, dict[bytes, bytes]]:
@@ -27,15 +27,43 @@ def read(path: Path) -> tuple[RedisConf, dict[bytes, bytes]]:
 @pytest.mark.parametrize(
     ("rules", "rights"),
     [
-        ("~* +get", b"~* &* -@all +get"),
-        ("~a:* &c +@all", b"~a:* resetchannels &c +@all"),
-        ("-@admin +config|get", b"~* &* +@all -@admin +config|get"),
-        (">password", b"~* &* +@all"),
+        ("~* +get", b" ~* resetchannels -@all +get"),
+        ("~a:* &c +@all", b" ~a:* resetchannels &c +@all"),
+        ("nopass &* +@all", b"sanitize-payload &* +@all"),
+        ("-@admin +config|get", b"sanitize-payload resetchannels -@all -@admin +config|get"),
+        ("nopass", b"nopass sanitize-payload resetchannels -@all"),
     ],
 )
 def test_a_line_restricts_the_default_user(tmp_path: Path, rules: str, rights: bytes) -> None:
     (path := tmp_path / "redis.conf").write_text(f"user default on {rules}\n")
     assert read(path)[1][b"default"].endswith(rights)
+
+
+@pytest.mark.parametrize("place", ["aclfile", "directive"])
+@pytest.mark.parametrize(
+    ("line", "password"),
+    [(b"app on >own", b"required"), (b"default on nopass ~* +@all", b"required"), (b"default on >own +@all", b"own")],
+)
+def test_users_do_not_open_a_server_with_requirepass(server, tmp_path, place, line, password) -> None:
+    server.set_parameters([("requirepass", "required")])
+    if place == "aclfile":
+        (tmp_path / "users").write_bytes(b"user " + line)
+        server.config.table.set_at_start("aclfile", str(tmp_path / "users"))
+        server.acl.load(None)
+        assert server.acl.default.passwords == [hash_of(password)]
+    else:
+        server.config.users = [line.split()]
+    server.acl.start()
+    assert server.acl.default.passwords == check_users(server.config)[b"default"].passwords == [hash_of(password)]
+
+
+def test_loading_a_file_without_the_default_user_leaves_it(server: Server, tmp_path: Path) -> None:
+    (tmp_path / "users").write_text("user app on >own")
+    server.config.table.set_at_start("aclfile", str(tmp_path / "users"))
+    server.acl.set_user(b"default", [b">word", b"-flushall"])
+    before = server.acl.default.rules()
+    server.acl.load(None)
+    assert server.acl.default.rules() == before
 
 
 def test_a_rewritten_file_brings_nothing_back(tmp_path: Path) -> None:
