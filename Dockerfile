@@ -1,7 +1,7 @@
 # A node in a container.
 #
 #   docker build -t makoredis .
-#   docker run -p 6380:6380 -v makoredis-data:/data makoredis --bind 0.0.0.0 --requirepass secret --maxmemory 1gb
+#   docker run -p 6380:6380 -v makoredis-data:/data makoredis --bind 0.0.0.0 --requirepass "${PASSWORD:?}" --maxmemory 1gb
 #   docker run -p 6380:6380 -v makoredis-data:/data -v $PWD/conf:/conf:ro makoredis /conf/single.yml --bind 0.0.0.0
 #
 # Arguments replace CMD below, so they have to include `--bind`. The data stays in /data unless they name a directory.

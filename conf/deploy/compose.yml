@@ -1,6 +1,6 @@
 # Three replicas on one machine, with Docker Compose.
 #
-#   export MAKOREDIS_PASSWORD=change-me
+#   export MAKOREDIS_PASSWORD=$(openssl rand -hex 32)  # keep it for later starts
 #   docker compose -f conf/deploy/compose.yml up --build
 #   redis-cli -p 6380 -a "$MAKOREDIS_PASSWORD"
 #   docker compose -f conf/deploy/compose.yml exec n1 makoctl status

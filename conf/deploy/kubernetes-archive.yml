@@ -10,9 +10,9 @@ metadata:
   name: makoredis-archive
 stringData:
   # From `openssl rand -hex 32`. Keep a copy outside this cluster: a restore needs it.
-  key: change-me
-  AWS_ACCESS_KEY_ID: change-me
-  AWS_SECRET_ACCESS_KEY: change-me
+  key: ""
+  AWS_ACCESS_KEY_ID: ""
+  AWS_SECRET_ACCESS_KEY: ""
 ---
 apiVersion: apps/v1
 kind: Deployment

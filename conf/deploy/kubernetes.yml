@@ -25,8 +25,11 @@ kind: Secret
 metadata:
   name: makoredis
 stringData:
-  # What `makoctl` in a pod logs in with: requirepass.
-  password: change-me
+  # Fill in both, each from `openssl rand -hex 32`. No pod starts while one is empty.
+  # The clients' password. `makoctl` in a pod logs in with it.
+  password: ""
+  # The secret that nodes prove to each other.
+  masterauth: ""
   makoredis.yml: |
     cluster: makoredis
     # One shard is the fastest on three pods. With more pods, add shards: `makoctl add-shard`, then `makoctl rebalance`.
@@ -37,9 +40,8 @@ stringData:
       # The container needs 1.3 x maxmemory + maxmemory-clients + 0.5 GB.
       maxmemory: 1500mb
       maxmemory-clients: 250mb
-      requirepass: change-me
-      # What nodes have to know to be let in by the others.
-      masterauth: change-me-too
+      requirepass: {file: /conf/password}
+      masterauth: {file: /conf/masterauth}
 ---
 # For clients: any node takes any command, so it does not matter whom they get.
 apiVersion: v1

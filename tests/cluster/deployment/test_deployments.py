@@ -24,6 +24,13 @@ ZONES = ("a", "b", "", "")
 """Of the pods. A cluster without zone labels passes an empty one."""
 
 
+def _mount(folder: Path, shards: int = 1) -> Path:
+    """Writes the Secret's files, with both secrets filled in. Returns the configuration file."""
+    for name, text in (SECRET | {"password": "word", "masterauth": "other"}).items():
+        (folder / name).write_text(text.replace("/conf/", f"{folder}/").replace("shards: 1\n", f"shards: {shards}\n"))
+    return folder / "makoredis.yml"
+
+
 def _hosts(commands: Commands, count: int, password: str) -> list[Command]:
     nodes = [commands.new() for _ in range(count)]
     for at, node in enumerate(nodes):
@@ -52,11 +59,18 @@ def _holders(node: Command) -> list[list[int]]:
 
 
 def test_the_manifests_command_line_is_valid(tmp_path: Path) -> None:
-    file = tmp_path / "makoredis.yml"
-    file.write_text(SECRET["makoredis.yml"])
+    file = _mount(tmp_path)
     variables = [each["name"] for each in CONTAINER["env"]]
     words = [re.sub(rf"\$\(({'|'.join(variables)})\)", "x", word) for word in CONTAINER["args"]]
     assert main([*words, "--config", str(file), "--dir", str(tmp_path / "data"), "--check-config"]) == 0
+
+
+@pytest.mark.parametrize("name", ["password", "masterauth"])
+def test_the_manifest_starts_no_node_until_its_secrets_are_filled_in(tmp_path: Path, name: str, capsys) -> None:
+    file = _mount(tmp_path)
+    (tmp_path / name).write_text(SECRET[name])
+    assert main(["--config", str(file), "--dir", str(tmp_path / "data"), "--check-config"]) == 1
+    assert f"{name} is empty" in capsys.readouterr().err
 
 
 def test_the_manifest_fits_the_schema() -> None:
@@ -81,15 +95,14 @@ def test_a_unit_says_how_to_install_its_program(unit: Path) -> None:
 
 
 def test_the_manifest_keeps_the_shards_of_an_earlier_one(tmp_path: Path) -> None:
-    file, values = tmp_path / "makoredis.yml", {f"key:{number}": b"%d" % number for number in range(20)}
-    file.write_text(SECRET["makoredis.yml"].replace("shards: 1\n", "shards: 3\n"))
+    file, values = _mount(tmp_path, shards=3), {f"key:{number}": b"%d" % number for number in range(20)}
     with Commands(tmp_path) as commands:
-        pods = _hosts(commands, 3, SECRET["password"])
+        pods = _hosts(commands, 3, "word")
         for number in range(3):
             _start_pod(pods, number, file)
         wait_for(lambda: pods[0].voters() == [1, 2, 3] and _holders(pods[0]) == [[1, 2, 3]] * 3, "three replicas")
         assert pods[0].client().mset(values)
-        file.write_text(SECRET["makoredis.yml"])
+        _mount(tmp_path)
         for number, pod in enumerate(pods):
             pod.kill()
             if pod is pods[-1]:
@@ -101,10 +114,9 @@ def test_the_manifest_keeps_the_shards_of_an_earlier_one(tmp_path: Path) -> None
 
 
 def test_pods_form_one_cluster_and_pod_0_returns_from_an_empty_volume_as_a_new_node(tmp_path: Path) -> None:
-    file = tmp_path / "makoredis.yml"
-    file.write_text(SECRET["makoredis.yml"])
+    file = _mount(tmp_path)
     with Commands(tmp_path) as commands:
-        pods = _hosts(commands, OBJECTS["StatefulSet"]["spec"]["replicas"], SECRET["password"])
+        pods = _hosts(commands, OBJECTS["StatefulSet"]["spec"]["replicas"], "word")
         for number in range(3):
             _start_pod(pods, number, file)
         wait_for(lambda: pods[0].voters() == [1, 2, 3] and _holders(pods[0]) == [[1, 2, 3]], "three replicas")
@@ -126,10 +138,9 @@ def test_pods_form_one_cluster_and_pod_0_returns_from_an_empty_volume_as_a_new_n
 
 @pytest.mark.long
 def test_a_further_pod_gets_its_share_of_the_shards(tmp_path: Path) -> None:
-    file = tmp_path / "makoredis.yml"
-    file.write_text(SECRET["makoredis.yml"].replace("shards: 1\n", "shards: 12\n"))
+    file = _mount(tmp_path, shards=12)
     with Commands(tmp_path) as commands:
-        pods = _hosts(commands, 4, SECRET["password"])
+        pods = _hosts(commands, 4, "word")
         for number in range(3):
             _start_pod(pods[:3], number, file)
         wait_for(lambda: _holders(pods[0]) == [[1, 2, 3]] * 12, "three replicas of each shard", 180)
