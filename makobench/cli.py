@@ -1,5 +1,7 @@
 """The command `makobench`. Exit status: 0 if every run passed, 1 if one failed, 2 for a wrong command line."""
 
+import ctypes
+import os
 import re
 import resource
 import shlex
@@ -40,6 +42,7 @@ from makobench.workloads import WORKLOADS
 
 def main(arguments: Sequence[str] | None = None) -> int:
     words = sys.argv[1:] if arguments is None else arguments
+    _hide_passwords()
     parser = options.parser()
     given = parser.parse_args(words)
     if given.action == "run" and (mistake := _mistake(given)):
@@ -63,6 +66,13 @@ def main(arguments: Sequence[str] | None = None) -> int:
         return 1
     except KeyboardInterrupt:
         return 130
+
+
+def _hide_passwords() -> None:
+    """Overwrites the arguments that have a password where `ps` reads them. Python has its own copy."""
+    words = [(os.fsencode(word), _without_password(word) == word) for word in sys.orig_argv]
+    line = b"\0".join(word if is_public else b"*" * len(word) for word, is_public in words)
+    ctypes.memmove(ctypes.c_void_p.in_dll(ctypes.CDLL(None), "program_invocation_name"), line, len(line))
 
 
 def _without_password(word: str) -> str:

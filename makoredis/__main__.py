@@ -6,15 +6,19 @@ import sys
 from importlib import import_module
 from typing import Any
 
+from makoredis.base.process_list import hide_secrets
+
 
 def main() -> int:
     """Runs `makoredis`. Returns the exit status."""
+    hide_secrets()
     status: int = _load("makoredis.command_line").main()
     return status
 
 
 def makoctl() -> int:
     """Runs `makoctl`. Returns the exit status."""
+    hide_secrets()
     status: int = _load("makoredis.admin.ctl.makoctl").main()
     return status
 

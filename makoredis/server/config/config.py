@@ -59,8 +59,8 @@ class Config:
     def _refresh(self) -> None:
         table = self.table
         port, tls_port = table.integer("port"), table.integer("tls-port")
-        hosts = table["bind"].split() if port or tls_port or not table["unixsocket"] else []
-        self.places = replace(self.places, hosts=hosts, port=port, tls_port=tls_port)
+        hosts, is_closed = table["bind"].split(), bool(port or tls_port or table["unixsocket"])
+        self.places = replace(self.places, hosts=hosts, port=port, tls_port=tls_port, is_port_closed=is_closed)
         self.durability = table["durability"]
         self.databases = table.integer("databases")
         self.maxclients = table.integer("maxclients")

@@ -13,7 +13,7 @@ class Places:
     hosts: Sequence[str]
     """Addresses. One that begins with `-` may be missing on this machine."""
     port: int
-    """0: any free one, or none if there is a port for TLS."""
+    """0: any free one, unless `is_port_closed`."""
     tls_port: int = 0
     """0: none."""
     cluster_client_port: int = 0
@@ -25,3 +25,5 @@ class Places:
     """How many processes share the ordinary ports; 0: this one has them to itself."""
     inherited: Mapping[tuple[str, int, bool], socket.socket] | None = None
     """A worker's listeners at those ports, which its supervisor has opened; by address, port and TLS."""
+    is_port_closed: bool = False
+    """Whether a `port` of 0 means none. It means any free one only at a start that names no other entrance."""

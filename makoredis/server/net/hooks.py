@@ -27,7 +27,7 @@ def make_hooks(config: Config, node: Node, listeners: Listeners, address: OwnAdd
     hooks["client-output-buffer-limit"] = config.set_output_limits
     hooks["notify-keyspace-events"] = lambda value: format_notify(parse_notify(value))
     hooks["bind"] = lambda value: _listen(listeners, replace(listeners.places, hosts=value.split()))
-    hooks["port"] = lambda value: _listen(listeners, replace(listeners.places, port=int(value)))
+    hooks["port"] = lambda value: _listen(listeners, replace(listeners.places, port=int(value), is_port_closed=True))
     hooks["maxclients"] = _check_room if config.is_embedded else _make_room
     hooks["shows-cluster"] = partial(_check_shown, node)
     hooks["loglevel"] = set_log_level

@@ -165,7 +165,7 @@ class Listeners:
 
 def _ports(places: Places) -> list[tuple[int, bool]]:
     """Those to listen on, and whether clients speak TLS there."""
-    ports = [(places.port, False)] if places.port or not places.tls_port else []
+    ports = [(places.port, False)] if places.port or not places.is_port_closed else []
     if places.port:
         ports += [(port, False) for port in (places.cluster_client_port, places.cluster_replica_port) if port]
     if places.tls_port:
