@@ -448,7 +448,7 @@ def _foreign_assignments(tree: ast.AST, module: str) -> Iterator[str]:
 
 
 def test_foreign_assignments_are_found() -> None:
-    source = "def f(a: Session):\n a.name = 1\n b, c = a.request, 2\n b.mode += 1\n a.wait.since, c.x = 0, 1\n"
+    source = "def f(a: Session):\n a.name = 1\n b, c = a.request, 2\n b.path += 1\n a.wait.since, c.x = 0, 1\n"
     assert len(list(_foreign_assignments(ast.parse(source), "router"))) == 3
 
 

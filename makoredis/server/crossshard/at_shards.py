@@ -45,11 +45,22 @@ _USING_TIME: Final = frozenset((
 _ERROR: Final = ord("-")
 
 
-def place(member: Member, table: SlotTable) -> bool:
-    """Finds the shard of each command and key of a request. False: it cannot be executed at the shards."""
-    request, names = member.request, member.names
-    if request.kinds & ~_KINDS or not names or request.routes[0].kind == BLOCKING:
+def divides(request: Request, table: SlotTable) -> bool:
+    """Returns whether a request can be executed at the shards: each command stays in one, or divides by key."""
+    if request.kinds & ~_KINDS or len(request.names()) == 0 or request.routes[0].kind == BLOCKING:
         return False
+    for at, route in enumerate(request.routes):
+        if route.only_key or route.kind & (MULTI | EXEC | _WITHOUT_KEYS):
+            continue
+        argv, step = request.commands[at], _WORDS_PER_KEY.get(route.name, 0)
+        if (not step or (len(argv) - 1) % step) and (keys := route.keys(argv)) and not table.shard_of_all(keys):
+            return False
+    return True
+
+
+def place(member: Member, table: SlotTable) -> None:
+    """Finds the shard of each command and key of a request that `divides`."""
+    request, names = member.request, member.names
     shards = [table.shard_of(name[1]) for name in names]
     places: list[int] = []
     taken = 0
@@ -63,8 +74,6 @@ def place(member: Member, table: SlotTable) -> bool:
         else:
             count = len(names_of(route, argv, request.context_at(at)[0]))
             own = set(shards[taken : taken + count]) or {shards[0]}
-            if len(own) > 1 and count * _WORDS_PER_KEY.get(route.name, 0) != len(argv) - 1:
-                return False
             places.append(_DIVIDED if len(own) > 1 else own.pop())
             taken += count
     divided: dict[int, list[Name]] = {}
@@ -76,7 +85,6 @@ def place(member: Member, table: SlotTable) -> bool:
         else:
             own_names.append(name)
     member.places, member.divided, member.table = places, divided, table
-    return True
 
 
 def is_independent_request(request: Request) -> bool:

@@ -27,7 +27,7 @@ from makoredis.server.crossshard.workspace import Scratch
 from makoredis.server.execute.leader import Leader
 from makoredis.server.sessions.client_request import State
 from makoredis.server.sessions.clients import ClientTable
-from makoredis.server.sessions.request import NO_NANOS
+from makoredis.server.sessions.request import FETCH, NO_NANOS
 from makoredis.server.sessions.session import Session
 from makoredis.txn.coordinator.attempt import Finished, Plan, Verdict
 from makoredis.txn.messages import Part, TransactionId
@@ -97,17 +97,16 @@ class Scheduler:
 
     # -- arriving
 
-    def add(self, session: Session, *, must_fetch: bool) -> bool:
-        """Takes a session's request. Returns False, and does nothing, if it would have to fetch."""
+    def add(self, session: Session) -> None:
+        """Takes a session's request, whose path is FETCH or AT_SHARDS."""
         member = Member(session)
-        if must_fetch:
+        if session.request.path == FETCH:
             self.fetching.survey(member)
-        elif not place(member, self.shards.slots.table):
-            return False
+        else:
+            place(member, self.shards.slots.table)
         session.request.schedule()
         member.since_us = self._as_us(session.wait.since)
         self._start(member)
-        return True
 
     def coordinate(self, ticket: Hashable, parts: Mapping[int, Part], session: Session, *, is_read_only: bool) -> None:
         """Begins a transaction of operations on whole shards. It shares nothing, and its sender takes the verdict."""

@@ -30,7 +30,7 @@ from makoredis.server.execute.waiters import Try, Waiter, Waiters, queue_of
 from makoredis.server.execute.wire import requests_in
 from makoredis.server.lookup.keys import Name, lock_on_all, locks_on
 from makoredis.server.notify.pubsub import PubSub
-from makoredis.server.sessions.request import HOME, NO_NANOS, NO_STOP, SHARED, SIGNED, WHOLE, Request
+from makoredis.server.sessions.request import BATCH, HOME, NO_NANOS, NO_STOP, SIGNED, WHOLE, Request
 from makoredis.server.state.conditions import Conditions
 from makoredis.server.state.peer_leases import PeerLeases
 from makoredis.server.turn.clock import TurnClock
@@ -146,7 +146,7 @@ class Leader:
         self.woken: list[WakeWaiter] = []
         """Blocked clients of this node whose commands are worth another try; likewise."""
         self.guests: list[tuple[Participant, Batch]] = []
-        """Requests in the mode HOME, each in a batch of its own, with its home. The scheduler takes them."""
+        """Requests on the path HOME, each in a batch of its own, with its home. The scheduler takes them."""
         self.waiters: dict[int, Waiters] = {}
         """By shard. The leadership of each may be over (`tick`)."""
         self.hold: Callable[[Batch], Batch] | None = None
@@ -199,7 +199,7 @@ class Leader:
         writes: list[Request] = []
         others: list[Request] = []
         for request in self._run_fast(participant, batch) if batch.now_ms else batch.requests:
-            is_rare = request.mode != 0 or request.attempt > 1 or request.part is not None
+            is_rare = request.path != BATCH or request.attempt > 1 or request.part is not None
             if is_rare or not (is_clear or in_place.is_plain(request.names(), is_exclusive=request.is_write)):
                 others.append(request)
             elif request.is_write:
@@ -234,7 +234,7 @@ class Leader:
                 later.setdefault(tuple(order.places_on(request.names())), []).append(request)
             else:
                 awaited = in_place.awaited_shards(request.names(), is_write=request.is_write)
-                author = request.id if request.mode == SIGNED and request.is_write else 0
+                author = request.id if request.path == SIGNED and request.is_write else 0
                 groups.setdefault((request.is_write, NO_SHARDS.union(*awaited.values()), author), []).append(request)
         for key in sorted(groups, key=_order):
             self._run_group(participant, batch.of(groups[key]), is_write=key[0], awaited=key[1])
@@ -246,7 +246,7 @@ class Leader:
         in_place, names = participant.in_place, list[Name]()
         copies: list[Request] = []
         for request in requests:
-            is_plain = request.mode == SHARED and request.attempt == 1 and not request.is_recorded
+            is_plain = request.path == BATCH and request.attempt == 1 and not request.is_recorded
             if not is_plain or participant.is_synchronous:
                 self._submit(batch, [request])
             elif in_place.admit(batch.incarnation, request.id, request.sequence, request.attempt):
@@ -324,11 +324,11 @@ class Leader:
             if part is not None and part.operation == AWAIT_TRIES:
                 self._await_tries(batch.shard, ticket, part)
                 continue
-            if part is None and each.mode == HOME and self._takes_guest(batch, each):
+            if part is None and each.path == HOME and self._takes_guest(batch, each):
                 continue
             if part is None:
                 request, is_write = each.copy(), each.is_write
-                locks = lock_on_all(is_exclusive=is_write) if each.mode == WHOLE else []
+                locks = lock_on_all(is_exclusive=is_write) if each.path == WHOLE else []
                 locks = locks or locks_on(each.names(), is_exclusive=is_write)
                 part = Part(b"", locks, after_ts=batch.ts, is_logged=each.is_recorded)
                 program = partial(self.performer.run_request, request, batch.shard)
@@ -451,7 +451,7 @@ class Leader:
         in_place, has_bound = participant.in_place, participant.pending.has_bound
         needs_names = has_bound or participant.is_synchronous or len(participant.order.places) > 0
         names = _names(execution, batch) if needs_names else []
-        if len(requests) == 1 and requests[0].mode == SIGNED and requests[0].count and execution.is_write:
+        if len(requests) == 1 and requests[0].path == SIGNED and requests[0].count and execution.is_write:
             one = requests[0]
             return in_place.commit(names, RequestRecord(batch.incarnation, one.id, one.sequence, 0, one.logged()))
         # A standalone node's single shard never retries a write whose reply waits only for its own entry. One of
@@ -489,7 +489,7 @@ class Leader:
     def _park(self, participant: Participant, batch: Batch, request: Request) -> None:
         """A client with tracking is not parked: its node has to note what it reads before each try."""
         blocked = request.blocked_on
-        if blocked is None or request.mode == SIGNED:
+        if blocked is None or request.path == SIGNED:
             return
         argv, parked = blocked.words or request.commands[0], request.copy()
         parked.set_commands(request.routes[:1], [argv])
@@ -579,7 +579,7 @@ def _order(group: tuple[bool, frozenset[int], int]) -> tuple[bool, int]:
 def _is_apart(participant: Participant, batch: Batch, request: Request) -> bool:
     """Whether a request goes to the participant's queue, whatever is in the shard's order."""
     in_place = participant.in_place
-    if request.mode > SIGNED or request.part is not None:
+    if request.path > SIGNED or request.part is not None:
         return True
     is_known = request.attempt > 1 and (
         request.is_recorded or in_place.has_answered(batch.incarnation, request.id, request.sequence)

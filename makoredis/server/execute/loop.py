@@ -491,7 +491,7 @@ class Execution:
         self._noted_count = len(effects)
         if not awaited.ready or not self.is_write:
             return True
-        if self.waiters is None or request.mode == SIGNED:  # the waiters' changes are not those of its client
+        if self.waiters is None or request.path == SIGNED:  # the waiters' changes are not those of its client
             request.own_notes().awaited.extend(awaited.ready)
             return False
         is_rare, woken_for = self._is_rare, self.serve_waiters()

@@ -180,11 +180,11 @@ class Performer:
         return execution
 
     def _run_request(self, access: Access, request: Request, shard: int) -> bytes:
-        redirection = _elsewhere(access, shard, 0, POSITION_MAX) if request.mode == WHOLE else b""
+        redirection = _elsewhere(access, shard, 0, POSITION_MAX) if request.path == WHOLE else b""
         if redirection:
             return redirection
         execution = self._begin(access, request, is_leader=True)
-        if request.mode == WHOLE:
+        if request.path == WHOLE:
             self._run_on_all(execution, request)
         else:
             execution.run(request)

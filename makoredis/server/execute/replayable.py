@@ -33,7 +33,7 @@ COMMANDS: Final = frozenset(name for family in _FAMILIES for name in family.spli
 
 def is_eligible(request: Request) -> bool:
     """Whether a request may be recorded, as far as the client's node can tell."""
-    if not request.is_write or request.watches or request.mode or request.caller.no_touch or request.part is not None:
+    if not request.is_write or request.watches or request.path or request.caller.no_touch or request.part is not None:
         return False
     if request.switches is not None:
         return False

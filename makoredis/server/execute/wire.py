@@ -12,7 +12,7 @@ from makoredis.server.lookup.routes import Route
 from makoredis.server.scripts.scripting import Scripting
 from makoredis.server.sessions.caller import ADMITTED, ALL_RIGHTS, Caller
 from makoredis.server.sessions.client_request import ClientRequest
-from makoredis.server.sessions.request import ALONE, SHARED, WHOLE, Request
+from makoredis.server.sessions.request import ALONE, BATCH, METADATA, WHOLE, Request
 from makoredis.server.sessions.steps import NO_COMMANDS
 from makoredis.server.users.user import User, user_from
 
@@ -35,11 +35,12 @@ def message_of(
             has_functions = has_functions or _calls_functions(each)
         has_rights = each.kinds & _CHECKED != 0 and each.part is None
         has_rights = has_rights and (caller.is_restricted() or _must_state_rights(each))
-        has_options = each.mode != SHARED or len(each.watches) > 0 or caller.no_touch or each.is_recorded
+        path = each.path if each.part is None and each.path != METADATA else BATCH  # an operation has no path
+        has_options = path != BATCH or len(each.watches) > 0 or caller.no_touch or each.is_recorded
         if has_options or each.switches is not None or each.part is not None or has_rights:
             rules = _permissions_of(caller) if has_rights else ()
             options = RequestOptions(
-                each.watches, each.switches, each.mode, caller.no_touch, each.is_recorded, each.part, rules
+                each.watches, each.switches, path, caller.no_touch, each.is_recorded, each.part, rules
             )
         address, name = "", b""
         if isinstance(each, ClientRequest) and each.session is not None:
@@ -90,9 +91,9 @@ def _must_state_rights(request: Request) -> bool:
 
     Otherwise they are left out only for a user that may do everything, or for commands that read no keys.
     """
-    if request.mode == WHOLE:
+    if request.path == WHOLE:
         return request.kinds & _CHECKED != 0
-    return request.mode == ALONE and request.kinds & SCRIPT != 0
+    return request.path == ALONE and request.kinds & SCRIPT != 0
 
 
 def _take_caller(request: Request, options: RequestOptions) -> None:

@@ -67,7 +67,7 @@ class AllKeys:
 
     def start(self, session: Session, route: Route, argv: list[bytes]) -> None:
         """Runs a command whose reach is all keys; the reply follows."""
-        refusal = self.router.refusal(session, route, argv)
+        refusal = self.router.facts.refusal(session, route, argv)
         if refusal is not None:
             session.answer(self.handlers.stats.error_reply(refusal))
             return

@@ -11,9 +11,6 @@ from makoredis.cluster.node import Node
 from makoredis.server.crossshard.home_last import HomeLast
 from makoredis.server.lookup.keys import Name
 from makoredis.server.lookup.reach import BLOCKING, CENSUS, OPEN, OTHER, SCRIPT, TIED, WATCH
-from makoredis.server.request.locality import needs_connection
-from makoredis.server.scripts.scripting import Scripting
-from makoredis.server.sessions.request import HOME, SHARED
 from makoredis.server.sessions.session import Session
 
 WINDOW_KEYS: Final = 8192
@@ -33,11 +30,10 @@ _NEVER: Final = BLOCKING | CENSUS | OPEN | OTHER | TIED | WATCH
 class Homes:
     """How often this node's clients have lately named each key in scripts."""
 
-    def __init__(self, node: Node, scripting: Scripting, home_last: HomeLast) -> None:
+    def __init__(self, node: Node, home_last: HomeLast) -> None:
         self._home_last = home_last
         self._node = node
         self._shards = node.shards
-        self._scripting = scripting
         self._counts: dict[int, int] = {}
         """By the hash of a key, which may be long."""
         self._key_count = 0
@@ -46,6 +42,7 @@ class Homes:
         """The first requests count for more."""
 
     def note(self, names: list[Name]) -> None:
+        """Counts the keys of a request once, when it has been cut and sent."""
         counts = self._counts
         for name in names[:WINDOW_KEYS]:
             hashed = hash(name[1])
@@ -55,13 +52,17 @@ class Homes:
             self._counts = {hashed: count // 2 for hashed, count in counts.items() if count > 1}
             self._key_count = 0
 
-    def choose(self, session: Session) -> int:
-        """The home of a request that has keys in several shards, named or not; 0: it has none."""
+    def choose(self, session: Session, *, is_bound: bool) -> int:
+        """The home of a request that has keys in several shards, named or not; 0: it has none.
+
+        Args:
+            is_bound: whether any key will do, hot or not.
+        """
         if not (session.request.kinds & SCRIPT or session.request.watches) or not self._may_leave(session):
             return 0
         table, names = self._shards.slots.table, session.request.names()
-        counts = [self._counts.get(hash(name[1]), 0) for name in names]
-        most, is_bound = max(counts, default=-1), session.request.mode == HOME
+        counts = self._counts_with(names)
+        most = max(counts, default=-1)
         if most < (0 if is_bound else HOT_COUNT):
             return 0
         shards = [table.shard_of(name[1]) for name in names]
@@ -75,6 +76,13 @@ class Homes:
         has_rival = lent > 1 and RIVAL_FACTOR * lent >= most
         return 0 if self._has_rivals(is_one=has_rival) else home
 
+    def _counts_with(self, names: list[Name]) -> list[int]:
+        """Returns the counts that a request's keys will have once it is noted."""
+        hashes, counts = [hash(name[1]) for name in names], dict[int, int]()
+        for hashed in hashes:
+            counts[hashed] = (counts.get(hashed, 0) or self._counts.get(hashed, 0)) + 1
+        return [counts[hashed] for hashed in hashes]
+
     def _has_rivals(self, *, is_one: bool) -> bool:
         """Counts a request. Loans and groups on the same keys hold each other up, so the answer must not flicker."""
         now, home_last = self._shards.turn_began, self._home_last
@@ -87,14 +95,14 @@ class Homes:
         return home_last.rivals_until > 0
 
     def _may_leave(self, session: Session) -> bool:
-        """Whether a request needs neither its client's node nor locks, and has not been declined.
+        """Whether a request needs neither locks nor its client's name.
 
         A read has no home, because a loan is logged.
         """
-        if session.request.mode not in (SHARED, HOME) or session.request.kinds & _NEVER or not session.request.is_write:
+        if session.request.kinds & _NEVER or not session.request.is_write:
             return False
         if session.request.before is not None or session.caller.no_touch or len(session.unfenced) > 0:
             return False
         if session.tracking is not None:  # a home's record does not name the client, and no reads are noted for it
             return False
-        return not (self._node.settings.is_synchronous or needs_connection(self._scripting.conditions, session))
+        return not self._node.settings.is_synchronous

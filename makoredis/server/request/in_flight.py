@@ -186,9 +186,10 @@ class Requests:
     def _to_forward(self, session: Session) -> Request:
         """Returns what another node is sent for a request. If the request has to run here, its leader has moved since
         it was routed. The new one then only reports the result of an earlier attempt, or has it routed again."""
-        if session.request.part is not None or not needs_connection(self.leader.conditions, session):
-            return session.request
-        inquiry = session.request.copy()
+        request = session.request
+        if request.part is not None or not needs_connection(self.leader.conditions, session, request.path):
+            return request
+        inquiry = request.copy()
         inquiry.set_part(WAS_IT_EXECUTED)
         return inquiry
 

@@ -1,13 +1,13 @@
 """Decides whether a request has to run on its client's node. The router and every attempt ask here."""
 
 from makoredis.server.lookup.reach import CENSUS, OPEN, OTHER, SCRIPT, Reach
-from makoredis.server.sessions.request import HOME, SHARED, Request
+from makoredis.server.sessions.request import BATCH, HOME, Request
 from makoredis.server.sessions.session import Session
 from makoredis.server.state.conditions import Conditions
 
 
-def needs_connection(conditions: Conditions, session: Session) -> bool:
-    """Returns whether a session's request needs more than the caller that travels with it."""
+def needs_connection(conditions: Conditions, session: Session, path: int) -> bool:
+    """Returns whether a session's request needs more on a path than the caller that travels with it."""
     if session.request.is_interleaved or (session.request.kinds & OTHER and _needs_own_node(session.request)):
         return True
     if not session.request.kinds & (SCRIPT | OPEN):
@@ -17,7 +17,7 @@ def needs_connection(conditions: Conditions, session: Session) -> bool:
     if not session.is_restricted():
         return False
     # A declined script has often met a denial, which its own node logs.
-    return session.request.mode not in (SHARED, HOME) or session.request.kinds & (OPEN | CENSUS | OTHER) != 0
+    return path not in (BATCH, HOME) or session.request.kinds & (OPEN | CENSUS | OTHER) != 0
 
 
 def _needs_own_node(request: Request) -> bool:

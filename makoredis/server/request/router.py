@@ -1,9 +1,9 @@
-"""Chooses where a request runs, and finishes it when it has its result.
+"""Sends a request on the path that `paths` chooses, and finishes it when it has its result.
 
 A request runs at one leader, on this node or another; over several shards, through the scheduler; at the metadata
-group's leader; or on this node's snapshot (`paths`). The choice depends on its commands and its session, never on
-how the commands arrived. A request of which nothing has run is routed again: under a new id, since a leader may have
-logged that its keys are elsewhere.
+group's leader; or on this node's snapshot. The choice depends on its commands and its session, never on how the
+commands arrived. A request of which nothing has run is routed again: under a new id, since a leader may have logged
+that its keys are elsewhere.
 
 Every request ends in `Router.finish`.
 """
@@ -12,10 +12,8 @@ from collections.abc import Callable, Mapping
 from functools import partial
 from typing import Final
 
-from makoredis.base.errors import ClientError
 from makoredis.base.ids import NodeId
-from makoredis.base.levels import AGREED_ORDER
-from makoredis.cluster.directory.shard_set import METADATA
+from makoredis.cluster.directory import shard_set
 from makoredis.cluster.net.batch_messages import BatchAnswered, BatchRecorded, Stop
 from makoredis.cluster.node import Node
 from makoredis.cluster.tickets import ANY_ATTEMPT, Logged, Ticket
@@ -25,16 +23,7 @@ from makoredis.server.crossshard.scheduler import Scheduler
 from makoredis.server.execute.leader import Batch, Leader
 from makoredis.server.execute.limits import COMMANDS_MAX, KEPT_REPLY_BYTES_MAX
 from makoredis.server.execute.snapshot_reads import SnapshotReads
-from makoredis.server.lookup.keys import names_of
-from makoredis.server.lookup.reach import (
-    BLOCKING,
-    EXEC,
-    MULTI,
-    SCRIPT,
-    SELECT,
-    UNWATCH,
-    WATCH,
-)
+from makoredis.server.lookup.reach import BLOCKING, EXEC, SCRIPT, SELECT, UNWATCH, WATCH
 from makoredis.server.lookup.routes import NO_REPLY, Route
 from makoredis.server.notify.tracking import TrackingTable
 from makoredis.server.request.accounts import Accounts
@@ -43,14 +32,13 @@ from makoredis.server.request.homes import Homes
 from makoredis.server.request.in_flight import Requests
 from makoredis.server.request.long_replies import LongReplies
 from makoredis.server.request.metadata import Metadata
-from makoredis.server.request.paths import ANYWHERE, Path, Paths
+from makoredis.server.request.paths import Facts, after, choose
 from makoredis.server.sessions.client_request import Asides, ClientRequest, Errand, State
 from makoredis.server.sessions.clients import ClientTable
-from makoredis.server.sessions.modes import Port
-from makoredis.server.sessions.request import ALONE, FETCHED, HOME, SHARED, SIGNED, WHOLE, Request
+from makoredis.server.sessions.request import AT_SHARDS, BATCH, FETCH, METADATA, REFUSAL, SNAPSHOT
 from makoredis.server.sessions.session import Session
 from makoredis.server.state.conditions import Conditions
-from makoredis.server.state.outage import UNKNOWN_OUTCOME, blocking_seconds
+from makoredis.server.state.outage import UNKNOWN_OUTCOME
 from makoredis.txn.coordinator.attempt import Finished, Verdict
 from makoredis.txn.messages import Part
 from makoredis.txn.shard.output import Reply
@@ -62,11 +50,7 @@ from resp.replies import Error
 REDIRECTIONS_MAX: Final = 3
 """So often in a row a request is sent on at once; then it waits for the next tick."""
 SEED_BITS: Final = 48
-FETCHED_STEPS_MAX: Final = 64
-"""Of a pipeline that fetches its values."""
 
-_MODES: Final = {Path.BATCH: SHARED, Path.SIGNED: SIGNED, Path.ALONE: ALONE, Path.WHOLE: WHOLE}
-_PLAIN_PORT: Final = Port.PLAIN
 _ON_CONNECTION: Final = SELECT | WATCH | UNWATCH
 
 
@@ -101,11 +85,10 @@ class Router:
         self.shards = node.shards
         self.slots = node.shards.slots
         self.scripting = leader.handlers.scripting
-        self.paths = Paths(node, conditions, snapshot)
-        self.homes = Homes(node, self.scripting, scheduler.home_last)
+        self.homes = Homes(node, scheduler.home_last)
+        self.facts = Facts(node, conditions, snapshot, self.homes)
         self.hold: Callable[[Session], bool] | None = None
         """While values may be on disk: whether a READONLY session has to wait for some, until `resume`."""
-        self._redirects_all = node.settings.redirects
         self._later: list[tuple[Session, Callable[[], None]]] = []
         """Requests that were redirected too often or wait for an index, and how each starts over."""
         self._now = 0.0
@@ -113,37 +96,12 @@ class Router:
 
     # -- routing
 
-    def start(self, session: Session) -> None:
-        """Starts the request that a session has been given. Its reply follows when it is final."""
+    def start(self, session: Session, least: int = BATCH) -> None:
+        """Starts the request that a session has been given. Its reply follows when it is final. `paths` has `least`."""
+        self._begin(session, least)
         request = session.request
-        self.requests.begin(session)
-        is_rare = session.is_special or session.port is not _PLAIN_PORT or self._redirects_all or request.is_interleaved
-        kinds = request.kinds
-        if (kinds & SCRIPT or len(request.watches) > 0) and not request.mode and not self.slots.table.sole_shard:
+        if (request.kinds & SCRIPT or len(request.watches) > 0) and not self.slots.table.sole_shard:
             self.homes.note(request.names())
-        if kinds & SCRIPT and not request.seed and not self.slots.table.sole_shard:
-            request.set_seed(1 + self.node.rng.getrandbits(SEED_BITS))
-        if is_rare or kinds & ANYWHERE or request.mode or (kinds & SCRIPT and self.conditions.monitors.sessions):
-            if session.reads_here and kinds & BLOCKING and _may_wait(request):
-                request.set_write(True)  # a snapshot may lack what its leader has woken it for
-            hold = self.hold
-            if hold is not None and session.reads_here and not kinds & BLOCKING and hold(session):
-                request.schedule()
-            else:
-                self._take_path(session, self.paths.choose(session))
-            return
-        table = self.slots.table  # nothing but BATCH and AT_SHARDS is left to choose from
-        shard = table.sole_shard or request.shard_in(table)
-        if shard:
-            self.requests.queue(session, shard)
-        else:
-            self._schedule(session, must_fetch=False)
-
-    def resume(self, session: Session, sequence: int) -> None:
-        """Routes a request that was held, if its client still waits for it."""
-        if session.request.state is State.SCHEDULED and session.request.sequence == sequence:
-            session.request.take_back()
-            self._take_path(session, self.paths.choose(session))
 
     def start_command(self, session: Session, route: Route, argv: list[bytes]) -> None:
         """Starts one command as a request. MONITOR has been shown it."""
@@ -151,103 +109,56 @@ class Router:
         session.request.mark_shown()
         self.start(session)
 
-    def _take_path(self, session: Session, path: Path) -> None:
-        if path is Path.METADATA:
-            self.metadata.run(session)
-        elif path is Path.REFUSAL:
-            self._refuse(session)
-        elif path is Path.FIRST_SHARD:
-            self._cut_to_one_shard(session)
-        elif path is Path.SNAPSHOT:
-            self._read_snapshot(session)
-        elif path is Path.FIRST_STEP:
-            _cut_reads(session, session.request.step_end(0))
-            self._take_path(session, self.paths.choose(session))
-        elif path is Path.FETCH:
-            session.request.set_mode(FETCHED)
-            self._schedule(session, must_fetch=True)
-        elif path is Path.AT_SHARDS:
-            self._schedule(session, must_fetch=False)
+    def _begin(self, session: Session, least: int) -> None:
+        """Gives a request a new id and routes it, unless it first waits for values from the disk."""
+        request, hold = session.request, self.hold
+        self.requests.begin(session)
+        if request.kinds & SCRIPT and not request.seed and not self.slots.table.sole_shard:
+            request.set_seed(1 + self.node.rng.getrandbits(SEED_BITS))
+        if session.reads_here and hold is not None and not request.kinds & BLOCKING and hold(session):
+            request.take_path(SNAPSHOT, least)
+            request.schedule()
         else:
-            session.request.set_mode(_MODES[path])
-            self._note_reads(session)
-            self.requests.queue(session, self.paths.shard_of(session))
+            self._route(session, least)
 
-    def _note_reads(self, session: Session) -> None:
-        """Tells the tracking table what a client is about to read, once it is known which commands are its request."""
-        if session.tracking is not None and session.request.then is None and not session.request.is_noted:
-            session.request.mark_noted()
+    def resume(self, session: Session, sequence: int) -> None:
+        """Routes a request that was held, if its client still waits for it."""
+        if session.request.state is State.SCHEDULED and session.request.sequence == sequence:
+            session.request.take_back()
+            self._route(session, session.request.least)
+
+    def _route(self, session: Session, least: int) -> None:
+        """Cuts a request until one path takes all of it, and sends it there."""
+        request = session.request
+        path, shard, count = choose(session, least, self.facts)
+        while count < len(request.routes):
+            # The writes behind a READONLY session's first reads stay one request.
+            session.hand_back(count, is_lasting=path != SNAPSHOT or not request.is_write)
+            path, shard, count = choose(session, least, self.facts)
+        request.take_path(path, least)
+        if path == METADATA:
+            self.metadata.run(session)
+            return
+        if path == REFUSAL:
+            self._refuse(session)
+            return
+        if session.tracking is not None and request.then is None and not request.is_noted:
+            request.mark_noted()
             self.tracking.asks_request(session)
-
-    def _schedule(self, session: Session, *, must_fetch: bool) -> None:
-        """Hands a request to the scheduler, or as much of it as may be one transaction over several shards."""
-        request = session.request
-        is_pipeline = request.step_end(0) < len(request.routes)
-        if is_pipeline and (request.watches or request.kinds & (WATCH | BLOCKING)) and self._cut_to_one_shard(session):
-            return
-        # At the shards a read logs no misses, and below level 3 notifications would be announced shard by shard.
-        is_unordered = self.conditions.config.data.notify_events != 0 and self.node.levels.active < AGREED_ORDER
-        must_fetch = must_fetch or is_unordered or self.conditions.notes_misses
-        if is_pipeline and request.kinds & SCRIPT:
-            _cut_to_fetch(session)
-        home = 0 if must_fetch else self.homes.choose(session)
-        if home:
-            request.set_mode(HOME)
-            self.requests.queue(session, home)
-            return
-        if request.mode == HOME:
-            request.set_mode(ALONE)
-        if not must_fetch and self.scheduler.add(session, must_fetch=False):
-            self._note_reads(session)
-            return
-        if is_pipeline:
-            _cut_to_fetch(session)
-        self._note_reads(session)
-        self.scheduler.add(session, must_fetch=True)
-
-    def _cut_to_one_shard(self, session: Session) -> bool:
-        """Shortens a pipeline to its first steps that are for one shard, at least one, and routes that."""
-        request = session.request
-        if request.step_end(0) == len(request.routes):
-            return False
-        session.hand_back(request.step_end(0) if request.mode == FETCHED else self._one_shard_count(request))
-        if self.paths.is_redirected_pipeline(session):  # that shard is not led here, so each step may be redirected
-            session.hand_back(request.step_end(0))
-        self.start(session)
-        return True
-
-    def _one_shard_count(self, request: Request) -> int:
-        """How many commands the first steps have whose keys are all in one shard; never all of them."""
-        table, shards, count = self.slots.table, set[int](), request.step_end(0)
-        at = 0
-        while (end := request.step_end(at)) < len(request.routes):
-            for route, argv in zip(request.routes[at:end], request.commands[at:end]):
-                shards.update([table.shard_of(key) for _, key in names_of(route, argv, 0)])
-            if request.routes[at].kind == MULTI:
-                shards.update([table.shard_of(watch.key) for watch in request.watches])
-            if len(shards) > 1 or request.routes[at].kind & ANYWHERE:
-                break
-            count = at = end
-        return count
-
-    def refusal(self, session: Session, route: Route, argv: list[bytes]) -> ClientError | None:
-        """See `Paths.refusal`."""
-        return self.paths.refusal(session, route, argv)
-
-    def _read_snapshot(self, session: Session) -> None:
-        shard, count = self.paths.snapshot_prefix(session)
-        _cut_reads(session, count)
-        self._note_reads(session)
-        self.snapshot.read(shard, session.request)
-        self.note_ts(session, self.shards.snapshot.ts)
-        self.requests.end(session)
+        if path == SNAPSHOT:
+            self.snapshot.read(shard, request)
+            self.note_ts(session, self.shards.snapshot.ts)
+            self.requests.end(session)
+        elif path in (AT_SHARDS, FETCH):
+            self.scheduler.add(session)
+        else:
+            self.requests.queue(session, shard)
 
     def _refuse(self, session: Session) -> None:
-        """Answers a request's first command with an error, in place of running it."""
+        """Answers a request of one command with an error, in place of running it."""
         request = session.request
-        error = self.paths.refusal(session, request.routes[0], request.commands[0])
+        error = self.facts.refusal(session, request.routes[0], request.commands[0])
         assert error is not None
-        session.hand_back(1)
         request.refuse(encode(self.accounts.stats.error_reply(error), session.protocol))
         self.requests.end(session)
 
@@ -378,18 +289,12 @@ class Router:
             session.wait.restart()
             self.retry_later(session, partial(self._start_again, session))
             return
-        if request.stop == Stop.ELSEWHERE:
-            session.hand_back(request.step_end(0))
-            request.set_mode(HOME)
-        elif request.stop == Stop.DECLINED:
-            session.hand_back(request.step_end(0))
-            may_stay = request.mode < ALONE or (request.mode == HOME and not request.kinds & SCRIPT)
-            request.set_mode(ALONE if may_stay else FETCHED)
-        request.start_over()
         if request.routes[0].kind == WATCH and not self.slots.table.shard_of_all(request.commands[0][1:]):
             self._watch_again(session)
-        elif request.stop != Stop.SPLIT or not self._cut_to_one_shard(session):
-            self.start(session)
+            return
+        least, count = after(request, request.path, request.stop, request.least, self.facts)
+        session.hand_back(count)
+        self._begin(session, least)
 
     def _watch_again(self, session: Session) -> None:
         """The keys of a WATCH have moved apart, so it has to ask shard by shard (`transactions`)."""
@@ -531,7 +436,7 @@ class Router:
             session.request.take_encoded(result.results)
             self.finish(session, result.ts)
         else:
-            if isinstance(result, Finished) or session.request.shard != METADATA:
+            if isinstance(result, Finished) or session.request.shard != shard_set.METADATA:
                 self.note_ts(session, result.ts)
             session.request.take_back()
             session.wait.restart()
@@ -592,22 +497,3 @@ class Router:
         self.scheduler.tick()
         self.requests.fast_path.tick()
         self.leader.tick()
-
-
-def _may_wait(request: Request) -> bool:
-    """Returns whether a request is one command that may block, unlike an XREAD without BLOCK."""
-    return len(request.routes) == 1 and blocking_seconds(request.routes[0].row, request.commands[0]) is not None
-
-
-def _cut_to_fetch(session: Session) -> None:
-    """Shortens a pipeline that runs in a workspace."""
-    request = session.request
-    end = 0
-    for _ in range(FETCHED_STEPS_MAX):
-        end = request.step_end(end) if end < len(request.routes) else end
-    session.hand_back(end)
-
-
-def _cut_reads(session: Session, count: int) -> None:
-    """Cuts a READONLY session's request behind its first reads. The writes behind them stay one request."""
-    session.hand_back(count, is_lasting=not session.request.is_write)

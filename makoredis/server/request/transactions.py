@@ -31,7 +31,7 @@ from makoredis.server.request.router import Router
 from makoredis.server.request.waiting import Waiting
 from makoredis.server.sessions.client import Client
 from makoredis.server.sessions.modes import Queued
-from makoredis.server.sessions.request import ALONE, NO_NANOS, NO_STOP
+from makoredis.server.sessions.request import ALONE, BATCH, NO_NANOS, NO_STOP
 from makoredis.server.sessions.session import Session
 from makoredis.server.settings.replication import SharedSettings
 from resp.encode import encode
@@ -162,7 +162,7 @@ class Transactions:
         key = _record_key(queued) if watches else None
         session.request.set_watches(watches)
         session.request.continue_with(block.finish if key is None else partial(self._finish_watched, block, key))
-        self.router.start(session)
+        self.router.start(session, block.least())
 
     def _show(self, session: Session, block: Queued) -> None:
         """Shows MONITOR a block, each command with the database that it will run on."""
@@ -201,7 +201,7 @@ class Transactions:
                 block.finish()
 
         session.request.continue_with(answered)
-        self.router.start(session)
+        self.router.start(session, block.least())
 
     def _check_guards(self, session: Session, queued: Queued) -> None:
         """Raises: ClientError for what a guard could not roll back."""
@@ -272,10 +272,13 @@ class _Block:
         if has_definitions and not any(map(self._may_change, session.request.routes)):
             session.request.set_write(False)
         if self._own:
-            session.request.set_mode(ALONE)
             session.request.set_switches(switches, logins)
         if has_own:
             session.request.interleave(self._before, needs_place or subscribes)
+
+    def least(self) -> int:
+        """Returns the least path of its request: one with commands of its own shares no batch."""
+        return ALONE if self._own else BATCH
 
     def _has_request(self) -> bool:
         return any(self._is_in_request(route, False) for route, _ in self.queued)

@@ -30,7 +30,7 @@ from makoredis.server.request.router import Router
 from makoredis.server.request.waits import UNBLOCKED
 from makoredis.server.sessions.client_request import State
 from makoredis.server.sessions.connection import SENDING, Input
-from makoredis.server.sessions.request import SIGNED
+from makoredis.server.sessions.request import BATCH, SIGNED
 from makoredis.server.sessions.session import Session
 from makoredis.server.sessions.wait import Job, Wait
 from makoredis.server.state.conditions import Conditions
@@ -165,7 +165,7 @@ class Waiting:
         """Tries a command; it waits if it has to."""
         # The leader answers a READONLY client that blocks, so a stale replica here is no reason to refuse it.
         may_be_stale = session.reads_here and ends_by_close(route.row, argv)
-        refusal = None if may_be_stale else self.router.refusal(session, route, argv)
+        refusal = None if may_be_stale else self.router.facts.refusal(session, route, argv)
         if refusal is not None:
             session.answer(self.stats.error_reply(refusal))
             return
@@ -207,10 +207,11 @@ class Waiting:
         argv = self._shortened(waiter)
         waiter.is_shortened = argv is not waiter.argv
         session.request.set_commands([waiter.route], [argv])
-        if waiter.is_shortened:
-            session.request.set_mode(SIGNED)  # so that it is not parked, even if its slots move to one shard
+        if session.reads_here and blocking_seconds(waiter.route.row, argv) is not None:
+            session.request.set_write(True)  # a snapshot may lack what its leader has woken it for
         session.request.continue_with(partial(self._on_result, waiter))
-        self.router.start(session)
+        # A shortened try must not be parked, even if its slots move to one shard.
+        self.router.start(session, SIGNED if waiter.is_shortened else BATCH)
         if waiter.known_by and session.request.state is State.SCHEDULED:
             self._crossing[waiter] = None
             self._leave_queues_if_stalled(waiter)

@@ -10,7 +10,7 @@ from makoredis.fastpath.quorum import Tally
 from makoredis.server.lookup.reach import EXEC
 from makoredis.server.lookup.routes import Route
 from makoredis.server.sessions.caller import Caller
-from makoredis.server.sessions.request import NO_STOP, PARKED, Request
+from makoredis.server.sessions.request import BATCH, NO_STOP, PARKED, Request
 from makoredis.server.sessions.steps import NO_WATCHES
 from makoredis.txn.messages import Part
 
@@ -93,6 +93,8 @@ class ClientRequest(Request):
 
     def clear(self) -> None:
         super().clear()
+        self.least = BATCH
+        """The path that earlier choices have shown it to need (`request.paths`). No leader sees it."""
         self.then: Callable[[], None] | None = None
         """Takes the result in place of the client: that of a blocking command, or of the EXEC of a queued block."""
         self.errand: Errand | None = None
@@ -134,6 +136,10 @@ class ClientRequest(Request):
         """Gives it the next number, under which no attempt has been made."""
         self.sequence += 1
         self.attempt, self.batch = 0, None
+
+    def take_path(self, path: int, least: int) -> None:
+        """Notes a new choice, of which the fast path's pools have no record."""
+        self.path, self.least, self.is_recorded = path, least, False
 
     def queue(self, shard: int) -> None:
         self.shard = shard

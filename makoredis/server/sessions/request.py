@@ -17,18 +17,26 @@ from makoredis.server.sessions.steps import Steps
 from makoredis.txn.messages import Part
 from resp.replies import OK, QUEUED
 
-SHARED: Final = 0
-"""Modes in which a request runs, in the order in which they are tried. This one: in its leader's batch."""
+BATCH: Final = 0
+"""The paths of a request (`request.paths`); the numbers up to HOME are on the wire. This one is its leader's batch."""
 SIGNED: Final = 1
 """In the batch too, but as a transaction whose record names the client. Tracking has to know who changed a key."""
 ALONE: Final = 2
 """At its leader, as a transaction that locks its keys. A script may take long there."""
 WHOLE: Final = 3
 """The same under a lock on a shard that has all slots, so it may touch any key."""
-FETCHED: Final = 4
+FETCH: Final = 4
 """On its client's node, with the values of its keys."""
 HOME: Final = 5
-"""Outside that order, and followed by ALONE: at one leader, with the keys that the other shards lend it."""
+"""At one leader, with the keys that the other shards lend it."""
+AT_SHARDS: Final = 6
+"""Each shard's leader runs its own commands."""
+SNAPSHOT: Final = 7
+"""Plain READONLY reads use this node's snapshot."""
+METADATA: Final = 8
+"""A request on only functions and index definitions goes to the leader of the metadata group."""
+REFUSAL: Final = 9
+"""A cluster client's command for another node gets MOVED, and a read of too old a snapshot gets STALE."""
 
 NO_STOP: Final = 0
 PARKED: Final = int(Stop.PARKED)
@@ -60,7 +68,8 @@ class Request(Steps):
     def clear(self) -> None:
         """Declares the fields that last for one request, and so forgets the commands and their result."""
         super().clear()
-        self.mode = SHARED
+        self.path = BATCH
+        """Where the present choice has sent it."""
         self.scripts: dict[bytes, bytes] | None = None
         """See `Submit.scripts`."""
         self.is_recorded = False
@@ -85,9 +94,6 @@ class Request(Steps):
 
     # -- how it runs
 
-    def set_mode(self, mode: int) -> None:
-        self.mode = mode
-
     def set_part(self, part: Part) -> None:
         self.part = part
 
@@ -103,20 +109,16 @@ class Request(Steps):
         self.forwarded, self.incarnation = sent if is_forwarded else None, message.incarnation
         options = sent.options
         if options is not None:
-            self.watches, self.switches, self.mode = options.watches, options.switches, options.mode
+            self.watches, self.switches, self.path = options.watches, options.switches, options.mode
             self.is_recorded, self.part = options.is_recorded, options.part
             self.is_write = self.is_write or self.is_recorded
-
-    def start_over(self) -> None:
-        """Prepares a request of which nothing has run for another route."""
-        self.is_recorded = False
 
     def copy(self) -> "Request":
         """Returns the same request without its result. tests/unit/server/test_session_parts.py finds a lost field."""
         other = Request(self.id, self.database, self.protocol, self.caller)
         other.sequence, other.attempt, other.seed = self.sequence, self.attempt, self.seed
         other.commands, other.routes, other.kinds, other._names = self.commands, self.routes, self.kinds, self._names
-        other.is_write, other.mode, other.watches = self.is_write, self.mode, self.watches
+        other.is_write, other.path, other.watches = self.is_write, self.path, self.watches
         other.scripts, other.is_recorded, other.part = self.scripts, self.is_recorded, self.part
         other.before, other.switches, other.logins = self.before, self.switches, self.logins
         other.forwarded, other.incarnation = self.forwarded, self.incarnation

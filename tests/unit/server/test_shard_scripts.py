@@ -7,7 +7,7 @@ from makoredis.server.execute.wire import message_of
 from makoredis.server.lookup.reach import SCRIPT
 from makoredis.server.server import Server
 from makoredis.server.sessions.caller import SERVER
-from makoredis.server.sessions.request import ALONE, SHARED, Request
+from makoredis.server.sessions.request import ALONE, BATCH, Request
 from makoredis.txn.messages import KeyLock
 from tests.unit.server.test_shard_time_series import Client
 
@@ -16,14 +16,13 @@ APPEND = "redis.call('rpush', {0}, 'x') return redis.call('llen', {0})"
 
 @pytest.fixture(params=["in a batch", "alone"])
 def client(server_with_shards: Server, request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> Client:
-    requests = server_with_shards.router.requests
+    router = server_with_shards.router
 
-    def begin_alone(session, begin=requests.begin, **options):
-        begin(session, **options)
-        session.request.set_mode(session.request.mode or (ALONE if session.request.kinds & SCRIPT else SHARED))
+    def start_alone(session, least=BATCH, start=router.start):
+        start(session, least or (ALONE if session.request.kinds & SCRIPT else BATCH))
 
     if request.param == "alone":
-        monkeypatch.setattr(requests, "begin", begin_alone)
+        monkeypatch.setattr(router, "start", start_alone)
     return Client(server_with_shards)
 
 

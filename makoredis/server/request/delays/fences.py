@@ -40,7 +40,7 @@ class Fences:
     def add(self, session: Session) -> None:
         """Fences a session's request, which was sent to one leader."""
         session.request.begin()
-        session.unfenced[session.request.shard] = session.request.mode == HOME
+        session.unfenced[session.request.shard] = session.request.path == HOME
         self.open[session.id, session.request.sequence] = _Fence(session)
 
     def tick(self) -> None:

@@ -2,7 +2,6 @@
 
 import pytest
 
-from makoredis.server.execute import wire
 from makoredis.server.execute.loop import Execution
 from makoredis.server.request.in_flight import Requests
 from makoredis.server.request.router import Router
@@ -11,19 +10,19 @@ from tests.sim.cluster.world import World, replies
 
 MODES = {
     # mode: shards, and the keys that the request names
-    "SHARED": (1, ["app:{a}"]),
+    "BATCH": (1, ["app:{a}"]),
     "SIGNED": (1, ["app:{a}"]),
     "ALONE": (3, ["app:{a}"]),
     "WHOLE": (1, ["app:{a}"]),
-    "FETCHED": (3, ["app:{a}", "app:{b}"]),
+    "FETCH": (3, ["app:{a}", "app:{b}"]),
     "HOME": (3, ["app:{a}", "app:{b}"]),
 }
 USER = "ACL SETUSER app on >pw ~app:* +@all -@admin -@dangerous"
 
 
-def test_every_mode_has_a_row():
+def test_every_path_of_scripts_has_a_row():
     numbers = {name for name in modes.__annotations__ if type(getattr(modes, name)) is int}
-    assert numbers - {"NO_STOP", "PARKED"} == set(MODES)
+    assert numbers - {"NO_STOP", "PARKED", "AT_SHARDS", "SNAPSHOT", "METADATA", "REFUSAL"} == set(MODES)
 
 
 class Case:
@@ -37,13 +36,12 @@ class Case:
         world.ask(1, USER, "MSET secret{a} hidden app:{a} 1 app:{b} 2")
         start, run = Router.start, Execution.run
 
-        def start_in_mode(router, session):
-            if session is self.session and not session.wait.since:
-                session.request.set_mode(max(session.request.mode, self.mode))
-            start(router, session)
+        def start_in_mode(router, session, least=modes.BATCH):
+            wanted = modes.ALONE if self.mode == modes.WHOLE else self.mode
+            start(router, session, max(least, wanted) if session is self.session else least)
 
         def note_mode(execution, request):
-            self.ran.add(request.mode)
+            self.ran.add(request.path)
             run(execution, request)
 
         patch.setattr(Router, "start", start_in_mode)
@@ -137,11 +135,9 @@ def test_a_request_carries_its_caller(mode, way, monkeypatch):
 CREATE, SEARCH = "FT.CREATE i PREFIX 1 other: SCHEMA t TEXT", "FT.SEARCH i *"
 
 
-@pytest.mark.parametrize("shards, states_rights", [(1, True), (1, False), (3, True)])
-def test_rights_are_checked_on_the_index_that_a_transaction_sees(shards, states_rights, monkeypatch):
+@pytest.mark.parametrize("shards", [1, 3])
+def test_rights_are_checked_on_the_index_that_a_transaction_sees(shards):
     world = World(shards=shards)
-    if not states_rights:  # as an older node
-        monkeypatch.setattr(wire, "HOME_LAST", 99)
     world.ask(1, USER + " +ft.dropindex", "HSET other:1 t hidden", "HSET app:1 t mine")
     for node in world.members:
         for use in (SEARCH, "FT.AGGREGATE i * LOAD 1 t", "FT.DROPINDEX i DD"):

@@ -56,11 +56,11 @@ def test_a_shortened_pop_whose_keys_come_together():
     worker = world.send(node.id, f"BLPOP {' '.join(keys)} 0")
     world.run(200)
     waiter, router = worker.session.wait.job, node.server.router
-    router._schedule = lambda session, must_fetch: None
+    router.scheduler.add = lambda session: None
     waiter.woken_for.append(keys[1].encode())
     node.deliver(lambda: node.server.waiting._try(waiter))
     world.run(10)
-    del router._schedule
+    del router.scheduler.add
     assert worker.session.request.commands[0][1:-1] == [key.encode() for key in keys[:2]]
 
     table = type(router.slots.table)
