@@ -263,6 +263,8 @@ def test_a_source_whose_auth_takes_no_user(real, target, log, monkeypatch):
     real.set("key", 1)
     real.config_set("requirepass", "word")
     monkeypatch.setenv("REDISCLI_AUTH", "word")
+    monkeypatch.setenv("MAKOREDIS_PASSWORD", "word")
+    target.client().config_set("requirepass", "word")
     with socketserver.ThreadingTCPServer(("127.0.0.1", 0), Proxy) as proxy:
         Thread(target=proxy.serve_forever, args=(0.01,), daemon=True).start()
         status, text = follow_once(real, target, log, "--verify", port=proxy.server_address[1])

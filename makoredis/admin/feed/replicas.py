@@ -383,8 +383,10 @@ async def _serve(address: Address, options: argparse.Namespace, first: Feed) -> 
     except OSError as error:
         raise Failed(f"cannot listen on {place}: {error.strerror or error}") from None
     is_local = all(ipaddress.ip_address(each.socket.getsockname()[0]).is_loopback for each in listeners)
-    if not (is_local or options.replica_password or options.replica_cacert):
-        raise Failed(f"anybody who reaches {place} would get all data; set --replica-password or --replica-cacert")
+    is_source_open = address.port and not (address.logs_in or getattr(options, "cert", None))
+    if not ((is_local and is_source_open) or options.replica_password or options.replica_cacert):
+        remedy = "give the replicas a masterauth and put it into MAKOREDIS_REPLICA_PASSWORD, or use --replica-cacert"
+        raise Failed(f"anybody who reaches {place} would get all data; {remedy}")
     with scope, trio.open_signal_receiver(signal.SIGINT, signal.SIGTERM) as signals:
         async with trio.open_nursery() as nursery:
             nursery.start_soon(master.sweep)

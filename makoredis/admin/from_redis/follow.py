@@ -17,6 +17,7 @@ from types import FrameType
 
 from makoredis.admin.common.arguments import directory, server, size
 from makoredis.admin.common.progress import Progress, write_quietly
+from makoredis.admin.common.protection import is_open, open_copy
 from makoredis.admin.common.tls_options import add_options, tls_of
 from makoredis.admin.common.wire import READ_BYTES, Address, Failed, Refused, Wire
 from makoredis.admin.from_redis.key_tools import add_server_options, address_of, carry_out, compare_kinds
@@ -50,6 +51,8 @@ def main(arguments: list[str]) -> int:
             if not (options.resume_only or following.is_meant(source, target)):
                 if options.users:
                     raise Failed(f"--users needs a makoredis as the source, and {source.place} does not respond as one")
+                if source.logs_in and not is_open(source) and is_open(target):
+                    raise open_copy(target, offers_users=False)
                 follower = Follower(source, target, Path(folder), options.timeout or 0.0)
                 return follower.run(replaces=replaces, verifies=verifies)
             tempfile.tempdir = options.folder

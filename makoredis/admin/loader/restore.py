@@ -5,13 +5,16 @@ keys into a live database, and deletes nothing.
 """
 
 import argparse
+import secrets
 import sys
 import time
 from collections import Counter
 from collections.abc import Iterable, Iterator
 from copy import copy
+from dataclasses import replace
 from typing import Any
 
+from makoredis.admin.common import protection
 from makoredis.admin.common.wire import Address, Failed, Refused, Words, database_sizes, shown
 from makoredis.admin.from_redis.held_deadlines import field_deadlines
 from makoredis.admin.loader import settings
@@ -26,6 +29,7 @@ from makoredis.search.catalog import definitions as indexes_of
 from makoredis.search.catalog import index_entry
 from makoredis.server.settings.model import DEFAULT_USER, USER, Entries, is_open
 from makoredis.server.state.takeovers import TAKEOVERS, takeovers_of
+from makoredis.server.users.user import DEFAULT, user_from
 
 NOTHING_RESTORED = "nothing was restored"
 CLOCK_MARGIN_MS = 60_000
@@ -69,6 +73,8 @@ class Restore:
         self._settings: Entries = {}
         self._present: dict[bytes, bytes] = {}
         """These are the target's values of the backup's parameters."""
+        self._locks = False
+        """Whether the target needs no password, and the backup's default user protects its keys."""
         self._libraries = 0
         self._takeovers: Records | None = None
         """The target has these records, and a whole restore ends them."""
@@ -223,12 +229,16 @@ class Restore:
 
     def _wanted_settings(self, entries: Entries) -> Entries:
         users = {key: value for key, value in entries.items() if settings.is_of_users(key)}
-        if is_open(users.get(DEFAULT_USER)):
-            del users[DEFAULT_USER]
+        rules = users.get(DEFAULT_USER)
+        if rules and is_open(rules) and (user_from(DEFAULT, rules).is_unrestricted or settings.has_users(self._target)):
+            del users[DEFAULT_USER]  # the target never loses its password
+        self._locks = DEFAULT_USER in users and protection.is_open(self._target.address)
         if self._wanted.users and DEFAULT_USER not in users and not settings.has_users(self._target):
             cause = "a backup of version 0.7.0 or earlier lacks the users and passwords of configuration files"
             self._warnings.append(f"the backup has no password for the default user, so the target stays open; {cause}")
         if users and not self._wanted.users and (not self._is_whole or settings.has_users(self._target)):
+            if self._locks:
+                raise protection.open_copy(self._target.address, offers_users=True)
             if self._is_whole:
                 self._warnings.append("the target keeps its users and passwords; --users restores the backup's")
             users = {}
@@ -245,6 +255,8 @@ class Restore:
         print(f"makoctl: writing {load.total:,} keys; if this is killed, {self._advice()}", file=sys.stderr, flush=True)
         limits = {key: value for key, value in self._settings.items() if settings.is_encoding_limit(key)}
         with ending_with(lambda: f"the restore is partial, and {self._advice()}"):
+            if self._locks:
+                self._lock()
             if self._takeovers is not None:
                 self._takeovers.fence(lambda each: True)
             for words in self._before:
@@ -259,9 +271,22 @@ class Restore:
             others = {key: value for key, value in self._settings.items() if key not in limits}
             settings.apply(settings.commands_of(others, target), target)
 
+    def _lock(self) -> None:
+        """Gives the default user the backup's passwords before the first key, and a random one for this tool.
+
+        Its rights come last, because they may be too few for the restore. That step removes the random password.
+        """
+        target, password = self._target, secrets.token_hex()
+        hashes = [rule for rule in self._settings[DEFAULT_USER] or () if rule.startswith(b"#")]
+        target.ask(b"ACL", b"SETUSER", DEFAULT, *hashes, b">" + password.encode())
+        if target.address.user == "default":
+            target.log_in(replace(target.address, password=password))
+
     def _advice(self) -> str:
         """How to complete an interrupted restore. --replace would overwrite the keys that a partial one has kept."""
         remedy = "run the restore again with --replace" if self._is_whole else "run the same command again"
+        if self._locks:
+            remedy += ", with --users and the backup's password (if it has none, restart a node with --requirepass NEW)"
         if self._load.unfinished:
             remedy = f"delete the incomplete key {self._load.unfinished}, then {remedy}"
         return f"{self._target.address.place} may now have only part of the data: {remedy}"

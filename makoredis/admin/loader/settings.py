@@ -7,7 +7,7 @@ from makoredis.admin.loader.capacity import Capacity
 from makoredis.admin.loader.sizes import Sizes
 from makoredis.admin.loader.target import Target, as_dict
 from makoredis.server.config.parameters import PARAMETERS
-from makoredis.server.settings.model import DEFAULT_USER, ENCODING_LIMITS, USER, Entries, is_open
+from makoredis.server.settings.model import DEFAULT_USER, ENCODING_LIMITS, USER, Entries
 from makoredis.server.users.user import DEFAULT, user_from
 from resp.replies import Error
 
@@ -66,7 +66,7 @@ def unsuitable(entries: Entries, capacity: Capacity, sizes: Sizes) -> dict[bytes
 
 
 def commands_of(entries: Entries, target: Target) -> list[Words]:
-    """The target keeps its other users, and never loses its password."""
+    """The target keeps its other users."""
     commands: list[Words] = []
     for key, value in entries.items():
         name = key.removeprefix(USER)
@@ -74,7 +74,7 @@ def commands_of(entries: Entries, target: Target) -> list[Words]:
             commands.append((b"ACL", b"DELUSER", name))
         elif name == key:
             commands.append((b"CONFIG", b"SET", name, *value))
-        elif key != DEFAULT_USER or not is_open(value):
+        else:
             if key == DEFAULT_USER and _outdates_requirepass(value, target):
                 commands.append((b"CONFIG", b"SET", b"requirepass", b""))
             commands.append((b"ACL", b"SETUSER", name, b"reset", *value))

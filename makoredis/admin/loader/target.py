@@ -61,6 +61,11 @@ class Target:
                 raise Failed(f"{self.address.place} has restarted, and its durability may have cost it writes")
             self.facts = facts
 
+    def log_in(self, address: Address) -> None:
+        """Uses another login from the next request on."""
+        self._client.close()
+        self.address, self._client = address, ClusterClient(address, greet=self._greet)
+
     def obey_maxmemory(self) -> None:
         """Ends the exemption from `maxmemory`, before writes whose size was not checked. Raises: Refused."""
         if self.facts and self._greeting[2:]:

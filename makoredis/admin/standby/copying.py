@@ -28,6 +28,7 @@ def copy(feed: Feed, standby: Standby, mark: Mark, users: Users, *, replaces: bo
     """Returns the number of keys. The target is unchanged unless it can take them. Raises: Failed, Refused, OSError."""
     with closing(Target(standby.address, standby.patience_seconds)) as target:
         _check_empty(target, replaces=replaces)
+        users.check_protection()
         feed.start(None)
         with feed.snapshot() as snapshot:
             load, definitions = Load(target, Existing.FLUSHED), snapshot.definitions

@@ -254,6 +254,7 @@ class Following:
     def _announce(self, text: str) -> None:
         self._standby.forget_source()
         self._users.update()
+        self._users.refuse_exposure()
         self._is_following, self._feed.patience_seconds = True, inf
         print(f"{text} until Ctrl-C, which promotes the standby", flush=True)
 
@@ -287,7 +288,9 @@ class Following:
                 members_due = monotonic() + MEMBERS_SECONDS
                 self._standby.cluster.find_members()
                 writer.places = places_of(self._feed)
-            writer.apply(self._feed.poll())
+            changes = self._feed.poll()
+            self._users.refuse_exposure()
+            writer.apply(changes)
             self._progress.show(0, f"{writer.writes:,} writes, complete up to {moment_text(self._feed.ts)}")
 
     def _catch_up(self, writer: Writer, *, verifies: bool) -> str:

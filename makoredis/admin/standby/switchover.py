@@ -137,6 +137,7 @@ class Switchover:
             feed = stack.enter_context(closing(self._open_feed()))
             users = Users(old.seed, new, feed.check_member, follows=self._options.copies_users)
             stack.enter_context(closing(users)).check()
+            users.check_protection()
             back = open_feed(new.seed, consumer_of(old.role.ids[0]), self._options.log_bytes, patience, keeps_user=True)
             stack.enter_context(closing(back)).add_members(new.cluster.members)
             history = back.check_cluster()

@@ -14,6 +14,7 @@ from typing import Any, cast
 from makoredis.admin.archive.archive import report
 from makoredis.admin.archive.nodes import REPLY_SECONDS
 from makoredis.admin.common.cluster import REFUSALS, ClusterClient, retried
+from makoredis.admin.common.protection import open_copy
 from makoredis.admin.common.wire import Address, Failed, Refused, Wire, shown
 from makoredis.admin.loader import settings
 from makoredis.admin.loader.target import Target
@@ -64,6 +65,8 @@ class Users:
         self._follows = follows
         self._sides = ClusterClient(source, REPLY_SECONDS, check), ClusterClient(standby.seed, REPLY_SECONDS)
         self._failure = ""
+        self._exposure: Failed | None = None
+        """The error for a standby that the last comparison has found less protected than its source."""
 
     def close(self) -> None:
         for side in self._sides:
@@ -82,6 +85,24 @@ class Users:
                 raise Failed(f"--users gives {seed.place} the password of the source's default user; {remedy}")
         if lacking := [name for name in _NEEDED if user.check(TABLE[name], name.encode().split(b"|"))]:
             raise Failed(f"--users needs +{' +'.join(lacking).lower()} for {shown(ours.login)} at {seed.place}")
+
+    def check_protection(self) -> None:
+        """Proves that the standby is protected as its source is, or will be by `copy`. It changes nothing."""
+        theirs, ours = retried(self._listings, self._standby.patience_seconds)
+        if not self._follows or is_open(theirs.rules[DEFAULT]):
+            self._judge(theirs, ours)
+            self.refuse_exposure()
+
+    def refuse_exposure(self) -> None:
+        """Raises Failed if a client without a password could do more at the standby, when it was last compared."""
+        if self._exposure is not None:
+            raise self._exposure
+
+    def _judge(self, theirs: _Listing, ours: _Listing) -> None:
+        source, standby = (user_from(DEFAULT, each.rules[DEFAULT]) for each in (theirs, ours))
+        is_covered = source.is_open() and (source.is_unrestricted or source.permissions() == standby.permissions())
+        error = open_copy(self._standby.seed, offers_users=not source.is_open())
+        self._exposure = error if standby.is_open() and not is_covered else None
 
     def update(self) -> None:
         """Copies the users if they follow, and compares them. A failure is reported once, and changes no result."""
@@ -132,11 +153,14 @@ class Users:
     def _compare(self) -> str:
         theirs, ours = self._listings()
         if self._follows and (names := _differing(theirs, ours)):
+            if is_open(theirs.rules[DEFAULT]):  # a standby never loses its password
+                names = [name for name in names if name != DEFAULT]
             entries: Entries = {USER + name: theirs.rules.get(name) for name in names}
-            if names != [DEFAULT] or not is_open(theirs.rules[DEFAULT]):  # a standby never loses its password
+            if entries:
                 with closing(Target(self._standby.address, REPLY_SECONDS, loads=False)) as target:
                     settings.apply(settings.commands_of(entries, target), target)
                 ours = _listing(self._sides[1])
+        self._judge(theirs, ours)
         return _described(_differing(theirs, ours), theirs, ours)
 
 
@@ -152,9 +176,7 @@ def _differing(theirs: _Listing, ours: _Listing) -> list[bytes]:
 
 
 def _described(names: list[bytes], theirs: _Listing, ours: _Listing) -> str:
-    parts = []
-    if is_open(ours.rules[DEFAULT]) and not is_open(theirs.rules[DEFAULT]):
-        parts, names = ["it needs no password"], [name for name in names if name != DEFAULT]
+    parts: list[str] = []
     both = ours.rules.keys() & theirs.rules.keys()
     for text, group in (
         ("it lacks", [name for name in names if name not in ours.rules]),

@@ -319,12 +319,12 @@ def test_users_follow_on_request(tmp_path, pair):
     source, standby = (node.client(username="default", password="secret") for node in pair)
     source.execute_command("ACL", "SETUSER", "app", "on", ">word", "~app:*", "+get", "(~other:* +set)")
     source.execute_command("ACL", "SETUSER", "narrow", "on", ">secret", *RULES["changes"])
-    source.execute_command("ACL", "SETUSER", "default", "resetpass", ">secret")
     standby.acl_setuser("stray", enabled=True, nopass=True)
-    differences = "it needs no password; it lacks 'app', 'narrow'; only it has 'stray'"
+    differences = "it lacks 'app', 'narrow'; only it has 'stray'"
     with following(tmp_path, a, b, "--source-user", "narrow", REDISCLI_AUTH="secret") as process:
         assert differences in process.output()
     assert differences in ctl("-p", b.port, "promote-standby")["text"]
+    source.execute_command("ACL", "SETUSER", "default", "resetpass", ">secret")
     listing = a.client(username="narrow", password="secret").execute_command("MAKO", "STATUS", "USERS")
     assert [rule for rules in listing[2] for rule in rules if rule[:1] == b"#"] == [b"#"] * 3
     with pytest.raises(redis.exceptions.NoPermissionError):

@@ -110,14 +110,14 @@ def test_archive(node, tmp_path):
 
 def test_changes_and_serve_replicas(node, tmp_path):
     changes, (port,) = tmp_path / "changes", free_ports(1)
-    serving = ["serve-replicas", "--port", port, "--replica-version", "8.0"]
+    serving = ["serve-replicas", "--port", port, "--replica-version", "8.0", "--replica-password", "own"]
     with (
         makoctl(changes, *login(node, "changes"), "changes", "--snapshot", "--consumer", "search"),
         makoctl(tmp_path / "replicas", *login(node, "serve-replicas"), *serving),
     ):
         wait_for(lambda: '"hash"' in changes.read_text(), "the snapshot arrives")
         with wait_for(lambda: socket.create_connection(("127.0.0.1", port), 60), "the tool listens") as replica:
-            replica.sendall(encode_command([b"PSYNC", b"?", b"-1"]))
+            replica.sendall(encode_command([b"AUTH", b"own"]) + encode_command([b"PSYNC", b"?", b"-1"]))
             received = b""
             while b"hash" not in received:
                 more = replica.recv(65536)

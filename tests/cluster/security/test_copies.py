@@ -1,0 +1,86 @@
+"""A copy is protected as its source is."""
+
+import pytest
+import redis
+
+from makoredis.admin.common.wire import Failed
+from makoredis.admin.loader.load import Load
+from tests.cluster.backups.test_restore import ctl
+from tests.cluster.backups.test_standby import following, refusal
+from tests.cluster.processes import WAIT_SECONDS
+from tests.compat.test_rdb_tool import real_server
+from tools.ports import free_ports
+
+OPEN = "needs no password"
+
+
+@pytest.fixture
+def pair(new_server):
+    source, target = (new_server(settings={"disk_ballast_bytes": 0}).start(wait=False) for _ in range(2))
+    source.wait_until_ready()
+    target.wait_until_ready()
+    source.client().set("card", "private")
+    return source, target
+
+
+def test_replicas_of_a_protected_server_need_a_password(pair):
+    pair[0].client().config_set("requirepass", "word")
+    outcome = ctl("-p", pair[0].port, "-a", "word", "serve-replicas", "--port", *free_ports(1), status=1)
+    assert "MAKOREDIS_REPLICA_PASSWORD" in outcome["error"]
+
+
+def test_an_open_standby_gets_nothing_that_its_source_protects(tmp_path, pair, monkeypatch):
+    source, standby = pair
+    source.client().execute_command("ACL", "SETUSER", "default", "-get")
+    assert OPEN in refusal(tmp_path, source, standby, "--users") and standby.client().set("own", 1)
+    source.client().execute_command("ACL", "SETUSER", "default", "+@all")
+    with following(tmp_path, source, standby, "--replace", REDISCLI_AUTH="word") as process:
+        source.client().config_set("requirepass", "word")
+        assert process.wait(WAIT_SECONDS) == 1 and OPEN in process.output()
+    source.client(password="word").set("card", "newer")
+    monkeypatch.setenv("REDISCLI_AUTH", "word")
+    assert OPEN in refusal(tmp_path, source, standby) and standby.client().get("card") == b"private"
+    standby.client().config_set("requirepass", "own")
+    with following(tmp_path, source, standby, "--password", "own") as process:
+        assert "resumed" in process.output()
+
+
+def test_an_open_server_does_not_take_over_a_protected_redis(tmp_path, pair, monkeypatch):
+    monkeypatch.setenv("REDISCLI_AUTH", "word")
+    with real_server(tmp_path) as real:
+        port = real.info()["tcp_port"]
+        real.config_set("requirepass", "word")
+        assert OPEN in refusal(tmp_path, port, pair[1])
+
+
+@pytest.mark.parametrize("rule", [">word", "-get"])
+def test_a_restore_protects_the_target_before_it_writes(tmp_path, pair, monkeypatch, rule):
+    (source, target), file = pair, tmp_path / "backup"
+    source.client().execute_command("ACL", "SETUSER", "default", rule)
+    ctl("-p", source.port, "-a", "word", "backup", file)
+    assert OPEN in ctl("-p", target.port, "restore", "--match", "*", file, status=1)["error"]
+    write = Load.write
+
+    def watched(load, requests):
+        write(load, requests)
+        with pytest.raises(redis.AuthenticationError):
+            target.client().get("card")
+
+    monkeypatch.setattr(Load, "write", watched)
+    assert ctl("-p", target.port, "restore", file)["keys"] == 1
+    assert len({tuple(each.client(username="default", password="word").acl_list()) for each in pair}) == 1
+
+
+def test_an_interrupted_restore_leaves_the_backups_password(tmp_path, pair, monkeypatch):
+    (source, target), file = pair, tmp_path / "backup"
+    source.client().config_set("requirepass", "word")
+    ctl("-p", source.port, "-a", "word", "backup", file)
+
+    def fail(load, requests):
+        raise Failed("interrupted")
+
+    with monkeypatch.context() as patch:
+        patch.setattr(Load, "write", fail)
+        assert "--users" in ctl("-p", target.port, "restore", file, status=1)["error"]
+    assert ctl("-p", target.port, "-a", "word", "restore", "--replace", "--users", file)["keys"] == 1
+    assert target.client(password="word").acl_list() == source.client(password="word").acl_list()
