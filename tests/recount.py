@@ -40,7 +40,7 @@ def check_counts(space):
             value = database.stored(key)
             check_value(value)
             (fresh.put_cold if isinstance(value, Cold) else fresh.put)(key, value)
-            fresh.set_deadline(key, database.expires.get(key))
+            fresh.set_deadline(key, database.deadline(key))
         fresh.tally.index_bytes, fresh.tally.indexed_count = database.tally.index_bytes, database.tally.indexed_count
         assert database.counts() == fresh.counts(), "the memory count differs from a recount"
         assert database.tally.volatile_hash_count() == fresh.tally.volatile_hash_count()

@@ -7,22 +7,18 @@ many keys keeps them in that order (`ScanDict`).
 """
 
 from typing import Any
-from zlib import crc32
 
 from makoredis.base.ids import SLOT_COUNT
 from makoredis.commands.glob import matcher, slot_of_pattern
 from makoredis.commands.registry import command
 from makoredis.commands.scan_options import ScanOptions, parse_cursor, parse_scan_options
 from makoredis.data.access import Access
-from makoredis.data.keyspace import Slot, kind_of
+from makoredis.data.keyspace import kind_of
 from makoredis.data.values import TYPE_NAMES
-from makoredis.data.values.scan_dict import ScanDict
 
 _HASH_BITS = 32
 """A cursor is `slot << 32 | hash of the next key`; 0 begins and ends."""
 _HASH_MASK = (1 << _HASH_BITS) - 1
-_WHOLE_SLOT_MAX = 16
-"""A slot with at most so many keys more than asked for is returned whole: cutting it costs more than it spares."""
 _RANDOM_TRIES = 100
 SCAN_TAKES = frozenset((b"TYPE",))
 
@@ -40,7 +36,7 @@ def scan(access: Access, cursor: bytes, *options: bytes) -> list[Any]:
         keys = list(filter(chosen.matches, keys))
     if chosen.type_name is not None:
         keys = [key for key in keys if _type_name(access, key) == chosen.type_name]
-    if access.database.expires:
+    if access.database.deadline_count:
         keys = [key for key in keys if access.is_live(key)]
     return [b"%d" % following, keys]
 
@@ -68,7 +64,7 @@ def _scan_slots(access: Access, cursor: int, options: ScanOptions) -> tuple[int,
             number, hashed = used, 0
         if number >= end:
             break
-        hashed, keys = _scan_slot(database.slots[number], hashed, options.count - len(found))
+        hashed, keys = database.scan_slot(number, hashed, options.count - len(found))
         found += keys
         if not hashed:
             number += 1
@@ -77,29 +73,15 @@ def _scan_slots(access: Access, cursor: int, options: ScanOptions) -> tuple[int,
     return (number << _HASH_BITS | hashed if number < end else 0), found
 
 
-def _scan_slot(slot: Slot, start: int, count: int) -> tuple[int, list[bytes]]:
-    """The hash to go on with (0 at the slot's end), and about `count` keys with hashes from `start` on."""
-    if type(slot) is ScanDict:
-        following, pairs = slot.scan(start, count)
-        return following, [key for key, _ in pairs]
-    if not start and len(slot) <= count + _WHOLE_SLOT_MAX:
-        return 0, list(slot)
-    hashes = sorted((hashed, key) for key in slot if (hashed := crc32(key)) >= start)
-    end = min(count, len(hashes))
-    while 0 < end < len(hashes) and hashes[end][0] == hashes[end - 1][0]:
-        end += 1
-    return (hashes[end][0] if end < len(hashes) else 0), [key for _, key in hashes[:end]]
-
-
 @command("KEYS", "Returns all key names that match a pattern.")
 def keys(access: Access, pattern: bytes) -> list[bytes]:
     access.walk(None if pattern == b"*" else pattern)
     database = access.database
     only = None if pattern == b"*" else slot_of_pattern(pattern)
-    found = list(database.keys() if only is None else database.slots[only])
+    found = list(database.keys() if only is None else database.slot_keys(only))
     if pattern != b"*":
         found = list(filter(matcher(pattern), found))
-    if database.expires:
+    if database.deadline_count:
         found = [key for key in found if not access.has_expired(key)]
     return found
 

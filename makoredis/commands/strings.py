@@ -56,7 +56,7 @@ def set_(access: Access, key: bytes, value: bytes, *options: bytes) -> Reply:
 def _put(access: Access, key: bytes, value: bytes, deadline_ms: int = 0) -> None:
     """Sets a string whatever was there before, as SET does."""
     database = access.database
-    if database.expires:
+    if database.deadline_count:
         access.find(key)
     database.note_use_now(key, access.now_ms)
     effect = SetString(database.id, key, value, deadline_ms)

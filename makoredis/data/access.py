@@ -126,8 +126,8 @@ class Access:
         if value is not None or self.notes_absent:
             database.note_use_now(key, self.now_ms)
         if value is not None:
-            expires = database.expires  # what `_live` does, without the call
-            if len(expires) > 0 and expires.get(key, _NEVER) <= self.now_ms and self._has_deadlines():
+            deadline_ms = database.deadline(key)  # what `_live` does, without the call
+            if deadline_ms != 0 and deadline_ms <= self.now_ms and self._has_deadlines():
                 self.expire(key)
                 value = None
             elif type(value) is Hash and value.deadlines is not None:
@@ -338,7 +338,7 @@ class Access:
 
     def deadline(self, key: bytes) -> int:
         """When a key expires, Unix milliseconds; 0 = never."""
-        return self.database.expires.get(key, 0)
+        return self.database.deadline(key)
 
     def walk(self, pattern: bytes | None, kind: type | None = None) -> None:
         """A walk over all keys of the database begins or goes on, or over those that match. Not every view has them.
@@ -360,7 +360,7 @@ class Access:
         database = self.database
         if database.order is None:
             database.order = KeyOrder()
-        return database.order.build(database.slots.__getitem__, count)
+        return database.order.build(database.scan_slot, count)
 
     def key_range(self, wanted: KeyRange) -> _Rows:
         """The live keys of a range, in its direction. It counts as no use of them, and deletes no expired one.
@@ -497,7 +497,7 @@ class Access:
 
 def first_deadline(database: Database, key: bytes) -> int:
     """When a key or the first of its fields expires, Unix milliseconds; 0: never."""
-    deadline = database.expires.get(key, 0) if len(database.expires) > 0 else 0
+    deadline = database.deadline(key)
     value = database.stored(key) if len(database.hash_deadlines.by_name) > 0 else None
     if type(value) is Hash and value.deadlines is not None:
         of_field = value.deadlines.next() or deadline

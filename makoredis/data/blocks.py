@@ -97,8 +97,7 @@ def is_loadable(value: Content) -> bool:
 
 
 def deadlines_of(database: Database, keys: list[bytes]) -> list[int]:
-    expires = database.expires
-    return [expires.get(key) for key in keys] if len(expires) > 0 else [0] * len(keys)
+    return [database.deadline(key) for key in keys] if database.deadline_count > 0 else [0] * len(keys)
 
 
 class Cut:
@@ -142,7 +141,9 @@ def cut(database: Database, first: int, last: int, holds_values: bool = True, ke
         position = max(position, number << HASH_BITS)
         if position > last:
             break
-        table, end = _table_at(database, number, position, last)
+        start = number << HASH_BITS
+        table, high = database.table_at(number, position - start, min(last - start, HASH_MAX))
+        end = start + high
         small_count, other_count, size = len(found.keys), len(found.others), found.size
         found.add(table, holds_values)
         if not found.is_over():
@@ -152,21 +153,8 @@ def cut(database: Database, first: int, last: int, holds_values: bool = True, ke
             found.last, found.size = position - 1, size
             break
         else:
-            return _part_of(table, number << HASH_BITS, holds_values, found, end)
+            return _part_of(table, start, holds_values, found, end)
     return found
-
-
-def _table_at(database: Database, number: int, first: int, last: int) -> tuple[dict[bytes, Content], int]:
-    """Returns the keys of a slot or of its bucket from a position on, and the last position that they stand for."""
-    slot, start = database.slots[number], number << HASH_BITS
-    low, high = first - start, min(last - start, HASH_MAX)
-    if isinstance(slot, dict):
-        table, table_low, table_high = slot, 0, HASH_MAX
-    else:
-        table, table_low, table_high = slot.bucket_at(low)
-    if low > table_low or high < table_high:
-        table = {key: value for key, value in table.items() if low <= _crc32(key) <= high}
-    return table, start + min(high, table_high)
 
 
 def _part_of(table: dict[bytes, Content], start: int, holds_values: bool, whole: Cut, end: int) -> Cut:

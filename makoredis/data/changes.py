@@ -1,6 +1,6 @@
 """Which keys of a database have changed, for whoever keeps something that is made of their values (search).
 
-That all keys are others now (FLUSHDB, SWAPDB, a snapshot) is not noted: `Database.slots` is another object then.
+That all keys are others now (FLUSHDB, SWAPDB, a snapshot) is not noted: `Database.identity` is another object then.
 """
 
 from collections.abc import Iterable, Sequence

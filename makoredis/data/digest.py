@@ -62,7 +62,7 @@ def key_terms(space: Keyspace, db: int, key: bytes) -> Terms:
     if value is None:
         return iter(())
     kind = "bytes" if isinstance(value, bytearray) else type(value).__name__
-    return chain((_term(kind, database.expires.get(key)),), _value_terms(value, space))
+    return chain((_term(kind, database.deadline(key)),), _value_terms(value, space))
 
 
 def definitions(space: Keyspace, db: int) -> dict[bytes, bytes]:

@@ -121,7 +121,7 @@ class Chooser:
             first, second, id, key = pool.pop()
             database = self.space.by_id[id]
             value = database.stored(key)
-            exists = key in database.expires if policy.only_volatile else value is not None
+            exists = database.deadline(key) != 0 if policy.only_volatile else value is not None
             if exists and not _is_record(value) and _rank(policy, database, key, now_ms) >= (first, second):
                 return id, key
         return None
@@ -133,13 +133,13 @@ def evictable_count(space: Keyspace, policy: Policy, rng: Random) -> int:
 
 
 def _size(policy: Policy, database: Database) -> int:
-    return len(database.expires) if policy.only_volatile else database.size
+    return database.deadline_count if policy.only_volatile else database.size
 
 
 def _has_evictable(policy: Policy, database: Database, rng: Random) -> bool:
-    if not policy.only_volatile and database.size > len(database.expires):  # a record has a deadline
+    if not policy.only_volatile and database.size > database.deadline_count:  # a record has a deadline
         return True
-    if not database.expires:
+    if not database.deadline_count:
         return False
     return any(_evictable_sample(policy, database, rng, count) for count in (1, SEARCH_KEYS_MAX))
 
@@ -148,7 +148,7 @@ def rank_of(order: Order, database: Database, key: bytes, now_ms: int) -> int:
     """A key's last use, its count of uses, or its deadline. The lower the rank, the sooner the key goes."""
     if order is Order.FREQUENCY:
         return database.use_count(key, now_ms)
-    return database.expires.get(key) if order is Order.DEADLINE else database.known_use(key)
+    return database.deadline(key) if order is Order.DEADLINE else database.known_use(key)
 
 
 def typical_rank(space: Keyspace, policy: Policy, rng: Random, now_ms: int) -> int | None:
@@ -188,7 +188,7 @@ def _is_worse(one: _Candidate, other: _Candidate) -> bool:
 def _rank(policy: Policy, database: Database, key: bytes, now_ms: int) -> tuple[int, int]:
     """How well a key is suited to go: the less often used, the longer not used, the better."""
     if policy.order is Order.DEADLINE:
-        return -database.expires[key], 0
+        return -database.deadline(key), 0
     used = -database.known_use(key)
     if policy.order is Order.FREQUENCY:
         return USE_COUNT_MAX - database.use_count(key, now_ms), used

@@ -7,14 +7,12 @@ FLUSHDB, SWAPDB and a snapshot move it or drop it together with the keys.
 The keys that exist already are added in steps (`build`), in the order of SCAN, and may change between two steps.
 """
 
-from collections.abc import Callable, Collection, Iterator
-from typing import Any
+from collections.abc import Callable, Iterator
 
 from sortedcontainers import SortedList
 
 from makoredis.base.ids import SLOT_COUNT
 from makoredis.base.record import Wire
-from makoredis.data.values.scan_dict import ScanDict
 
 Row = tuple[bytes, bytes | None]
 """A key and its value; None if values are not wanted, or it is not a string."""
@@ -60,7 +58,7 @@ class KeyOrder:
         """Keys that were created during the build, which must not add them again; None: it is complete."""
         self._slot = 0
         self._cursor = 0
-        """Where the build continues: a slot, and a place in it if it is a `ScanDict`."""
+        """Where the build continues: a slot, and a CRC-32 in it."""
 
     def add(self, key: bytes) -> None:
         """A key was created."""
@@ -72,20 +70,15 @@ class KeyOrder:
         """A key was removed."""
         self._keys.discard(key)
 
-    def build(self, slot_at: Callable[[int], Collection[bytes] | ScanDict[Any]], count: int) -> bool:
+    def build(self, scan_slot: Callable[[int, int, int], tuple[int, list[bytes]]], count: int) -> bool:
         """Adds about `count` more of the database's keys. Returns whether all are there."""
         added = self._added
         if added is None:
             return True
         found: list[bytes] = []
         while self._slot < SLOT_COUNT and len(found) < count:
-            slot = slot_at(self._slot)
-            if isinstance(slot, ScanDict):
-                self._cursor, pairs = slot.scan(self._cursor, count - len(found))
-                found += [key for key, _ in pairs]
-            else:  # if it was a ScanDict at the last step, it was emptied since, and all its keys are in `added`
-                self._cursor = 0
-                found += slot
+            self._cursor, keys = scan_slot(self._slot, self._cursor, count - len(found))
+            found += keys
             if not self._cursor:
                 self._slot += 1
         self._keys.update([key for key in found if key not in added])

@@ -1,20 +1,19 @@
 """The names that a database has at one moment, listed slot by slot while it changes."""
 
-from collections.abc import Iterable, Iterator
-from typing import Any
+from collections.abc import Callable, Iterable, Iterator
 
 
 class Listing:
     """Gives every key that was there at the start, even one that is removed before its turn, and perhaps newer ones."""
 
-    __slots__ = ("_next", "_removed", "_slots")
+    __slots__ = ("_keys_of", "_next", "_removed")
 
-    def __init__(self, slots: Any) -> None:
+    def __init__(self, keys_of: Callable[[int], Iterator[bytes]]) -> None:
         """
         Args:
-            slots: `Database.slots`. They keep their keys when the database is emptied, as it gets new ones.
+            keys_of: returns the keys of a slot, also after the database has been emptied.
         """
-        self._slots = slots
+        self._keys_of = keys_of
         self._next = 0
         self._removed: dict[int, dict[bytes, None]] = {}
 
@@ -27,8 +26,8 @@ class Listing:
         """Those of these slots, ascending."""
         for number in numbers:
             self._next = number + 1
-            slot = self._slots[number]
+            keys = list(self._keys_of(number))
             if number in self._removed:
-                yield from self._removed.pop(number) | dict.fromkeys(slot)
-            elif slot:
-                yield from list(slot)
+                yield from self._removed.pop(number) | dict.fromkeys(keys)
+            else:
+                yield from keys

@@ -66,7 +66,7 @@ def term_of(database: Database, key: bytes) -> int:
         raise NoTerm from None
     if value is None or not blocks.small_bytes(key, value):
         raise NoTerm
-    return _sum(blocks.block_of([key], [value], [database.expires.get(key)]))
+    return _sum(blocks.block_of([key], [value], [database.deadline(key)]))
 
 
 def block_total(block: blocks.Block) -> int:

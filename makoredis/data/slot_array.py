@@ -6,13 +6,15 @@ by bisection. Database 0 always has the whole list, because it serves nearly all
 
 from collections.abc import Iterator
 from typing import Any, Final
+from zlib import crc32
 
 from mypy_extensions import i64
 
 from makoredis.base.ids import SLOT_COUNT
 from makoredis.data.markers import Cold
+from makoredis.data.slot_table import HASH_MAX
 from makoredis.data.values import Value
-from makoredis.data.values.scan_dict import ScanDict
+from makoredis.data.values.scan_dict import ScanDict, scan_keys
 
 Content = Value | Cold
 Slot = dict[bytes, Content] | ScanDict[Content]
@@ -21,6 +23,9 @@ NO_KEYS: Final[dict[bytes, Content]] = {}
 """Every empty slot is this dict. It stays empty."""
 DENSE_FROM: Final = 2048
 """With this many used slots the whole list takes no more memory. It is given up again at half as many."""
+_WHOLE_SLOT_MAX = 16
+"""A scan returns a whole slot that has at most this many keys more than it wants, because cutting it costs more."""
+_crc32: Final[Any] = crc32
 _RUN_SLOTS: Final = 16
 _REGION_SLOTS: Final = 512
 _REGIONS_FROM: Final = 64
@@ -41,7 +46,7 @@ def _skip(sizes: list[int], at: i64, position: i64) -> tuple[i64, i64]:
 
 
 class SlotArray:
-    """Maps a slot's number to its keys. Iterating it gives the used slots, in order."""
+    """Maps a slot's number to its keys."""
 
     __slots__ = ("_is_dense", "_numbers", "_region_sizes", "_run_sizes", "_slots", "_stays_dense", "used_count")
 
@@ -62,12 +67,6 @@ class SlotArray:
             return self._slots[number]
         at = self._place(number)
         return self._slots[at] if at < len(self._numbers) and self._numbers[at] == number else NO_KEYS
-
-    def __iter__(self) -> Iterator[Slot]:
-        number = self.first_used(0)
-        while number < SLOT_COUNT:
-            yield self[number]
-            number = self.first_used(number + 1)
 
     def _place(self, number: int) -> int:
         """Returns how many of `_numbers` are lower."""
@@ -103,6 +102,33 @@ class SlotArray:
         if not self._is_dense:
             return self._numbers.copy()
         return [number for number, slot in enumerate(self._slots) if slot is not NO_KEYS]
+
+    def size_of(self, number: int) -> int:
+        return _length(self[number])
+
+    def keys_of(self, number: int) -> Iterator[bytes]:
+        return iter(self[number])
+
+    def scan(self, number: int, start: int, count: int) -> tuple[int, list[bytes]]:
+        """See `Database.scan_slot`."""
+        slot = self[number]
+        if not isinstance(slot, dict):
+            following, pairs = slot.scan(start, count)
+            return following, [key for key, _ in pairs]
+        if start == 0 and len(slot) <= count + _WHOLE_SLOT_MAX:
+            return 0, list(slot)
+        return scan_keys(list(slot), start, count)
+
+    def table_at(self, number: int, low: int, high: int) -> tuple[dict[bytes, Content], int]:
+        """See `Database.table_at`. The result must not be changed."""
+        slot = self[number]
+        if isinstance(slot, dict):
+            table, table_low, table_high = slot, 0, HASH_MAX
+        else:
+            table, table_low, table_high = slot.bucket_at(low)
+        if low > table_low or high < table_high:
+            table = {key: value for key, value in table.items() if low <= _crc32(key) <= high}
+        return table, min(high, table_high)
 
     def locate(self, position: int) -> tuple[Slot, int]:
         """Returns the slot of the key at a position among all keys, and the key's position within that slot."""

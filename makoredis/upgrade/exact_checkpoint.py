@@ -105,7 +105,7 @@ def _row_ops(
         if value is None:
             writer.delete(db, slot, key, index)
         else:
-            writer.put((db, slot, key, index, database.expires.get(key) or None, *encode_apart(value)))
+            writer.put((db, slot, key, index, database.deadline(key) or None, *encode_apart(value)))
         yield from writer.take_batches()
     yield from writer.take_batches()
 

@@ -357,14 +357,14 @@ class InProcessSide:
 
 def _content(database: Database) -> dict[bytes, tuple[bytes, int]]:
     """Key → value and deadline."""
-    if not database.size and not database.slots.used_count:
+    if not database.size and not any(True for _ in database.used_slots()):
         return {}
     found = {}
     for key in database.keys():  # noqa: SIM118
         value = database.get(key)
         assert value is not None
-        found[key] = (encode_value(value), database.expires.get(key, 0))
-    assert len(found) == database.size == sum(map(len, database.slots))
+        found[key] = (encode_value(value), database.deadline(key))
+    assert len(found) == database.size == sum(map(database.slot_size, database.used_slots()))
     return found
 
 

@@ -53,7 +53,7 @@ class Contents:
     def add_space(self, space):
         for number, database in space.used_by_number():
             for key in list(database.keys()):
-                self.add(number, key, database.get(key), database.expires.get(key))
+                self.add(number, key, database.get(key), database.deadline(key))
         self.add_definitions(space.libraries, space.catalog)
         return self
 

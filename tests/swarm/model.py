@@ -188,7 +188,7 @@ class Model:
     def _expected(self, words, found):
         name, call = name_of(words), self._call
         if name == "EXISTS" and len(words) == 2 and found == 0:
-            if self.may_evict((b"", b"", self.access.database.expires.get(words[1]) or None)):
+            if self.may_evict((b"", b"", self.access.database.deadline(words[1]) or None)):
                 self.has_evicted |= call([b"DEL", words[1]])
         elif not found or isinstance(found, Error):
             pass
@@ -226,7 +226,7 @@ class Model:
                 if family not in changed:
                     changed[family] = dict(self.families.get(family, {}))
                 database = self.space.by_id[db]
-                changed[family][db, key] = contents.entry(db, key, database.get(key), database.expires.get(key))
+                changed[family][db, key] = contents.entry(db, key, database.get(key), database.deadline(key))
                 if changed[family][db, key] is None:
                     del changed[family][db, key]
         self.families = self.families | changed

@@ -76,7 +76,7 @@ class Referee:
         if name == "XADD" and not {b"IDMP", b"IDMPAUTO"}.isdisjoint(words):
             return None  # Redis 7 takes the option for an id; tests/compat compares it with Redis 8
         loads = [
-            [b"RESTORE", key, self._moved(database.expires.get(key)), dump(value, model.space.config, 0), b"ABSTTL"]
+            [b"RESTORE", key, self._moved(database.deadline(key)), dump(value, model.space.config, 0), b"ABSTTL"]
             for key in keys
             if (value := database.get(key)) is not None
         ]
@@ -104,7 +104,7 @@ class Referee:
     def _contents(self, model, keys):
         contents, database = Contents(model.start_ms), model.access.database
         for key in keys:
-            contents.add(0, key, database.get(key), database.expires.get(key))
+            contents.add(0, key, database.get(key), database.deadline(key))
         return contents
 
 

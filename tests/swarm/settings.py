@@ -104,7 +104,7 @@ LIMITS = PROTOCOL_LIMITS | {
     "checkpointer.RESTATED_FACTOR": (0,),
     "journal.BYTES_PER_EFFECT": (1,),
     "journal.EFFECTS_PER_PART_MIN": (1,),
-    "keyspace.SLOT_KEYS_MAX": (4,),
+    "database.SLOT_KEYS_MAX": (4,),
     "parts.PART_LENGTH": (4, 100),
     "sizes.LARGE_LENGTH": (3, 20),
     "state.CHECKPOINT_BATCH_BYTES": (100, 2000),

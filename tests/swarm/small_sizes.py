@@ -14,7 +14,7 @@ SIZES: dict[str, tuple[int, ...]] = {
     "commands.glob._COMPILED_LENGTH_MAX": (0,),
     "commands.hashes._LISTED_PER_PICK": (0, 2),
     "commands.keys._MOVED_FROM": (0, 3),
-    "commands.scan._WHOLE_SLOT_MAX": (0,),
+    "data.slot_array._WHOLE_SLOT_MAX": (0,),
     "commands.sets_combined._STEP_MEMBERS": (1, 2),
     "data.access.FIELDS_AT_ONCE_MAX": (0, 2),
     "data.deadline_schedule.REBUILD_AT_ONCE_MAX": (0, 4),

@@ -229,7 +229,7 @@ class Twins:
         database, keys = self.leader.space.databases[0], TABLE[name_of(words)].keys(words)
 
         def state() -> object:
-            return [(views.content(database.get(key)), database.expires.get(key)) for key in keys]
+            return [(views.content(database.get(key)), database.deadline(key)) for key in keys]
 
         before = state()
         self.leader.call(words)

@@ -157,4 +157,4 @@ def _keys(snapshot: Snapshot) -> Iterator[tuple[int, bytes, Value, int]]:
         for number, database in enumerate(space.databases):
             for key in database.keys() if database.size else ():
                 if is_shown(key, None):
-                    yield number, key, cast(Value, database.get(key)), database.expires.get(key, 0)
+                    yield number, key, cast(Value, database.get(key)), database.deadline(key)

@@ -73,7 +73,7 @@ def steps_of(space: Keyspace, wanted: Wanted | None) -> Iterator[Step]:
         for key in database.keys() if database.size else ():
             value = database.get(key)
             if value is not None and is_shown(key, wanted):
-                yield number, core_types.whole_value(key, value, database.expires.get(key, 0))
+                yield number, core_types.whole_value(key, value, database.deadline(key))
 
 
 def in_databases(steps: Iterable[Step]) -> list[Command]:

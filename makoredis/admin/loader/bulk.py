@@ -81,7 +81,7 @@ def items_of(space: Keyspace) -> Iterator[Item]:
             yield from Bulk(number, found.keys, found.values, blocks.deadlines_of(database, found.keys)).items()
             for key in found.others:
                 if key != POSITION_KEY and (value := database.get(key)) is not None:
-                    yield Entry(number, key, value, database.expires.get(key), 0)
+                    yield Entry(number, key, value, database.deadline(key), 0)
             first = found.last + 1
 
 

@@ -52,7 +52,7 @@ def _put_keys(backup: BackupFile, writer: FileWriter, show: Callable[[int], obje
     for space in backup.pieces():
         for number, database in space.used_by_number():
             for key in list(database.keys()):
-                value, deadline_ms = database.get(key), database.expires.get(key)
+                value, deadline_ms = database.get(key), database.deadline(key)
                 deadline_ms = release(value, deadline_ms) if is_held else deadline_ms
                 if isinstance(value, Hash) and value.deadlines is not None:
                     for field in value.deadlines.due(now_ms, len(value)):

@@ -6,10 +6,10 @@ that often hold most of the data. A scan depends on the data alone, so the plann
 
 from collections.abc import Iterator
 from itertools import islice
+from typing import cast
 
-from makoredis.base.ids import SLOT_COUNT
 from makoredis.commands.memory import rough_bytes
-from makoredis.data.keyspace import Keyspace
+from makoredis.data.keyspace import Content, Keyspace
 
 SLOT_KEYS_MAX = 100
 """The other keys of a larger slot are taken to be like these."""
@@ -55,12 +55,11 @@ class ShardSize:
         """Measures slot after slot, and yields how many keys it has read of each."""
         space, total_bytes, total_keys = self.space, 0, 0
         for database in space.used():
-            number = -1
-            while database.size and (number := database.first_slot_used(number + 1)) < SLOT_COUNT:
-                slot = database.slots[number]
-                sizes = [rough_bytes(key, value, space.config) for key, value in islice(slot.items(), SLOT_KEYS_MAX)]
-                total_bytes += sum(sizes) * len(slot) // len(sizes)
-                total_keys += len(slot)
+            for number in database.used_slots():
+                keys, count = list(islice(database.slot_keys(number), SLOT_KEYS_MAX)), database.slot_size(number)
+                sizes = [rough_bytes(key, cast(Content, database.stored(key)), space.config) for key in keys]
+                total_bytes += sum(sizes) * count // len(sizes)
+                total_keys += count
                 if not self._has_whole_scan:
                     self._mean = total_bytes / total_keys
                 yield len(sizes)

@@ -104,5 +104,5 @@ def _is_voter(configuration: Configuration, node: int) -> bool:
 
 
 def _counts(database: Database) -> tuple[int, int, int]:
-    sample = list(islice(database.expires.values(), DEADLINES_SAMPLED))
-    return database.size, len(database.expires), sum(sample) // max(1, len(sample))
+    sample = [deadline_ms for _, deadline_ms in islice(database.deadlines(), DEADLINES_SAMPLED)]
+    return database.size, database.deadline_count, sum(sample) // max(1, len(sample))

@@ -146,7 +146,7 @@ class ShardLoader:
         else:
             effect_count = parts.load_next(self.space, db, key, part)
         journal, value = self._journals.get(db, key), database.get(key)
-        if value is not None and database.expires.get(key) != (deadline or 0):  # effects may empty it and fill it again
+        if value is not None and database.deadline(key) != (deadline or 0):  # effects may empty it and fill it again
             database.set_deadline(key, deadline or 0)
         if journal is None:
             return

@@ -132,7 +132,7 @@ class RowCapture:
         """A key as it is now: a list of its one row, an iterator over parts, or a row in pieces."""
         db = self._space.stored_ids.holder(stored)
         database, slot, pages = self._space.database(db), Slot(slot_of(key)), self._pages
-        head = (stored, slot, key, self._index_of(db, key), database.expires.get(key) or None)
+        head = (stored, slot, key, self._index_of(db, key), database.deadline(key) or None)
         value = database.stored(key)
         if db == SLOT_TABLE_DB and not isinstance(value, bytes | Cold | None):  # it gets no journal and no summary
             whole = pages.parts_of(value) if pages and isinstance(value, List | Stream) else parts.freeze(value)

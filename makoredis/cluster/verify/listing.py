@@ -4,7 +4,6 @@ from makoredis.base.record import changed
 from makoredis.cluster.net.verify_messages import Cursor, Name
 from makoredis.data.digest import CATALOG_DB, LIBRARIES_DB, definitions
 from makoredis.data.keyspace import Keyspace
-from makoredis.data.values.scan_dict import ScanDict
 
 NAMES_PER_STEP = 256
 IN_MEMORY, IN_LOG, IN_ROWS, IN_RUN = range(4)
@@ -27,13 +26,8 @@ def next_names(space: Keyspace, cursor: Cursor) -> tuple[list[Name], Cursor | No
         if used > cursor.last_slot:
             db, number, position = db + 1, cursor.first_slot, 0
             continue
-        slot = database.slots[used]
-        if isinstance(slot, ScanDict):
-            position, pairs = slot.scan(position if used == number else 0, NAMES_PER_STEP)
-            names += [(db, key) for key, _ in pairs]
-        else:
-            position = 0
-            names += [(db, key) for key in slot]
+        position, keys = database.scan_slot(used, position if used == number else 0, NAMES_PER_STEP)
+        names += [(db, key) for key in keys]
         number = used if position else used + 1
     return names + [(db, name) for db in (LIBRARIES_DB, CATALOG_DB) for name in definitions(space, db)], None
 

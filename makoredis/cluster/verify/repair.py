@@ -79,7 +79,7 @@ def _effect(space: Keyspace, finding: Finding) -> Effect:
         return PutDefinition(key, space.catalog[key]) if key in space.catalog else DeleteDefinition(key)
     database = space.by_id[db]
     value = None if finding.is_chosen and key in database.marked else database.scan(key)
-    return Delete(db, key) if value is None else PutValue(db, key, encode_moved(value), database.expires.get(key, 0))
+    return Delete(db, key) if value is None else PutValue(db, key, encode_moved(value), database.deadline(key))
 
 
 def keep_values(directory: Path, shard: int, space: Keyspace, names: list[Name]) -> Path | None:
@@ -112,7 +112,7 @@ def keep_values(directory: Path, shard: int, space: Keyspace, names: list[Name])
             writer.library(source)
         for db, key in keys:
             if (value := space.by_id[db].scan(key)) is not None:
-                writer.put_pieces(numbers[db], key, *value_pieces(value, space), space.by_id[db].expires.get(key, 0))
+                writer.put_pieces(numbers[db], key, *value_pieces(value, space), space.by_id[db].deadline(key))
         writer.finish()
         file.flush()
         os.fsync(file.fileno())

@@ -151,8 +151,8 @@ class SearchEngine:
         """The bytes and documents of the indexes that have not been used since they were measured."""
         self._wanted: Iterable[Definition] | None = None
         """The definitions that `work` has found an index for, as long as the indexes are the same."""
-        self._slots: object = None
-        """Whose changes are noted: those of `Database.slots`."""
+        self._identity: object = None
+        """Whose changes are noted: those of this `Database.identity`."""
 
     def index(self, access: Access, definition: Definition) -> "SearchIndex":
         """An index that has all that a transaction may see. Raises: ClientError, as `current` does."""
@@ -249,15 +249,15 @@ class SearchEngine:
         for name in self._indexes.keys() - names:
             self._drop(name)
         if not names:
-            self.space.changes, self._slots, self.room = None, None, ROOM
+            self.space.changes, self._identity, self.room = None, None, ROOM
 
     def watch(self) -> None:
         """Has changes noted from now on. An index that is made later has those documents in the order they came in."""
         database = self.space.databases[0]
-        if self.space.changes is None or self.space.changes.has_gap or self._slots is not database.slots:
+        if self.space.changes is None or self.space.changes.has_gap or self._identity is not database.identity:
             self._indexes, self._by_prefix, self._busy, self._sizes = {}, {}, {}, {}  # the keys are others
             self._wanted = None
-            self._slots, self.space.changes = database.slots, Changes(database.id)
+            self._identity, self.space.changes = database.identity, Changes(database.id)
 
     def _take_changes(self, access: Access) -> None:
         """Tells each changed key to the indexes that cover it, unless it neither is nor was a document.
@@ -311,9 +311,10 @@ class SearchEngine:
     def _keys(self, access: Access, definition: Definition) -> Iterator[bytes | None]:
         kind = Document if definition.is_json else Hash
         access.walk(None, kind)
-        for slot in filter(None, self.space.databases[0].slots):
-            for key, value in list(slot.items()):
-                yield key if kind_of(value) is kind else None
+        database = self.space.databases[0]
+        for number in database.used_slots():
+            for key, its_kind in database.kinds(number):
+                yield key if its_kind is kind else None
 
 
 def engine_of(space: Keyspace) -> SearchEngine:

@@ -87,7 +87,7 @@ class Part(Database):
             return None
         if self._count is not None:
             self._count -= 1
-        return value, self.expires.pop(key)
+        return value, self.set_deadline(key, 0)
 
     @property
     def size(self) -> int:

@@ -236,7 +236,8 @@ class _ScratchAccess(Access):
         if kind is None:
             self._walked.append((origin, pattern))
             return
-        keys = [key for slot in self.database.slots for key, value in slot.items() if type(value) is kind]
+        database = self.database
+        keys = [key for number in database.used_slots() for key, its_kind in database.kinds(number) if its_kind is kind]
         if self._read_other is not None:
             for key in keys:
                 self._look(self.database.id, key)

@@ -37,7 +37,7 @@ def asked_by(access: Access, look: Look, number: int) -> Asked:
     """
     database, definition, name = access.database, look.definition, look.words[0].decode()
     keys = {each.key for each in access.effects if each.key is not None and each.db == database.id}
-    keys.update(key for key, _ in database.expires.items() if access.has_expired(key))
+    keys.update(key for key, _ in database.deadlines() if access.has_expired(key))
     kinds: tuple[type, ...] = (TimeSeries,) if name in SELECTIONS else ()
     if definition is not None:
         keys, kinds = {key for key in keys if key.startswith(tuple(definition.prefixes))}, (Hash, Document)

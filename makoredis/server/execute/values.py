@@ -6,7 +6,7 @@ from makoredis.cluster.shards import Shards
 from makoredis.data.access import Access
 from makoredis.data.encoding import encode_moved, weight
 from makoredis.data.excerpts import encode_excerpt
-from makoredis.data.keyspace import Keyspace, kind_of
+from makoredis.data.keyspace import Keyspace
 from makoredis.data.paging import exceeds_memory
 from makoredis.data.values import MODULE_TYPES, Array, Hash, List, Set, SortedSet, Stream, Value
 from makoredis.data.values.module import BYTES_PER_ELEMENT
@@ -40,7 +40,7 @@ def stored_in(space: Keyspace, name: Name) -> Stored | None:
     """What a keyspace has under a name, past its deadline or not. The value is not a copy."""
     database = space.databases[name[0]]
     value = database.get(name[1])
-    return None if value is None else (value, database.expires.get(name[1], 0))
+    return None if value is None else (value, database.deadline(name[1]))
 
 
 def _payload_bytes(value: Value) -> int:
@@ -87,7 +87,7 @@ def fetch(
         since = None if participant is None else difference(participant, number, key, value, known_ts)
         if since is None:
             value = value.for_readers(readers) if readers is not None and isinstance(value, Stream) else value
-            found.append(Fetched(number, key, _encoded(value), database.expires.get(key, 0)))
+            found.append(Fetched(number, key, _encoded(value), database.deadline(key)))
         else:
             found.append(Fetched(number, key, b"", 0, since))
     return found
@@ -125,8 +125,8 @@ def _names(space: Keyspace, number: int) -> Names:
     database = space.databases[number]
     keys: list[bytes] = []
     kinds = bytearray()
-    for slot in database.slots:
-        for key, value in slot.items():
+    for slot in database.used_slots():
+        for key, kind in database.kinds(slot):
             keys.append(key)
-            kinds.append(_KINDS[kind_of(value)])
-    return Names(number, keys, bytes(kinds), list(database.expires.items()))
+            kinds.append(_KINDS[kind])
+    return Names(number, keys, bytes(kinds), list(database.deadlines()))

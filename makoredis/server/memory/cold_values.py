@@ -292,13 +292,10 @@ def _keys_in_memory(database: Database) -> Iterator[list[bytes]]:
     keys: list[bytes] = []
     number, looked = database.first_slot_used(0), 0
     while number < SLOT_COUNT and database.size > database.cold_count:
-        slot, cursor = database.slots[number], 0
+        cursor = 0
         while True:
-            if isinstance(slot, dict):
-                keys += [key for key, value in slot.items() if type(value) is not Cold]
-            else:
-                cursor, pairs = slot.scan(cursor, GROUP_KEYS)
-                keys += [key for key, value in pairs if type(value) is not Cold]
+            cursor, found = database.scan_slot(number, cursor, GROUP_KEYS)
+            keys += [key for key in found if type(database.stored(key)) is not Cold]
             looked += 1
             if len(keys) >= GROUP_KEYS:
                 yield keys

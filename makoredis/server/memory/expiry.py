@@ -40,7 +40,7 @@ class ActiveExpiry:
 
     def _deadline_count(self) -> int:
         databases = [database for space in self.node.spaces() for database in space.used()]
-        return sum([len(each.expires) + len(each.hash_deadlines.by_name) for each in databases])
+        return sum([each.deadline_count + len(each.hash_deadlines.by_name) for each in databases])
 
     def next_due_ms(self) -> int | None:
         """When there may be something to be deleted next by this node; None: nothing is scheduled."""
@@ -77,7 +77,7 @@ class ActiveExpiry:
             if not (replica.has_lease() or replica.is_leaseless()):
                 continue
             for database in participant.space.used():
-                if not database.expires and not database.hash_deadlines.by_name:
+                if not database.deadline_count and not database.hash_deadlines.by_name:
                     continue
                 due = database.take_due(self.clock.now_ms, KEYS_PER_STEP)
                 hashes = database.take_due_hashes(self.clock.now_ms, KEYS_PER_STEP)

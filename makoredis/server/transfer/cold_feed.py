@@ -139,7 +139,7 @@ def _cold_entries(
             parts = chain([body], (row[-1] for row in group))
             value = decode_stored(key, tag, parts if tag == FIRST_PART else body)
             if not isinstance(value, Marked):
-                yield number, key, value, holder.expires.get(key, 0)
+                yield number, key, value, holder.deadline(key)
             left -= 1
     if left:
         raise ValueError(f"the rows of {left} keys are missing")

@@ -358,4 +358,4 @@ def _entries(node: Node) -> Iterator[tuple[int, bytes, Value, int]]:
                 value = database.stored(key)
                 assert value is not None
                 if not isinstance(value, Cold):
-                    yield number, key, value, database.expires.get(key, 0)
+                    yield number, key, value, database.deadline(key)

@@ -25,7 +25,7 @@ from makoredis.data import blocks, paging, staging
 from makoredis.data.access import Access
 from makoredis.data.effects import AssignSlots, Delete, Effect, MoveValue, PutSlotTable, PutValue, StageValue
 from makoredis.data.encoding import encode_value
-from makoredis.data.keyspace import Keyspace, Slot
+from makoredis.data.keyspace import Database, Keyspace
 from makoredis.data.moves import Name
 from makoredis.data.slot_goals import Goal
 from makoredis.data.slot_table import (
@@ -36,7 +36,6 @@ from makoredis.data.slot_table import (
     Run,
 )
 from makoredis.data.staging import Copy, Stamp, stamp_key
-from makoredis.data.values.scan_dict import ScanDict
 from makoredis.txn.messages import KeyLock, Part
 
 Program = Callable[[Access, bytes], bytes]
@@ -240,7 +239,7 @@ def _leave(space: Keyspace, operation: Leave) -> Left:
         database, copy = space.by_id[db], by_name.get((db, key))
         if copy is None and not paging.exceeds_memory(database.stored(key)):
             left.append(PutValue(db, key, *content(space, db, key)))
-        elif copy is not None and (rest := copy.last_step(database.stored(key), database.expires.get(key, 0))):
+        elif copy is not None and (rest := copy.last_step(database.stored(key), database.deadline(key))):
             left += rest
         else:
             return None
@@ -266,7 +265,7 @@ def content(space: Keyspace, db: int, key: bytes) -> tuple[bytes, int]:
     database = space.by_id[db]
     value = database.get(key)
     assert value is not None
-    return encode_value(value), database.expires.get(key, 0)
+    return encode_value(value), database.deadline(key)
 
 
 def keys_in(space: Keyspace, first: int, last: int) -> Iterator[tuple[int, int, bytes]]:
@@ -278,30 +277,21 @@ def keys_in(space: Keyspace, first: int, last: int) -> Iterator[tuple[int, int, 
             return
         start = slot << HASH_BITS
         low, high = max(first - start, 0), min(last - start, HASH_MAX)
-        for hashed, db, key in merge(
-            *(
-                _keys_of_slot(database.slots[slot], database.id, low, high)
-                for database in space.used()
-                if database.size and database.slots[slot]
-            )
-        ):
+        used = [database for database in space.used() if database.slot_size(slot)]
+        for hashed, db, key in merge(*[_keys_of_slot(database, slot, low, high) for database in used]):
             yield start | hashed, db, key
         slot += 1
 
 
-def _keys_of_slot(slot: Slot, db: int, low: int, high: int) -> Iterator[tuple[int, int, bytes]]:
+def _keys_of_slot(database: Database, slot: int, low: int, high: int) -> Iterator[tuple[int, int, bytes]]:
     """Hash, database and key of those with a hash within limits, in order."""
-    if type(slot) is not ScanDict:
-        yield from sorted((hashed, db, key) for key in slot if low <= (hashed := crc32(key)) <= high)
-        return
     following = low
     while True:
-        following, pairs = slot.scan(following, SCAN_KEYS)
-        for key, _ in pairs:
-            hashed = crc32(key)
+        following, keys = database.scan_slot(slot, following, SCAN_KEYS)
+        for hashed, key in sorted(zip(map(crc32, keys), keys)):
             if hashed > high:
                 return
-            yield hashed, db, key
+            yield hashed, database.id, key
         if not following:
             return
 
@@ -330,7 +320,7 @@ def _left(space: Keyspace, shard: int, goal: Goal) -> tuple[int, int]:
     slots: set[int] = set()
     for first, last, _ in runs_left(space, shard, goal):
         slots.update(range(first >> HASH_BITS, (last >> HASH_BITS) + 1))
-    return len(slots), sum(sum(map(len, map(each.slots.__getitem__, slots))) for each in space.used())
+    return len(slots), sum(sum(map(each.slot_size, slots)) for each in space.used())
 
 
 def runs_left(space: Keyspace, shard: int, goal: Goal) -> Iterator[Run]:

@@ -95,7 +95,7 @@ def _flush_older(space: Keyspace, effect: FlushDatabase, at: int, rows: RowTimes
         if _loaded_at(stored, key, rows, blocks) >= at:
             value: Content | None = database.marked.get(key) or database.get(key)
             if value is not None:
-                newer.append((key, value, database.expires.get(key, 0)))
+                newer.append((key, value, database.deadline(key)))
     effect.apply(space)
     for key, value, deadline_ms in newer:
         PutBack(effect.db, key, value, deadline_ms).apply(space)

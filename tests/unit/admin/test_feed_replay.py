@@ -142,7 +142,7 @@ class Side:
         for number, database in enumerate(self.space.databases):
             for key in list(database.keys()):
                 value = database.get(key)
-                found[number, key] = (_content(value), field_deadlines(value), database.expires.get(key), _rest(value))
+                found[number, key] = (_content(value), field_deadlines(value), database.deadline(key), _rest(value))
         return found, self.space.libraries, self.space.catalog
 
 

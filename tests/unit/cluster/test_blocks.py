@@ -6,7 +6,7 @@ from random import Random
 import pytest
 
 from makoredis.base.levels import BLOCKS
-from makoredis.data import blocks, keyspace, sizes
+from makoredis.data import blocks, sizes
 from makoredis.data.slot_table import POSITION_MAX, SLOT_TABLE_DB
 from makoredis.storage import state
 from makoredis.storage.blocks import BLOCK, head_of
@@ -32,7 +32,7 @@ def tiny_blocks(monkeypatch):
     monkeypatch.setattr(blocks, "BLOCK_KEYS", 6)
     monkeypatch.setattr(blocks, "SMALL_BYTES", 1000)
     monkeypatch.setattr(sizes, "LARGE_LENGTH", 20)
-    monkeypatch.setattr(keyspace, "SLOT_KEYS_MAX", 8)
+    monkeypatch.setattr("makoredis.data.database.SLOT_KEYS_MAX", 8)
     monkeypatch.setattr(state, "CHECKPOINT_BATCH_BYTES", 100)
 
 

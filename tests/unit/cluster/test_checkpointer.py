@@ -40,7 +40,7 @@ def test_without_a_checkpoint_the_log_is_everything() -> None:
     world = filled()
     world.crash()
     assert world.space.databases[0].size == 7
-    assert dict(world.space.databases[1].expires.items()) == {b"other": 1_900_000_000_000}
+    assert dict(world.space.databases[1].deadlines()) == {b"other": 1_900_000_000_000}
 
 
 @pytest.mark.usefixtures("without_blocks")

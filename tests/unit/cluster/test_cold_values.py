@@ -74,7 +74,7 @@ class World(plain.World):
             markers = {key: each for key, each in contents.items() if isinstance(each, Cold)}
             assert (database.cold_count, database.cold_bytes) == (len(markers), sum(m.size for m in markers.values()))
             contents |= {key: database.cold.read(key, marker) for key, marker in markers.items()}
-            found.append({key: (encode_value(each), database.expires.get(key, 0)) for key, each in contents.items()})
+            found.append({key: (encode_value(each), database.deadline(key)) for key, each in contents.items()})
         return found
 
 

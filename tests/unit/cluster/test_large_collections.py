@@ -162,7 +162,7 @@ def test_a_large_value_moves_by_reference(request_: str) -> None:
     effect = decode_payload(world.log[-1]).transactions[-1].effects[0]
     assert type(effect) is MoveValue and len(world.log[-1]) < 200
     database = world.local.space.by_id[effect.db]
-    assert database.get(effect.key) is value and database.expires[effect.key] == 1900000000000
+    assert database.get(effect.key) is value and database.deadline(effect.key) == 1900000000000
     world.twin()
 
 

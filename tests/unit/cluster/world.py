@@ -165,7 +165,7 @@ class World:
         for database in self.space.by_id:
             keys = list(keys_of(database))
             assert database.size == len(keys)
-            assert set(database.expires) <= set(keys)
+            assert set(dict(database.deadlines())) <= set(keys)
 
     # -- running
 
@@ -246,7 +246,7 @@ class World:
 def state_of(space: Keyspace) -> Any:
     """Everything that a start has to find again."""
     databases = [
-        {key: (encode_value(database.get(key)), database.expires.get(key, 0)) for key in keys_of(database)}
+        {key: (encode_value(database.get(key)), database.deadline(key)) for key in keys_of(database)}
         for database in space.by_id
     ]
     return databases, [database.id for database in space.databases], dict(space.libraries)
@@ -256,7 +256,7 @@ def keys_of(database: Database) -> Iterator[bytes]:
     """All keys, without a look at 16384 slots."""
     slot = database.first_slot_used(0)
     while slot < SLOT_COUNT:
-        yield from database.slots[slot]
+        yield from database.slot_keys(slot)
         slot = database.first_slot_used(slot + 1)
 
 

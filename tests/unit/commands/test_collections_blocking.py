@@ -85,4 +85,4 @@ def test_moving_the_only_element_of_a_list_onto_itself_keeps_the_deadline() -> N
     run(space, "RPUSH b 1")
     run(space, "PEXPIRE b 5000")
     assert run(space, "BLMOVE b b LEFT RIGHT 0") == b"1"
-    assert dict(space.databases[0].expires.items()) == {b"b": 6_000}
+    assert dict(space.databases[0].deadlines()) == {b"b": 6_000}

@@ -206,7 +206,7 @@ def test_a_change_keeps_the_deadline_and_is_told() -> None:
     access = Access(pair.space, Random(1))
     COMMANDS["JSON.SET"].handler(access, b"k", b"$", b"[2]")
     assert access.notices == [(events.MODULE, b"json.set", b"k", 0)]
-    assert pair.space.databases[0].expires[b"k"] > 0
+    assert pair.space.databases[0].deadline(b"k") > 0
 
 
 @pytest.mark.parametrize("text", ["1", "1.0", "1e16", '"\\u001f\u007fé"', "-0.0", "18446744073709551615", "[[],{}]"])

@@ -7,9 +7,10 @@ import pytest
 from makoredis.commands.scan import keys, randomkey, scan
 from makoredis.commands.strings import set_
 from makoredis.data.access import Access
+from makoredis.data.database import SLOT_KEYS_MAX
 from makoredis.data.effects import Delete, PutValue
 from makoredis.data.encoding import encode_value
-from makoredis.data.keyspace import SLOT_KEYS_MAX, Keyspace
+from makoredis.data.keyspace import Keyspace
 from makoredis.data.slots import slot_of
 from makoredis.data.values import Document
 from makoredis.data.values.scan_dict import ScanDict
@@ -70,7 +71,7 @@ def test_a_slot_may_become_big_during_a_scan() -> None:
     cursor, found = scan(access, b"0", b"COUNT", b"50")
     for number in range(SLOT_KEYS_MAX):
         set_(access, b"{tag}more%d" % number, b"v")
-    assert type(access.database.slots[slot_of(b"{tag}")]) is ScanDict
+    assert type(access.database._slots[slot_of(b"{tag}")]) is ScanDict
     while cursor != b"0":
         cursor, some = scan(access, cursor, b"COUNT", b"50")
         found += some
@@ -99,7 +100,7 @@ def test_a_big_slot_can_be_emptied_and_undone() -> None:
         access.apply(Delete(0, name))
     assert access.database.size == 0 and scan(access, b"0") == [b"0", []]
     access.rollback()
-    assert access.database.size == 0 and not access.database.slots.used_count
+    assert access.database.size == 0 and not access.database._slots.used_count
 
 
 def test_match_and_type() -> None:

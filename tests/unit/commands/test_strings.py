@@ -9,8 +9,9 @@ from makoredis.commands import bits, comparisons, databases, expiry, keys, lists
 from makoredis.commands.registry import load
 from makoredis.data import events
 from makoredis.data.access import Access
+from makoredis.data.database import TOUCHED_MAX
 from makoredis.data.effects import Delete, SetDeadline, SetRange, SetString
-from makoredis.data.keyspace import TOUCHED_MAX, Keyspace
+from makoredis.data.keyspace import Keyspace
 from resp.replies import OK
 
 NOW_MS = 1_000_000

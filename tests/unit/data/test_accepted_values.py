@@ -57,7 +57,7 @@ def digests(space):
 
 def reload(space, convert):
     for database, key in names(space):
-        deadline = database.expires.get(key, 0)
+        deadline = database.deadline(key)
         database.put(key, convert(database.get(key)))
         database.set_deadline(key, deadline)
 
@@ -94,7 +94,7 @@ def check(runs):
             reload(restored, dumped_and_restored)
             load_definitions(loaded)
             assert [digests(space) for space in (follower, loaded, restored)] == [digests(leader)] * 3
-            assert all(-(2**63) <= each.expires.get(key, 0) < 2**63 for each, key in names(leader))
+            assert all(-(2**63) <= each.deadline(key) < 2**63 for each, key in names(leader))
         except Exception as error:
             error.add_note(f"after {len(run)} times {[word[:40] for word in run[0]]}")
             raise

@@ -140,7 +140,7 @@ def _state(space: Keyspace) -> object:
     A hash table has no order that anybody could rely on, and what once was one stays one (also after a roll-back).
     """
     database = space.databases[0]
-    return {key: (_content(database.get(key)), database.expires.get(key, 0)) for key in list(database.keys())}
+    return {key: (_content(database.get(key)), database.deadline(key)) for key in list(database.keys())}
 
 
 def _content(value: object) -> object:

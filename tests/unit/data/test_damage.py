@@ -20,7 +20,7 @@ MORE = [
     *("LINSERT a:list BEFORE 2000 new", "LREM a:list 1 2100", "LTRIM a:list 100 2000", "RPOP a:list 700"),
     *("SPOP a:set 300", "ZPOPMIN a:zset 100", "ZREMRANGEBYRANK a:zset 50 150", "ZREM a:zset member200"),
     *("XDEL a:stream 20-1", "XTRIM a:stream MAXLEN 5", "XGROUP DELCONSUMER a:stream group consumer0"),
-    *("XGROUP DESTROY a:stream group", "JSON.DEL a:json $.more", "JSON.STRAPPEND a:json $.name \"x\""),
+    *("XGROUP DESTROY a:stream group", "JSON.DEL a:json $.more", 'JSON.STRAPPEND a:json $.name "x"'),
     *("CF.DEL a:cuckoo item0", "VREM a:vectors east", "TS.DEL a:{ts}series 0 5", "FT.SUGDEL a:suggestions item0"),
 ]
 
@@ -56,7 +56,7 @@ def test_an_effect_that_does_not_fit_leaves_a_mark_or_a_value_that_can_be_stored
             value = database.stored(effect.key)
             if value is not None and not isinstance(value, Marked):
                 assert not isinstance(decode_or_mark(*encode_apart(value)), Marked), (effect, encoded[:20])
-            assert value is not None or not database.expires.get(effect.key), effect
+            assert value is not None or not database.deadline(effect.key), effect
             Delete(0, effect.key).apply(space)
     check_counts(space)
     assert len(marked) > 30 and not database.marked and not database.cold_count

@@ -34,7 +34,7 @@ def test_no_deadline_is_missed_in_the_middle_of_a_rebuild(database, seed):
     deadlines = iter(rng.sample(range(2, 10**6), 1000))
     while not 0 < len(database._schedule._old) < 30 * (seed + 1):
         database.set_deadline(rng.choice(KEYS), next(deadlines))
-    ordered = sorted((deadline, key) for key, deadline in database.expires.items())
+    ordered = sorted((deadline, key) for key, deadline in database.deadlines())
     now = ordered[50][0]
     due = [key for deadline, key in ordered if deadline <= now]
     assert database.next_deadline() <= ordered[0][0]

@@ -7,9 +7,10 @@ from random import Random
 import pytest
 
 from makoredis.data.access import Access
+from makoredis.data.database import TOUCHED_MAX
 from makoredis.data.effects import Delete, FlushDatabase
 from makoredis.data.eviction import POLICIES, Chooser
-from makoredis.data.keyspace import TOUCHED_MAX, Database, Keyspace
+from makoredis.data.keyspace import Database, Keyspace
 from makoredis.data.uses import UseCounts
 
 SAMPLES = 5

@@ -2,7 +2,6 @@
 
 from random import Random
 
-from makoredis.data import keyspace
 from tests.unit.commands.test_module_bounds import access, run  # noqa: F401 - a fixture
 
 
@@ -17,7 +16,7 @@ def test_a_key_stays_idle_while_250_000_others_are_used(access):  # noqa: F811
 
 
 def test_no_key_seems_idler_than_it_is(access, monkeypatch):  # noqa: F811
-    monkeypatch.setattr(keyspace, "TOUCHED_MAX", 130)
+    monkeypatch.setattr("makoredis.data.database.TOUCHED_MAX", 130)
     rng, used = Random(1), {}
     for _ in range(20_000):
         access.now_ms += rng.choice((0, 0, 0, 1, 700))

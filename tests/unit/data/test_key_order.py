@@ -6,10 +6,11 @@ from random import Random
 import pytest
 
 from makoredis.data.access import Access
+from makoredis.data.database import SLOT_KEYS_MAX
 from makoredis.data.effects import Delete, ExchangeDatabases, FlushDatabase, PutValue
 from makoredis.data.encoding import encode_value
 from makoredis.data.key_order import KeyRange
-from makoredis.data.keyspace import SLOT_KEYS_MAX, Keyspace
+from makoredis.data.keyspace import Keyspace
 
 EVERYTHING = KeyRange(b"", None)
 VALUE = encode_value(b"v")

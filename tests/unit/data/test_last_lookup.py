@@ -6,8 +6,9 @@ import pytest
 
 from makoredis.commands.registry import load
 from makoredis.data.access import Access
+from makoredis.data.database import SLOT_KEYS_MAX
 from makoredis.data.effects import ExchangeDatabases, FlushDatabase
-from makoredis.data.keyspace import SLOT_KEYS_MAX, Cold, Keyspace
+from makoredis.data.keyspace import Cold, Keyspace
 from makoredis.data.slots import slot_of
 from makoredis.data.values import Hash
 from tests.recount import check_counts
@@ -62,10 +63,10 @@ def test_a_lookup_returns_what_the_slot_holds(seed):
         database.get(key)
         rng.choices(steps, [4, 2, 1, 1, 2, 9])[0](key)
         for each in (key, rng.choice(KEYS)):
-            held = database.slots[slot_of(each)].get(each)
+            held = database._slots[slot_of(each)].get(each)
             expected = disk.values[held] if isinstance(held, Cold) else held
             assert database.get(each) is expected
-            assert database.slots[slot_of(each)].get(each) is expected, "a cold value is loaded"
+            assert database._slots[slot_of(each)].get(each) is expected, "a cold value is loaded"
 
 
 @pytest.mark.parametrize("seed", range(5))

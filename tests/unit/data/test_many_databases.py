@@ -65,7 +65,7 @@ def test_the_sums_follow_every_effect_and_undo(seed):
             assert space.used() == used and space.key_count() == sum(database.size for database in used)
             assert space.used_by_number() == [pair for pair in enumerate(space.databases) if pair[1].size]
             assert sum(space.counts()) == sum(sum(database.counts()) for database in used)
-            deadlines = [deadline for database in used for deadline in database.expires.values()]
+            deadlines = [deadline for database in used for _, deadline in database.deadlines()]
             assert not deadlines or space.next_due() <= min(deadlines)
             assert space.next_due() in [database.next_due() for database in used] + [None]
 
@@ -80,11 +80,11 @@ def test_slots_answer_the_same_while_they_are_few_and_many():
         if step % 400 == 0:
             start, listed = rng.randrange(SLOT_COUNT), list(sparse.keys())
             assert listed == list(dense.keys()) and len(listed) == sparse.size
-            assert sparse.slots.used_numbers() == sorted(set(map(slot_of, listed)))
+            assert sparse._slots.used_numbers() == sorted(set(map(slot_of, listed)))
             assert sparse.first_slot_used(start) == dense.first_slot_used(start)
-            slot, position = sparse.slots.locate(start % len(listed))
+            slot, position = sparse._slots.locate(start % len(listed))
             assert list(slot)[position] == listed[start % len(listed)]
-    assert sparse.counts() == (0, 0) and sparse.first_slot_used(0) == SLOT_COUNT and not sparse.slots._slots
+    assert sparse.counts() == (0, 0) and sparse.first_slot_used(0) == SLOT_COUNT and not sparse._slots._slots
 
 
 def test_the_heap_of_deadlines_is_in_order():

@@ -8,8 +8,9 @@ from typing import Any
 
 import pytest
 
+from makoredis.data.database import TOUCHED_MIN
 from makoredis.data.deadlines import Deadlines
-from makoredis.data.keyspace import TOUCHED_MIN, Database
+from makoredis.data.keyspace import Database
 from makoredis.data.values import Hash, Set, SortedSet
 
 NAMES = [b"%d" % number for number in range(20_000)]
@@ -66,7 +67,7 @@ def test_a_database_frees_the_deadlines_of_deleted_keys() -> None:
     for name in set(NAMES) - set(KEPT):
         database.remove(name)
     list(database.shrink(1))
-    assert sum(map(sys.getsizeof, database.expires.tables())) < 2000 and len(database._schedule) == len(KEPT)
+    assert sum(map(sys.getsizeof, database._expires.tables())) < 2000 and len(database._schedule) == len(KEPT)
     assert database.take_due(1 << 40, 100) == KEPT
 
 

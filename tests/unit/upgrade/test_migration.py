@@ -88,7 +88,7 @@ def random_effect(rng: Random, space: Keyspace):
 def keys_of(space: Keyspace) -> list[dict]:
     """By database number."""
     return [
-        {key: (encode_apart(each.get(key)), each.expires.get(key)) for key in list(each.keys())}
+        {key: (encode_apart(each.get(key)), each.deadline(key)) for key in list(each.keys())}
         for each in space.databases
     ]
 

@@ -48,7 +48,7 @@ class _RestoreDeadline:
 @applies(PutValue)
 def put_value(effect: PutValue, space: Keyspace) -> Undo:
     database = space.by_id[effect.db]
-    deadline = database.expires.get(effect.key, 0)
+    deadline = database.deadline(effect.key)
     if len(effect.encoded) > 0 and effect.encoded[0] == NO_VALUE:
         old = database.put_cold(effect.key, Marked("it was damaged where it came from", NO_VALUE, effect.encoded[1:]))
     else:
@@ -74,7 +74,7 @@ def move_value(effect: MoveValue, space: Keyspace) -> Undo:
         value = _shared_copy(value)
     move_value_note(effect, space)
     old = database.put(effect.key, value)
-    deadline = database.set_deadline(effect.key, origin.expires.get(effect.source, 0))
+    deadline = database.set_deadline(effect.key, origin.deadline(effect.source))
     if old is None:
         return _MoveBack(effect, Forget(effect.db, effect.key))
     return _MoveBack(effect, PutBack(effect.db, effect.key, old, deadline))

@@ -13,7 +13,7 @@ KEEP_DEADLINE: Final = -1
 def put_string(database: Database, key: bytes, value: bytes, deadline_ms: int) -> Undo:
     """What `SetString` does."""
     old = database.put(key, value)
-    deadline = 0 if old is None else database.expires.get(key, 0)
+    deadline = 0 if old is None else database.deadline(key)
     if deadline_ms != deadline and deadline_ms != KEEP_DEADLINE:
         database.set_deadline(key, deadline_ms)
     return Forget(database.id, key) if old is None else PutBack(database.id, key, old, deadline)
@@ -39,7 +39,7 @@ def set_range(effect: SetRange, space: Keyspace) -> Undo:
         changed = bytearray(old)
         database.put(effect.key, changed)
         database.will_change(changed)
-        undo: Undo = PutBack(effect.db, effect.key, old, database.expires.get(effect.key, 0))
+        undo: Undo = PutBack(effect.db, effect.key, old, database.deadline(effect.key))
     else:
         changed = old
         replaced = bytes(old[effect.offset : effect.offset + len(effect.data)])
@@ -77,7 +77,7 @@ def splice_string(effect: SpliceString, space: Keyspace) -> Undo:
     end = effect.offset + effect.removed
     if isinstance(old, bytes):
         database.put(effect.key, bytearray(old[: effect.offset] + effect.data + old[end:]))
-        return PutBack(effect.db, effect.key, old, database.expires.get(effect.key, 0))
+        return PutBack(effect.db, effect.key, old, database.deadline(effect.key))
     undo = SpliceString(effect.db, effect.key, effect.offset, len(effect.data), bytes(old[effect.offset : end]))
     if space.has_frozen:
         space.note_overwritten(old, [(effect.offset, bytes(old[effect.offset :]))])

@@ -229,7 +229,7 @@ def names_compared(world, monkeypatch, name=b"runs"):
 def mixed(monkeypatch, tag="", **settings):
     """Has keys in blocks, in rows over them and only in the log."""
     monkeypatch.setattr(blocks, "BLOCK_KEYS", 20)
-    monkeypatch.setattr("makoredis.data.keyspace.SLOT_KEYS_MAX", 50)
+    monkeypatch.setattr("makoredis.data.database.SLOT_KEYS_MAX", 50)
     world = World(**settings)
     world.ask(1, ["MSET", *(word for number in range(300) for word in (f"{tag}key:{number}", "value"))])
     world.ask(1, "HSET hash a 1", "SADD set a", "ZADD zset 1 a", "RPUSH list a", "JSON.SET json $ 1", "SETBIT bits 1 1")

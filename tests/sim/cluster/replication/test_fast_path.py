@@ -85,7 +85,7 @@ def test_lost_requests_are_repeated_with_their_results(rule: ElectionRule, monke
     story.silence_leader()
     client = Client(story.near)
     assert _is_fast(story, "INCR n / INCR n / SET lock v NX PX 60000", client)
-    deadline_ms = story.first.group().participant.space.databases[0].expires[b"lock"]
+    deadline_ms = story.first.group().participant.space.databases[0].deadline(b"lock")
     assert _is_fast(story, "RPUSH list a b", client)
     monkeypatch.setattr(limits, "SECONDS_MAX", -1)
     for process in story.up():

@@ -1,0 +1,633 @@
+"""One database: 16384 slots of `dict`, with deadlines beside them. No other module sees either table.
+
+Invariants:
+* A key with a deadline is in `_expires`, which holds no key that is not in its slot.
+* `size` is the number of keys over all slots.
+* A collection in a slot is never empty, unless it is a stream.
+* A hash with deadlines of fields is in `hash_deadlines`, not later than with its earliest one. Other keys may be in
+  there too, but only while they exist.
+* Every change that `counts` or `next_due` could show is reported to the `census`.
+* Only effects change a database (`makoredis.data.effects`); `put` and `remove` are theirs.
+* A slot may have a `Cold` marker in place of a value. `get` is the way to the value, and `stored` shows either.
+* `counts` is the memory of all keys and values. A value is changed in place only after `edit` or `will_change`.
+
+A slot is a plain dict until it holds `SLOT_KEYS_MAX` keys, which takes 16 million keys or one well-used `{tag}`. Then
+it becomes a `ScanDict`, so that SCAN can return its keys a few at a time.
+"""
+
+from collections.abc import Iterator
+from itertools import islice
+from random import Random
+from typing import Any, Final
+
+from makoredis.base.errors import BadValue
+from makoredis.base.ids import SLOT_COUNT
+from makoredis.data.census import Census
+from makoredis.data.deadline_schedule import DeadlineSchedule
+from makoredis.data.deadlines import Deadlines
+from makoredis.data.disposal import LENGTH_MIN, Disposal
+from makoredis.data.key_deadlines import KeyDeadlines
+from makoredis.data.key_order import KeyOrder
+from makoredis.data.listing import Listing
+from makoredis.data.markers import Cold, ColdSource, Marked
+from makoredis.data.sampling import random_place
+from makoredis.data.slot_array import NO_KEYS, Content, Slot, SlotArray
+from makoredis.data.slots import slot_of, tag_start
+from makoredis.data.tables import NO_ENTRIES, shrink
+from makoredis.data.tally import DEADLINE_BYTES, USE_BYTES, Tally, database_bytes
+from makoredis.data.uses import UseCounts, long_idle
+from makoredis.data.values import Hash, List, Stream, Value
+from makoredis.data.values.scan_dict import ScanDict
+
+SLOT_KEYS_MAX: Final = 1024
+TOUCHED_MAX: Final = 1 << 16
+"""Keys per generation of the record of last uses: some 6 MB."""
+TOUCHED_MIN: Final = 128
+"""Beyond this, and twice the number of keys, the uses of keys that do not exist are forgotten."""
+TOUCHED_SHARE: Final = 4
+"""While keys are evicted by their last use, a generation holds one in so many keys if that is more: the last quarter to
+half of all keys in use are told from the others."""
+TOUCHED_COLD_MIN: Final = 4096
+_NO_DEADLINES: Final = Deadlines()
+"""The same as `NO_ENTRIES`."""
+
+
+def kind_of(content: Content) -> type:
+    """The type of a value, in memory or not."""
+    return content.kind if isinstance(content, Cold) else type(content)
+
+
+_DATABASE_SLOTS: Final = (
+    "_boxed_now",
+    "_census",
+    "_expires",
+    "_is_counted",
+    "_last_key",
+    "_last_value",
+    "_long_idle",
+    "_now_ms",
+    "_schedule",
+    "_size",
+    "_slots",
+    "_step_ms",
+    "_tag",
+    "_tag_slot",
+    "_touched_before",
+    "_touched_before_since_ms",
+    "_touched_since_ms",
+    "cold",
+    "cold_bytes",
+    "cold_count",
+    "cold_size_max",
+    "disposal",
+    "hash_deadlines",
+    "id",
+    "listing",
+    "marked",
+    "order",
+    "ranks_uses",
+    "tally",
+    "touched",
+    "touched_max",
+)
+
+
+def value_in(slot: Slot, key: bytes) -> Content | None:
+    """`slot.get`. Compiled, each branch is a direct call; on the union it would look the method up by its name."""
+    if isinstance(slot, dict):
+        return slot.get(key)
+    return slot.get(key)
+
+
+def _put_in(slot: Slot, key: bytes, value: Content) -> None:
+    """The same for storing."""
+    if isinstance(slot, dict):
+        slot[key] = value
+        return
+    slot[key] = value
+
+
+class Database:
+    """One numbered database."""
+
+    __slots__ = _DATABASE_SLOTS
+
+    def __init__(self, id: int, census: Census | None = None) -> None:
+        self.id = id
+        self._census = census
+        self._is_counted = True
+        """False while the census knows that its counts are outdated."""
+        self._slots = SlotArray(id == 0)
+        self._expires = KeyDeadlines()
+        self.hash_deadlines = _NO_DEADLINES
+        self.order: KeyOrder | None = None
+        """The keys in byte order; None until a range is read."""
+        self.listing: Listing | None = None
+        """Of `keys_as_of_now`."""
+        self.disposal: Disposal | None = None
+        """Takes the large values that leave; None: they are freed at once."""
+        self.cold: ColdSource | None = None
+        self.cold_count = self.cold_bytes = self.cold_size_max = 0
+        """Of the markers in the slots; the last of all that have ever been there."""
+        self.marked: dict[bytes, Marked] = NO_ENTRIES
+        """Those of the markers that stand for damaged values."""
+        self._size = 0
+        self.tally = Tally()
+        self.touched: dict[bytes, int] = {}
+        """When keys were last used, Unix milliseconds less `_step_ms`; see `last_use`. Not replicated."""
+        self.touched_max = TOUCHED_MIN
+        """Entries of `touched` from which `forget_oldest_uses` is to be called."""
+        self.ranks_uses = False
+        """Whether keys are evicted by their last use, which is worth more memory."""
+        self._touched_since_ms = self._step_ms = 0
+        self._touched_before: dict[bytes, int] = NO_ENTRIES
+        self._touched_before_since_ms = 0
+        self._long_idle: dict[bytes, int] = NO_ENTRIES
+        """These are the oldest uses of the generations that are gone (`uses.long_idle`)."""
+        self._now_ms = 0
+        self._boxed_now: Any = 0
+        """The same as one object, for all keys that are used in a millisecond."""
+        self._last_key: bytes | None = None
+        self._last_value: Any = None
+        """The latest result of `get`. Every change of a slot forgets it."""
+        self._tag = b""
+        self._tag_slot = 0
+        """The `tag_start` of the latest key that `get` found in a large slot, and that slot."""
+        self._schedule: DeadlineSchedule | None = None
+        """None until the first deadline."""
+
+    def exchange(self, other: "Database") -> None:
+        """Exchanges all content with another database; the ids stay, and what is noted of uses. Costs the same for any
+        size."""
+        self.size, other.size = other.size, self.size
+        for name in _DATABASE_SLOTS:
+            if name not in ("id", "ranks_uses", "_size", "disposal", "_census", "_is_counted"):
+                mine, theirs = getattr(self, name), getattr(other, name)
+                setattr(self, name, theirs)
+                setattr(other, name, mine)
+        if isinstance(other.touched, UseCounts) and not isinstance(self.touched, UseCounts):
+            self.touched = UseCounts(other.touched.rng)
+        for each in (self, other):
+            each._report_use()
+            each._report_change()
+            each._report_due(each.next_due())
+
+    def _report_use(self) -> None:
+        census = self._census
+        if census is not None and self._size > 0:
+            census.used.add(self.id)
+        elif census is not None:
+            census.used.discard(self.id)
+
+    def _report_change(self) -> None:
+        if self._is_counted:
+            self._is_counted = False
+            if self._census is not None:
+                self._census.uncounted.add(self.id)
+
+    def _report_due(self, due_ms: int | None) -> None:
+        if self._census is not None:
+            self._census.note_due(self.id, due_ms)
+
+    def report_counts(self, census: Census) -> None:
+        pinned, droppable = self.counts() if self._size else (0, 0)
+        census.put_counts(self.id, pinned, droppable)
+        if not self.tally.changes_unseen():
+            self._is_counted = True
+            census.uncounted.discard(self.id)
+
+    @property
+    def size(self) -> int:
+        """How many keys there are."""
+        return self._size
+
+    @size.setter
+    def size(self, size: int) -> None:
+        self._size = size
+
+    def get(self, key: bytes) -> Value | None:
+        """The value of a key, whether past its deadline or not. One that is on disk comes back into memory.
+
+        Raises: Unreadable.
+        """
+        last_key = self._last_key
+        if last_key is not None and key == last_key:
+            value: Value | None = self._last_value
+            return value
+        has_tag = len(self._tag) > 0 and key.startswith(self._tag)
+        number = self._tag_slot if has_tag else slot_of(key)
+        slot = self._slots[number]
+        if not has_tag and not isinstance(slot, dict):
+            self._tag, self._tag_slot = tag_start(key), number
+        content = value_in(slot, key)
+        if isinstance(content, Cold):
+            return self._load(key, content)
+        self._last_key, self._last_value = key, content
+        return content
+
+    def edit(self, key: bytes) -> Value | None:
+        """Returns a key's value for an effect that is about to change it in place."""
+        value = self.get(key)
+        if value is not None:
+            self.will_change(value)
+        return value
+
+    def will_change(self, value: Value) -> None:
+        """To be called before one of this database's values is changed in place."""
+        self.tally.will_change(value)
+        self._report_change()
+
+    def will_page(self, key: bytes) -> None:
+        """To be called before a list or stream gets its first page."""
+        value = self.stored(key)
+        if isinstance(value, (List, Stream)) and not value.is_paged:
+            self.tally.remove(key, value)
+            value.is_paged = True
+            self.tally.add(key, value)
+            self._report_change()
+
+    def counts(self) -> tuple[int, int]:
+        """The memory of the keys with the values that have to stay, and of the values that `cold-values` may drop."""
+        size = self._size
+        pinned, droppable = self.tally.counts(size, self._slots.used_count)
+        if size > 0 and self.id > 0:  # the tables of database 0 are part of every server
+            pinned += database_bytes(self._slots.used_count)
+        uses = min(size - self.cold_count, TOUCHED_MAX) + (2 * size if isinstance(self.touched, UseCounts) else 0)
+        return pinned + DEADLINE_BYTES * len(self._expires) + USE_BYTES * uses, droppable
+
+    def _load(self, key: bytes, marker: Cold) -> Value:
+        value = self._read(key, marker, is_kept=True)
+        self.put(key, value)
+        return value
+
+    def scan(self, key: bytes) -> Value | None:
+        """The same for a job that goes over many keys: a value that is on disk stays there, and this is a copy."""
+        content = self.stored(key)
+        return self._read(key, content, is_kept=False) if isinstance(content, Cold) else content
+
+    def _read(self, key: bytes, marker: Cold, *, is_kept: bool) -> Value:
+        if not isinstance(marker, Marked):
+            assert self.cold is not None
+            found = self.cold.load(key, marker) if is_kept else self.cold.scan(key, marker)
+            if not isinstance(found, Marked):
+                return found
+            self.put_cold(key, found)
+        raise BadValue(self.marked[key].reason)
+
+    def stored(self, key: bytes) -> Content | None:
+        """The same without reading the disk."""
+        return value_in(self._slots[slot_of(key)], key) if self.cold_count else self.get(key)
+
+    def deadline(self, key: bytes) -> int:
+        """Returns when a key expires, in Unix milliseconds; 0 if it never does."""
+        return self._expires.get(key)
+
+    @property
+    def deadline_count(self) -> int:
+        """The number of keys that have a deadline."""
+        return len(self._expires)
+
+    def deadlines(self) -> Iterator[tuple[bytes, int]]:
+        """Returns each key that has a deadline, with that deadline."""
+        return self._expires.items()
+
+    def is_expired(self, key: bytes, now_ms: int) -> bool:
+        """Whether a key's deadline has passed."""
+        return 0 < self.deadline(key) <= now_ms
+
+    def put(self, key: bytes, value: Value) -> Content | None:
+        """Stores a value, leaving the deadline as it is. Returns what was there."""
+        old = self._store(key, value)
+        self.tally.add(key, value)
+        if type(value) is Hash and value.deadlines is not None:
+            self.schedule_fields(key, value.deadlines.next() or 0)
+        return old
+
+    def put_cold(self, key: bytes, marker: Cold) -> Content | None:
+        """The same for a marker. The key's row must have the value."""
+        self.cold_count += 1
+        self.cold_bytes += marker.size
+        self.cold_size_max = max(self.cold_size_max, marker.size)
+        old = self._store(key, marker)
+        if isinstance(marker, Marked):
+            self.marked = self.marked or {}
+            self.marked[key] = marker
+        return old
+
+    def _store(self, key: bytes, value: Content) -> Content | None:
+        number = slot_of(key)
+        self._last_key = self._last_value = None
+        self._report_change()
+        slot = self._slots[number]
+        if slot is NO_KEYS:
+            slot = self._slots.open(number)
+        old = value_in(slot, key)
+        _put_in(slot, key, value)
+        if old is None:
+            self._size += 1
+            self.tally.name_bytes += len(key)
+            self._slots.count_key(number, 1)
+            if self._size == 1:
+                self._report_use()
+            if isinstance(slot, dict) and len(slot) > SLOT_KEYS_MAX:
+                self._slots.replace(number, ScanDict(slot))
+            if self.order is not None:
+                self.order.add(key)
+        else:
+            self._dispose(key, old)
+        return old
+
+    def remove(self, key: bytes) -> tuple[Content, int] | None:
+        """Removes a key and its deadline. Returns both (deadline 0 = none), None if there was no such key."""
+        number = slot_of(key)
+        slot = self._slots[number]
+        if slot is NO_KEYS:
+            return None
+        value = slot.pop(key, None)
+        if value is None:
+            return None
+        self._last_key = self._last_value = None
+        self._report_change()
+        self._slots.count_key(number, -1)
+        if not slot:
+            self._slots.close(number)  # a dict does not shrink
+        self._size -= 1
+        if self._size == 0:
+            self._report_use()
+        self.tally.name_bytes -= len(key)
+        if self.order is not None:
+            self.order.discard(key)
+        self._dispose(key, value)
+        if self.listing is not None:
+            self.listing.note_removed(number, key)
+        if len(self.hash_deadlines.by_name) > 0:
+            self.hash_deadlines.put(key, 0)
+        return value, self._expires.pop(key)
+
+    def _dispose(self, key: bytes, value: Content) -> None:
+        if isinstance(value, Cold):
+            self.cold_count -= 1
+            self.cold_bytes -= value.size
+            if isinstance(value, Marked):
+                del self.marked[key]
+            return
+        self.tally.remove(key, value)
+        if self.disposal is not None and not isinstance(value, (bytes, bytearray)) and len(value) >= LENGTH_MIN:
+            self.disposal.add(value)
+
+    def set_deadline(self, key: bytes, deadline_ms: int) -> int:
+        """Sets (0: clears) the deadline of an existing key. Returns the one it had, 0 for none."""
+        self._report_change()
+        if deadline_ms == 0:
+            return self._expires.pop(key)
+        boxed: Any = deadline_ms
+        old = self._expires.swap(key, boxed)
+        if old != deadline_ms:
+            self._add_to_schedule(boxed, key)
+        return old
+
+    def _add_to_schedule(self, deadline_ms: Any, key: bytes) -> None:
+        if self._schedule is None:
+            self._schedule = DeadlineSchedule(self._expires)
+        self._schedule.add(deadline_ms, key)
+        self._report_due(deadline_ms)
+
+    def take_due(self, now_ms: int, count_max: int) -> list[bytes]:
+        """Up to `count_max` keys whose deadline has passed, earliest first. They stay in the database; a key is
+        handed out once per deadline."""
+        return [] if self._schedule is None else self._schedule.take_due(now_ms, count_max)
+
+    def next_deadline(self) -> int | None:
+        """No key expires before this; None when nothing is scheduled."""
+        return None if self._schedule is None else self._schedule.next()
+
+    def next_due(self) -> int | None:
+        """Neither a key nor a field of a hash expires before this; None when nothing is scheduled."""
+        due = self.next_deadline() if self._expires else None
+        if self.hash_deadlines.by_name:
+            of_fields = self.hash_deadlines.next()
+            if due is None or (of_fields is not None and of_fields < due):
+                return of_fields
+        return due
+
+    def due_keys(self, now_ms: int) -> list[bytes]:
+        """The keys past their deadline, or that of a field, which stay scheduled."""
+        due = self._schedule.due(now_ms) if self._schedule is not None and self._expires else []
+        of_fields = self.hash_deadlines
+        return due + of_fields.due(now_ms, len(of_fields.by_name)) if of_fields.by_name else due
+
+    def put_back_due(self, key: bytes) -> None:
+        """Schedules a key again that `take_due` handed out and that was not deleted after all."""
+        deadline = self._expires.get(key)
+        if deadline:
+            self._add_to_schedule(deadline, key)
+
+    def schedule_fields(self, key: bytes, deadline_ms: int) -> None:
+        """Notes that a field of this hash expires then (0: none does)."""
+        old = self.hash_deadlines.by_name.get(key)
+        if deadline_ms and (old is None or deadline_ms < old):
+            if self.hash_deadlines is _NO_DEADLINES:
+                self.hash_deadlines = Deadlines()
+            self.hash_deadlines.put(key, deadline_ms)
+        if deadline_ms:
+            self._report_due(deadline_ms)
+
+    def take_due_hashes(self, now_ms: int, count_max: int) -> list[bytes]:
+        """Up to `count_max` keys of hashes that hold fields past their deadline. `Access.get` on the leader deletes
+        those fields; until then the keys are handed out again."""
+        due: list[bytes] = []
+        for key in self.hash_deadlines.due(now_ms, count_max):
+            value = self.stored(key)
+            deadline = value.deadlines.next() if isinstance(value, Hash) and value.deadlines is not None else None
+            if deadline is not None and deadline <= now_ms:
+                due.append(key)
+            else:
+                self.hash_deadlines.put(key, deadline or 0)
+        return due
+
+    def forget_oldest_uses(self, now_ms: int) -> None:
+        """Starts a new generation of `touched` if this one is full; the one before the last is forgotten."""
+        touched, now_ms = self.touched, now_ms - self._step_ms
+        self._forget_absent_uses(now_ms)
+        generation_max = max(TOUCHED_MAX, self._size // TOUCHED_SHARE if self.ranks_uses else 0)
+        if self.cold_count:  # the uses decide which values stay in memory, and take some of it
+            generation_max = max(TOUCHED_COLD_MIN, (self._size - self.cold_count) // 2)
+        if len(touched) > generation_max:
+            if not self.cold_count and not isinstance(touched, UseCounts):
+                gone, room = self._touched_before, min(TOUCHED_MAX, self._size // 2)
+                self._long_idle = long_idle(self._long_idle, gone, touched, self._touched_since_ms, room)
+            else:
+                self._long_idle = NO_ENTRIES
+            self._touched_before = touched
+            self.touched = touched.renewed() if isinstance(touched, UseCounts) else {}
+            self._touched_before_since_ms, self._touched_since_ms = self._touched_since_ms, now_ms
+        self.touched_max = min(generation_max, max(TOUCHED_MIN, 2 * self._size, 2 * len(self.touched)))
+
+    def _forget_absent_uses(self, now_ms: int) -> None:
+        """Forgets the uses of deleted and missing keys where they are the majority. A key that is being used now may
+        be about to be written."""
+        for touched in (self.touched, self._touched_before, self._long_idle):
+            if len(touched) > 2 * self._size:
+                for key in [key for key, used_ms in touched.items() if used_ms < now_ms and self.stored(key) is None]:
+                    self.forget_use(key)
+                shrink(touched)
+        touched = self.touched
+        if isinstance(touched, UseCounts) and len(touched.counts) > 2 * self._size + TOUCHED_MIN:
+            for key in [key for key in touched.counts if key not in touched and self.stored(key) is None]:
+                touched.discard(key)
+            touched.counts.shrink()
+
+    def shrink(self, now_ms: int) -> Iterator[None]:
+        """Frees what the tables still hold for deleted keys, in steps between which the database may change."""
+        self.forget_oldest_uses(now_ms)
+        yield
+        yield from self._expires.shrink()
+        if self._schedule is not None:
+            yield from self._schedule.compact()
+        number = 0
+        while (number := self.first_slot_used(number)) < SLOT_COUNT:
+            slot = self._slots[number]
+            if isinstance(slot, dict):
+                shrink(slot)
+            number += 1
+            yield
+
+    def count_uses(self, rng: Random | None) -> None:
+        """Begins to count uses, with this source of chance; None: ends it."""
+        if isinstance(self.touched, UseCounts) != (rng is not None):
+            self.touched = dict(self.touched) if rng is None else UseCounts(rng)
+            self._report_change()
+
+    def note_use_now(self, key: bytes, now_ms: int) -> None:
+        """Notes that a key is used."""
+        if now_ms != self._now_ms:
+            self._now_ms, self._boxed_now = now_ms, now_ms - self._step_ms
+        touched = self.touched
+        touched[key] = self._boxed_now
+        if len(touched) > self.touched_max:
+            self.forget_oldest_uses(now_ms)
+
+    def note_use(self, key: bytes, now_ms: int, idle_ms: int, count: int | None) -> None:
+        """Notes that a key was last used so long ago, and how often, as whoever restores it says."""
+        touched, now_ms = self.touched, now_ms - self._step_ms
+        if not isinstance(touched, UseCounts):
+            touched[key] = now_ms - idle_ms
+        elif count is not None:
+            touched.put(key, now_ms, count)
+
+    def reset_use_count(self, key: bytes) -> None:
+        """Keeps the next value of a key from inheriting its counter."""
+        touched = self.touched
+        if isinstance(touched, UseCounts):
+            touched.counts.pop(key)
+
+    def use_count(self, key: bytes, now_ms: int) -> int:
+        """How often a key is used, from 0 to 255; 0 also if that is not known."""
+        touched = self.touched
+        return touched.count(key, now_ms - self._step_ms) or 0 if isinstance(touched, UseCounts) else 0
+
+    def last_use(self, key: bytes, now_ms: int) -> int:
+        """When a key was last used, Unix milliseconds: exact for the most recently used ones (`TOUCHED_MAX` to twice
+        as many) and for the longest idle ones, for all others the latest time that it can have been."""
+        used = self.touched.get(key) or self._touched_before.get(key, 0)
+        used = used or self._long_idle.get(key, self._touched_before_since_ms)
+        return (used or min(self.touched.values(), default=now_ms - self._step_ms)) + self._step_ms
+
+    def known_use(self, key: bytes) -> int:
+        """When a key was last used, Unix milliseconds; 0 if that was too long ago to be known."""
+        used = self.touched.get(key) or self._touched_before.get(key, 0)
+        return used + self._step_ms if used else 0
+
+    def shift_uses(self, step_ms: int) -> None:
+        """Moves all past uses with a step of the wall clock, so that idle times stay as they are."""
+        self._step_ms, self._now_ms = self._step_ms + step_ms, 0
+
+    def forget_use(self, key: bytes) -> None:
+        """A key that was evicted is not told from others if it comes again."""
+        for touched in (self.touched, self._touched_before, self._long_idle):
+            if isinstance(touched, UseCounts):
+                touched.discard(key)
+            else:
+                touched.pop(key, None)
+
+    def sample(self, rng: Random, count: int) -> list[bytes]:
+        """Some different keys, at most all. Every key has the same chance, however the keys are spread over slots."""
+        if self.size <= count:
+            return list(self.keys())
+        found: dict[bytes, None] = {}
+        while len(found) < count:
+            found[self.random_key(rng)] = None
+        return list(found)
+
+    def sample_volatile(self, rng: Random, count: int) -> list[bytes]:
+        """Some keys with a deadline, at least one if there is any. The same one may be in it twice."""
+        if self._schedule is None or len(self._expires) <= count:
+            return list(self._expires)
+        found = self._schedule.sample(rng, count)
+        self._report_due(self.next_due())  # a rebuild schedules again what was handed out
+        return found
+
+    def earliest_deadline(self) -> tuple[int, bytes] | None:
+        """The earliest deadline and its key; None if there is none."""
+        first = None if self._schedule is None else self._schedule.earliest()
+        self._report_due(self.next_due())
+        return first
+
+    def first_slot_used(self, start: int) -> int:
+        """The first slot from `start` on that holds keys; SLOT_COUNT if there is none."""
+        return self._slots.first_used(start)
+
+    def slot_size(self, number: int) -> int:
+        """Returns how many keys a slot has."""
+        return self._slots.size_of(number)
+
+    def slot_keys(self, number: int) -> Iterator[bytes]:
+        """Returns the keys of a slot. The database must not change until the iterator is dropped."""
+        return self._slots.keys_of(number)
+
+    def scan_slot(self, number: int, start: int, count: int) -> tuple[int, list[bytes]]:
+        """Returns the CRC-32 to go on with (0 at the slot's end), and about `count` keys from CRC-32 `start` on."""
+        return self._slots.scan(number, start, count)
+
+    def table_at(self, number: int, low: int, high: int) -> tuple[dict[bytes, Content], int]:
+        """Returns a slot's keys from one CRC-32 up to at most another, as `stored` would, and where they end."""
+        return self._slots.table_at(number, low, high)
+
+    def kinds(self, number: int) -> list[tuple[bytes, type]]:
+        """Returns the keys of a slot with the types of their values."""
+        return [(key, kind_of(value)) for key, value in self._slots[number].items()]
+
+    def used_slots(self) -> Iterator[int]:
+        """Returns the numbers of the slots that have keys. The database may change between two of them."""
+        number = self.first_slot_used(0)
+        while number < SLOT_COUNT:
+            yield number
+            number = self.first_slot_used(number + 1)
+
+    @property
+    def slots(self) -> SlotArray:
+        return self._slots
+
+    @property
+    def expires(self) -> KeyDeadlines:
+        return self._expires
+
+    @property
+    def identity(self) -> object:
+        """An object that is replaced when all keys are, as by FLUSHDB, SWAPDB or a snapshot."""
+        return self._slots
+
+    def random_key(self, rng: Random) -> bytes:
+        """Returns one of the keys, each with the same chance. The database must not be empty."""
+        slot, position = self._slots.locate(random_place(rng, self._size))
+        return next(islice(slot, position, None)) if isinstance(slot, dict) else slot.random_key(rng)
+
+    def keys(self) -> Iterator[bytes]:
+        """All keys in slot order, including those past their deadline."""
+        for number in self.used_slots():
+            yield from self._slots.keys_of(number)
+
+    def keys_as_of_now(self) -> Iterator[bytes]:
+        """The same for a database that changes meanwhile, and perhaps newer keys. Set `listing` to None afterwards."""
+        listing = self.listing = Listing(self._slots.keys_of)
+        return listing.keys(self._slots.used_numbers())
