@@ -15,8 +15,8 @@ from hypothesis import settings
 
 from tests import sampling
 from tests.certificates import Authority
+from tests.cluster.processes import ServerProcess
 from tests.differential_cluster import NODES, SHARDS, follower_port
-from tests.server_process import ServerProcess
 from tools.ports import free_ports
 
 # A deadline per example measures how busy the machine is, not whether the code is right.

@@ -1,27 +1,35 @@
-"""A cluster of real makoredis processes on free ports: each node is started, stopped, paused and killed by itself.
+"""Real makoredis processes on free ports, which a test starts, stops, pauses and kills.
 
-If wanted there is a proxy on every way from node to node, which can be cut and slowed down.
+A `ServerProcess` is a single server, a `Command` has only a command line, and a `Node` belongs to a `Cluster` with a
+file. A cluster can have a proxy on each way from node to node, which can be cut and slowed down.
 """
 
+import json
+import os
+import re
 import shutil
 import signal
+import socket
 import subprocess
 import time
 from collections.abc import Callable, Mapping, Sequence
 from itertools import cycle, permutations
 from pathlib import Path
 from types import TracebackType
-from typing import Any
+from typing import Any, Self
 
 import redis
 import yaml
 
 from tests.cluster.proxy import Proxy
 from tests.forked_process import ForkedProcess, pause, start_forked
-from tools.ports import free_ports
+from tools.ports import free_ports, free_series
 
 ROOT = Path(__file__).parents[2]
 WAIT_SECONDS = 60.0
+SERVER_SECONDS = 180.0
+"""A single server may have much data to load or save."""
+_READY = re.compile(r"ready on \S+?:(\d+)[;, ]")
 
 
 def wait_for(condition: Callable[[], Any], what: str, seconds: float = WAIT_SECONDS) -> Any:
@@ -39,79 +47,252 @@ def wait_for(condition: Callable[[], Any], what: str, seconds: float = WAIT_SECO
         time.sleep(0.02)
 
 
-class Node:
-    """One process of a cluster."""
+class Process:
+    """A directory and a log, and the process that has them."""
 
+    host, port, password = "127.0.0.1", 0, ""
     namespace = ""
-    """Of its network, if it has one of its own."""
+    """This names its network, if it has one of its own."""
+    patience_seconds = WAIT_SECONDS
+
+    def __init__(self, data: Path, log_path: Path) -> None:
+        self.data, self.log_path = data, log_path
+        self.process: ForkedProcess | None = None
+        self._output_from = 0
+
+    def run(self, *words: str) -> Self:
+        """Starts the process with exactly these words, without waiting until it answers."""
+        assert not self.is_alive(), "it is running already"
+        self.process = start_forked(words, self.log_path, self.namespace)
+        return self
+
+    def forget_output(self) -> None:
+        self._output_from = self.log_path.stat().st_size if self.log_path.exists() else 0
+
+    def output(self) -> str:
+        return self.log_path.read_bytes()[self._output_from :].decode(errors="replace")
+
+    @property
+    def pid(self) -> int:
+        return self.process.pid
+
+    def is_alive(self) -> bool:
+        return self.process is not None and self.process.poll() is None
+
+    def ready(self) -> Self:
+        """Waits for the line that says that the process serves."""
+        wait_for(lambda: "ready on" in self.output() or not self.is_alive(), "the ready line", self.patience_seconds)
+        assert self.is_alive(), f"makoredis did not start:\n{self.output()}"
+        return self
+
+    def wait(self) -> int:
+        """Waits until the process ends by itself, and returns its exit status."""
+        status, self.process = self.process.wait(self.patience_seconds), None
+        return status
+
+    def kill(self) -> None:
+        if self.process is not None:
+            self.process.kill()
+            self.wait()
+
+    def stop(self) -> int:
+        """Sends SIGTERM, and returns the exit status. A process that does not stop prints its stacks, and fails."""
+        self.process.terminate()
+        try:
+            return self.wait()
+        except subprocess.TimeoutExpired:
+            self.abort()
+            raise
+
+    def abort(self) -> int:
+        """Ends a process that hangs, which prints its stacks. Returns the exit status."""
+        self.process.send_signal(signal.SIGABRT)
+        return self.wait()
+
+    def pause(self) -> None:
+        """Returns when every thread has stopped: until the signal is delivered, the node goes on answering."""
+        if self.process.poll() is None:
+            pause(self.pid)
+
+    def resume(self) -> None:
+        self.process.send_signal(signal.SIGCONT)
+
+    def client(self, **options: Any) -> Any:
+        """Returns a client without retries: what became of a lost request is the test's business."""
+        defaults = {"port": self.port, "password": self.password or None, "socket_timeout": 60, "retry": None}
+        return redis.Redis(self.host, **defaults | options)
+
+    def info(self, section: str) -> dict[str, Any]:
+        with self.client() as client:
+            return client.info(section)
+
+    def explain(self, error: BaseException) -> None:
+        """Adds to what a test failed with whether the node was running, and the last lines that it printed."""
+        if not self.log_path.exists():
+            return
+        state = "not running"
+        if self.process is not None:
+            state = "running" if (status := self.process.poll()) is None else f"ended with {status}"
+        error.add_note("\n".join([f"--- {self.data.name}, {state}", *self.output().splitlines()[-40:]]))
+
+
+class ServerProcess(Process):
+    """A single server. As a context manager it is killed at the end, whatever has happened."""
+
+    patience_seconds = SERVER_SECONDS
+
+    def __init__(
+        self,
+        folder: Path,
+        *,
+        durability: str = "sync",
+        parameters: Mapping[str, object] | None = None,
+        settings: Mapping[str, object] | None = None,
+        data: Path | None = None,
+        port: int = 0,
+        arguments: Sequence[str] = (),
+    ) -> None:
+        """
+        Args:
+            folder: for the data (unless `data` says where), the configuration file and the log.
+            parameters: what CONFIG SET would take, by name.
+            settings: other keys of the configuration file.
+            arguments: more of the command line.
+            port: 0 for a free one, which the next start changes.
+        """
+        folder.mkdir(parents=True, exist_ok=True)
+        super().__init__(data or folder / "data", folder / "log.txt")
+        self.folder = folder
+        self.durability = durability
+        self.parameters = dict(parameters or {})
+        self.settings = dict(settings or {})
+        self.asked_port = port
+        self.arguments = list(arguments)
+
+    def start(self, *, wait: bool = True) -> Self:
+        """Starts the process, and waits until it is ready. `output` begins again."""
+        self.forget_output()
+        self.run(*self.words())
+        if wait:
+            self.wait_until_ready()
+        return self
+
+    def words(self) -> list[str]:
+        """Writes the configuration file, and returns the command line."""
+        config = self.folder / "config.yml"
+        parameters = {name: str(value) for name, value in self.parameters.items()}
+        settings = {"durability": self.durability, "parameters": parameters, **self.settings}
+        config.write_text(yaml.safe_dump(settings), encoding="utf-8")
+        return ["--config", str(config), "--port", str(self.asked_port), "--dir", str(self.data), *self.arguments]
+
+    def wait_until_ready(self) -> None:
+        self.ready()
+        self.port = int(wait_for(lambda: _READY.search(self.output()), "the port is printed")[1])
+
+    def start_refused(self) -> str:
+        """Starts the process, expects that it ends with an error, and returns what it has printed."""
+        assert self.start(wait=False).wait() != 0, f"it should have refused to start:\n{self.output()}"
+        return self.output()
+
+    def __enter__(self) -> Self:
+        return self.start()
+
+    def __exit__(self, *exception: object) -> None:
+        self.kill()
+
+    def connect(self, timeout: float = 60.0) -> socket.socket:
+        return socket.create_connection((self.host, self.port), timeout)
+
+    def client(self, **options: Any) -> Any:
+        return super().client(**{"single_connection_client": True} | options)
+
+    def memory_bytes(self) -> int:
+        """Returns the resident memory of the process."""
+        return int(Path(f"/proc/{self.pid}/statm").read_text().split()[1]) * os.sysconf("SC_PAGE_SIZE")
+
+
+class Command(Process):
+    """A node that is started by its command line alone. Its `output` begins again with each start."""
+
+    def __init__(self, folder: Path, name: str) -> None:
+        super().__init__(folder / name, folder / f"{name}.log")
+        self.port = free_series()
+
+    @property
+    def address(self) -> str:
+        return f"{self.host}:{self.port}"
+
+    def run(self, *words: str) -> Self:
+        self.forget_output()
+        return super().run(*words)
+
+    def start(self, *words: str) -> Self:
+        return self.run("--port", str(self.port), "--dir", str(self.data), *words)
+
+    def refusal(self) -> str:
+        """Returns the one line with which the process exits."""
+        assert self.wait() == 1, self.output()
+        (line,) = self.output().splitlines()
+        return line
+
+    def status(self) -> dict[str, Any]:
+        with self.client(protocol=3, decode_responses=True) as client:
+            return client.execute_command("MAKO", "STATUS")
+
+    def members(self) -> list[int]:
+        return [node["id"] for node in self.status()["nodes"]]
+
+    def voters(self) -> list[int]:
+        """Those of both the metadata group and the first shard; none while either is changing."""
+        status = self.status()
+        shard = status["shards"][0]
+        of_shard = {each["node"] for each in shard["replicas"] if each["role"] in ("voter", "leader")}
+        voters = [node["id"] for node in status["nodes"] if node["role"] in ("voter", "leader")]
+        return [] if status["is_changing"] or shard["is_changing"] or {*voters} != of_shard else voters
+
+    def node_id(self) -> int:
+        return json.loads((self.data / "identity.json").read_text())["node_id"]
+
+
+class Commands:
+    """This makes `Command`s. As a context manager it leaves no process behind, and adds their output to a failure."""
+
+    def __init__(self, folder: Path) -> None:
+        self.folder = folder
+        self.all: list[Command] = []
+
+    def new(self) -> Command:
+        self.all.append(Command(self.folder, f"node{len(self.all) + 1}"))
+        return self.all[-1]
+
+    def __enter__(self) -> "Commands":
+        return self
+
+    def __exit__(self, kind: object, error: BaseException | None, traceback: object) -> None:
+        for each in self.all:
+            if error is not None:
+                each.explain(error)
+            each.kill()
+
+
+class Node(Process):
+    """A member of a `Cluster`. Its `output` has all that it has printed since its first start."""
 
     def __init__(self, folder: Path, id: int, host: str, ports: Sequence[int]) -> None:
         self.id = id
         self.name = f"n{id}"
+        super().__init__(folder / self.name, folder / f"{self.name}.log")
         self.host = host
         self.port, self.peer_port = ports
         self.settings: dict[str, object] = {}
         """What else the configuration file says of this node."""
-        self.data = folder / self.name
         self.config = folder / f"{self.name}.yml"
-        self.log_path = folder / f"{self.name}.log"
-        self.process: ForkedProcess | None = None
 
     def __repr__(self) -> str:
         return self.name
 
     def start(self, *options: str) -> "Node":
-        """Starts the process, without waiting until it answers."""
-        assert self.process is None
-        words = ["--config", str(self.config), "--node", self.name, *options]
-        self.process = start_forked(words, self.log_path, self.namespace)
-        return self
-
-    def kill(self) -> None:
-        if self.process is not None:
-            self.process.kill()
-            self.process.wait()
-            self.process = None
-
-    def stop(self) -> int:
-        """An orderly stop. Returns the exit status. A node that does not stop prints where it is, and dies."""
-        assert self.process is not None
-        self.process.terminate()
-        try:
-            status = self.process.wait(WAIT_SECONDS)
-        except subprocess.TimeoutExpired:
-            status = self.abort()
-        self.process = None
-        return status
-
-    def abort(self) -> int:
-        """Ends it when it hangs: it prints where. Returns the exit status."""
-        assert self.process is not None
-        self.process.send_signal(signal.SIGABRT)
-        return self.process.wait()
-
-    def pause(self) -> None:
-        """Returns when every thread has stopped: until the signal is delivered, the node goes on answering."""
-        assert self.process is not None
-        if self.process.poll() is None:
-            pause(self.process.pid)
-
-    def resume(self) -> None:
-        assert self.process is not None
-        self.process.send_signal(signal.SIGCONT)
-
-    def output(self) -> str:
-        """Everything that it has printed since the first start."""
-        return self.log_path.read_text(encoding="utf-8", errors="replace")
-
-    def client(self, **options: Any) -> Any:
-        """A client that asks once: what became of a request whose connection is lost is the test's business."""
-        return redis.Redis(host=self.host, port=self.port, **{"socket_timeout": 60, "retry": None, **options})
-
-    def info(self, section: str) -> dict[str, Any]:
-        with self.client() as client:
-            found: dict[str, Any] = client.info(section)
-            return found
+        return self.run("--config", str(self.config), "--node", self.name, *options)
 
     def contents(self, *, is_replica: bool = True) -> dict[bytes, bytes]:
         """All strings of database 0 as this replica has them, without asking the leader; or else as the leaders do."""
@@ -124,14 +305,6 @@ class Node:
                 values += client.mget(keys[at : at + 500])
             return dict(zip(keys, values))
 
-    def explain(self, error: BaseException) -> None:
-        """Adds to what a test failed with whether the node was running, and the last lines that it printed."""
-        if not self.log_path.exists():
-            return
-        state = "not running"
-        if self.process is not None:
-            state = "running" if (status := self.process.poll()) is None else f"ended with {status}"
-        error.add_note("\n".join([f"--- {self.name}, {state}", *self.output().splitlines()[-40:]]))
 
 
 class Cluster:

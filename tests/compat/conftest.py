@@ -22,10 +22,10 @@ import pytest
 import redis
 from hypothesis import HealthCheck, settings
 
+from tests.cluster.processes import ServerProcess
 from tests.compat.differences import reason_against
 from tests.compat.harness import Differential, InProcessSide, NetworkSide
 from tests.differential_cluster import NODES, PARAMETERS, SHARDS, follower_port
-from tests.server_process import ServerProcess
 from tools.ports import free_ports
 from tools.server_command import server_command
 

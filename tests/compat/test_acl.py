@@ -6,9 +6,9 @@ from pathlib import Path
 
 import pytest
 
+from tests.cluster.processes import ServerProcess
 from tests.compat.conftest import connect
 from tests.compat.duet import Duet
-from tests.server_process import ServerProcess
 
 CLEAN = "~Z: ACL DELUSER alice bob"
 STORIES = {

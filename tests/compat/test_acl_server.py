@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 import redis
 
-from tests.server_process import ServerProcess
+from tests.cluster.processes import ServerProcess
 
 ServerFactory = Callable[..., ServerProcess]
 RULES = "user default on nopass ~* &* +@all\nuser alice on ~* &* +@all #{}\n".format(

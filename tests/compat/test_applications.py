@@ -20,9 +20,8 @@ from threading import Event
 
 import pytest
 
-from tests.cluster.commands import Commands
 from tests.cluster.namespaces import Unavailable, ip
-from tests.cluster.processes import wait_for
+from tests.cluster.processes import Commands, wait_for
 from tests.compat.client_programs import python_packages, run_program, write
 from tests.forked_process import enter_network
 from tests.http_client import Http

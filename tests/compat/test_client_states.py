@@ -6,9 +6,8 @@ import time
 import pytest
 import redis
 
-from tests.cluster.processes import wait_for
+from tests.cluster.processes import ServerProcess, wait_for
 from tests.conftest import ServerFactory
-from tests.server_process import ServerProcess
 
 MONITORED = """
 "SET" "a" "b"

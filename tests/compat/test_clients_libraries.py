@@ -6,8 +6,8 @@ from pathlib import Path
 import pytest
 import redis
 
+from tests.cluster.processes import ServerProcess
 from tests.compat.client_programs import node_packages, python_packages, run_program, write
-from tests.server_process import ServerProcess
 
 pytestmark = pytest.mark.long
 

@@ -4,8 +4,8 @@ from pathlib import Path
 
 import pytest
 
+from tests.cluster.processes import ServerProcess
 from tests.compat.client_programs import node_packages, run_program, write
-from tests.server_process import ServerProcess
 
 JOBS = 1000
 

@@ -7,8 +7,8 @@ from pathlib import Path
 import pytest
 import redis
 
+from tests.cluster.processes import ServerProcess
 from tests.compat.client_programs import Background, python_packages, run_program, write
-from tests.server_process import ServerProcess
 
 JOBS = 1000
 WAIT_S = 180

@@ -10,8 +10,8 @@ from redis.backoff import NoBackoff
 from redis.cache import CacheConfig
 from redis.retry import Retry
 
+from tests.cluster.processes import ServerProcess
 from tests.conftest import ServerFactory
-from tests.server_process import ServerProcess
 
 WORKERS = 4
 

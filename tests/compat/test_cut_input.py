@@ -16,9 +16,8 @@ from makoredis.server.net.reactor import READ_BYTES, REQUESTS_PER_LOOK
 from makoredis.server.sessions.backlog import TURN_COMMANDS_MAX, WINDOW_BYTES
 from resp.encode import encode_command
 from resp.parser import INLINE_BYTES_MAX, UNAUTHENTICATED_BULK_BYTES_MAX
-from tests.cluster.processes import Cluster, wait_for
+from tests.cluster.processes import Cluster, ServerProcess, wait_for
 from tests.compat.conftest import connect
-from tests.server_process import ServerProcess
 
 pytestmark = pytest.mark.redis
 

@@ -15,12 +15,11 @@ import redis
 from resp.encode import encode_command
 from resp.parser import RequestParser
 from tests.certificates import Authority
-from tests.cluster.processes import wait_for
+from tests.cluster.processes import ServerProcess, wait_for
 from tests.cluster.security.test_least_rights import RULES
 from tests.compat.test_rdb_tool import SEARCH, client, contents, fill, real_server
 from tests.conftest import ServerFactory
 from tests.forked_process import ForkedProcess, start_forked
-from tests.server_process import ServerProcess
 from tools.ports import free_ports
 
 __all__ = ["client"]

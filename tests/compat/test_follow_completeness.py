@@ -11,11 +11,10 @@ import redis
 from makoredis.admin.common.wire import Address, Failed
 from makoredis.admin.from_redis.rdb_tool import import_file
 from makoredis.admin.from_redis.replay import Replay
-from tests.cluster.processes import wait_for
+from tests.cluster.processes import ServerProcess, wait_for
 from tests.compat.test_follow import following, told
 from tests.compat.test_rdb_tool import LIBRARY, client, real_server
 from tests.forked_process import ForkedProcess, pause
-from tests.server_process import ServerProcess
 
 __all__ = ["client"]
 

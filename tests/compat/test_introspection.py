@@ -10,10 +10,10 @@ from typing import Any
 import pytest
 import redis
 
+from tests.cluster.processes import ServerProcess
 from tests.compat.newer_servers import tokens_of
 from tests.compat.versions import IS_OLDER
 from tests.conftest import ServerFactory
-from tests.server_process import ServerProcess
 
 
 @pytest.fixture

@@ -12,9 +12,8 @@ import pytest
 import redis
 
 from makoredis.admin.from_redis import export, rdb_import, rdb_tool
-from tests.cluster.processes import wait_for
+from tests.cluster.processes import ServerProcess, wait_for
 from tests.forked_process import run_forked as run
-from tests.server_process import ServerProcess
 from tools.ports import free_ports
 
 LIBRARY = "#!lua name=lib\nredis.register_function('hello', function() return 'hello' end)"

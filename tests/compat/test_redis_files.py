@@ -20,23 +20,18 @@ from makoredis.server.config.config import Config
 from makoredis.server.config.redis_conf import RedisConf
 from makoredis.server.transfer.redis_files import fingerprint, is_known, write_known
 from resp.encode import encode_command
-from tests.cluster.processes import wait_for
+from tests.cluster.processes import ServerProcess, wait_for
 from tests.compat.test_follow_completeness import LATE, VALKEY
 from tests.compat.test_rdb_tool import LIBRARY, SEARCH, real_server
 from tests.conftest import ServerFactory
-from tests.forked_process import run_forked, start_forked
-from tests.server_process import ServerProcess
+from tests.forked_process import run_forked
 
 
 class InPlaceOfRedis(ServerProcess):
     """`makoredis redis.conf`, whose `dir` is the folder."""
 
-    def start(self, *, wait: bool = True) -> ServerProcess:
-        self._starts += 1
-        self._process = start_forked([*self.arguments, "--port", "0"], self.log_path)
-        if wait:
-            self.wait_until_ready()
-        return self
+    def words(self) -> list[str]:
+        return [*self.arguments, "--port", "0"]
 
 
 Configured = Callable[..., ServerProcess]
@@ -78,12 +73,12 @@ def test_a_dump_goes_there_and_back(configured: Configured, tmp_path: Path) -> N
         real.save()
     original = (tmp_path / "dump.rdb").read_bytes()
     server = configured("maxmemory 1", 'rename-command RESTORE ""', "list-max-ziplist-entries 512", "hz 20").start()
-    assert f"loaded 3 keys from {tmp_path}/dump.rdb" in server.output
+    assert f"loaded 3 keys from {tmp_path}/dump.rdb" in server.output()
     client = server.client()
     assert client.config_get("dir", "save") == {"dir": str(tmp_path), "save": "3600 1 300 100 60 10000"}
     client.config_set("maxmemory", 0, "hz", 30, "activedefrag", "no")
     client.config_set("activedefrag", "no")
-    named = [line.partition("without effect in makoredis: ")[2] for line in server.read_output().splitlines()]
+    named = [line.partition("without effect in makoredis: ")[2] for line in server.output().splitlines()]
     assert list(filter(None, named)) == ["hz, list-max-ziplist-entries", "activedefrag"]
     client.pipeline().delete("list").set("new", 2).execute()
     saved(client)
@@ -92,7 +87,7 @@ def test_a_dump_goes_there_and_back(configured: Configured, tmp_path: Path) -> N
     client.set("last", 3)
     server.kill()
     client = server.start().client()
-    assert "loaded" not in server.output and client.get("last") == b"3"
+    assert "loaded" not in server.output() and client.get("last") == b"3"
     assert server.stop() == 0
     dump, kept = sorted(tmp_path.glob("*.rdb*"))
     assert dump.name == "dump.rdb" and kept.name.startswith("dump.rdb.original-") and kept.read_bytes() == original
@@ -116,7 +111,7 @@ def test_an_append_only_directory_is_loaded(configured: Configured, tmp_path: Pa
         file.write(commands("MULTI", "SET unfinished 1") + b"*1\r\n$4\r\nEX")
     stale = (tmp_path / "dump.rdb").read_bytes()
     server = configured("appendonly yes").start()
-    assert "ends inside a command or transaction" in server.output
+    assert "ends inside a command or transaction" in server.output()
     client = server.client()
     assert sorted(client.keys()) == [b"base", b"renewed"] and server.client(db=3).get("other") == b"1"
     assert (client.get("base"), client.hgetall("renewed"), client.pexpiretime("renewed")) == (b"2", {b"f": b"1"}, LATE)
@@ -135,7 +130,7 @@ def test_a_load_that_is_killed_begins_again(configured: Configured, tmp_path: Pa
     server.kill()
     assert not (tmp_path / "makoredis-data" / "identity.json").exists()
     client = server.start().client()
-    assert "loaded 7 keys and 5,003 later commands" in server.output
+    assert "loaded 7 keys and 5,003 later commands" in server.output()
     assert client.execute_command("bump", "count") == 5002 and client.pexpiretime("text") == -1
     assert not identity.parent.exists()
 
@@ -192,7 +187,7 @@ def test_a_dump_that_came_later_is_reported_and_kept(configured: Configured, tmp
     server.kill()
     shutil.copy(SEARCH, tmp_path / "dump.rdb")
     client = server.start().client()
-    assert f"not loaded, because this is not the first start: {tmp_path}/dump.rdb" in server.output
+    assert f"not loaded, because this is not the first start: {tmp_path}/dump.rdb" in server.output()
     client.execute_command("FT.CREATE", "index", "SCHEMA", "title", "TEXT")
     client.pipeline().hset("hash", "title", "v").hpexpireat("hash", LATE, "title").execute()
     wait_for(lambda: b"hash" in strings_in(tmp_path / "dump.rdb"), "the save point is reached")
@@ -211,14 +206,14 @@ def test_a_dump_that_is_put_back_is_reported_and_kept(configured: Configured, tm
     assert server.client().flushall() and server.stop() == 0
     os.replace(copy, dump)
     client = server.start().client()
-    assert f"not loaded, because this is not the first start: {dump}" in server.output
-    assert f"`makoredis import --replace {dump}`" in server.output
+    assert f"not loaded, because this is not the first start: {dump}" in server.output()
+    assert f"`makoredis import --replace {dump}`" in server.output()
     client.save()
-    words = shlex.split(re.findall(r"kept as .*`makoredis (.*)`", server.read_output())[0])
+    words = shlex.split(re.findall(r"kept as .*`makoredis (.*)`", server.output())[0])
     assert run_forked(*words, "--port", server.port)[0] == 0 and client.get("key") == b"1"
     dump.chmod(0o640)
     assert server.stop() == 0 and server.start().client().save()
-    assert "loaded" not in server.read_output() and len(list(tmp_path.glob("dump.rdb*"))) == 2
+    assert "loaded" not in server.output() and len(list(tmp_path.glob("dump.rdb*"))) == 2
 
 
 def test_the_dump_before_the_last_of_an_earlier_release_is_not_known(tmp_path: Path) -> None:
@@ -325,7 +320,6 @@ def test_a_dir_that_has_a_nodes_data_is_used_and_not_loaded_from_its_dump(config
     first.client().save()
     first.client().set("logged", 1)
     first.kill()
-    first.log_path.unlink()
     assert configured("appendonly yes", f"dir {data}").start().client().dbsize() == 2
 
 
@@ -351,7 +345,7 @@ def test_shutdown_is_refused_while_its_dump_fails(configured, tmp_path, line, co
     obstacle = unable_to_dump(server := configured(line))
     for _ in range(2):
         assert reply_to(server, command) == b"-ERR Errors trying to SHUTDOWN. Check logs.\r\n"
-    assert server.client().set("later", 2) and "dump.rdb cannot be written" in server.read_output()
+    assert server.client().set("later", 2) and "dump.rdb cannot be written" in server.output()
     obstacle.rmdir()
     assert reply_to(server, command, "SET behind 3") == b"" and server.wait() == 0
     assert strings_in(tmp_path / "dump.rdb") == {b"key": b"1", b"later": b"2"}
@@ -362,7 +356,7 @@ def test_shutdown_is_refused_while_its_dump_fails(configured, tmp_path, line, co
 def test_other_stops_go_on_without_their_dump(configured, command, status):
     unable_to_dump(server := configured("save 900 1"))
     assert (reply_to(server, command) or server.wait() if command else server.stop()) == status
-    assert "Traceback" not in server.read_output() and server.start().client().get("key") == b"1"
+    assert "Traceback" not in server.output() and server.start().client().get("key") == b"1"
 
 
 def test_shutdown_saves_every_acknowledged_write(configured, tmp_path):

@@ -10,8 +10,8 @@ import redis
 
 from makoredis.data.rdb.payload import dump_libraries
 from tests.busy_script import busy_loop
+from tests.cluster.processes import ServerProcess
 from tests.conftest import ServerFactory
-from tests.server_process import ServerProcess
 
 
 def client_of(server: ServerProcess) -> "redis.Redis[str]":

@@ -3,18 +3,13 @@
 import pytest
 
 from makoredis.storage.directory import OWNER_FILE
-from tests.forked_process import start_forked
-from tests.server_process import ServerProcess
+from tests.cluster.processes import ServerProcess
 from tools.ports import free_ports
 
 
 class FromConf(ServerProcess):
-    def start(self, *, wait=True):
-        self._starts += 1
-        self._process = start_forked([str(self.folder / "redis.conf"), *self.arguments], self.log_path)
-        if wait:
-            self.wait_until_ready()
-        return self
+    def words(self):
+        return [str(self.folder / "redis.conf"), *self.arguments]
 
 
 @pytest.fixture
@@ -61,17 +56,17 @@ def test_a_directory_of_an_earlier_release(server, tmp_path):
     assert first.client().set("a", 1) and first.stop() == 0
     (data / OWNER_FILE).unlink()
     second = server(1, "b.rdb")
-    assert keys_of(second) == [] and f"start it once with --dir {data}" in second.output
+    assert keys_of(second) == [] and f"start it once with --dir {data}" in second.output()
     assert keys_of(first) == keys_of(server(2, "c.rdb", "--dir", str(data))) == keys_of(server(2, "c.rdb")) == [b"a"]
 
 
 def test_a_start_warns_of_a_dump_that_it_cannot_write(server, new_server, tmp_path):
     with server(0, "a.rdb") as each:
-        assert "`save`" not in each.read_output()
+        assert "`save`" not in each.output()
     (tmp_path / "dir" / "a.rdb").mkdir()
-    assert "a.rdb: it is a directory" in each.start().read_output()
+    assert "a.rdb: it is a directory" in each.start().output()
     with server(1, "b.rdb", "--dir", str(tmp_path / "data")) as each:
         each.kill()
     (each.folder / "redis.conf").write_text("dir /proc\nport 0\n")
-    assert "`save` cannot write /proc/dump.rdb" in each.start().read_output()
-    assert "but no dump.rdb" in new_server(arguments=["--save", "60 1"]).start().read_output()
+    assert "`save` cannot write /proc/dump.rdb" in each.start().output()
+    assert "but no dump.rdb" in new_server(arguments=["--save", "60 1"]).start().output()

@@ -6,11 +6,11 @@ from pathlib import Path
 
 import pytest
 
+from tests.cluster.processes import ServerProcess
 from tests.compat.conftest import connect
 from tests.compat.duet import Duet
 from tests.compat.test_introspection import wait_until
 from tests.compat.versions import IS_OLDER
-from tests.server_process import ServerProcess
 
 STORIES = {
     "a key is invalidated once for each time it was read": """

@@ -12,9 +12,8 @@ from redis.retry import Retry
 
 from makoredis.storage.engine import LevelDbEngine
 from tests.cluster.damage.test_flipped_bit import COLD, VALUES, compact, reasons, saved
-from tests.cluster.processes import Cluster, wait_for
+from tests.cluster.processes import Cluster, ServerProcess, wait_for
 from tests.failing_disk import failing_disk
-from tests.server_process import ServerProcess
 
 LONG = pytest.mark.long
 SMALL = {"disk_ballast_bytes": 0}
@@ -85,15 +84,15 @@ def test_a_running_node_outlives_a_bad_sector(disk, tmp_path, is_compaction):
         spoil_value(disk, server.data, VALUES[b"key2"])
         if is_compaction:
             with suppress(redis.RedisError):
-                while "cannot be read at byte" not in server.read_output():
+                while "cannot be read at byte" not in server.output():
                     client.set("filler", bytes(4 << 20))
                     client.save()
-            wait_for(lambda: "makoredis salvage" in server.read_output(), "the log has the advice")
+            wait_for(lambda: "makoredis salvage" in server.output(), "the log has the advice")
         else:
             with pytest.raises(redis.ResponseError, match="makoredis salvage"):
                 client.get("key2")
             assert client.get("key50") == VALUES[b"key50"]
-        assert "cannot be read at byte" in server.read_output() and "Traceback" not in server.read_output()
+        assert "cannot be read at byte" in server.output() and "Traceback" not in server.output()
 
 
 def spoil_lookup(disk, table, part):
@@ -124,7 +123,7 @@ def test_a_bad_sector_of_an_open_table_serves_no_overwritten_value(disk, tmp_pat
                         spoil_lookup(disk, table, part)
         with suppress(redis.ConnectionError):  # a compaction fails, and stops the node
             wait_for(lambda: "cannot be read" in str(client.execute_command("MAKO", "HEALTH")), "health names it")
-        wait_for(lambda: "makoredis salvage" in server.read_output(), "the log has the advice")
+        wait_for(lambda: "makoredis salvage" in server.output(), "the log has the advice")
         server.kill()
         assert salvage(server)[:2] == (0, set())
         assert set(server.start().client().mget(range(3000))) == {value}
@@ -186,7 +185,7 @@ def test_a_bad_sector_of_a_file_that_is_not_needed_costs_nothing(disk, server):
 def test_a_mark_that_cannot_be_written_costs_a_warning(disk, server):
     disk.failing["write"] = "synced"
     assert server.start().client().set("key", 1) and server.stop() == 0
-    assert "synced cannot be written" in server.read_output()
+    assert "synced cannot be written" in server.output()
 
 
 @pytest.mark.parametrize("operation", ["write", "fsync"])
@@ -199,7 +198,7 @@ def test_a_failed_write_stops_the_node_and_loses_nothing(disk, server, operation
             client.set(number, bytes(2 << 20))
             acknowledged.append(number)
     assert server.wait() == 1 and (pattern != "*.log" or not acknowledged)
-    assert "Input/output error" in server.read_output() and "Traceback" not in server.output
+    assert "Input/output error" in server.output() and "Traceback" not in server.output()
     assert "Input/output error" in refusal(server)
     disk.failing.clear()
     client = server.start().client()

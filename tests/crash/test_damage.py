@@ -10,8 +10,8 @@ import pytest
 from makoredis.admin.ctl import makoctl
 from makoredis.admin.damage import salvage
 from tests.cluster.damage.test_flipped_bit import compact, flip
+from tests.cluster.processes import ServerProcess
 from tests.conftest import ServerFactory
-from tests.server_process import ServerProcess
 
 KEYS = 300
 

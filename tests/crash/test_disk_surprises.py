@@ -44,7 +44,7 @@ def test_a_checkpoint_of_bitmaps_does_not_fill_the_disk(small_disk, new_server, 
     for number in range(60):
         client.setbit(number, 32 * MIB, 1)
     client.bgsave()
-    wait_for(lambda: "for a checkpoint" in server.read_output(), "the node names the space that it needs")
+    wait_for(lambda: "for a checkpoint" in server.output(), "the node names the space that it needs")
     time.sleep(3)  # further attempts must not fill it either
     assert shutil.disk_usage(small_disk).free > FREE_BYTES_MIN
     assert client.delete(*range(58)) == 58
@@ -66,7 +66,7 @@ def test_the_keys_of_workers_can_be_exported_after_files_are_deleted(new_server,
         shutil.rmtree(path)
     writer = redis.Connection(port=port)
     writer.send_command("MSET", "a", "in flight", "b", "in flight")
-    wait_for(lambda: server.read_output().count("so writes are refused") == len(paths), "the workers notice")
+    wait_for(lambda: server.output().count("so writes are refused") == len(paths), "the workers notice")
     file = str(tmp_path / "saved.rdb")
     time.sleep(2)  # until the next report of each worker
     for _ in range(4):  # either worker may get the connection

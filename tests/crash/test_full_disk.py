@@ -13,8 +13,8 @@ import redis
 
 from makoredis.admin.from_redis import rdb_tool
 from tests.cluster.archiving import ctl
+from tests.cluster.processes import ServerProcess
 from tests.conftest import ServerFactory
-from tests.server_process import ServerProcess
 
 MIB = 1 << 20
 BALLAST_BYTES = 72 * MIB
@@ -209,8 +209,8 @@ def test_a_save_that_does_not_fit_fails_without_a_log_too(small_disk, new_server
     with pytest.raises(redis.ResponseError, match="disk is full"):
         server.client(socket_timeout=20).save()
     os.kill(server.pid, signal.SIGTERM)
-    wait_for(lambda: "cannot save" in server.read_output() or not server.is_alive(), "the stop is refused")
+    wait_for(lambda: "cannot save" in server.output() or not server.is_alive(), "the stop is refused")
     assert server.client().dbsize() == 200
     filler.unlink()
-    assert server.stop() == 0 and "Traceback" not in server.read_output()
+    assert server.stop() == 0 and "Traceback" not in server.output()
     assert server.start().client().dbsize() == 200

@@ -70,7 +70,7 @@ def test_a_deleted_log_is_written_again(new_server, durability, then):
     if then == "stop":
         assert server.stop() == 0
     else:
-        wait_for(lambda: "was deleted" in server.read_output(), "the node warns")
+        wait_for(lambda: "was deleted" in server.output(), "the node warns")
         server.kill()
     client = server.start().client()
     assert client.dbsize() == 100 and (client.get(0) == b"new") == (then == "write")

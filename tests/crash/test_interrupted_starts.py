@@ -23,8 +23,7 @@ from makoredis.admin.start.first_start import STAGING
 from makoredis.data.config import DataConfig
 from makoredis.data.rdb.file import FileWriter
 from makoredis.storage.directory import DataDirectory, intent_files, successor_of
-from tests.cluster.commands import Commands
-from tests.cluster.processes import ROOT, Cluster, wait_for
+from tests.cluster.processes import ROOT, Cluster, Commands, wait_for
 from tests.crash.power import Recorder, write_tree
 from tests.crash.starting import VALUE, Loaded, start
 

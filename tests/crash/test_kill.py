@@ -11,10 +11,10 @@ from random import Random
 
 import pytest
 
+from tests.cluster.processes import ServerProcess
 from tests.conftest import ServerFactory
 from tests.crash.model import Workload, read_state
 from tests.crash.writer import Writer
-from tests.server_process import ServerProcess
 
 DATABASES = 6
 DEADLINE_S = 60
@@ -56,7 +56,7 @@ def check(server: ServerProcess, workloads: list[Workload], seed: int) -> int:
         try:
             happened += workload.settle(own)
         except AssertionError as error:
-            raise AssertionError(f"seed {seed}, after {server.output!r}: {error}") from None
+            raise AssertionError(f"seed {seed}, after {server.output()!r}: {error}") from None
     return happened
 
 
@@ -122,7 +122,7 @@ def test_an_orderly_stop_keeps_everything_and_is_quick_to_start_from(new_server:
         server.start()
         client = server.client()
         assert (client.get("s"), client.lrange("l", 0, -1)) == (b"1", [b"a", b"b"])
-        assert "2 keys recovered" in server.output
+        assert "2 keys recovered" in server.output()
 
 
 def test_memory_keeps_what_was_saved(new_server: ServerFactory) -> None:

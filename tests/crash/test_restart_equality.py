@@ -11,8 +11,8 @@ from random import Random
 import pytest
 import redis
 
+from tests.cluster.processes import ServerProcess
 from tests.conftest import ServerFactory
-from tests.server_process import ServerProcess
 
 Words = list[object]
 _KEYS = 4

@@ -19,8 +19,8 @@ from makoredis.storage.layout import seal
 from makoredis.storage.salvage import SoundCopy
 from makoredis.storage.salvage_blocks import SalvagedBlocks
 from tests.cluster.damage.test_flipped_bit import compact, saved
+from tests.cluster.processes import ServerProcess
 from tests.damage import WAYS
-from tests.server_process import ServerProcess
 
 SETTINGS = {"disk_ballast_bytes": 0}
 KEYS = [b"key%d" % number for number in range(4000)]

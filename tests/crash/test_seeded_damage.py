@@ -19,9 +19,8 @@ from makoredis.admin.damage import salvage
 from makoredis.storage.errors import DiskFull
 from makoredis.storage.space import DiskSpace
 from tests.cluster.damage.test_flipped_bit import COLD, compact, reasons, saved
-from tests.cluster.processes import Cluster, wait_for
+from tests.cluster.processes import Cluster, ServerProcess, wait_for
 from tests.damage import SECTOR_BYTES, WAYS
-from tests.server_process import ServerProcess
 
 FILES = {
     "old table": lambda data: min(data.glob("db/*.ldb")),
@@ -115,12 +114,12 @@ def server(stored, new_server):
 def refusal(server):
     """Starts the server. Returns its last words; empty if it serves."""
     server.start(wait=False)
-    wait_for(lambda: "ready on" in server.read_output() or not server.is_alive(), "it starts or refuses")
-    if "ready on" in server.read_output():
+    wait_for(lambda: "ready on" in server.output() or not server.is_alive(), "it starts or refuses")
+    if "ready on" in server.output():
         server.wait_until_ready()
         return ""
-    assert server.wait() == 1 and "Traceback" not in server.output, server.output
-    return server.output
+    assert server.wait() == 1 and "Traceback" not in server.output(), server.output()
+    return server.output()
 
 
 def assert_right_or_reported(stored, found, report):

@@ -7,8 +7,7 @@ from contextlib import suppress
 
 import pytest
 
-from tests.cluster.commands import Commands
-from tests.server_process import ServerProcess
+from tests.cluster.processes import Commands, ServerProcess
 
 
 @pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGINT], ids=lambda each: each.name)

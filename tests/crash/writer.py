@@ -4,8 +4,8 @@ import threading
 
 import hiredis
 
+from tests.cluster.processes import ServerProcess
 from tests.crash.model import Command, Unit, Workload
-from tests.server_process import ServerProcess
 
 
 class Writer(threading.Thread):

@@ -338,7 +338,7 @@ def test_a_full_disk_leaves_whole_lines_and_a_gap(new_server, log):
     resource.prlimit(server.pid, resource.RLIMIT_FSIZE, before)
     client.flushdb()
     assert log.take("event", "lost")[1:] == [("gap", 2), ("flush", None)]
-    assert server.read_output().count("loses lines") == 1
+    assert server.output().count("loses lines") == 1
 
 
 def test_logins_leave_the_reserve_of_the_data_directory_alone(new_server, log):

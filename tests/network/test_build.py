@@ -9,8 +9,8 @@ from pathlib import Path
 import pytest
 import redis
 
+from tests.cluster.processes import ServerProcess
 from tests.forked_process import run_forked
-from tests.server_process import ServerProcess
 from tools.server_command import ROOT, server_command
 
 EXAMPLES = sorted(path.stem for path in (ROOT / "conf").glob("*.yml"))

@@ -9,7 +9,7 @@ from makoredis.server.config.config import Config
 from makoredis.server.config.places import Places
 from makoredis.server.net.listeners import Listeners
 from makoredis.server.sessions.connection import is_local
-from tests.cluster.commands import Commands
+from tests.cluster.processes import Commands
 
 
 def test_a_node_with_a_unix_socket_stops_cleanly(tmp_path_factory):

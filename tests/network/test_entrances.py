@@ -39,7 +39,7 @@ def test_port_0_closes_the_port_for_good(new_server, tmp_path):
 
 def test_a_server_with_only_a_socket_opens_the_port_that_is_set(new_server, tmp_path):
     server = new_server(parameters={"unixsocket": tmp_path / "s"}).start(wait=False)
-    wait_for(lambda: "ready on" in server.read_output(), "the server is ready")
+    wait_for(lambda: "ready on" in server.output(), "the server is ready")
     (port,) = free_ports(1)
     with redis.Redis(unix_socket_path=str(tmp_path / "s")) as client:
         assert client.config_set("bind", "127.0.0.1") and tcp_ports(server.pid) == []

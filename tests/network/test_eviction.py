@@ -8,10 +8,10 @@ from pathlib import Path
 import pytest
 import redis
 
+from tests.cluster.processes import ServerProcess
 from tests.compat.conftest import redis_server as redis_server
 from tests.conftest import ServerFactory
 from tests.network.test_limits import wait_for
-from tests.server_process import ServerProcess
 
 ROOM = 400 * 1024
 """Between what is used at first and the limit."""

@@ -5,7 +5,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from tests.server_process import ServerProcess
+from tests.cluster.processes import ServerProcess
 
 
 @pytest.fixture

@@ -6,7 +6,7 @@ from typing import Any
 import pytest
 import redis
 
-from tests.server_process import ServerProcess
+from tests.cluster.processes import ServerProcess
 from tools.ports import free_ports
 
 FAR_TOO_MUCH = 1 << 50

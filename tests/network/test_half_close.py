@@ -2,7 +2,7 @@
 
 import socket
 
-from tests.server_process import ServerProcess
+from tests.cluster.processes import ServerProcess
 
 
 def test_the_commands_behind_migrate_run(makoredis_server: ServerProcess) -> None:

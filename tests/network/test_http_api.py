@@ -20,10 +20,9 @@ from makoredis.admin.web.api import KEY_BYTES_MAX, VALUE_BYTES_MAX
 from makoredis.admin.web.listener import CONNECTIONS_MAX
 from makoredis.admin.web.session import REPLY_BYTES_MAX
 from tests.certificates import Authority
-from tests.cluster.processes import ROOT, wait_for
+from tests.cluster.processes import ROOT, ServerProcess, wait_for
 from tests.conftest import ServerFactory
 from tests.http_client import Http, basic, exchange
-from tests.server_process import ServerProcess
 from tools.ports import free_ports
 
 SIOCGIFADDR = 0x8915
@@ -54,7 +53,7 @@ def server(shared: ApiServer) -> Iterator[ApiServer]:
             client.config_set(name, value)
         client.execute_command("CLIENT", "UNPAUSE")
         client.flushall()
-    assert "internal error" not in shared.read_output()
+    assert "internal error" not in shared.output()
 
 
 def test_it_is_off_by_default(new_server: ServerFactory) -> None:
@@ -297,7 +296,7 @@ def test_tls_is_as_on_the_redis_ports(tmp_path: Path, authority: Authority, is_t
         assert secure("GET", "/kv/a").body == bytes(100_000)
         assert secure("GET", "/ready").status == 200
         assert server.http("GET", "/kv/a").status == (403 if is_tls_only else 200)
-        assert "internal error" not in server.read_output()
+        assert "internal error" not in server.output()
 
 
 def test_idle_connections_do_not_displace_a_running_request(server: ApiServer) -> None:

@@ -13,7 +13,7 @@ def server(tmp_path_factory):
     arguments = "--rename-command", "KEYS", "SECRET42", "--slowlog-log-slower-than", "0"
     with ApiServer(tmp_path_factory.mktemp("api"), *arguments) as server:
         yield server
-        assert "internal error" not in server.read_output()
+        assert "internal error" not in server.output()
 
 
 def test_an_absolute_target(server):

@@ -12,9 +12,9 @@ import redis
 
 from resp.encode import encode_command
 from tests.busy_script import busy_loop
+from tests.cluster.processes import ServerProcess
 from tests.conftest import ServerFactory
 from tests.forked_process import pause
-from tests.server_process import ServerProcess
 
 MIB = 1 << 20
 HARD_LIMIT = resource.getrlimit(resource.RLIMIT_NOFILE)[1]
@@ -84,12 +84,12 @@ def test_no_files_at_all_are_no_reason_to_fill_the_log(new_server: ServerFactory
     started = time.monotonic()
     resource.prlimit(server.pid, resource.RLIMIT_NOFILE, (3, limits[1]))
     with server.connect() as connection:
-        wait_for(lambda: "too many open files" in server.read_output(), "nothing is said")
+        wait_for(lambda: "too many open files" in server.output(), "nothing is said")
         time.sleep(1.5)  # every periodic task of the server runs at least once
         resource.prlimit(server.pid, resource.RLIMIT_NOFILE, limits)
         connection.sendall(b"PING\r\n")
         assert connection.recv(100) == b"+PONG\r\n"
-    assert server.read_output().count("too many open files") <= 1 + time.monotonic() - started
+    assert server.output().count("too many open files") <= 1 + time.monotonic() - started
 
 
 def _does(request: Callable[[], object]) -> bool:

@@ -44,14 +44,14 @@ def test_a_log_file_that_is_moved_away(new_server: ServerFactory, tmp_path: Path
     path.rename(tmp_path / "old.log")
     assert server.stop() == 0
     assert "stopped" in path.read_text("utf-8")
-    assert server.read_output() == ""
+    assert server.output() == ""
 
 
 def test_a_log_of_warnings(new_server: ServerFactory) -> None:
     server = new_server().start()
     server.client().config_set("loglevel", "warning")
     assert server.stop() == 0
-    assert "stopp" not in server.read_output()
+    assert "stopp" not in server.output()
 
 
 def test_files_for_others_that_cannot_be_written(
@@ -61,7 +61,7 @@ def test_files_for_others_that_cannot_be_written(
     monkeypatch.setenv(ADDRESS_FILE, str(tmp_path / "none" / "address"))
     server = new_server(parameters={"pidfile": str(tmp_path / "none" / "pid")}).start()
     assert server.client().ping()
-    said = server.read_output()
+    said = server.output()
     for name in ("address", "pid"):
         assert f"warning: {tmp_path / 'none' / name} cannot be written: No such file or directory" in said
 

@@ -6,8 +6,8 @@ from typing import Any
 import pytest
 import redis
 
+from tests.cluster.processes import ServerProcess
 from tests.http_client import Http
-from tests.server_process import ServerProcess
 from tools.ports import free_ports
 
 ServerFactory = Callable[..., ServerProcess]
@@ -49,7 +49,7 @@ def test_the_latest_of_file_and_command_counts(new_server: ServerFactory) -> Non
         client.config_set("requirepass", "lost")
     restart(server, requirepass="first")
     assert accepts(server, "lost") and not accepts(server, "first")
-    assert "the configuration does not apply to: requirepass" in server.log_path.read_text()
+    assert "the configuration does not apply to: requirepass" in server.output()
     restart(server, requirepass="new")
     assert accepts(server, "new") and not accepts(server, "lost")
     restart(server)

@@ -10,9 +10,9 @@ import pytest
 import redis
 
 from tests.certificates import Authority
+from tests.cluster.processes import ServerProcess
 from tests.conftest import ServerFactory
 from tests.network.test_limits import is_closed, wait_for
-from tests.server_process import ServerProcess
 from tools.ports import free_ports
 
 MIB = 1 << 20
@@ -68,7 +68,7 @@ def test_who_shows_no_certificate_is_not_let_in(new_server: ServerFactory, autho
     with pytest.raises(redis.ConnectionError):
         client_at(port, authority.client_options(None)).ping()
     # The alert leaves within the handshake, before the server can say anything.
-    wait_for(lambda: "TLS handshake failed with client 127.0.0.1:" in server.read_output(), "nothing is said")
+    wait_for(lambda: "TLS handshake failed with client 127.0.0.1:" in server.output(), "nothing is said")
     server.client().config_set("tls-auth-clients", "optional")
     assert client_at(port, authority.client_options(None)).ping()
 

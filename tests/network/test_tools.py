@@ -8,7 +8,7 @@ import subprocess
 import pytest
 import redis
 
-from tests.server_process import ServerProcess
+from tests.cluster.processes import ServerProcess
 
 pytestmark = pytest.mark.redis
 

@@ -9,8 +9,8 @@ from contextlib import ExitStack, suppress
 import pytest
 from prometheus_client.parser import text_string_to_metric_families
 
+from tests.cluster.processes import ServerProcess
 from tests.conftest import ServerFactory
-from tests.server_process import ServerProcess
 from tools.ports import free_ports
 
 DASHBOARD = {
@@ -94,7 +94,7 @@ def test_what_is_no_good_request(watched: Watched) -> None:
                 sock.shutdown(socket.SHUT_WR)
             assert sock.recv(100) == b""
     assert watched.get("/ready") == (200, "ready\n")
-    assert "internal error" not in watched.server.read_output()
+    assert "internal error" not in watched.server.output()
 
 
 def test_idle_connections_do_not_lock_out_a_health_check(watched: Watched) -> None:

@@ -150,7 +150,7 @@ def test_a_first_start_loads_a_dump_within_the_limit(configured, new_server, tmp
     noise = os.urandom(10_000)
     write_dump(tmp_path / "dump.rdb", ((b"%d" % number, noise) for number in range(2 * COUNT)))
     server, sizes = configured("cold-values yes", f"maxmemory {LIMIT}").start(wait=False), [0]
-    while "ready on" not in server.log_path.read_text():
+    while "ready on" not in server.output():
         children = Path(f"/proc/{server.pid}/task/{server.pid}/children").read_text().split()
         sizes.append(sum(map(anonymous_bytes, [server.pid, *children])))
         time.sleep(0.02)

@@ -11,11 +11,10 @@ import redis
 from makoredis.admin.from_redis import rdb_tool
 from makoredis.data.blocks import block_of
 from makoredis.data.rdb.file import Entry, read_file
-from tests import server_process
+from tests.cluster import processes
 from tests.cluster.archiving import ctl
 from tests.cluster.backups.test_backup import contents, fill
-from tests.cluster.commands import Commands
-from tests.cluster.processes import wait_for
+from tests.cluster.processes import Commands, wait_for
 from tests.compat.test_redis_files import configured  # noqa: F401 - a fixture
 from tests.forked_process import MAKOREDIS, start_forked
 
@@ -114,7 +113,7 @@ keeper._is_final = lambda self, capture: time.monotonic() > self._started + 6 an
 
 @pytest.mark.long
 def test_sync_waits_for_a_checkpoint_that_outlasts_its_timeout(new_server, monkeypatch):
-    monkeypatch.setattr(server_process, "start_forked", partial(start_forked, program=SLOW_CHECKPOINT))
+    monkeypatch.setattr(processes, "start_forked", partial(start_forked, program=SLOW_CHECKPOINT))
     server, began = new_server().start(), time.monotonic()
     assert server.client().set("key", 1) and values_in(sync(server.port)) == {b"key": b"1"}
     assert time.monotonic() > began + 6

@@ -4,8 +4,7 @@ from pathlib import Path
 
 from tests.cluster.archiving import ctl
 from tests.cluster.backups.test_copies import values_in
-from tests.cluster.commands import Commands
-from tests.cluster.processes import wait_for
+from tests.cluster.processes import Commands, wait_for
 
 
 def test_save_points_on_the_command_line_give_a_dump_that_snapshot_refreshes(tmp_path):

@@ -21,8 +21,7 @@ from makoredis.storage.space import DISK_FREE_BYTES_MIN
 from resp.replies import Error
 from tests.cluster import every_type
 from tests.cluster.archiving import Archiver, ctl
-from tests.cluster.processes import Cluster, wait_for
-from tests.server_process import ServerProcess
+from tests.cluster.processes import Cluster, ServerProcess, wait_for
 from tools.ports import free_ports
 
 KEYS = {b"key:%d" % number: b"%d" % number for number in range(300)}

@@ -4,7 +4,7 @@ import pytest
 
 from makoredis.admin.loader.restore import outcome_text
 from tests.cluster.archiving import ctl
-from tests.server_process import ServerProcess
+from tests.cluster.processes import ServerProcess
 
 CACHE = {"maxmemory": "30mb", "maxmemory-policy": "allkeys-lru", "set-max-intset-entries": 600}
 

@@ -7,9 +7,8 @@ from makoredis.admin.standby.switchover import Switchover
 from tests.cluster.archiving import ctl
 from tests.cluster.backups.test_standby import catch_up, check_equal, following, refusal
 from tests.cluster.backups.test_switchover import SMALL, interrupted, make_standby, switch
-from tests.cluster.commands import Commands
 from tests.cluster.damage.test_flipped_bit import VALUES, compact, flip
-from tests.cluster.processes import Cluster, wait_for
+from tests.cluster.processes import Cluster, Commands, wait_for
 from tests.cluster.security.test_least_rights import RULES, login
 
 

@@ -13,8 +13,7 @@ from makoredis.base.record import changed
 from makoredis.server.transfer.archives import HoldRequest
 from tests.cluster.archiving import ctl
 from tests.cluster.backups.test_standby import catch_up, following, running, stop
-from tests.cluster.commands import Commands
-from tests.cluster.processes import WAIT_SECONDS, Cluster, wait_for
+from tests.cluster.processes import WAIT_SECONDS, Cluster, Commands, wait_for
 from tests.forked_process import pause
 from tools.ports import free_ports, free_series
 

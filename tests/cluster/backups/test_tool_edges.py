@@ -12,8 +12,7 @@ from makoredis.admin.common.wire import NoReply, Wire
 from tests.cluster.archiving import Archiver, ctl
 from tests.cluster.backups.test_copies import sync, values_in
 from tests.cluster.following import makoctl
-from tests.cluster.processes import Cluster, wait_for
-from tests.server_process import ServerProcess
+from tests.cluster.processes import Cluster, ServerProcess, wait_for
 from tools.ports import free_ports
 
 

@@ -9,9 +9,8 @@ import makoredis
 from makoredis.admin.from_redis import rdb_tool
 from tests.cluster.archiving import Archiver, ctl
 from tests.cluster.backups.test_copies import values_in
-from tests.cluster.commands import Commands
 from tests.cluster.following import makoctl, until_now
-from tests.cluster.processes import wait_for
+from tests.cluster.processes import Commands, wait_for
 from tests.compat.test_redis_files import configured  # noqa: F401 - a fixture
 
 POLICY = {"maxmemory-policy": "allkeys-lru"}

@@ -5,8 +5,7 @@ from pathlib import Path
 import pytest
 import redis
 
-from tests.cluster.commands import Commands
-from tests.cluster.processes import wait_for
+from tests.cluster.processes import Commands, wait_for
 
 
 @pytest.mark.parametrize("line, words", [("", ()), ("save 60 1", ("--check-config",))])

@@ -131,6 +131,6 @@ def test_connections_that_never_begin_their_handshake_are_counted_and_end(new_se
     wait_for(lambda: observer.info("clients")["connected_clients"] == 50, "INFO counts them", 10)
     wait_for(lambda: observer.info("clients")["connected_clients"] == 1, "they are closed")
     assert all(map(is_closed, silent)) and client_at(port, authority.client_options()).ping()
-    assert ("no handshake within 10 seconds" in server.read_output()) == (timeout == 0)
+    assert ("no handshake within 10 seconds" in server.output()) == (timeout == 0)
     for connection in silent:
         connection.close()

@@ -10,8 +10,7 @@ from itertools import cycle, islice
 import pytest
 import redis
 
-from tests.cluster.commands import Commands
-from tests.cluster.processes import WAIT_SECONDS, Cluster, wait_for
+from tests.cluster.processes import WAIT_SECONDS, Cluster, Commands, wait_for
 
 PUSH = "for _ = 1, 5 do redis.call('LPUSH', KEYS[1], redis.call('INCR', KEYS[2])) end"
 

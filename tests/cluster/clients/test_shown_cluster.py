@@ -7,8 +7,7 @@ from makoredis.admin.common.wire import Address
 from makoredis.admin.ctl.makoctl import table
 from makoredis.admin.from_redis import key_tools, rdb_tool
 from tests.cluster.archiving import ctl
-from tests.cluster.commands import Commands
-from tests.cluster.processes import Cluster, wait_for
+from tests.cluster.processes import Cluster, Commands, wait_for
 from tests.compat.test_redis_files import configured  # noqa: F401 - a fixture
 
 

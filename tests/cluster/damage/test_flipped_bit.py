@@ -18,9 +18,8 @@ from makoredis.data.blocks import BLOCK_KEYS
 from makoredis.server.acl import repair_login
 from makoredis.storage.engine import LevelDbEngine
 from makoredis.storage.salvage import LogEnd, SoundCopy
-from tests.cluster.commands import Commands
 from tests.cluster.damage.test_repair import damage
-from tests.cluster.processes import Cluster, wait_for
+from tests.cluster.processes import Cluster, Commands, wait_for
 
 VALUES = {b"key%d" % number: b"<%d>" % number * 1500 for number in range(100)}
 COLD = {"cold-values": "yes"}
@@ -78,7 +77,7 @@ def test_a_single_node_is_salvaged(new_server, tmp_path, capsys):
     with pytest.raises(redis.ResponseError, match="makoredis salvage"):
         client.get("key2")
     client.set("key3", "written anew")
-    wait_for(lambda: "makoredis salvage" in server.read_output(), "the log has the advice")
+    wait_for(lambda: "makoredis salvage" in server.output(), "the log has the advice")
     server.kill()
 
     assert salvage.main([str(server.data)]) == 0

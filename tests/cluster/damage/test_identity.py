@@ -10,8 +10,7 @@ import pytest
 import redis
 
 from tests.certificates import Authority
-from tests.cluster.commands import Command, Commands
-from tests.cluster.processes import Cluster, Node, wait_for
+from tests.cluster.processes import Cluster, Command, Commands, Node, wait_for
 from tests.cluster.release import SECOND_RELEASE, UpgradableCluster, extract_release
 from tests.forked_process import pause
 from tools.ports import free_ports, free_series

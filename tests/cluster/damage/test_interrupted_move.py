@@ -9,8 +9,7 @@ import pytest
 from makoredis.admin.common.wire import Refused
 from makoredis.admin.start import worker_setup
 from makoredis.admin.start.repair import put_aside
-from tests.cluster.commands import Commands
-from tests.cluster.processes import Cluster, wait_for
+from tests.cluster.processes import Cluster, Commands, wait_for
 
 
 def link(data):

@@ -5,8 +5,7 @@ import pytest
 from makoredis.admin.ctl import makoctl
 from makoredis.admin.start import repair
 from makoredis.storage.directory import intent_files
-from tests.cluster.commands import Commands
-from tests.cluster.processes import WAIT_SECONDS, Cluster, wait_for
+from tests.cluster.processes import WAIT_SECONDS, Cluster, Commands, wait_for
 from tests.forked_process import MAKOREDIS, start_forked
 
 KEYS = {b"key%d" % number: b"value" for number in range(50)}

@@ -15,9 +15,8 @@ from makoredis.admin.ctl.makoctl import main
 from makoredis.base.record import changed
 from makoredis.cluster.identity.plan import Order, Survivor, plan
 from tests.cluster.archiving import ctl
-from tests.cluster.commands import Commands
 from tests.cluster.damage.test_identity import KEYS, grow
-from tests.cluster.processes import WAIT_SECONDS, Cluster, Node, wait_for
+from tests.cluster.processes import WAIT_SECONDS, Cluster, Commands, Node, wait_for
 
 VALUES = [*KEYS.values()]
 

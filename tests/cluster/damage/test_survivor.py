@@ -9,9 +9,8 @@ import pytest
 import yaml
 
 from makoredis.admin.ctl.makoctl import main
-from tests.cluster.commands import Commands
 from tests.cluster.damage.test_identity import grow
-from tests.cluster.processes import ROOT, Cluster, free_ports, wait_for
+from tests.cluster.processes import ROOT, Cluster, Commands, free_ports, wait_for
 from tools.server_command import server_command
 
 

@@ -11,9 +11,8 @@ import pytest
 import yaml
 
 from makoredis.command_line import main
-from tests.cluster.commands import Command, Commands
 from tests.cluster.operations.test_health import _get
-from tests.cluster.processes import ROOT, wait_for
+from tests.cluster.processes import ROOT, Command, Commands, wait_for
 from tools.ports import free_ports
 
 DEPLOY = ROOT / "conf" / "deploy"

@@ -14,8 +14,7 @@ import pytest
 import redis
 
 from makoredis.admin.ctl import makoctl
-from tests.cluster.commands import Command, Commands
-from tests.cluster.processes import ROOT, WAIT_SECONDS, Cluster, wait_for
+from tests.cluster.processes import ROOT, WAIT_SECONDS, Cluster, Command, Commands, wait_for
 from tests.cluster.release import extract_release
 from tools.ports import free_ports, free_series
 from tools.server_command import server_command

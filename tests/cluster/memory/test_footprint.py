@@ -9,8 +9,7 @@ from typing import Any
 
 import pytest
 
-from tests.cluster.processes import Cluster, wait_for
-from tests.server_process import ServerProcess
+from tests.cluster.processes import Cluster, ServerProcess, wait_for
 
 MB = 1 << 20
 VALUE = os.urandom(100_000)

@@ -3,10 +3,9 @@
 import pytest
 import redis
 
-from tests.cluster.commands import Commands
 from tests.cluster.operations.test_health import _get
 from tests.cluster.operations.test_operator import with_http
-from tests.cluster.processes import Cluster, wait_for
+from tests.cluster.processes import Cluster, Commands, wait_for
 from tests.network.test_memory_accounts import MB, fill, write_for_a_while
 
 

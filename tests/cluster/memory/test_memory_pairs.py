@@ -21,9 +21,8 @@ import redis
 import makoredis
 from makoredis.admin.ctl import makoctl
 from makoredis.data.eviction import POLICIES
-from tests.cluster.commands import Commands
 from tests.cluster.memory.test_cold_values import anonymous_bytes
-from tests.cluster.processes import wait_for
+from tests.cluster.processes import Commands, wait_for
 from tests.network.test_eviction import counted
 from tests.network.test_memory_accounts import MB, send, write_for_a_while
 

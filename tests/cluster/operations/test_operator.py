@@ -13,9 +13,8 @@ from makoredis.admin.common.wire import Refused
 from makoredis.admin.ctl import makoctl, options, resharding
 from makoredis.admin.loader.load import Load
 from makoredis.command_line import main
-from tests.cluster.commands import Commands
 from tests.cluster.operations.test_health import _get
-from tests.cluster.processes import Cluster, wait_for
+from tests.cluster.processes import Cluster, Commands, wait_for
 from tools.ports import free_ports
 
 

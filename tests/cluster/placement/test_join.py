@@ -16,9 +16,8 @@ from makoredis.admin.start import joining
 from makoredis.command_line import main
 from tests.certificates import Authority
 from tests.cluster.archiving import ctl
-from tests.cluster.commands import Command, Commands
 from tests.cluster.namespaces import Network, Unavailable
-from tests.cluster.processes import Cluster, wait_for
+from tests.cluster.processes import Cluster, Command, Commands, wait_for
 from tests.forked_process import pause
 
 

@@ -13,10 +13,9 @@ from makoredis.storage.layout import FORMAT_VERSION, key_shard
 from makoredis.storage.store import open_store
 from tests.cluster.damage.test_survivor import write_file
 from tests.cluster.placement.test_resharding import ACCOUNTS, BALANCE, COUNTERS, Load, is_standalone
-from tests.cluster.processes import Cluster, Node, wait_for
+from tests.cluster.processes import Cluster, Node, ServerProcess, wait_for
 from tests.cluster.release import UpgradableCluster, extract_release
 from tests.cluster.threads import Threads
-from tests.server_process import ServerProcess
 
 SMALL: dict[str, Any] = {"disk_free_bytes_min": 0, "disk_ballast_bytes": 0, "cluster": "test"}
 KEYS = {f"key:{number}".encode(): str(number).encode() for number in range(300)}

@@ -5,12 +5,11 @@ from pathlib import Path
 
 import pytest
 
-from tests.cluster.commands import Commands
 from tests.cluster.load import Load
 from tests.cluster.operations.test_health import _get
 from tests.cluster.operations.test_operator import with_http
 from tests.cluster.placement.test_membership import check, wait_for_load
-from tests.cluster.processes import Cluster, wait_for
+from tests.cluster.processes import Cluster, Commands, wait_for
 
 
 @pytest.mark.release

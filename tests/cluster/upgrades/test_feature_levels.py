@@ -15,8 +15,7 @@ from makoredis.cluster.membership.joining import Request
 from makoredis.cluster.net.messages import PROTOCOL_VERSION
 from makoredis.placement.model import Labels
 from makoredis.storage.layout import FORMAT_VERSION
-from tests.cluster.commands import Commands
-from tests.cluster.processes import wait_for
+from tests.cluster.processes import Commands, wait_for
 from tests.cluster.release import ROLLING_FROM, UpgradableCluster, extract_release, run_python
 from tools.ports import free_series
 

@@ -547,7 +547,7 @@ MUTATIONS: dict[str, Callable[[], Machines]] = {
 
 _FAILOVERS = {"crash_every_us": 100_000, "cut_every_us": 150_000, "loss": 0.0, "delay_us": 1000, "slow_us": 0}
 _PASSING = _FAILOVERS | {"shards": 3, "patience_seconds": 0.005, "checkpoints": 0.2, "is_synchronous": False}
-_ORDERED = {"shards": 3, "ordered_from_us": 0, "is_synchronous": False, "refusals": 0.0, "chosen_us": 1000}
+_ORDERED = {"shards": 3, "is_synchronous": False, "refusals": 0.0, "chosen_us": 1000}
 CALM = _ORDERED | {"crash_every_us": 0, "cut_every_us": 0, "deafen_every_us": 0, "slow_us": 0, "delay_us": 300}
 _INVERTING = CALM | {"shards": 2, "loss": 0.0, "skew_us": 20_000, "commit_delay_us": 15_000, "gathers": 0.0}
 FOCUS: dict[str, dict[str, Any]] = {

@@ -41,8 +41,6 @@ class Options:
     """How many clients of registers there are, and of the ring."""
     commit_delay_us: int = 0
     """How much longer a decision may take to a leader."""
-    ordered_from_us: int = 0
-    """When the nodes learn, one after the other, that they may agree on an order."""
     widens: bool = False
     """Whether a vector may name shards that do not take part."""
     refusals: float = 0.0

@@ -302,7 +302,7 @@ class Simulation:
         self.options.others = Random(f"others {seed}").choice([0, 1, 3])
         self.options.patience_seconds = Random(f"patience {seed}").choice([2.0, 0.08, 0.02, 0.005])
         order = Random(f"order {seed}")
-        self.options.ordered_from_us = order.choice([0, 0, 0, 0, 700_000, 1 << 40])
+        order.randrange(6)  # the listed seeds depend on the number of draws
         self.options.widens = order.random() < 0.5
         self.options.refusals = order.choice([0.0, 0.0, 0.1])
         self.options.commit_delay_us = order.choice([0, 0, 15_000])

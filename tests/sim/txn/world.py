@@ -353,11 +353,12 @@ class World:
     def coordinate(self, node: Any, ticket: Hashable, parts: dict[int, Part], **options: Any) -> None:
         """Begins a transaction, as an independent one if it is that, mostly, and the options do not say."""
         coordinator = node.coordinator
-        coordinator.ways.agrees_on_order = self.now_us >= self.options.ordered_from_us * (1 + node.id / 10)
         coordinator.are_shards_near = self.options.widens
         needs_votes = "combine" in options or any(part.watches for part in parts.values())
-        may_be = coordinator.ways.agrees_on_order and not needs_votes
-        if options["is_independent"] if "is_independent" in options else may_be and self.choices.random() < 0.8:
+        is_independent = options.get("is_independent")
+        if is_independent is None:
+            is_independent = not needs_votes and self.choices.random() < 0.8
+        if is_independent:
             parts = {shard: independent(part) for shard, part in parts.items()}
             options |= {"is_independent": True, "is_mixed": options.get("is_tentative", False)}
         coordinator.begin(ticket, parts, **options)
