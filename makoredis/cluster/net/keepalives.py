@@ -92,10 +92,14 @@ class Keepalives:
         self._start_due = self._now() + RESTART_SECONDS
         self._control, other_end = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
         self._control.setblocking(False)
-        command = [sys.executable, "-I", "-S", watcher.__file__, str(os.getpid()), str(self._period_seconds)]
-        with other_end:
+        with other_end, open("/proc/thread-self/stat", "rb") as stat:
             self._process = subprocess.Popen(
-                command, bufsize=0, stdin=subprocess.PIPE, stdout=other_end.fileno(), stderr=subprocess.DEVNULL
+                [sys.executable, "-I", "-S", watcher.__file__, str(stat.fileno()), str(self._period_seconds)],
+                bufsize=0,
+                stdin=subprocess.PIPE,
+                stdout=other_end.fileno(),
+                stderr=subprocess.DEVNULL,
+                pass_fds=[stat.fileno()],
             )
         assert self._process.stdin is not None
         self._ticks_fd = self._process.stdin.fileno()

@@ -4,8 +4,8 @@ A thread could not do that, because compiled code and calls into C hold the GIL.
 own (`keepalives` starts it), and imports only the standard library.
 
 The node writes a byte to the program's standard input at each tick. If a whole period passes without a tick while the
-node uses CPU time, each peer gets one byte, a *keepalive*. A node that is stopped, or blocked in a system call, uses no
-CPU time and gets none. A loop that spins gets them for `PERIODS_MAX` periods.
+loop's thread uses CPU time, each peer gets one byte, a *keepalive*. A loop that is stopped, or blocked in a system
+call, uses no CPU time and gets none. A loop that spins gets them for `PERIODS_MAX` periods.
 """
 
 import os
@@ -22,7 +22,9 @@ PERIODS_PER_TIMEOUT = 5
 PERIODS_MAX = 60 * PERIODS_PER_TIMEOUT
 """A loop that has not ticked for 60 election timeouts counts as hung."""
 CPU_SHARE_MIN = 0.02
-"""A node that uses less of a core is not working. Its other threads use less while they only wait for a disk."""
+"""A loop that uses less of a core is not working."""
+_DYING = 0x4 | 0x400
+"""These are the kernel's flags PF_EXITING and PF_SIGNALED."""
 
 
 class Watch:
@@ -69,17 +71,28 @@ def _has_ticked() -> bool:
         return False
 
 
-def _watch(pid: int, period_seconds: float) -> None:
-    """Runs until the node has ended. Standard output is the socket over which it sends its connections."""
+def cpu_seconds_in(stat: bytes) -> float | None:
+    """Returns the CPU time in a thread's `stat` file (proc(5)), or None if the thread is dying.
+
+    The kernel charges a dying thread for writing its core file and for freeing its memory, which can take seconds.
+    """
+    fields = stat.rpartition(b")")[2].split()
+    flags, user_ticks, system_ticks = int(fields[6]), int(fields[11]), int(fields[12])
+    return None if flags & _DYING else (user_ticks + system_ticks) / os.sysconf("SC_CLK_TCK")
+
+
+def _watch(stat_fd: int, period_seconds: float) -> None:
+    """Runs until the node dies. Standard output is the socket over which it sends its connections."""
     for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
         signal.signal(number, signal.SIG_IGN)  # they are meant for the node, which may take long to stop
     os.set_blocking(0, False)
     control, watch = socket.socket(fileno=1), Watch(period_seconds)
     connections: dict[bytes, int] = {}
-    cpu_clock = ~pid << 3 | 2  # what clock_getcpuclockid(3) returns, which Python lacks
-    cpu_seconds = time.clock_gettime(cpu_clock)
-    while _serve(control, connections, period_seconds) and os.getppid() == pid:
-        before, cpu_seconds = cpu_seconds, time.clock_gettime(cpu_clock)
+    cpu_seconds = cpu_seconds_in(os.pread(stat_fd, 4096, 0))
+    while cpu_seconds is not None and _serve(control, connections, period_seconds):
+        before, cpu_seconds = cpu_seconds, cpu_seconds_in(os.pread(stat_fd, 4096, 0))  # this raises once it has ended
+        if cpu_seconds is None:
+            return
         keepalive = watch.look(_has_ticked(), cpu_seconds - before)
         for fd in connections.values() if keepalive else ():
             try:

@@ -4,13 +4,14 @@ import select
 import socket
 import sys
 import time
-from contextlib import closing
+from contextlib import closing, suppress
+from threading import Thread
 
 import pytest
 
 from makoredis.base.ids import NodeId
 from makoredis.cluster.net.keepalives import RESTART_SECONDS, Keepalives, take_keepalives
-from makoredis.cluster.net.watcher import FIRST, NEXT, PERIODS_MAX, Watch
+from makoredis.cluster.net.watcher import FIRST, NEXT, PERIODS_MAX, Watch, cpu_seconds_in
 
 PEER = NodeId(2)
 
@@ -83,3 +84,22 @@ def test_a_program_that_embeds_python_is_not_started_again(monkeypatch):
         keepalives.tick()
         keepalives.tick()
     assert keepalives._process is None and len(lines) == 1
+
+
+def test_another_threads_work_earns_no_keepalive_for_a_blocked_loop(watched):
+    _, _, there, _, _ = watched
+    work_until_readable(there)  # the process has started
+    time.sleep(0.2)
+    take_keepalives(there)
+    worker = Thread(target=sum, args=(range(30_000_000),))
+    worker.start()
+    worker.join()
+    there.setblocking(False)
+    with suppress(BlockingIOError):
+        assert len(take_keepalives(there)) <= 1  # the start of the thread may complete a clock tick
+
+
+@pytest.mark.parametrize(("flags", "expected"), [(0x400100, 1.5), (0x400104, None), (0x400700, None)])
+def test_the_cpu_time_of_a_thread_that_exits_or_dumps_its_core_is_no_work(flags, expected):
+    stat = b"7 (a) b) R 1 7 7 0 -1 %d 101 0 0 0 100 50 9 9 20 0 1 0" % flags
+    assert cpu_seconds_in(stat) == expected
