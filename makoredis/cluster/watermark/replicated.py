@@ -50,10 +50,10 @@ class Replicated:
         self.leader_of = leader_of
         self.send = send
         self._questions: dict[int, _Question] = {}
-        self._counted: set[int] = set()
-        """The questions that were looked at since the last tick."""
+        self._probes: list[int] = []
+        """The earliest question of each group with the same answers. No other one's answer changes before its own."""
         self._has_changed = False
-        """Whether a question has begun or ended since then."""
+        """Whether a question has begun, ended or got a new answer since the last tick."""
         self._number = rng.getrandbits(48)  # late answers to an earlier incarnation are to nobody's question
 
     def begin(self, wanted: int, *, are_synced: bool = False) -> int:
@@ -74,7 +74,6 @@ class Replicated:
 
     def count(self, number: int) -> int:
         """How many replicas beside its leader every shard has, as far as this node knows."""
-        self._counted.add(number)
         for shard in self.replicas:
             found = self._answer(self._request(number, shard))
             if found is not None:
@@ -92,11 +91,23 @@ class Replicated:
         )
 
     def tick(self) -> None:
-        """Asks again after a heartbeat. While nothing moves, only the questions at the front of their queues count."""
-        for number in self._questions if self._has_changed else sorted(self._counted):
+        """Asks again after a heartbeat: for all questions if anything has changed, and otherwise for the probes."""
+        if self._has_changed:
+            self._probes = self._find_probes()
+        for number in self._questions if self._has_changed else self._probes:
             self._ask(number, self._questions[number])
         self._has_changed = False
-        self._counted.clear()
+
+    def _find_probes(self) -> list[int]:
+        earliest: dict[object, tuple[int, int]] = {}
+        for shard in self.shards() if self._questions else ():
+            for number, question in self._questions.items():
+                mark = question.marks.get(shard)
+                answer = None if mark is None else (mark.term, mark.count, mark.is_synced)
+                is_open = mark is None or mark.count < question.wanted
+                group, place = (shard, answer, is_open, question.are_synced), (mark.index if mark else 0, number)
+                earliest[group] = min(place, earliest.get(group, place))
+        return sorted({number for _, number in earliest.values()})
 
     def _ask(self, number: int, question: _Question) -> None:
         """Asks the leaders of the other shards."""
@@ -144,3 +155,4 @@ class Replicated:
         elif (found.term, found.index) == (mark.term, mark.index):
             count, is_synced = max(mark.count, found.count), mark.is_synced or found.is_synced
             question.marks[found.shard] = changed(mark, count=count, is_synced=is_synced)
+        self._has_changed = self._has_changed or question.marks[found.shard] != mark

@@ -79,6 +79,8 @@ class Waits:
         self.queues: dict[Kind, OrderedDict[Waiting, Session]] = {}
         """The order in which the clients of each kind can be satisfied. No queue is empty."""
         self.replicated = self.node.shards.replicated
+        self._read_ts = 0
+        """The highest read floor that a client has asked for. The first client of a queue raises it for the others."""
 
     def needs_sync(self, disks: int | None) -> bool:
         """See `Waiting`."""
@@ -184,8 +186,8 @@ class Waits:
     def _count_fresh(self, waiting: Waiting, count: int) -> int:
         freshness, now = self.node.shards.freshness, self.node.now()
         if now >= waiting.asked_at + self.node.settings.tick_seconds:
-            waiting.asked_at = now
-            freshness.raise_floors(waiting.read_ts)
+            waiting.asked_at, self._read_ts = now, max(self._read_ts, waiting.read_ts)
+            freshness.raise_floors(self._read_ts)
         return int(min(count, freshness.fresh_count(waiting.read_ts)))
 
     def forget(self, waiting: Waiting) -> None:
