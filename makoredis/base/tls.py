@@ -4,6 +4,7 @@ A `TlsSocket` is used like a plain one, so that whoever reads and writes need no
 steps, and `Greetings` sees to these.
 """
 
+import select
 import ssl
 from collections.abc import Callable, Iterable
 from contextlib import suppress
@@ -98,6 +99,12 @@ class TlsSocket(ssl.SSLSocket):
         with suppress(OSError, ValueError):  # ValueError: before the handshake
             self.unwrap()
         super().close()
+
+    def is_ready(self, events: int) -> bool:
+        """Returns whether a handshake that waits for these events could go on now."""
+        poll = select.poll()
+        poll.register(self, events)
+        return bool(poll.poll(0))
 
     def shake(self) -> int:
         """Goes on with the handshake. Returns what it waits for, `READABLE` or `WRITABLE`; 0: it is done.

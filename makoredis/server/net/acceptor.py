@@ -29,16 +29,31 @@ LINE_SECONDS = 1.0
 
 
 class _Handshake(Job):
-    def __init__(self, doors: "Doors", session: Session, deadline_ms: int) -> None:
+    """Looks once a second whether the node waits for the client. Only those seconds count against the client."""
+
+    def __init__(self, doors: "Doors", session: Session) -> None:
         self._doors = doors
         self._session = session
-        self.deadline_ms = deadline_ms
+        self._waited_seconds = 0
+        self._alarm_ms = 0
+
+    def set_alarm(self) -> None:
+        reactor = self._doors.reactor
+        self._alarm_ms = reactor.clock.steady_ms + 1000
+        reactor.clients.waits.set_alarm(self._session, self._alarm_ms)
 
     def has_alarm(self, when_ms: int) -> bool:
-        return when_ms == self.deadline_ms
+        return when_ms == self._alarm_ms
 
     def on_alarm(self, when_ms: int) -> None:
-        self._doors.fail(self._session, f"no handshake within {HANDSHAKE_SECONDS:.0f} seconds")
+        connection = self._session.connection
+        assert isinstance(connection.sock, TlsSocket)
+        if not connection.sock.is_ready(connection.events):
+            self._waited_seconds += 1
+        if self._waited_seconds >= HANDSHAKE_SECONDS or 0 < self._doors.config.timeout_seconds <= self._waited_seconds:
+            self._doors.fail(self._session, f"no handshake within {self._waited_seconds} seconds")
+        else:
+            self.set_alarm()
 
 
 class Doors:
@@ -113,9 +128,9 @@ class Doors:
             return
         session = reactor.stages.new_session(client, _address_text(client.family, address), own, Phase.GREETING)
         reactor.begin(session)
-        handshake = _Handshake(self, session, reactor.clock.steady_ms + int(1000 * HANDSHAKE_SECONDS))
+        handshake = _Handshake(self, session)
         reactor.clients.waits.enter(session, Wait.HANDSHAKE, handshake)
-        reactor.clients.waits.set_alarm(session, handshake.deadline_ms)
+        handshake.set_alarm()
 
     def greet(self, session: Session) -> None:
         """Goes on with a handshake whose socket is ready."""
@@ -132,6 +147,7 @@ class Doors:
         if wanted:
             return
         connection.enter(OPEN)
+        connection.touch(reactor.clock.steady)
         reactor.clients.waits.leave(session)
         refusal = refuse_connection(self.config, self.stats, self.acl, connection.sock, len(reactor.sessions) - 1)
         if refusal is None:

@@ -568,7 +568,7 @@ class Reactor:
     def _close_idle(self, timeout: float) -> None:
         now = self._active_since = self.clock.steady
         for session in list(self.clients.by_id.values()):
-            is_waiting = session.wait.reason is not None and session.wait.reason is not Wait.HANDSHAKE
+            is_waiting = session.wait.reason is not None
             if is_waiting or session.subscription_count() or session.is_monitor or session.is_internal:
                 continue
             if now - session.connection.last_active > timeout:
