@@ -31,7 +31,7 @@ def migrate(server: "Server", session: Client, *words: bytes) -> Reply:
         raise ClientError("ERR MIGRATE cannot be part of a transaction")
     if len(server.migrations) >= MIGRATIONS_MAX:
         raise ClientError(f"TRYAGAIN {MIGRATIONS_MAX} migrations are in progress")
-    Migration(order, server.node.is_replicated).start(session, server.reactor, server.migrations)
+    Migration(order).start(session, server.reactor, server.migrations)
     server.clients.waits.enter(session, Wait.MIGRATE)
     return NO_REPLY
 

@@ -5,17 +5,14 @@ as any client has one. So the keys are read and deleted as a client would do it,
 
 1. WATCH, then DUMP and PTTL of each key;
 2. RESTORE at the target, all in one go;
-3. of those that it has taken: MULTI, DEL, EXEC. If one was written since, EXEC does nothing, and all begins again. What
-   this migration has put there itself is replaced then, or deleted if the key has gone here.
+3. of those that it has taken: MULTI, DEL, EXEC. If one was written since, EXEC does nothing, and the keys are read
+   again. A changed key is sent again only with REPLACE, because a client of the target may have written to the copy.
 
 So no write is lost, and a key is deleted here only if the target has confirmed exactly its value. Until then clients
 see it here; there may be a moment in which both servers have it. It stays at both if this server dies in between, or if
-the target's confirmation is lost: as with Redis.
+the target's confirmation is lost: as with Redis. Nothing is ever deleted at the target.
 
-A node runs the migrations of one key in turn. Otherwise the second would take the first one's deletion for a client's,
-and delete the only copy at the target. Another node's migration cannot be told from a client's deletion, and
-with REPLACE it may have overwritten this one's copy. So a node that has peers leaves such a key at the target, and
-replies with an error.
+A node runs the migrations of one key in turn, so that the second one finds no key, as in Redis.
 
 Left out: connections that are kept for the next MIGRATE.
 """
@@ -41,6 +38,10 @@ NOT_WRITTEN = Error(b"IOERR error or timeout writing to target instance")
 NOT_READ = Error(b"IOERR error or timeout reading to target instance")
 NO_KEY = Simple(b"NOKEY")
 CHANGED = Error(b"ERR a key changed during every attempt to send it; it stays here, and the target has an older value")
+NOT_REPLACED = Error(
+    b"ERR a key changed while it was sent; it stays here, and the target has an older value; compare the two, and "
+    b"repeat with REPLACE"
+)
 GONE = Error(b"ERR a key was deleted or migrated by another client while it was sent; the target keeps its copy")
 
 
@@ -60,14 +61,31 @@ class Order:
     keys: list[bytes]
 
 
+@record
+class _Dump:
+    """A key as it was read."""
+
+    payload: bytes
+    ttl_ms: int
+    """It is 0 for a key without a deadline."""
+    read_ms: tuple[float, float]
+    """The key was read between these two moments."""
+
+    def is_same(self, later: "_Dump") -> bool:
+        """Returns whether a later read has found the same value, and the same deadline as far as PTTL can tell."""
+        passed_ms = self.ttl_ms - later.ttl_ms
+        is_in_step = later.read_ms[0] - self.read_ms[1] - 2 <= passed_ms <= later.read_ms[1] - self.read_ms[0] + 2
+        return self.payload == later.payload and (is_in_step if self.ttl_ms and later.ttl_ms else not passed_ms)
+
+    def may_have_expired(self) -> bool:
+        return 0 < self.ttl_ms <= 1000 * monotonic() - self.read_ms[0] + 1
+
+
 @dataclass(eq=False)
 class Migration(ClientThread):
     """One MIGRATE."""
 
     order: Order
-    has_peers: bool
-    _ours: set[bytes] = field(default_factory=set)
-    """Keys that the target has from this migration and that are still here."""
     _refusal: Error | None = None
     """The first error that concerns only some keys."""
     _earlier: list["Migration"] = field(default_factory=list)
@@ -88,30 +106,34 @@ class Migration(ClientThread):
     def work(self, here: Connection) -> Reply:
         while self._earlier:
             self._earlier.pop()._thread.join()
-        read_at, found = monotonic(), self._read(here, self.order.keys)
+        found = self._read(here, self.order.keys)
         if not found:
             return NO_KEY
         there = _connect(self.order)
         try:
+            moved = self._send(there, found)
             for _ in range(ROUNDS_MAX):
-                moved = self._send(there, found)
                 if self.order.copies or self._delete(here, moved):
                     return self._refusal or OK
                 time.sleep(ROUND_PAUSE_SECONDS)
-                sent, sent_at = found, read_at
-                read_at, found = monotonic(), self._read(here, moved)
-                gone, passed_ms = [key for key in moved if key not in found], 1000 * (monotonic() - sent_at)
-                if not self.has_peers:
-                    self._take_back(there, gone)
-                elif not all(0 < sent[key][1] <= passed_ms + 1 for key in gone):  # those expire at the target too
+                sent, found = found, self._read(here, moved)
+                if not all(key in found or sent[key].may_have_expired() for key in moved):
                     self._refusal = self._refusal or GONE
+                moved = self._send(there, found) if self.order.replaces else self._unchanged(sent, found)
             return CHANGED
         finally:
             there.close()
 
-    def _read(self, here: Connection, keys: Sequence[bytes]) -> dict[bytes, tuple[bytes, int]]:
-        """Payload and time to live (0 = for ever) of those keys that exist."""
-        asked = list(dict.fromkeys(keys))
+    def _unchanged(self, sent: dict[bytes, _Dump], found: dict[bytes, _Dump]) -> list[bytes]:
+        """Returns the keys that are still as they were sent. The others stay here, and the reply is an error."""
+        same = [key for key, dump in found.items() if sent[key].is_same(dump)]
+        if len(same) < len(found):
+            self._refusal = self._refusal or NOT_REPLACED
+        return same
+
+    def _read(self, here: Connection, keys: Sequence[bytes]) -> dict[bytes, _Dump]:
+        """Returns those of the keys that exist."""
+        asked, began_ms = list(dict.fromkeys(keys)), 1000 * monotonic()
         if not asked:
             return {}
         reads: list[Words] = [words for key in asked for words in ((b"DUMP", key), (b"PTTL", key))]
@@ -120,23 +142,22 @@ class Migration(ClientThread):
             assert isinstance(replies, list)
         else:
             _, *replies = checked(here.ask([(b"WATCH", *asked), *reads]))
-        found = {}
+        found, read_ms = {}, (began_ms, 1000 * monotonic())
         for key, payload, ttl in zip(asked, checked(replies[::2]), checked(replies[1::2])):
             assert isinstance(ttl, int)
             if isinstance(payload, bytes) and ttl != -2:
-                found[key] = (payload, 0 if ttl < 0 else max(ttl, 1))
+                found[key] = _Dump(payload, 0 if ttl < 0 else max(ttl, 1), read_ms)
         return found
 
-    def _send(self, there: Connection, found: dict[bytes, tuple[bytes, int]]) -> list[bytes]:
+    def _send(self, there: Connection, found: dict[bytes, _Dump]) -> list[bytes]:
         """Returns the keys that the target has taken."""
         order = self.order
         first: list[Words] = []
         if not there.is_ready:
             first = [*([order.auth] if order.auth else []), (b"SELECT", b"%d" % order.db)]
         restores = []
-        for key, (payload, ttl) in found.items():
-            replace = (b"REPLACE",) if order.replaces or key in self._ours else ()
-            restores.append((b"RESTORE", key, b"%d" % ttl, payload, *replace))
+        for key, dump in found.items():
+            restores.append((b"RESTORE", key, b"%d" % dump.ttl_ms, dump.payload, *[b"REPLACE"] * order.replaces))
         if order.db:  # after a refused SELECT, a RESTORE of the same batch would write to database 0
             _check_accepted(there.ask(first))
             first = []
@@ -149,7 +170,6 @@ class Migration(ClientThread):
                 self._refusal = self._refusal or _refused(reply)
             else:
                 taken.append(key)
-        self._ours.update(taken)
         return taken
 
     def _delete(self, here: Connection, keys: list[bytes]) -> bool:
@@ -159,13 +179,6 @@ class Migration(ClientThread):
             return True
         *_, outcome = checked(here.ask([(b"MULTI",), (b"DEL", *keys), (b"EXEC",)]))
         return isinstance(outcome, list)
-
-    def _take_back(self, there: Connection, keys: list[bytes]) -> None:
-        """Deletes at the target what was deleted here meanwhile."""
-        if keys:
-            self._ours.difference_update(keys)
-            if isinstance(there.ask([(b"DEL", *keys)])[0], Error):
-                self._refusal = self._refusal or GONE
 
 
 def _connect(order: Order) -> Connection:

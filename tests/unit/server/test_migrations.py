@@ -8,9 +8,8 @@ from threading import Event, Thread
 
 import pytest
 
-from makoredis.server.commands import migrate
 from makoredis.server.transfer.client_thread import Connection
-from makoredis.server.transfer.migration import GONE, Migration
+from makoredis.server.transfer.migration import GONE, NOT_REPLACED
 from resp.decode import ReplyParser
 from resp.encode import encode_command
 from resp.replies import OK, Error
@@ -19,8 +18,8 @@ from tests.unit.server.clients import Client
 
 @contextmanager
 def held_target(refused=b""):
-    """Yields the port and the keys of a target, and the event before which it answers no RESTORE."""
-    keys, may_answer = set(), Event()
+    """Yields a target's port, the key of each write to it, and the event before which it answers no write."""
+    keys, may_answer = [], Event()
 
     class Handler(BaseRequestHandler):
         def handle(self):
@@ -30,11 +29,9 @@ def held_target(refused=b""):
                     if name == refused:
                         self.request.sendall(b"-ERR refused\r\n")
                         continue
-                    if name == b"RESTORE":
-                        keys.add(key)
+                    if name != b"SELECT":
+                        keys.append(key)
                         may_answer.wait(10)
-                    elif name == b"DEL":
-                        keys.discard(key)
                     self.request.sendall(b"+OK\r\n")
 
     with ThreadingTCPServer(("127.0.0.1", 0), Handler) as target:
@@ -45,24 +42,30 @@ def held_target(refused=b""):
             target.shutdown()
 
 
-@pytest.mark.parametrize("option", ["", " REPLACE"])
+REFUSED, LEFT = (b"-%b\r\n" % each.text for each in (NOT_REPLACED, GONE))
+
+
 @pytest.mark.parametrize(
-    "has_peers, rival, expected, left",
+    "option, rival, expected, writes, left",
     [
-        (False, "MIGRATE 127.0.0.1 {} key 0 10000 REPLACE", b"+OK\r\n+NOKEY\r\n", {b"key"}),
-        (False, "MIGRATE 127.0.0.1 {} key 0 10000 COPY REPLACE", b"+OK\r\n+NOKEY\r\n", {b"key"}),
-        (False, "DEL key", b"+OK\r\n:1\r\n", set()),
-        (True, "DEL key", b"-%b\r\n:1\r\n" % GONE.text, {b"key"}),  # another node's MIGRATE looks the same
+        ("", "MIGRATE 127.0.0.1 {} key 0 10000 REPLACE", b"+OK\r\n+NOKEY\r\n", 1, 0),
+        ("REPLACE", "MIGRATE 127.0.0.1 {} key 0 10000 COPY REPLACE", b"+OK\r\n+NOKEY\r\n", 1, 0),
+        ("", "DEL key", LEFT + b":1\r\n", 1, 0),
+        ("REPLACE", "DEL key", LEFT + b":1\r\n", 1, 0),
+        ("", "SET key new KEEPTTL", REFUSED + b"+OK\r\n", 1, 1),
+        ("", "PERSIST key", REFUSED + b":1\r\n", 1, 1),
+        ("", "EXPIRE key 5000", REFUSED + b":1\r\n", 1, 1),
+        ("", "SET key value KEEPTTL", b"+OK\r\n+OK\r\n", 1, 0),
+        ("REPLACE", "SET key new", b"+OK\r\n+OK\r\n", 2, 0),
     ],
 )
-def test_only_a_clients_deletion_is_repeated_at_the_target(
-    server, monkeypatch, has_peers, rival, expected, left, option
-):
+def test_only_replace_lets_a_change_meanwhile_write_to_the_target_again(server, option, rival, expected, writes, left):
     first, second = Client(server), Client(server)
-    first.say("SET key value")
-    monkeypatch.setattr(migrate, "Migration", lambda order, _: Migration(order, has_peers))
+    first.say("SET key value EX 1000")
+    first.say("SET other value")
     with held_target() as (port, keys, may_answer):
-        replies = [first.say(f"MIGRATE 127.0.0.1 {port} key 0 10000{option}"), b""]
+        words = ["MIGRATE", "127.0.0.1", str(port), "", "0", "10000", *option.split(), "KEYS", "key", "other"]
+        replies = [first.ask([word.encode() for word in words]), b""]
         deadline = time.monotonic() + 30
         while not keys and time.monotonic() < deadline:
             replies[0] += first.receive()
@@ -71,7 +74,7 @@ def test_only_a_clients_deletion_is_repeated_at_the_target(
         while server.migrations and time.monotonic() < deadline:
             server.reactor.turn(0.001)
         assert replies[0] + first.receive() + replies[1] + second.receive() == expected
-        assert keys == left and first.say("EXISTS key") == b":0\r\n"
+        assert keys.count(b"key") == writes and first.say("EXISTS key other") == b":%d\r\n" % left
 
 
 def test_nothing_is_restored_in_another_database_if_the_target_refuses_select(server):
@@ -84,20 +87,6 @@ def test_nothing_is_restored_in_another_database_if_the_target_refuses_select(se
             server.reactor.turn(0.001)
     assert reply + client.receive() == b"-ERR Target instance replied with error: ERR refused\r\n"
     assert not keys and client.say("EXISTS key") == b":1\r\n"
-
-
-def test_a_deleted_key_that_the_target_refuses_to_delete_is_reported(server):
-    first, second = Client(server), Client(server)
-    first.say("SET key value")
-    with held_target(refused=b"DEL") as (port, keys, may_answer):
-        reply, deadline = first.say(f"MIGRATE 127.0.0.1 {port} key 0 10000"), time.monotonic() + 30
-        while not keys and time.monotonic() < deadline:
-            reply += first.receive()
-        second.say("DEL key")
-        may_answer.set()
-        while server.migrations and time.monotonic() < deadline:
-            server.reactor.turn(0.001)
-    assert reply + first.receive() == b"-%b\r\n" % GONE.text
 
 
 def test_the_timeout_limits_a_pause_and_not_the_transfer():
