@@ -21,7 +21,7 @@ def add_parsers(add: Callable[[str, str], argparse.ArgumentParser]) -> None:
     changes.add_argument("--match", type=os.fsencode, action="append", metavar="PATTERN", help=matching)
     start = changes.add_mutually_exclusive_group()
     start.add_argument("--after", type=_position, metavar="POSITION", help="resume behind this position")
-    stored = "resume behind the position in this file if it exists, and keep it current"
+    stored = "resume behind the position in this file if it exists, and keep it current; not with a pipe"
     start.add_argument("--position-file", type=arguments.file, metavar="FILE", help=stored)
     changes.add_argument("--snapshot", action="store_true", help="without a position, print the existing keys first")
     named = "have the nodes keep the log under this name while the command is not running"

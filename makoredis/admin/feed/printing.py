@@ -34,6 +34,11 @@ _LINE = b'{"position":'
 
 def run(address: Address, options: argparse.Namespace) -> None:
     """Returns after SIGINT or SIGTERM. Raises: Failed, Refused, OSError."""
+    if options.position_file is not None and _Output().is_piped:
+        raise Failed(
+            "--position-file cannot tell which lines the reader of a pipe or socket has processed; append the output "
+            "to a file (>> FILE), or let the reader store each position and resume with --after"
+        )
     subscription = Subscription(options.consumer, tuple(options.match or ()), options.node_log_max)
     with closing(Feed(address, subscription, options.timeout, report)) as feed, suppress(Stopped):
         for number in (signal.SIGINT, signal.SIGTERM):
@@ -80,6 +85,7 @@ class _Output:
     def __init__(self) -> None:
         mode = os.fstat(sys.stdout.fileno()).st_mode
         self._query = termios.FIONREAD if stat.S_ISFIFO(mode) else termios.TIOCOUTQ if stat.S_ISSOCK(mode) else 0
+        self.is_piped = self._query != 0
         self._size = self._read_ts = 0
         self._unread: deque[tuple[int, int]] = deque()
         """Where each line with a position ends, and its timestamp."""
@@ -92,7 +98,7 @@ class _Output:
             self._size += len(rest)
             while rest:  # with PYTHONUNBUFFERED, a write may be short
                 rest = rest[sys.stdout.buffer.write(rest) :]
-            if self._query and change.position is not None:
+            if self.is_piped and change.position is not None:
                 self._unread.append((self._size, change.ts))
         sys.stdout.buffer.flush()
 

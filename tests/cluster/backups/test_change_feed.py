@@ -5,12 +5,13 @@ import re
 import shlex
 import shutil
 import signal
+import socket
 import subprocess
 import sys
 import time
 from base64 import b64decode
 from collections import Counter
-from contextlib import closing
+from contextlib import closing, contextmanager
 from datetime import UTC, datetime
 from itertools import takewhile
 from math import inf
@@ -185,20 +186,25 @@ def test_changes_of_whole_databases_keep_their_place_in_a_transaction(db, node, 
 
 
 def test_the_command_prints_json_and_resumes(tmp_path, node, client, second):
-    def lines_until(process, key):
-        for line in map(json.loads, process.stdout):
-            yield line
-            if any(command[1] == key for command in line["commands"]):
-                return
+    @contextmanager
+    def printing():
+        with output.open("wb") as stdout, makoctl(tmp_path / "log", *words, stdout=stdout) as process:
+            yield process
 
+    def lines_until(key):
+        wait_for(lambda: re.search(f'"{key}".*\n', output.read_text("utf-8")), "the change is printed")
+        lines = [json.loads(line) for line in output.read_bytes().split(b"\n")[:-1]]
+        return [line for line in lines if line["commands"]]
+
+    output = tmp_path / "output"
     file = tmp_path / "position"
     words = ("-p", node.port, "changes", "--match", "k*", "--match", "none", "--position-file", file, "--snapshot")
     words += ("--consumer", "search")
     client.mset({b"k\xff": b"\x00\xfe\n", "other": 1})
-    with makoctl(tmp_path / "log", *words, stdout=subprocess.PIPE) as process:
+    with printing() as process:
         wait_for(file.exists, "the snapshot is complete")
         client.set("k1", "é\n")
-        first, *_, last = lines_until(process, "k1")
+        first, *_, last = lines_until("k1")
         assert first["position"] is None and last["commands"] == [["SET", "k1", "é\n"]]
         assert [b64decode(word["base64"]) for word in first["commands"][0][1:]] == [b"k\xff", b"\x00\xfe\n"]
         process.send_signal(signal.SIGTERM)
@@ -208,13 +214,13 @@ def test_the_command_prints_json_and_resumes(tmp_path, node, client, second):
     status = ctl("-p", node.port, "status")
     assert "consumer search: " in table(status) and not status["archives"]
     assert node.info("mako")["feed_lag_ms"] > 0
-    with makoctl(tmp_path / "log", *words, stdout=subprocess.PIPE) as process:
-        assert [each["commands"] for each in lines_until(process, "k2") if each["commands"]] == [[["SET", "k2", "2"]]]
+    with printing():
+        assert [each["commands"] for each in lines_until("k2")] == [[["SET", "k2", "2"]]]
     assert client.execute_command("MAKO", "ARCHIVE", "FORGET", "search") == 1
     assert node.info("mako")["feed_lag_ms"] == 0
 
     def refusal():
-        with makoctl(tmp_path / "log", *words, stdout=subprocess.PIPE) as process:
+        with printing() as process:
             assert process.wait(WAIT_SECONDS) == 1
         return (tmp_path / "log").read_text().splitlines()[-1]
 
@@ -224,10 +230,20 @@ def test_the_command_prints_json_and_resumes(tmp_path, node, client, second):
         file.write_text(feed.position)
     assert f"; delete {file}, start again with --snapshot" in refusal()
     file.unlink()
-    with makoctl(tmp_path / "log", *words, stdout=subprocess.PIPE) as process:
-        snapshot = takewhile(lambda line: line["position"] is None, map(json.loads, process.stdout))
+    with printing():
+        wait_for(file.exists, "the snapshot is complete")
+        snapshot = takewhile(lambda line: line["position"] is None, lines_until("k2"))
         assert sum(len(line["commands"]) for line in snapshot) == len(client.keys("k*")) == 3
     client.execute_command("MAKO", "ARCHIVE", "FORGET", "search")
+
+
+@pytest.mark.parametrize("kind", ["pipe", "socket"])
+def test_a_position_file_is_refused_if_lines_may_be_lost_behind_it(tmp_path, node, kind):
+    words = ("-p", node.port, "changes", "--position-file", tmp_path / "position")
+    ours, theirs = socket.socketpair()
+    with ours, theirs, makoctl(tmp_path / "log", *words, stdout=subprocess.PIPE if kind == "pipe" else theirs) as tool:
+        assert tool.wait(WAIT_SECONDS) == 1
+    assert "resume with --after" in (tmp_path / "log").read_text() and not (tmp_path / "position").exists()
 
 
 def test_an_output_file_has_each_change_once_wherever_the_command_was_killed(tmp_path, node, client):
