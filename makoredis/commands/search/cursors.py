@@ -15,6 +15,7 @@ from makoredis.commands.search.engine import engine_of
 from makoredis.commands.search.questions import Asker, asker_of
 from makoredis.commands.search.results import Results
 from makoredis.data.access import Access
+from makoredis.data.keyspace import Keyspace
 from makoredis.search.catalog import find_definition, index_entry
 from makoredis.search.definition import Definition
 from resp.numbers import parse_integer
@@ -37,6 +38,17 @@ class _Cursor:
     """How many rows are read at once, if nothing else is said."""
     idle_max_ms: int
     deadline_ms: int
+
+
+@dataclass(slots=True)
+class _CloseCursor:
+    """The inverse of a read. Rows cannot be put back, so the next read has to fail instead of skipping them."""
+
+    cursors: dict[int, _Cursor]
+    number: int
+
+    def apply(self, space: Keyspace) -> None:
+        self.cursors.pop(self.number, None)
 
 
 def _cursors(asker: Asker) -> dict[int, _Cursor]:
@@ -117,6 +129,7 @@ def cursor(access: Access, subcommand: bytes, *words: bytes) -> Reply:
         raise ClientError("The index was dropped while the cursor was idle")
     if not is_own:
         raise ClientError(f"Cursor not found, id: {number}")
+    access.undo.append(_CloseCursor(cursors, number))
     return _read(cursors, number, count, asker)
 
 

@@ -151,6 +151,23 @@ def test_a_block_that_reads_definitions_searches_and_finds_its_cursor_through_a_
     assert (page[1], names) == (["n", "2"], ["i"])
 
 
+@pytest.mark.parametrize("is_leader", [True, False])
+def test_a_cursor_skips_no_rows_when_its_read_is_rolled_back(is_leader):
+    def block(*commands):
+        return world.ask(node, "MULTI", *commands, "EXEC")
+
+    world = World()
+    node = (world.leader() if is_leader else world.follower()).id
+    world.ask(node, "FT.CREATE i SCHEMA n NUMERIC SORTABLE", "SET text x", *(f"HSET d{n} n {n}" for n in range(9)))
+    world.run(500)
+    [(_, id)] = block("FT.AGGREGATE i * SORTBY 2 @n ASC WITHCURSOR COUNT 1")
+    read = f"FT.CURSOR READ i {id}"
+    assert block("MAKO ATOMIC", read, "INCR pages")[1][0][1] == ["n", "1"]
+    assert block(read)[0][0][1] == ["n", "2"]
+    assert "EXECABORT" in str(block("MAKO ATOMIC", read, "INCR text"))
+    assert "Cursor not found" in str(block(read))
+
+
 def logs(world):
     return [each.log for each in world.node(1).node.shards.replicas.values()]
 
