@@ -27,6 +27,7 @@ from makoredis.server.settings.model import (
     ENCODING_LIMITS,
     REQUIREPASS,
     SHARED_PARAMETERS,
+    SHOWS_CLUSTER,
     USER,
     Edit,
     Entries,
@@ -123,13 +124,16 @@ class LocalSettings:
         self._acl.audit.started_with(users, [key for key in keys if not key.startswith(USER)])
 
     def _file_edits(self, stored: Stored) -> list[Edit]:
-        """Returns what has changed since the files last stated it. Only a user can be removed that way."""
+        """Returns what has changed since the files last stated it. A deleted parameter returns to its default."""
         lacking = self.stated.keys() - self.committed.entries.keys() if self.committed.shares_files else ()
         before = {key: known for key, known in stored.left_out.items() if key not in lacking} | stored.stated
         new = {key: value for key, value in self.stated.items() if before.get(key) != self._digests[key]}
         removed = [key for key in before if key.startswith(USER) and key not in self.stated and key != DEFAULT_USER]
-        self._left_out = {key: before[key] for key in before if key not in self.stated and key not in removed}
-        return self.edits(new | dict.fromkeys(removed), Source.EDITED_FILE)
+        deleted = [key for key in stored.stated.keys() - self.stated.keys() if _has_default(key, stored.stated[key])]
+        defaults = self.parameters(key.decode() for key in deleted)
+        changes = new | dict.fromkeys(removed) | {key: v for key, v in defaults.items() if digest(v) != before[key]}
+        self._left_out = {key: before[key] for key in before if key not in self.stated and key not in changes}
+        return self.edits(changes, Source.EDITED_FILE)
 
     def restore_password(self) -> None:
         """At a start, and again once the leader has answered: the files' password holds if the cluster has none."""
@@ -285,6 +289,12 @@ class LocalSettings:
             self.failure = ""
 
 
+def _has_default(key: bytes, last_digest: bytes) -> bool:
+    """Returns whether deleting a line is an edit. A password stays, and so does a value that a node sets by itself."""
+    is_own = key == SHOWS_CLUSTER and last_digest == digest([b"except-info"])
+    return not (key.startswith(USER) or key == REQUIREPASS or is_own)
+
+
 def _differing(entries: Entries, before: Entries) -> list[tuple[bytes, Value]]:
     """Returns the entries that are new or changed, without a step of Python for each of the others."""
     return list(compress(entries.items(), map(ne, entries.values(), map(before.get, entries, repeat(())))))
@@ -308,7 +318,8 @@ def apply_stored_parameters(config: Config) -> None:
     stored = _read_leniently(directory) or Stored(Settings())
     before, values = stored.left_out | stored.stated, {}
     for name in ENCODING_LIMITS:
-        is_edited = name in stated and before.get(name.encode()) != digest([config.table[name].encode()])
+        has_line = name in stated or name.encode() in stored.stated
+        is_edited = has_line and before.get(name.encode()) != digest([config.table[name].encode()])
         if (value := entries.get(name.encode())) and not is_edited:
             values[name] = value[0].decode()
     config.preview(values)

@@ -147,11 +147,32 @@ def restart_with(world, **parameters):
     world.run(3000)
 
 
-@pytest.mark.sample(3)
-@pytest.mark.parametrize("starts_before", [0, 1, 2])
-@pytest.mark.parametrize("name", ["maxmemory", "requirepass", "hash-max-listpack-entries"])
-def test_a_parameter_that_returns_unchanged_is_no_edit(files, name, starts_before):
+@pytest.mark.parametrize(
+    ("name", "value"),
+    [("maxmemory", "1000000000"), ("maxmemory-policy", "allkeys-lru"), ("hash-max-listpack-entries", "7")],
+)
+def test_a_deleted_line_is_an_edit_and_so_is_its_return(files, name, value):
+    def values():
+        return {each.server.config.table[name] for each in world.up()}
+
     world = World()
+    [default] = values()
+    assert answer(world, 1, f"CONFIG SET {name} {value}") == ["OK"]
+    restart_with(world)
+    assert values() == {value}
+    for _ in range(2):
+        restart_with(world, **{name: value})
+        assert values() == {value}
+        restart_with(world)
+        assert values() == {default}
+    assert answer(world, 1, f"CONFIG SET {name} {value}") == ["OK"]
+    restart_with(world)
+    assert values() == {value}
+
+
+@pytest.mark.parametrize("starts_before", [0, 1, 2])
+def test_a_password_that_returns_unchanged_is_no_edit(files, starts_before):
+    world, name = World(), "requirepass"
     restart_with(world, **{name: "1000000000"})
     for starts in range(3):
         if starts == starts_before:
