@@ -294,7 +294,6 @@ def _read(words: list[str]) -> tuple[argparse.Namespace, FileConfig]:
         elif getattr(options, name) is None:
             setattr(options, name, value if name != "dir" else within_redis_dir(value))
     file.parameters = understood(file)
-    options.durability = options.durability or redis_conf.durability()
     return options, file
 
 

@@ -32,7 +32,7 @@ from makoredis.storage.errors import Damaged
 
 LOOPBACK = "127.0.0.1"
 _WILDCARDS = ("0.0.0.0", "::", "*", "::*")
-_NOT_SHARED = ("path", "nodes", "parameters", "http_api", "preferred_leader", "region_delay_ms")
+_NOT_SHARED = ("path", "nodes", "parameters", "http_api", "durability", "preferred_leader", "region_delay_ms")
 SHARED_KEYS = tuple(each.name for each in fields(FileConfig) if each.name not in _NOT_SHARED)
 LABELS = ("zone", "machine", "region", "observer")
 
@@ -192,22 +192,32 @@ def configured(
     Raises: ConfigError, Damaged, OSError.
     """
     config = configure(options, file, node)
-    directory = Path(config.directory)
+    directory, stated_durability = Path(config.directory), options.durability or file.durability
     if member is None and has_data(directory):
         member = read_member(directory)
     if member is not None and not describes_cluster(file, node):
         options, file, node = _taken_over(options, file, node, member)
         config = configure(options, file, node)
+        _sync_with_peers(config, stated_durability)
         return config, _member_settings(file, node, config, member)
-    settings = with_security(node_settings(file, node, options.durability), file, config)
+    durability = options.durability or options.redis_conf.durability()
+    settings = with_security(node_settings(file, node, durability), file, config)
     settings = replace(settings, secret=settings.secret or (b"" if member is None else member.secret.encode()))
     if settings.is_replicated:
+        _sync_with_peers(config, stated_durability)
         return config, replace(settings, invitation=Invitation(_shared_keys(file)))
     first = founder(file, node, "", 0)
-    as_member = partial(_as_member, file, node, config, first)
+    as_member = partial(_as_member, file, node, config, first, stated_durability)
     return config, replace(
         settings, invitation=Invitation(_shared_keys(_with_keys(file, first)), first.secret, "", as_member)
     )
+
+
+def _sync_with_peers(config: Config, stated_durability: str) -> None:
+    """Replicas can differ after a power cut under `interval`, so `appendonly yes` gives it only to a single node."""
+    if config.table["durability"] == "interval" != stated_durability:
+        config.durability = "sync"
+        config.table.set_at_start("durability", "sync")
 
 
 def _shared_keys(file: FileConfig) -> SharedKeys:
@@ -217,7 +227,7 @@ def _shared_keys(file: FileConfig) -> SharedKeys:
 def _with_keys(file: FileConfig, member: Member) -> FileConfig:
     file, defaults = copy(file), FileConfig()
     for key, value in member.keys.items():
-        if getattr(file, key) == getattr(defaults, key):
+        if key in SHARED_KEYS and getattr(file, key) == getattr(defaults, key):
             setattr(file, key, value)
     if member.databases:
         file.parameters = {"databases": str(member.databases), **file.parameters}
@@ -324,7 +334,9 @@ def _member_settings(file: FileConfig, node: NodeConfig, config: Config, member:
     )
 
 
-def _as_member(file: FileConfig, node: NodeConfig, config: Config, first: Member, host: str, port: int) -> NodeSettings:
+def _as_member(
+    file: FileConfig, node: NodeConfig, config: Config, first: Member, stated_durability: str, host: str, port: int
+) -> NodeSettings:
     """Records that a standalone node is a member from now on, and returns its settings. Raises: ClientError."""
     try:
         member = msgspec.structs.replace(first, host=first.host or host, peer_port=peer_port_of(node, config, port))
@@ -335,4 +347,5 @@ def _as_member(file: FileConfig, node: NodeConfig, config: Config, first: Member
         raise ClientError(f"ERR the member {error}") from None
     except OSError as error:
         raise ClientError(f"ERR the member cannot write {MEMBER_FILE}: {error.strerror}") from None
+    _sync_with_peers(config, stated_durability)
     return settings

@@ -27,7 +27,7 @@ def configure(options: argparse.Namespace, file: FileConfig, node: NodeConfig) -
         "port": str(node.port if options.port is None else options.port),
         "dir": node.dir,
         "availability-zone": node.zone,
-        "durability": options.durability or file.durability,
+        "durability": options.durability or options.redis_conf.durability() or file.durability,
     }
     if node.tls_port:
         settings["tls-port"] = str(node.tls_port)

@@ -141,7 +141,7 @@ def _offer(server: "Server") -> Offer:
     settings = node.settings
     secret = settings.invitation.secret if node.transport is None else node.transport.hello.secret.decode("latin-1")
     return Offer(
-        keys={**settings.invitation.keys, "cluster": settings.cluster, "durability": node.durability.value},
+        keys={**settings.invitation.keys, "cluster": settings.cluster},
         databases=server.config.databases,
         secret="" if table["masterauth"] else secret,
         preferred_leader=settings.preferred_leader or 0,
@@ -159,6 +159,9 @@ def _open_peer_port(server: "Server", session: Session) -> None:
     except ValueError:  # a Unix socket
         host = "127.0.0.1"
     settings = as_member(host, server.listeners.bound_port())
+    if server.config.table["durability"] == "sync":  # a member may have to be more durable than a single node
+        node.durability = Durability.SYNC
+        node.disk.set_durability(Durability.SYNC)
     grow(node, settings)
     try:
         server.connect()

@@ -37,7 +37,8 @@ class Persistence:
     def _set_fsync(self, value: str) -> None:
         node, table = self._node, self._config.table
         wanted = Durability.SYNC if value == "always" and self._relaxed is not Durability.MEMORY else self._relaxed
-        if wanted is not node.durability:
+        is_repeated = node.is_replicated and value == table["appendfsync"]
+        if wanted is not node.durability and not is_repeated:
             if node.is_replicated:
                 raise BadValue("in a cluster, set durability in the file and restart the nodes")
             node.durability = wanted
