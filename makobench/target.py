@@ -2,6 +2,7 @@
 
 import socket
 import ssl
+from contextlib import suppress
 from dataclasses import dataclass, field
 from typing import Any
 
@@ -76,8 +77,10 @@ class Target:
     def slot_ranges(self) -> list[SlotRange]:
         """Nothing if the server is not a cluster."""
         with self.client() as client:
+            with suppress(redis.ResponseError):  # makoredis may show a client library one master in place of all
+                client.execute_command("CLIENT", "SETINFO", "LIB-NAME", "")
             try:
-                return parse_slots(client.execute_command("CLUSTER", "SLOTS"), self.addresses[0])
+                return parse_nodes(client.execute_command("CLUSTER", "NODES"), self.addresses[0])
             except redis.ResponseError:
                 return []
 
@@ -87,9 +90,14 @@ class Target:
         return sorted({leader for _, _, leader in ranges}) or [self.addresses[0]]
 
 
-def parse_slots(reply: Any, asked: Address) -> list[SlotRange]:
-    """Reads a reply to CLUSTER SLOTS, in which an empty host stands for that of the node that was asked."""
-    return [(first, last, ((leader[0] or b"").decode() or asked[0], leader[1])) for first, last, leader, *_ in reply]
+def parse_nodes(reply: bytes, asked: Address) -> list[SlotRange]:
+    """Reads a reply to CLUSTER NODES, in which an empty host stands for that of the node that was asked."""
+    ranges = []
+    for words in map(str.split, reply.decode().splitlines()):
+        host, _, port = words[1].partition("@")[0].rpartition(":")
+        for bounds in (run.split("-") for run in words[8:] if not run.startswith("[")):
+            ranges.append((int(bounds[0]), int(bounds[-1]), (host or asked[0], int(port))))
+    return sorted(ranges)
 
 
 def from_urls(urls: list[str], *, is_cluster: bool) -> Target:

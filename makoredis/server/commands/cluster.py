@@ -16,6 +16,7 @@ from makoredis.server.sessions.session import Session
 from makoredis.server.state.topology import (
     alive_nodes,
     applied_index,
+    can_divide,
     covered_shards,
     node_name,
     shard_of_slot,
@@ -83,20 +84,32 @@ def _need_followers(server: "Server") -> None:
         raise _DISABLED
 
 
-def _nodes(server: "Server", session: Client, masters: Mapping[ShardId, NodeId]) -> list[Listed]:
-    """All nodes for clients like this one, by id, and then the masters' replica ports. Of log witnesses only the one
-    that is asked: clients would subscribe there."""
-    clients, settings = server.node.cluster_client_addresses(has_tls=session.has_tls), server.node.settings
+def _view(server: "Server", session: Client, *, is_real: bool = False) -> tuple[dict[ShardId, NodeId], list[Listed]]:
+    """Returns each shard's master, and the nodes for clients like this one: by id, and then the masters' replica ports.
+
+    If a client's sum over the leaders would be wrong, one of them is the master of all shards (docs/adr/0280).
+    A log witness is listed only by itself, because clients would subscribe there.
+    """
+    here, masters, has_tls = server.node, shown_masters(server.node), session.has_tls
+    is_divided = is_real or can_divide(here, masters.values(), has_tls=has_tls)
+    clients = here.cluster_client_addresses(has_tls=has_tls) if is_divided else here.client_addresses(has_tls=has_tls)
+    if not is_divided:
+        masters = dict.fromkeys(masters, min(masters.values()))
     nodes = [
-        Listed(node, node_name(server.node, node), *clients[node], node in masters.values())
+        Listed(node, node_name(here, node), *clients[node], node in masters.values())
         for node in sorted(clients)
-        if node == settings.id or node not in settings.witnesses
+        if node == here.settings.id or node not in here.settings.witnesses
     ]
-    return nodes + [
-        Listed(each.node, node_name(server.node, each.node, "/replica"), each.host, port, False)
+    return masters, nodes + [
+        Listed(each.node, node_name(here, each.node, "/replica"), each.host, port, False)
         for each in nodes
-        if each.is_master and (port := server.node.cluster_replica_port(each.node, has_tls=session.has_tls))
+        if is_divided and each.is_master and (port := here.cluster_replica_port(each.node, has_tls=has_tls))
     ]
+
+
+def _view_of_nodes(server: "Server", session: Client) -> tuple[dict[ShardId, NodeId], list[Listed]]:
+    """Only a client library gets one master here. Operators want the leaders, and nchan compares them with ROLE."""
+    return _view(server, session, is_real=not session.library_name)
 
 
 def _own_name(server: "Server", session: Client) -> bytes:
@@ -207,7 +220,7 @@ def cluster_info(server: "Server", session: Client) -> Reply:
     _need_cluster(server)
     shards = shown_shards(server.node)
     slots_ok = count_slots(run for shard in shards if shard.leader is not None for run in shard.slots)
-    masters, epoch = shown_masters(server.node), server.switches.epoch.current()
+    (masters, listed), epoch = _view_of_nodes(server, session), server.switches.epoch.current()
     lines = {
         "cluster_enabled": 1,
         "cluster_state": "ok" if slots_ok == SLOT_COUNT else "fail",
@@ -215,7 +228,7 @@ def cluster_info(server: "Server", session: Client) -> Reply:
         "cluster_slots_ok": slots_ok,
         "cluster_slots_pfail": 0,
         "cluster_slots_fail": SLOT_COUNT - slots_ok,
-        "cluster_known_nodes": len(_nodes(server, session, masters)),
+        "cluster_known_nodes": len(listed),
         "cluster_size": len({masters[shard.id] for shard in shards if shard.slots}),
         "cluster_current_epoch": epoch,
         "cluster_my_epoch": epoch,
@@ -230,8 +243,7 @@ def cluster_info(server: "Server", session: Client) -> Reply:
 def cluster_slots(server: "Server", session: Client) -> Reply:
     """Nodes that are down are left out. Before a node has joined, no slot is covered."""
     _need_cluster(server)
-    alive, shards, masters = alive_nodes(server.node), shown_shards(server.node), shown_masters(server.node)
-    listed = _nodes(server, session, masters)
+    alive, shards, (masters, listed) = alive_nodes(server.node), shown_shards(server.node), _view(server, session)
     nodes = {
         shard.id: [
             [host.encode(), port, name, Map(_zone(server, node))]
@@ -248,8 +260,7 @@ def cluster_slots(server: "Server", session: Client) -> Reply:
 def cluster_shards(server: "Server", session: Client) -> Reply:
     """To Redis's clients a shard is a master with its replicas, so the shards of one leader are shown as one."""
     _need_cluster(server)
-    masters, alive = shown_masters(server.node), alive_nodes(server.node)
-    listed = _nodes(server, session, masters)
+    (masters, listed), alive = _view(server, session), alive_nodes(server.node)
     replies: list[Reply] = []
     for master, shards in _shares(masters).items():
         offset = sum(applied_index(server.node, shard) for shard in shards)
@@ -302,14 +313,13 @@ def _node_lines(server: "Server", session: Client) -> list[tuple[bytes, bytes, b
 
     A node that leads some shard is shown as a master (None) with its slots, any other as a slave (`shown_shard`).
     """
-    masters, me = shown_masters(server.node), server.node.settings.id
+    (masters, listed), me = _view_of_nodes(server, session), server.node.settings.id
     shares, own_epoch, terms = _shares(masters), server.switches.epoch.current(), summed_terms(server.node)
     alive = alive_nodes(server.node)
     peer_addresses = server.node.membership.addresses(server.node.metadata.core.status().configuration)
     lines = []
     own_name, first_name = _own_name(server, session), node_name(server.node, next(iter(shares)))
-    listed = sorted(_nodes(server, session, masters), key=lambda each: each.name != first_name)
-    for node, name, host, port, is_master in listed:
+    for node, name, host, port, is_master in sorted(listed, key=lambda each: each.name != first_name):
         led = shares[node] if is_master else []
         is_up = node in alive
         flags = ("myself," if name == own_name else "") + ("master" if led else "slave") + ("" if is_up else ",fail")

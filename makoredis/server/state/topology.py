@@ -4,7 +4,7 @@ Cluster clients combine what the nodes report, so a node reports its *share* to 
 as the master. At its replica port, a node has no share.
 """
 
-from collections.abc import Container, Mapping
+from collections.abc import Collection, Container, Mapping
 from hashlib import sha1
 from typing import NamedTuple
 
@@ -86,6 +86,14 @@ def shown_masters(node: Node) -> dict[ShardId, NodeId]:
     return {shard: NodeId(leader) if leader in alive else stand_in for shard, leader in _leaders(node).items()}
 
 
+def can_divide(node: Node, masters: Collection[NodeId], *, has_tls: bool) -> bool:
+    """Returns whether the sum over these masters has each key once. At its ordinary port, a node reports all keys."""
+    if node.settings.redirects or len(set(masters)) < 2:
+        return True
+    own, ordinary = node.cluster_client_addresses(has_tls=has_tls), node.client_addresses(has_tls=has_tls)
+    return all(own.get(master) != ordinary.get(master) for master in masters)
+
+
 def is_cluster_client(node: Node, session: Client) -> bool:
     """Whether a client takes the nodes for a Redis Cluster."""
     is_exempt = session.is_internal or session.is_tool
@@ -95,14 +103,18 @@ def is_cluster_client(node: Node, session: Client) -> bool:
 def covered_shards(node: Node, session: Client, *, is_scan: bool = False) -> list[ShardId]:
     """The shards whose keys a client means by all keys.
 
-    A node without a share answers for its masters after READONLY, and in a scan, which some clients send to replicas.
-    Otherwise it reports nothing: a client that still takes it for a master then gets the right sum.
+    A replica scans for all of its masters, because some clients scan it in their place. After READONLY it answers for
+    the one master that CLUSTER NODES names. Otherwise it reports nothing: a client that still takes it for a master
+    then gets the right sum.
     """
     if not is_cluster_client(node, session) or (session.reads_here and not session.is_cluster_client):
         return list(node.shards.slots.shards)
     masters = shown_masters(node)
-    if is_scan or session.reads_here:
+    if is_scan:
         return _followed(node, masters, is_replica=session.is_at_replica_port)
+    if session.reads_here:
+        own = masters[shown_shard(node, node.settings.id)[0]]
+        return [shard for shard, master in masters.items() if master == own]
     if session.is_at_replica_port:
         return []
     return [shard for shard, master in masters.items() if master == node.settings.id]

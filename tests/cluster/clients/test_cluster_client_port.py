@@ -108,15 +108,15 @@ def test_a_scan_returns_each_key_once_although_leaders_move(cluster: Cluster) ->
 
 
 def test_announced_ports_reach_nodes_whose_files_lack_them(tmp_path: Path) -> None:
-    cluster = Cluster(tmp_path, 2, shards=2, disk_ballast_bytes=0)
+    own, port, announced = free_ports(3)
+    cluster = Cluster(tmp_path, 2, labels=[{"cluster_client_port": own}, {}], shards=2, disk_ballast_bytes=0)
     first_file = cluster[1].config.read_text("utf-8")
-    port, announced = free_ports(2)
     cluster[2].settings |= {"cluster_client_port": port, "announce_cluster_client_port": announced}
     cluster.write_config()
     cluster[1].config.write_text(first_file, "utf-8")
     with cluster.start():
         for node in cluster.nodes:
-            wait_for(lambda node=node: masters(node) == {cluster[1].port, announced}, "both ports are named")
+            wait_for(lambda node=node: masters(node) == {own, announced}, "both ports are named")
 
 
 @pytest.mark.parametrize(

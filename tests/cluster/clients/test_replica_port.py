@@ -92,6 +92,14 @@ def test_a_replica_scans_all_slots_for_which_it_is_listed_and_adds_nothing_to_su
         assert listener.get_message(timeout=60)["data"] == b"text"
 
 
+def test_after_readonly_a_replica_port_lists_only_the_keys_of_its_master(cluster: Cluster) -> None:
+    for node in cluster.running():
+        with at(node, REPLICA).client() as replica:
+            assert replica.execute_command("READONLY")
+            assert sorted(replica.keys()) == sorted(at(node, MASTER).keys()) != KEYS
+            assert replica.dbsize() == at(node, MASTER).dbsize()
+
+
 def test_a_client_with_tls_is_told_the_announced_ports_for_tls(cluster: Cluster, authority: Authority) -> None:
     name = "cluster_replica_tls_port"
     with redis.Redis("127.0.0.1", cluster[1].settings[name], **authority.client_options()) as client:

@@ -7,6 +7,7 @@ import pytest
 
 from resp.encode import encode_command
 from tests.cluster.processes import Cluster, wait_for
+from tests.cluster.slots import leader_port
 
 SETTINGS = {"shards": 3, "reads": "quorum", "disk_free_bytes_min": 0, "disk_ballast_bytes": 0}
 A, B, C = "b", "c", "a"
@@ -34,9 +35,7 @@ def test_all_kinds_of_requests(cluster: Cluster) -> None:
 
 
 def test_a_leader_that_was_stopped_does_not_answer_from_the_past(cluster: Cluster) -> None:
-    wait_for(
-        lambda: cluster[2].client().execute_command("CLUSTER SLOTS")[0][2][1] == cluster[1].port, "node 1 leads A"
-    )
+    wait_for(lambda: leader_port(cluster[2], A) == cluster[1].port, "node 1 leads A")
     cluster[2].client().mset({A: "before", C: "before"})
     with socket.create_connection(("127.0.0.1", cluster[1].port), 60) as sock:
         sock.sendall(encode_command([b"PING"]))

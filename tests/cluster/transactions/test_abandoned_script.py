@@ -5,6 +5,7 @@ import socket
 import pytest
 
 from tests.cluster.processes import Cluster, wait_for
+from tests.cluster.slots import leader_port
 
 ENDLESS = b"EVAL \"redis.call('set', KEYS[1], 'lost') while true do end\" 1 k\r\n"
 
@@ -15,8 +16,7 @@ def test_the_next_leader_does_not_run_it(tmp_path, shards):
     with Cluster(tmp_path, **settings).start() as cluster:
         client = cluster.wait_spread()[1].client()
         client.set("k", "kept")
-        slot = client.execute_command("CLUSTER KEYSLOT", "k")
-        port = next(each[2][1] for each in client.execute_command("CLUSTER SLOTS") if each[0] <= slot <= each[1])
+        port = leader_port(cluster[1], "k")
         follower, other, leader = sorted((cluster[number] for number in (1, 2, 3)), key=lambda node: node.port == port)
         leader.client().config_set("busy-reply-threshold", 100)
         with socket.create_connection(("127.0.0.1", follower.port), 60) as connection:

@@ -13,6 +13,7 @@ from makoredis.admin.common.wire import Address, Failed
 from makoredis.admin.from_redis.rdb_tool import export_file
 from tests.busy_script import busy_loop
 from tests.cluster.processes import Cluster, wait_for
+from tests.cluster.slots import leader_ports
 
 SETTINGS = {"shards": 3, "disk_free_bytes_min": 0, "disk_ballast_bytes": 0}
 A, B, C = "b", "c", "a"
@@ -39,24 +40,25 @@ def test_the_keys_are_in_three_shards_with_a_leader_on_each_node(cluster: Cluste
     client = cluster[1].client()
 
     def led() -> bool:
-        slots = cluster[2].client().execute_command("CLUSTER SLOTS")
-        nodes = client.execute_command("CLUSTER NODES")
-        if len(slots) != 3 or len({primary[1] for _, _, primary, *_ in slots}) != 3:
-            return False
-        runs = sorted(run for facts in nodes.values() for run in facts["slots"])
-        return runs == [["0", "5460"], ["10922", "16383"], ["5461", "10921"]] and all(
-            len(facts["slots"]) == 1 for facts in nodes.values()
-        )
+        runs = leader_ports(cluster[2])
+        is_divided = [run[:2] for run in runs] == [(0, 5460), (5461, 10921), (10922, 16383)]
+        return is_divided and len({port for _, _, port in runs}) == 3
 
     wait_for(led, "every node leads a shard")
     slots = [client.execute_command("CLUSTER KEYSLOT", key) for key in (A, B, C)]
     assert [slot * 3 // 16384 for slot in slots] == [0, 1, 2]
-    assert len(client.execute_command("CLUSTER SHARDS")) == 3
     first = cluster[1].client(protocol=3).execute_command("CLUSTER SLOTS")[0]
     assert first[2][3] == {}, "what else is known of a node is a map"
     for each in [node.client() for node in cluster.nodes]:  # each is a master by its own words, too
         info = each.info("replication")
         assert (info["role"], info["connected_slaves"], each.execute_command("ROLE")[0]) == ("master", 2, b"master")
+
+
+def test_a_cluster_client_counts_each_key_once_at_the_ordinary_ports(cluster: Cluster, clients: list[Any]) -> None:
+    keys = sorted(key.encode() for key in (A, B, C))
+    with redis.RedisCluster(cluster[2].host, cluster[2].port, socket_timeout=40) as client:
+        assert all(client.set(key, 1) for key in keys) and client.dbsize(target_nodes=client.PRIMARIES) == 3
+        assert sorted(client.keys(target_nodes=client.PRIMARIES)) == sorted(client.scan_iter()) == keys
 
 
 def test_commands_of_many_keys(clients: list[Any]) -> None:

@@ -19,6 +19,7 @@ from resp.decode import ReplyParser
 from resp.encode import encode_command
 from resp.replies import Error, Reply
 from tests.cluster.processes import Cluster, Node, wait_for
+from tests.cluster.slots import leader_ports
 
 SETTINGS = {"shards": 3, "prefer_spread_leaders": True, "disk_free_bytes_min": 0, "disk_ballast_bytes": 0}
 PERIOD_SECONDS = 0.05
@@ -112,8 +113,7 @@ def _clients(node: Node, tags: str) -> list[Client]:
 
 def _leads_again(cluster: Cluster) -> bool:
     """Whether every shard is led by the node that prefers to."""
-    slots = sorted(cluster[1].client().execute_command("CLUSTER SLOTS"))
-    return [leader[1] for _, _, leader, *_ in slots] == [node.port for node in cluster.nodes]
+    return [port for _, _, port in leader_ports(cluster[1])] == [node.port for node in cluster.nodes]
 
 
 @pytest.mark.long

@@ -8,6 +8,7 @@ from pathlib import Path
 import pytest
 
 from tests.cluster.processes import Cluster, wait_for
+from tests.cluster.slots import leader_port
 
 SETTINGS = {"shards": 3, "election_ms": 1500, "disk_free_bytes_min": 0, "disk_ballast_bytes": 0}
 LEADER = 1
@@ -25,10 +26,7 @@ def cluster(tmp_path: Path) -> Iterator[Cluster]:
 
 
 def _leads(cluster: Cluster) -> bool:
-    client = cluster[LEADER].client()
-    slot = client.execute_command("CLUSTER KEYSLOT", COUNTER)
-    slots = client.execute_command("CLUSTER SLOTS")
-    return any(first <= slot <= last and primary[1] == cluster[LEADER].port for first, last, primary, *_ in slots)
+    return leader_port(cluster[LEADER], COUNTER) == cluster[LEADER].port
 
 
 def _connect(cluster: Cluster, node: int = LEADER) -> list[socket.socket]:

@@ -56,7 +56,7 @@ def test_every_node_counts_the_keys_of_all_shards() -> None:
 @pytest.mark.parametrize("shards", [1, 2])
 def test_all_nodes_show_the_same_masters_and_replicas(shards: int) -> None:
     """With one shard, half of the nodes hold nothing. A node's port is its number."""
-    world = placed(shards=shards)
+    world = placed(shards=shards, redirects=True)
     leaders = [world.leader(shard + 1).id for shard in range(shards)]
     expected = [
         [leader, *(each.id for each in world.holders(shard) if each.id not in leaders)]
@@ -87,6 +87,22 @@ def test_all_nodes_show_the_same_masters_and_replicas(shards: int) -> None:
         assert [(shard["leader"], len(shard["replicas"])) for shard in status] == [(each, 3) for each in leaders]
         for request in ("INFO everything", "MEMORY STATS", "HELLO", "SENTINEL MASTERS"):
             assert not isinstance(world.ask(node, request), hiredis.ReplyError), request
+
+
+@pytest.mark.parametrize("with_port", [(), (1,), (1, 2), (1, 2, 3)])
+def test_clients_see_one_master_until_each_leader_can_tell_them_from_plain_ones(with_port) -> None:
+    world = SpreadWorld(cluster_client_ports={node: (7000 + node, 0) for node in with_port})
+    expected = {7001, 7002, 7003} if len(with_port) == 3 else {1}
+
+    def masters(text: str) -> set[int]:
+        lines = [line.split() for line in text.splitlines()]
+        return {int(line[1].partition("@")[0].rpartition(":")[2]) for line in lines if "master" in line[2]}
+
+    for node in world.members:
+        assert {run[2][1] for run in world.ask(node, "CLUSTER SLOTS")} == expected
+        assert {as_map(as_map(each)["nodes"][0])["port"] for each in world.ask(node, "CLUSTER SHARDS")} == expected
+        assert masters(world.ask(node, "CLIENT SETINFO LIB-NAME Lettuce", "CLUSTER NODES")) == expected
+        assert len(masters(world.ask(node, "CLUSTER NODES"))) == 3
 
 
 def test_a_node_that_has_not_joined_shows_no_slots() -> None:
