@@ -1,8 +1,8 @@
 """What FT.CREATE and FT.ALTER say of an index and its attributes.
 
 Options stand in a fixed order only where RediSearch has one: those of a kind come before SORTABLE and NOINDEX.
-SKIPINITIALSCAN makes no difference, as each node makes the index of all keys that it has. Likewise ASYNC, NOSCOREIDX,
-and what an algorithm is told of its own structures.
+SKIPINITIALSCAN is not stored, as each node makes the index of all keys that it has. Nor are ASYNC, NOSCOREIDX, and what
+an algorithm is told of its own structures.
 """
 
 from collections.abc import Callable, Sequence
@@ -23,7 +23,8 @@ _ATTRIBUTES_MAX: Final = 1024
 _TEXTS_MAX: Final = 128
 _DIMENSION_MAX: Final = 2**32 - 1
 _FLAGS: Final = (b"NOOFFSETS", b"NOHL", b"NOFIELDS", b"NOFREQS", b"MAXTEXTFIELDS")
-_WITHOUT_EFFECT: Final = (b"ASYNC", b"SKIPINITIALSCAN", b"NOSCOREIDX")
+SKIP_SCAN: Final = b"SKIPINITIALSCAN"
+_WITHOUT_EFFECT: Final = (b"ASYNC", b"NOSCOREIDX")
 _LISTS: Final = {b"PREFIX": "prefixes", b"STOPWORDS": "stop_words"}
 _STRINGS: Final = {
     b"ON": "is_json",
@@ -35,7 +36,7 @@ _STRINGS: Final = {
     b"PAYLOAD_FIELD": "payload_field",
     b"INDEXALL": "options",
 }
-_OPTIONS_OF_INDEX: Final = frozenset((*_FLAGS, *_WITHOUT_EFFECT, *_LISTS, *_STRINGS, b"TEMPORARY"))
+_OPTIONS_OF_INDEX: Final = frozenset((*_FLAGS, SKIP_SCAN, *_WITHOUT_EFFECT, *_LISTS, *_STRINGS, b"TEMPORARY"))
 _PHONETICS: Final = frozenset((b"dm:en", b"dm:fr", b"dm:pt", b"dm:es"))
 _BAD_PHONETIC = ClientError(
     "Matcher Format: <2 chars algorithm>:<2 chars language>. Support algorithms: double metaphone (dm). "
@@ -46,11 +47,26 @@ _BAD_PHONETIC = ClientError(
 def parse_definition(name: bytes, arguments: Sequence[bytes]) -> Definition:
     """What stands behind the name in FT.CREATE. Raises: ClientError."""
     words = Words(arguments)
+    given, options = _take_options(words)
+    _check(given, options)
+    if not words.take(b"SCHEMA"):
+        raise ClientError(f"Unknown argument `{words.text()}`" if words else "No schema found")
+    definition = Definition(name, **given, options=[flag for flag in (*_FLAGS, b"INDEXALL") if flag in options])
+    return with_attributes(definition, words)
+
+
+def skips_scan(arguments: Sequence[bytes]) -> bool:
+    """Returns whether valid arguments of FT.CREATE have the option SKIPINITIALSCAN."""
+    return SKIP_SCAN in _take_options(Words(arguments))[1]
+
+
+def _take_options(words: Words) -> tuple[dict[str, Any], list[bytes]]:
+    """Reads an index's options. Returns the values for fields of `Definition`, and the flags. Raises: ClientError."""
     options: list[bytes] = []
     given: dict[str, Any] = {}
     while (option := words.peek()) in _OPTIONS_OF_INDEX:
         words.at += 1
-        if option in _FLAGS:
+        if option in _FLAGS or option == SKIP_SCAN:
             options.append(option)
         elif option in _LISTS:
             given[_LISTS[option]] = words.counted(option.decode())
@@ -58,11 +74,7 @@ def parse_definition(name: bytes, arguments: Sequence[bytes]) -> Definition:
             given[_STRINGS[option]] = words.word(option.decode())
         elif option == b"TEMPORARY":
             words.integer("TEMPORARY", INT64_MIN)
-    _check(given, options)
-    if not words.take(b"SCHEMA"):
-        raise ClientError(f"Unknown argument `{words.text()}`" if words else "No schema found")
-    definition = Definition(name, **given, options=[flag for flag in (*_FLAGS, b"INDEXALL") if flag in options])
-    return with_attributes(definition, words)
+    return given, options
 
 
 def _check(given: dict[str, Any], options: list[bytes]) -> None:

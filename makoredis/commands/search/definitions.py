@@ -12,10 +12,12 @@ from makoredis.commands.keys import del_
 from makoredis.commands.registry import command
 from makoredis.commands.search.catalog import definition_of, delete_definition, put_definition
 from makoredis.commands.search.cursors import forget_cursors
-from makoredis.commands.search.definition_arguments import parse_definition, with_attributes
+from makoredis.commands.search.definition_arguments import SKIP_SCAN, parse_definition, skips_scan, with_attributes
 from makoredis.commands.search.engine import engine_of, index_of
 from makoredis.commands.search.words import Words
 from makoredis.data.access import Access
+from makoredis.data.keyspace import kind_of
+from makoredis.data.values import Document, Hash
 from makoredis.search.catalog import definitions, find_alias, find_definition, index_entry
 from makoredis.search.definition import Definition, decode_definition
 from resp.replies import OK, SetReply, Simple
@@ -32,10 +34,32 @@ def create(access: Access, name: bytes, *words: bytes) -> Simple:
         raise ClientError("Cannot create index on db != 0")
     if is_index(access, name):
         raise ClientError("Index already exists")
-    put_definition(access, parse_definition(name, words))
+    definition = parse_definition(name, words)
+    if skips_scan(words) and _has_documents(access, definition):
+        raise ClientError(
+            "SKIPINITIALSCAN is refused, because the index would cover keys that exist; use another PREFIX, or leave "
+            "the option out"
+        )
+    put_definition(access, definition)
     engine_of(access.space).watch()
     forget_cursors(access, name)
     return OK
+
+
+def may_read_keys(name: str, argv: Sequence[bytes]) -> bool:
+    """Returns whether a command on definitions may have to see the keys too."""
+    return name in ("FT.CREATE", "FT._CREATEIFNX") and SKIP_SCAN in [word.upper() for word in argv[2:]]
+
+
+def _has_documents(access: Access, definition: Definition) -> bool:
+    """Returns whether a key of the index's type has one of its prefixes."""
+    access.walk(None)
+    database, prefixes, kind = access.database, tuple(definition.prefixes), Document if definition.is_json else Hash
+    for key in filter(lambda key: key.startswith(prefixes), database.keys()):
+        content = database.stored(key)
+        if content is not None and kind_of(content) is kind and not access.has_expired(key):
+            return True
+    return False
 
 
 @command("FT.ALTER", "Adds attributes to an index.")
@@ -48,7 +72,7 @@ def alter(access: Access, name: bytes, *arguments: bytes) -> Simple:
 def added_attributes(arguments: Sequence[bytes]) -> Words:
     """What stands behind the name in FT.ALTER, from the attributes on. Raises: ClientError."""
     words = Words(arguments)
-    words.take(b"SKIPINITIALSCAN")
+    words.take(SKIP_SCAN)
     if not words.take(b"SCHEMA"):
         raise ClientError("ALTER must be followed by SCHEMA")
     if not words.take(b"ADD"):

@@ -11,6 +11,7 @@ from makoredis.base.errors import ClientError
 from makoredis.base.ids import ShardId
 from makoredis.cluster.net.batch_messages import Stop
 from makoredis.cluster.node import Node
+from makoredis.commands.search.definitions import may_read_keys
 from makoredis.data.slot_table import SlotTable
 from makoredis.data.slots import slot_of
 from makoredis.server.crossshard.at_shards import divides
@@ -174,7 +175,10 @@ def _is_on_definitions(request: Request) -> bool:
     """Returns whether a request is about nothing but function libraries and index definitions."""
     if request.kinds & GUARD or request.watches:
         return False
-    return all(route.reach is Reach.DEFINITIONS or route.kind & (MULTI | EXEC) for route in request.routes)
+    return all(
+        route.kind & (MULTI | EXEC) or (route.reach is Reach.DEFINITIONS and not may_read_keys(route.name, argv))
+        for route, argv in zip(request.routes, request.commands)
+    )
 
 
 def _is_pipeline(request: Request) -> bool:

@@ -168,6 +168,22 @@ def test_a_cursor_skips_no_rows_when_its_read_is_rolled_back(is_leader):
     assert "Cursor not found" in str(block(read))
 
 
+@pytest.mark.parametrize("make", [World, SpreadWorld])
+def test_skipinitialscan_is_refused_if_it_would_skip_a_key(make):
+    world = make()
+    world.ask(1, "HSET a t old", "SET b text", "JSON.SET c $ {}")
+    for node in NODES:
+        for options in ("", "PREFIX 2 x a", "ON JSON"):
+            create = f"FT.CREATE i {options} skipinitialscan SCHEMA t TEXT"
+            assert "is refused" in str(world.ask(node, create))
+            assert "is refused" in str(world.ask(node, "MULTI", create.replace("CREATE", "_CREATEIFNX"), "EXEC"))
+        assert world.ask(node, "FT._LIST") == []
+        assert world.ask(node, "FT.CREATE i PREFIX 2 b c SKIPINITIALSCAN SCHEMA t TEXT") == "OK"
+        assert world.ask(node, "HSET b1 t new", "FT.SEARCH i * NOCONTENT") == [1, "b1"]
+        assert world.ask(node, "FT.DROPINDEX i DD", "DBSIZE") == 3
+    assert world.ask(1, "FT.CREATE i SCHEMA SKIPINITIALSCAN TEXT") == "OK"
+
+
 def logs(world):
     return [each.log for each in world.node(1).node.shards.replicas.values()]
 
