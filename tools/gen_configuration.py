@@ -261,7 +261,7 @@ Any file that does not end in `.yml` or `.yaml` is read as a redis.conf, and Red
 line, as with redis-server: `makoredis /etc/redis/redis.conf --port 6380 --maxmemory 2gb`. Besides [the
 parameters](#rediss-parameters) there are `include`, `user` and `rename-command`. Unless `durability` is among them,
 
-* `appendonly yes` is `interval`, and with `appendfsync always` `sync`;
+* `appendonly yes` is `interval` on a single node, and `sync` with `appendfsync always` or in a cluster;
 * `save ""` without an append-only file is `memory`;
 * anything else is `sync`: nothing acknowledged is lost.
 

@@ -537,7 +537,7 @@ def test_the_feed_follows_a_shards_only_replica_to_another_node(new_server):
         source.stop()
         source.arguments = ["--workers", "2"]
         source.start(wait=False)
-        wait_for(lambda: (feed.poll(), "deleted its replica" in source.read_output())[1], "a shard has moved")
+        wait_for(lambda: (feed.poll(), "deleted its replica" in source.output())[1], "a shard has moved")
         source.wait_until_ready()
         source.client().set("new", 1)
         wait_for(lambda: any(b"new" in each for change in feed.poll() for each in change.commands), "the write")

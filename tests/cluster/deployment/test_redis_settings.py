@@ -5,8 +5,7 @@ from pathlib import Path
 import pytest
 import redis
 
-from tests.cluster.commands import Commands
-from tests.cluster.processes import Cluster, wait_for
+from tests.cluster.processes import Cluster, Commands, wait_for
 
 
 def test_what_would_change_nothing_is_refused(tmp_path: Path) -> None:
