@@ -71,7 +71,7 @@ from makoredis.server.lookup.routes import Routes
 from makoredis.server.memory.accounts import MemoryAccounts
 from makoredis.server.memory.eviction import Eviction
 from makoredis.server.memory.expiry import ActiveExpiry
-from makoredis.server.memory.meter import MemoryMeter
+from makoredis.server.memory.meter import MemoryMeter, anonymous_bytes
 from makoredis.server.memory.prefetch import Prefetch
 from makoredis.server.memory.reclaimer import Reclaimer
 from makoredis.server.net.hooks import make_hooks
@@ -160,7 +160,7 @@ class Server(Stages):
         apply_stored_parameters(config)
         self._has_cold = config.data.cold_values
         self.node = node = open_node(self)
-        loaded_bytes = self.memory.used()
+        loaded_bytes = anonymous_bytes()
         self.run_id = secrets.token_hex(20)
         self.keys_loaded = sum(space.key_count() for space in node.spaces())
         self.stop_event = trio.Event()

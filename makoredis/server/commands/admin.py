@@ -12,7 +12,8 @@ from makoredis.commands.arguments import INT64_MAX, SYNTAX_ERROR, double, each_o
 from makoredis.server.info.cluster import role_reply
 from makoredis.server.info.sections import info_text
 from makoredis.server.lookup.routes import NO_REPLY, session_command
-from makoredis.server.memory.meter import STARTUP_BYTES, resident_bytes
+from makoredis.server.memory.meter import resident_bytes
+from makoredis.server.memory.policy import STARTUP_BYTES
 from makoredis.server.sessions.client import Client
 from makoredis.server.sessions.session import Session
 from makoredis.server.sessions.wait import Wait
@@ -252,7 +253,8 @@ def memory_doctor(server: "Server", session: Client) -> Reply:
 
 @session_command("MEMORY|STATS", "Returns details about memory usage.")
 def memory_stats(server: "Server", session: Client) -> Reply:
-    used, resident = server.census.measure_used_bytes(), resident_bytes()
+    server.census.forget("memory")
+    used, resident = server.census.used_bytes(), resident_bytes()
     spaces = server.node.spaces()
     keys = sum(space.key_count() for space in spaces)
     dataset = used - STARTUP_BYTES
@@ -266,7 +268,7 @@ def memory_stats(server: "Server", session: Client) -> Reply:
     ]
     return Map(
         [
-            (b"peak.allocated", server.memory.peak),
+            (b"peak.allocated", server.census.peak_bytes),
             (b"total.allocated", used),
             (b"startup.allocated", STARTUP_BYTES),
             (b"replication.backlog", 0),
@@ -282,7 +284,7 @@ def memory_stats(server: "Server", session: Client) -> Reply:
             (b"keys.bytes-per-key", dataset // keys if keys else 0),
             (b"dataset.bytes", dataset),
             (b"dataset.percentage", Double(100 * dataset / max(1, used - STARTUP_BYTES))),
-            (b"peak.percentage", Double(100 * used / server.memory.peak)),
+            (b"peak.percentage", Double(100 * used / server.census.peak_bytes)),
             (b"allocator.allocated", used),
             (b"allocator.active", used),
             (b"allocator.resident", used),

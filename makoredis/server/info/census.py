@@ -16,7 +16,7 @@ from makoredis.cluster.node import Node
 from makoredis.commands.lua.interpreter import Interpreter
 from makoredis.server.memory.clients import held_bytes, session_bytes
 from makoredis.server.memory.eviction import Eviction
-from makoredis.server.memory.meter import STARTUP_BYTES, anonymous_bytes
+from makoredis.server.memory.meter import anonymous_bytes
 from makoredis.server.request.waiting import Waiting
 from makoredis.server.sessions.clients import ClientTable
 
@@ -29,8 +29,6 @@ CLIENTS_PER_SECOND = 2000
 """With more clients than this, the pause between two passes over them grows in proportion."""
 WANTED_SECONDS = 300.0
 """A measurement is repeated for this long after the last request for it."""
-WALKED_BYTES_MAX = 1 << 30
-"""A larger process does not ask its allocators: they walk the heap, which takes 20 ms for each gigabyte."""
 
 T = TypeVar("T")
 
@@ -94,12 +92,13 @@ class Census:
         self._eviction = eviction
         self._clients = ClientFigures()
         self._is_exact = False
-        self._uncounted = Reading(lambda: self.measure_used_bytes() - eviction.counted_bytes(), now)
+        self.peak_bytes = sum(eviction.data_bytes())
+        """The highest `used_bytes` that was seen."""
         self._buffers = Reading(self._measure_buffers, now)
         self.script_bytes = Reading(interpreter.memory_bytes, now)
         self.disk_bytes = Reading(node.store.disk_bytes, now)
         self._by_section: dict[str, list[Reading[Any]]] = {
-            "memory": [self.script_bytes, self._uncounted, self._buffers],
+            "memory": [self.script_bytes, self._buffers],
             "mako": [self.disk_bytes],
         }
         node.jobs.start("census", self._steps())
@@ -111,23 +110,14 @@ class Census:
         self._is_exact |= section == "memory"
 
     def used_bytes(self) -> int:
-        """Returns the present count of the data, plus what else the allocator had in use at the last reading."""
-        return self._eviction.counted_bytes() + max(0, self._uncounted.get())
-
-    def measure_used_bytes(self) -> int:
-        """Returns the allocators' figure, or in a large process the sum of the accounts."""
-        memory = self._eviction.memory
-        if anonymous_bytes() <= WALKED_BYTES_MAX:
-            return memory.used()
-        used = STARTUP_BYTES + self._eviction.counted_bytes() + sum(self._buffers.get().values())
-        memory.peak = max(memory.peak, used)
+        """Returns INFO's `used_memory`: the present count of the data, plus the buffers at the last reading."""
+        used = self._eviction.counted_bytes() + sum(self._buffers.get().values())
+        self.peak_bytes = max(self.peak_bytes, used)
         return used
 
     def unaccounted_bytes(self, accounts: dict[str, int]) -> int:
-        """Returns the memory that is in no account. In a large process that includes the heap's free space."""
-        resident = anonymous_bytes()
-        total = resident if resident > WALKED_BYTES_MAX else self.used_bytes() + accounts["interpreter"]
-        return max(0, total - sum(accounts.values()))
+        """Returns the resident memory that is in no account, which includes the heap's free space."""
+        return max(0, anonymous_bytes() - sum(accounts.values()))
 
     def accounts(self) -> dict[str, int]:
         return self._eviction.by_account(self._buffers.get())

@@ -16,7 +16,8 @@ from makoredis.base.latencies import percentile
 from makoredis.search.catalog import is_index_entry
 from makoredis.server.info.cluster import mako, raft, replication
 from makoredis.server.info.shards import Lines
-from makoredis.server.memory.meter import STARTUP_BYTES, resident_bytes
+from makoredis.server.memory.meter import resident_bytes
+from makoredis.server.memory.policy import STARTUP_BYTES
 from makoredis.server.sessions.client import Client
 from makoredis.server.sessions.wait import Wait
 from makoredis.server.state.topology import covered_shards, shows_cluster
@@ -96,7 +97,7 @@ def _clients(server: "Server") -> Lines:
 def _memory(server: "Server") -> Lines:
     accounts, counted = server.census.accounts(), server.eviction.counted_bytes()
     used, resident = server.census.used_bytes(), resident_bytes()
-    peak = server.memory.peak = max(server.memory.peak, used)
+    peak = server.census.peak_bytes
     dataset = used - STARTUP_BYTES
     total = os.sysconf("SC_PAGE_SIZE") * os.sysconf("SC_PHYS_PAGES")
     limit = server.config.maxmemory_bytes

@@ -4,5 +4,5 @@ The keyspace counts the data, `accounts` counts everything else, and `clients` l
 counts, `policy` decides what has to go. `eviction` carries that out: it deletes `victims`, with other nodes' help
 (`pressure`) and within the `disk_budget`, or has `cold_values` drop values, which `prefetch` brings back.
 `expiry` deletes keys past their deadline, and `reclaimer` returns what was freed to the system.
-`meter` reads the allocator for INFO, and decides nothing.
+`meter` reads the resident size.
 """

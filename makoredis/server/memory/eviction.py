@@ -189,7 +189,7 @@ class Eviction:
         """The process's memory, by account. The interpreter's is the program itself, which `used_memory` leaves out."""
         self._count_indexes()
         keys, values = self.data_bytes()
-        interpreter = self.memory.interpreter_bytes + self.memory.static_bytes - STARTUP_BYTES
+        interpreter = self.memory.interpreter_bytes - STARTUP_BYTES
         return {"values": values, "keys": keys, **buffers, "interpreter": interpreter}
 
     # -- before each turn

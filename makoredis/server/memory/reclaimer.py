@@ -189,7 +189,7 @@ class Reclaimer:
     def _limit_free_pages(self) -> None:
         """Above the limit, returns the pages that buffers have left free. Below it they are reused for nothing."""
         memory, limit = self.eviction.memory, self.eviction.limit
-        resident = anonymous_bytes() - memory.interpreter_bytes - memory.static_bytes
+        resident = anonymous_bytes() - memory.interpreter_bytes
         self._trimmed_bytes = min(self._trimmed_bytes, resident)
         is_due = resident > max(limit, self._trimmed_bytes + limit // FREE_PAGES_SHARE)
         if is_due and (self._trim is None or not self._trim.is_alive()):

@@ -65,7 +65,8 @@ class Cache:
         self._for_kept("GET KEY")
         self.world.run(300)
         process = rng.choice(self.world.up())
-        used = int(re.findall(r"used_memory:(\d+)", self._ask(process, "INFO memory")[0])[0]) - STARTUP_BYTES
+        counts = re.findall(r"mem_account_(?:keys|values):(\d+)", self._ask(process, "INFO memory")[0])
+        used = sum(map(int, counts)) - STARTUP_BYTES
         assert used <= SHARE_MAX * ROOM_BYTES, f"a cache outgrows its limit: node {process.id} uses {used} bytes"
         assert used >= SHARE_MIN * ROOM_BYTES * is_full, f"a cache evicts too much: node {process.id} uses {used} bytes"
 

@@ -28,7 +28,7 @@ from makoredis.base import console
 from makoredis.base.uptime import monotonic, uptime_seconds
 from makoredis.cluster.jobs import Slice
 from makoredis.cluster.net.keepalives import Keepalives
-from makoredis.server.memory.meter import MemoryMeter, mapped_bytes, resident_bytes
+from makoredis.server.memory.meter import mapped_bytes, resident_bytes
 from makoredis.storage.disk import DiskThread
 from makoredis.storage.engine import LevelDbEngine
 from makoredis.storage.space import DiskSpace
@@ -169,14 +169,7 @@ _TRIO = _Module(
     ),
 )
 
-# -- memory and disk space
-
-
-class _Memory(MemoryMeter):
-    """The test's process is not the node's."""
-
-    def _allocated(self) -> int:
-        return 0
+# -- disk space
 
 
 class _Space(DiskSpace):
@@ -206,7 +199,6 @@ _SUBSTITUTES = [
     (DiskThread, lambda store, durability: SimulatedDisk(System.current, store, durability)),
     (Keepalives, lambda timeout_seconds, now, log: SimulatedKeepalives(System.current, timeout_seconds)),
     (DiskSpace, _Space),
-    (MemoryMeter, _Memory),
     (resident_bytes, lambda: 0),
     (mapped_bytes, lambda: 0),
     (console.log, lambda level, text: System.current.log(level, text)),

@@ -14,7 +14,7 @@ from makoredis.data.access import Access
 from makoredis.data.effects import decode_effects
 from makoredis.data.keyspace import Keyspace
 from makoredis.search.catalog import definitions
-from makoredis.server.memory.meter import MemoryMeter
+from tests.allocator import allocated_bytes
 from tests.recount import check_counts
 
 COMMANDS = load()
@@ -99,11 +99,10 @@ SHAPES = {
 
 def allocated_by(work):
     gc.collect()
-    meter = MemoryMeter()
-    before = meter.used()
+    before = allocated_bytes()
     work()
     gc.collect()
-    return meter.used() - before
+    return allocated_bytes() - before
 
 
 def fill(space, shape, count):

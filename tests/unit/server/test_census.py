@@ -1,4 +1,4 @@
-"""INFO does no work per client, and walks no heap; a job does both."""
+"""INFO does no work per client; a job does it."""
 
 import re
 
@@ -27,28 +27,22 @@ def test_info_visits_no_client_when_there_are_many(server, monkeypatch):
     assert field(server, "mem_clients_normal") == field(server, "mem_account_clients") >= 4096 * len(clients)
 
 
-def test_used_memory_follows_the_data_without_a_walk_of_the_heap(server, monkeypatch):
-    client, walks, used = Client(server), [], server.memory.used
-    monkeypatch.setattr(census, "PAUSE_SECONDS_MIN", 1000.0)
-    monkeypatch.setattr(census, "anonymous_bytes", int)
-    before = field(server, "used_memory")
-    monkeypatch.setattr(server.memory, "used", lambda: walks.append(1) or used())
-    client.say("SETRANGE key 5000000 x")
-    assert field(server, "used_memory") > before + 5_000_000 and not walks
-    assert field(server, "used_memory", "memory") > before + 4_000_000 and walks
-
-
-def test_a_large_process_never_walks_its_heap(server, monkeypatch):
+def test_used_memory_follows_the_data_between_readings(server, monkeypatch):
     client = Client(server)
+    monkeypatch.setattr(census, "PAUSE_SECONDS_MIN", 1000.0)
+    before = field(server, "used_memory")
+    client.say("SETRANGE key 5000000 x")
+    assert field(server, "used_memory") > before + 5_000_000
+
+
+def test_the_accounts_add_up(server, monkeypatch):
     resident = census.anonymous_bytes() + (2 << 30)  # what earlier tests have left counts as the interpreter's
     monkeypatch.setattr(census, "anonymous_bytes", lambda: resident)
-    monkeypatch.setattr(server.memory, "used", None)
-    before = field(server, "used_memory", "memory")
-    client.say("SETRANGE key 5000000 x")
-    assert field(server, "used_memory", "memory") > before + 4_000_000
-    sizes = re.findall(rb"mem_(?:account_\w+|unaccounted):(\d+)", client.say("INFO memory"))
-    assert field(server, "mem_unaccounted", "memory") > 1 << 30 and sum(map(int, sizes)) == resident
-    assert "total.allocated" in str(client.say("MEMORY STATS"))
+    info = Client(server).say("INFO memory")
+    sizes = {name: int(size) for name, size in re.findall(rb"mem_(account_\w+|unaccounted):(\d+)", info)}
+    assert sum(sizes.values()) == resident
+    used = resident - sizes[b"account_interpreter"] - sizes[b"unaccounted"]
+    assert b"used_memory:%d\r" % used in info
 
 
 def test_a_reading_is_repeated_only_while_it_is_wanted():
