@@ -4,11 +4,8 @@ An index has an entry for each of them, and a query's word asks for several: `ru
 that stem have, and `run`, which has no entry but itself.
 """
 
-from collections.abc import Callable, Iterable
-from contextlib import suppress
-from functools import cache, lru_cache
-from importlib import import_module
-from types import ModuleType
+from collections.abc import Iterable
+from functools import lru_cache
 from typing import Final
 
 from makoredis.base.errors import ClientError
@@ -21,6 +18,8 @@ SIGNS: Final = ("+", "<", "~")
 
 _STEMMED_MIN: Final = 4
 """Words of fewer bytes are their own stems in a text."""
+_STEMMED_MAX: Final = 256
+"""Words of more characters are their own stems everywhere. The stemmer's time grows with the square of the length."""
 _SOUND_MIN: Final = 3
 """Words of fewer bytes have no sound there."""
 _SOUND_LETTERS_MAX: Final = 4
@@ -29,43 +28,20 @@ Synonyms = dict[str, list[str]]
 """By word, the entries of its groups."""
 
 
-@cache
-def _library() -> ModuleType | None:
-    """PyStemmer, or else the same algorithms in Python, which install anywhere. Version 3 of both has other stems."""
-    with suppress(ImportError):
-        compiled = import_module("Stemmer")
-        if compiled.version().startswith("2."):
-            return compiled
-    with suppress(ImportError):
-        return import_module("snowballstemmer")
-    return None
-
-
-def python_stemmer(language: str) -> Callable[[str], str] | None:
-    """snowballstemmer's own; its `stemmer()` would prefer any version of PyStemmer. None: it lacks the language."""
-    kind = getattr(import_module("snowballstemmer"), f"{language.title()}Stemmer", None)
-    return None if kind is None else lambda word: str(kind().stemWord(word))  # one each: a process may have many nodes
-
-
-@lru_cache(64)
-def _stemmer(language: str) -> Callable[[str], str] | None:
-    library = _library()
-    if library is None:
-        return None
-    if library.__name__ != "Stemmer":
-        return python_stemmer(language)
-    return library.Stemmer(language, 0).stemWord if language in library.algorithms() else None
-
-
 @lru_cache(1 << 16)
 def stem_of(word: str, language: str) -> str:
     """A word's stem; the word if there is none."""
-    stemmer = _stemmer(language)
+    import snowballstemmer  # few servers need it
+
+    # Its `stemmer()` would prefer PyStemmer of any version, and version 3 has other stems.
+    stemmer = getattr(snowballstemmer, f"{language.title()}Stemmer", None)
     try:
         word.encode()
     except UnicodeEncodeError:
         return word  # not UTF-8
-    return word if stemmer is None else stemmer(word)
+    if stemmer is None or len(word) > _STEMMED_MAX:
+        return word
+    return str(stemmer().stemWord(word))  # An instance is not safe for threads.
 
 
 @lru_cache(1 << 16)
@@ -110,8 +86,6 @@ def entries_of_term(term: Term, definition: Definition) -> list[str]:
     if expander == "PHONETIC" or (expander == "DEFAULT" and _has_sound(term, attributes)):
         entries.append("<" + sound_of(term.text))
     if expander in ("DEFAULT", "SBSTEM"):
-        if _library() is None:
-            raise ClientError("ERR this node has no stemmer; install snowballstemmer<3, or search with VERBATIM")
         stem = stem_of(term.text, term.modifiers.language or definition.language.decode())
         entries += ["+" + stem] if stem == term.text else ["+" + stem, stem]
     return entries

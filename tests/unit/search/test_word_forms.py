@@ -1,8 +1,6 @@
-"""Stems and sounds are the same on every platform, whichever libraries it has."""
+"""Stems and sounds are the same on every platform."""
 
 import re
-import subprocess
-import sys
 from random import Random
 
 import pytest
@@ -32,30 +30,19 @@ def test_sounds_are_those_of_the_c_library():
     assert [word for word in WORDS + made_up if primary_code(word, 4) != reference(word)[0][:4]] == []
 
 
-def test_the_stems_of_both_libraries_agree():
-    compiled = pytest.importorskip("Stemmer")
-    for language in compiled.algorithms():
-        words = [*(WORDS if language == "english" else WORDS[::20]), "häuser", "книгами", "γλώσσες", "الكتاب", "été"]
-        stem = entries.python_stemmer(language)
-        assert list(map(stem, words)) == compiled.Stemmer(language).stemWords(words), language
-
-
 @pytest.mark.parametrize(
-    ("missing", "answer"), [(["Stemmer"], "[1, b'd']"), (["Stemmer", "snowballstemmer"], "install snowballstemmer")]
+    ("word", "language", "stem"),
+    [
+        ("running", "english", "run"),
+        ("häuser", "german", "haus"),
+        ("книгами", "russian", "книг"),
+        ("书籍", "chinese", "书籍"),
+    ],
 )
-def test_a_server_without_a_stemmer(missing, answer):
-    source = f"""
-import sys; sys.modules.update(dict.fromkeys({missing}))
-import makoredis, redis
-with makoredis.open() as db:
-    client = db.redis(protocol=2)
-    client.execute_command("FT.CREATE", "i", "SCHEMA", "t", "TEXT")
-    client.hset("d", "t", "running")
-    assert client.execute_command("FT.SEARCH", "i", "running", "VERBATIM", "NOCONTENT") == [1, b"d"]
-    try:
-        print(client.execute_command("FT.SEARCH", "i", "runs", "NOCONTENT"))
-    except redis.ResponseError as error:
-        print(error)
-"""
-    done = subprocess.run([sys.executable, "-c", source], cwd=ROOT, capture_output=True, text=True, timeout=120)
-    assert answer in done.stdout, done.stderr
+def test_stems(word, language, stem):
+    assert entries.stem_of(word, language) == stem
+
+
+def test_a_very_long_word_is_its_own_stem():
+    word = "ay" * 100_000 + "ing"
+    assert entries.stem_of(word, "english") == word
