@@ -4,6 +4,6 @@ Reading order: `layout` (what is on the disk) → `engine` (LevelDB behind an in
 rows to write) → `disk` (the thread that writes them) → `directory`, `synced`, `store` (opening what is there, and
 refusing what is damaged) → `space`, `file_sizes` (a full disk), `bad_sectors`, `tables` and `salvage*` (a damaged one).
 `without_ranges` spares a running node the scans that it does not need, and `searches` runs the long ones in a thread.
-`buffer_flush` and `replaced_tables` shorten the pauses of writes while LevelDB syncs and deletes its files.
+`replaced_tables` shortens the pause of writes while LevelDB deletes the tables that a view has kept.
 `compaction_guard` keeps a full disk from crashing LevelDB. Workers reserve space in a `shared_account`.
 """

@@ -40,7 +40,7 @@ from makoredis.base.uptime import monotonic
 from makoredis.storage.bad_sectors import BAD_PAGES
 from makoredis.storage.compaction_guard import CompactionGuard
 from makoredis.storage.errors import Damaged, DirectoryRefused, DiskFull, FilesDeleted
-from makoredis.storage.leveldb import binding, close_without_gil
+from makoredis.storage.leveldb import binding
 from makoredis.storage.pins import Pins
 from makoredis.storage.replaced_tables import release_tables
 from makoredis.storage.searches import Searcher
@@ -480,7 +480,7 @@ class LevelDbEngine:
                     if self._pins.count > 0 or monotonic() > ends:
                         return False
                     self._calls.wait(0.001)  # the end of a `get` has no signal
-            close_without_gil(self._db)  # it abandons a compaction, for which a flush would wait
+            self._close_db()  # it abandons a compaction, for which a flush would wait
             self._open(create=False)
         except StorageError:
             self._is_closing = True
@@ -765,12 +765,14 @@ class LevelDbEngine:
             self._is_closing = True
             while self._call_count:
                 self._calls.wait()
+        self._close_db()
+        self._pins.close()
+
+    def _close_db(self) -> None:
         if BAD_PAGES and not self._db.closed:
             # A compaction needs the GIL at a bad sector. `close` would wait for it with the GIL; this waits without.
             self._db.compact_range(start=_LAST_KEY, stop=_LAST_KEY)
         self._db.close()
-        self._pins.close()
-        self._wal.close()
 
 
 _TABLE_NUMBER = re.compile(rb"^ (\d+):\d+\[", re.MULTILINE)

@@ -15,7 +15,6 @@ from importlib.util import find_spec, module_from_spec
 from itertools import count
 from pathlib import Path
 from types import ModuleType
-from typing import Any
 
 from makoredis.base.errors import StorageError
 
@@ -23,9 +22,6 @@ _INSTALLED = import_module("plyvel._plyvel" if find_spec("plyvel") else "plyvel_
 _DEFAULT_ENV = "_ZN7leveldb3Env7DefaultEv"
 """`leveldb::Env::Default()`, which owns those variables."""
 _MFD_CLOEXEC = 1
-_HANDLE_OFFSET = object.__basicsize__ + ctypes.sizeof(ctypes.c_void_p)
-"""The binding's `DB` has its `leveldb::DB*` here, behind Cython's table of methods."""
-_Destructor = ctypes.CFUNCTYPE(None, ctypes.c_void_p)
 
 _used: list[ModuleType] = []
 """By this process and its ancestors. They stay referenced, so that no inherited database is ever destroyed."""
@@ -45,21 +41,6 @@ def binding() -> ModuleType:
             raise StorageError(f"LevelDB cannot be loaded again after fork() ({error}); {advice}") from error
         _used.append(_own[0])
     return _own[0]
-
-
-def close_without_gil(db: Any) -> None:
-    """Closes a database that has no iterators and no calls in progress, while other threads run.
-
-    LevelDB's destructor waits for the sync that a compaction is in, and the binding would hold the GIL meanwhile.
-    """
-    field, was_open = ctypes.c_void_p.from_address(id(db) + _HANDLE_OFFSET), not db.closed
-    handle, field.value = field.value, None
-    if handle and was_open and db.closed:
-        methods = ctypes.cast(handle, ctypes.POINTER(ctypes.POINTER(ctypes.c_void_p)))[0]
-        _Destructor(methods[1])(handle)  # the deleting destructor, by the Itanium C++ ABI
-    else:
-        field.value = handle  # a binding with another layout closes it by itself
-    db.close()
 
 
 def _private_copy() -> ModuleType:

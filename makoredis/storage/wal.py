@@ -9,7 +9,6 @@ import os
 from pathlib import Path
 
 from makoredis.base.files import sync_directory
-from makoredis.storage.buffer_flush import BufferFlush
 from makoredis.storage.errors import FilesDeleted, failure
 
 _HEADER_BYTES = 7
@@ -55,13 +54,7 @@ class WriteAheadLog:
         self._tail_bytes = 0
         self._seen = self._filled = ""
         """The newest file at the last listing, and a file that must have records for as long as it is the newest."""
-        self._flush: BufferFlush | None = None
         self._watched: AppendedFile | None = None
-
-    def close(self) -> None:
-        """Releases the files of a flush that is under way."""
-        if self._flush is not None:
-            self._flush.stop()
 
     def files(self) -> list[Path]:
         """Oldest first: one for each write buffer that is not a table yet."""
@@ -136,8 +129,6 @@ class WriteAheadLog:
                 sync_directory(self._directory)
                 self._durable_name = files[-1].name
                 self._watch(files[-1])
-                if len(files) > 1:
-                    self._flush = BufferFlush(files[-2], files[-1])
         except OSError as error:
             raise self._failure(error) from error
         newest = self._seen = str(files[-1])

@@ -23,7 +23,6 @@ from makoredis.storage import engine as engine_module
 from makoredis.storage.disk import DiskThread, Durability
 from makoredis.storage.engine import LevelDbEngine
 from makoredis.storage.errors import DiskFull
-from makoredis.storage.leveldb import binding, close_without_gil
 from makoredis.storage.store import open_store
 
 def opened(buffer_bytes):
@@ -53,23 +52,6 @@ while writes_after < 3:
 disk.close()
 store.close()
 print(longest)
-"""
-
-CLOSING = """
-db, ticks = binding().DB(sys.argv[1], create_if_missing=True, write_buffer_size=64 << 10), []
-
-def tick():
-    while True:
-        ticks.append(time.sleep(0.002))
-
-threading.Thread(target=tick, daemon=True).start()
-db.put(b"first", bytes(100_000))
-db.put(b"second", b"")
-while not any(each.stat().st_size for each in Path(sys.argv[1]).glob("*.ldb")):  # its sync follows
-    time.sleep(0.001)
-before = len(ticks)
-close_without_gil(db)
-print(len(ticks) - before)
 """
 
 WRITES = """
@@ -148,11 +130,6 @@ def test_writes_wait_for_a_few_syncs_and_not_for_the_compaction(tmp_path):
         store.close()
     with slow_syncs(1000 * SYNC_SECONDS) as prefix:
         assert run(UNDER_LOAD, tmp_path, prefix) < 14 * SYNC_SECONDS
-
-
-def test_other_threads_run_while_closing_waits_for_a_sync(tmp_path):
-    with slow_syncs(400) as prefix:
-        assert run(CLOSING, tmp_path, prefix) > 5
 
 
 @pytest.mark.long
