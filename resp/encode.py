@@ -17,7 +17,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Sequence
 from functools import partial
-from itertools import accumulate, chain
+from itertools import chain
 from typing import Any, Final, TypeAlias
 
 from resp.numbers import format_double, format_human_double
@@ -77,44 +77,6 @@ def encode(reply: object, protocol: int) -> bytes:
 def encoder_table(protocol: int) -> EncoderTable:
     """For callers that encode many replies: the function for each type of reply (KeyError: it is none)."""
     return _RESP2_ENCODERS if protocol == 2 else _RESP3_ENCODERS
-
-
-def encode_all(replies: Sequence[Any], protocol: int) -> list[bytes]:
-    """Encodes several replies, each by itself."""
-    kind = _common_type(replies)
-    if kind is bytes and max(map(len, replies)) < 1024:
-        headers = _BULK_HEADERS
-        return [headers[len(reply)] + reply + b"\r\n" for reply in replies]
-    if kind is Simple and replies.count(replies[0]) == len(replies):
-        return [replies[0].encoded] * len(replies)
-    if kind is int:
-        return [_integer(reply) for reply in replies]
-    encoders = encoder_table(protocol)
-    return [_bulk(reply) if type(reply) is bytes else encoders[type(reply)](reply) for reply in replies]
-
-
-def encode_runs(replies: Sequence[Any], counts: Sequence[int], protocol: int) -> list[bytes]:
-    """Encodes several replies, as many at a time in one piece as `counts` says."""
-    same = replies[0]
-    if all(reply is same for reply in replies):
-        data = encode(same, protocol)
-        return [data] * len(counts) if len(counts) == len(replies) else [data * count for count in counts]
-    if len(counts) == len(replies):
-        return encode_all(replies, protocol)
-    ends = list(accumulate(counts))
-    if _common_type(replies) is bytes:
-        lengths = set(map(len, replies))
-        if len(lengths) == 1 and (length := lengths.pop()) < len(_BULK_HEADERS):
-            separator = _BULK_HEADERS_INNER[length]
-            first = _BULK_HEADERS[length]
-            return [first + separator.join(replies[end - count : end]) + b"\r\n" for count, end in zip(counts, ends)]
-    pieces = encode_all(replies, protocol)
-    return [b"".join(pieces[end - count : end]) for count, end in zip(counts, ends)]
-
-
-def _common_type(replies: Sequence[Any]) -> type | None:
-    kind = type(replies[0]) if replies else None
-    return kind if all(type(reply) is kind for reply in replies) else None
 
 
 def encode_command(arguments: Sequence[bytes]) -> bytes:

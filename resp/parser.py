@@ -51,11 +51,6 @@ UNAUTHENTICATED_QUERY_BUFFER_BYTES_MAX: Final = 1024 * 1024
 ARGUMENT_OVERHEAD_BYTES: Final = 48
 """What an argument costs beside its bytes: the object's header and its place in the list."""
 
-_SAMPLE_BYTES: Final = 1024
-_SAMPLE_LINES_MIN: Final = 16
-"""A chunk whose start has fewer lines holds long values. Searching those for CRLF costs 3 ns a byte, more than the
-strict parser takes for a request."""
-
 _STAR: Final = 42
 _DOLLAR: Final = 36
 _ZERO: Final = 48
@@ -68,7 +63,6 @@ _PLAIN_NUMBER_MAX: Final = 100_000
 
 COUNTS: Final = {b"*%d" % count: count for count in range(1, 1024)}
 _PLAIN_LENGTHS: Final = {b"$%d" % length: length for length in range(16384)}
-LENGTHS: Final = tuple(b"$%d" % length for length in range(1024))
 
 
 @dataclass(slots=True)
@@ -88,11 +82,6 @@ class ProtocolError(Exception):
     def __init__(self, text: bytes) -> None:
         super().__init__(text)
         self.text = text
-
-
-def holds_long_values(data: bytes) -> bool:
-    """Whether it is not worth splitting, judged by its start."""
-    return len(data) > _SAMPLE_BYTES and data.count(b"\r", 0, _SAMPLE_BYTES) < _SAMPLE_LINES_MIN
 
 
 def split_requests(data: bytes, requests: list[Request]) -> int:
