@@ -17,7 +17,7 @@ from tests.crash.power import Recorder, write_tree
 pytestmark = pytest.mark.skipif(shutil.which("cc") is None, reason="there is no C compiler")
 
 PRELUDE = """
-import ctypes, select, sys, threading, time
+import ctypes, select, sys, time
 from pathlib import Path
 from makoredis.storage import engine as engine_module
 from makoredis.storage.disk import DiskThread, Durability

@@ -218,7 +218,9 @@ def test_a_snapshot_beside_the_old_keys_refuses_and_evicts_nothing(tmp_path, pol
         for _ in range(300):
             client.set("churn", "after the copy")
         assert client.dbsize() == 4001
-        assert late.info("memory")["used_memory_peak"] > 4 * LIMIT
+        status = dict(line.split(":", 1) for line in Path(f"/proc/{late.pid}/status").read_text().splitlines())
+        peak_kb = int(status["VmHWM"].split()[0]) - int(status["RssFile"].split()[0])
+        assert (peak_kb << 10) - late.info("memory")["interpreter_memory"] > 4 * LIMIT
 
 
 def test_a_scan_leaves_the_hot_keys_in_memory(new_server):
