@@ -29,7 +29,7 @@ from makoredis.base.console import Console, log
 from makoredis.base.errors import StorageError
 from makoredis.base.files import copy_owner, replace_file, sync_directory
 from makoredis.base.ids import NodeId
-from makoredis.base.levels import FIRST_LEVEL, LEVEL_MAX, REPAIR
+from makoredis.base.levels import FIRST_LEVEL, LEVEL_MAX
 from makoredis.base.record import record
 from makoredis.storage.bad_sectors import read_with_zeros
 from makoredis.storage.errors import Damaged, DirectoryRefused, failure, read_failure
@@ -59,7 +59,7 @@ _OF_OTHERS = re.compile(rf"{re.escape(MEMBER_FILE)}(\.new)?|{WORKER_PREFIX}\d+(\
 """What belongs to the node but not to its store. Initialising leaves it, and a repair moves it."""
 _REPLACING, MEMBER_STANDING = 1, 3
 """Values of the cluster layer's `Standing`."""
-ADMISSION_FIELDS = {"directory_id", "cluster_id", "standing", "admitted", "forgotten_index", "lost"}
+ADMISSION_FIELDS = {"directory_id", "cluster_id", "standing", "admitted", "forgotten_index", "lost", "level"}
 PROCESSES_MAX = 16
 """So many of the latest are known."""
 
@@ -355,7 +355,7 @@ def read_intent(path: Path) -> Intent:
 def repairable_identity(path: Path) -> Identity | None:
     """Returns a directory's identity if that proves to the planner whose it is."""
     with suppress(StorageError):
-        if (found := read_identity(path)) is not None and found.standing == MEMBER_STANDING and found.level >= REPAIR:
+        if (found := read_identity(path)) is not None and found.standing == MEMBER_STANDING:
             return found
     return None
 

@@ -45,7 +45,7 @@ from makoredis.base import console
 from makoredis.base.addresses import Address, address_text, is_loopback, locate_all, read_address
 from makoredis.base.config import PEER_PORT_OFFSET, ConfigError, FileConfig, NodeConfig
 from makoredis.base.errors import Fatal, StorageError
-from makoredis.base.levels import LEVEL_MAX
+from makoredis.base.levels import LEVEL_MAX, LEVEL_MIN
 from makoredis.base.uptime import monotonic
 from makoredis.cluster.membership.joining import Offer, Request, Roster, proof
 from makoredis.cluster.net.messages import PROTOCOL_VERSION
@@ -55,6 +55,7 @@ from makoredis.server.config.config import Config
 from makoredis.storage.directory import DataDirectory, read_identity, worker_directories
 from makoredis.storage.errors import Damaged
 from makoredis.storage.layout import FORMAT_VERSION
+from makoredis.version import VERSION
 
 UNREACHABLE_SECONDS = 5.0
 """For a single address to answer at all: its node may have been started at the same moment."""
@@ -105,6 +106,23 @@ def _ask(wire: Wire, kind: type[T], *words: bytes) -> T:
         return msgspec.json.decode(reply if isinstance(reply, bytes) else b"", type=kind)
     except ValueError:
         raise Refused("ERR its reply is not that of a makoredis of this version") from None
+
+
+def _check_level(wire: Wire, address: Address) -> None:
+    """Raises: Fatal for a cluster whose nodes this one would refuse as peers, Refused."""
+    try:
+        status = ask_facts(wire, b"MAKO", b"STATUS", b"LOCAL")
+    except Refused as error:
+        if not str(error).startswith("NOPERM"):
+            raise
+        return  # the handshake of the peers checks it too
+    is_old = any(node["id"] == status["answered_by"] and node["version"] != VERSION for node in status["nodes"])
+    if is_old and status["feature_level"] < LEVEL_MIN:
+        raise Fatal(
+            f"--join: the cluster of {address_text(*address)} is at feature level {status['feature_level']}, and "
+            f"makoredis {VERSION} needs level {LEVEL_MIN}; join with the cluster's release, or first stop all its "
+            f"nodes and start them with {VERSION}"
+        )
 
 
 class Joiner:
@@ -220,6 +238,7 @@ class Joiner:
             offer = _ask(wire, Offer, b"OFFER", *_signed(config, request))
             roster = ask_roster(wire)
             member = self._member(offer, roster, wire.local_host(), address[0])
+            _check_level(wire, address)
             self._check_peer_port(member)
             if self._sets_aside:
                 status = partial(ask_facts, wire, b"MAKO", b"STATUS")

@@ -21,6 +21,8 @@ from makoredis.admin.ping import ADDRESS_FILE
 from makoredis.admin.start import collector, first_start
 from makoredis.admin.start.decision import settings_to_open
 from makoredis.admin.start.loading import Loading
+from makoredis.admin.start.old_level import raise_old_level
+from makoredis.admin.start.peer_calls import READ_BYTES, STDIN
 from makoredis.admin.start.process import begin_log, go_on_alone, pid_file, stay_on, tell_others, tell_systemd, to_null
 from makoredis.admin.start.stopping import Stopping
 from makoredis.admin.web.recorder import Recorder
@@ -51,9 +53,6 @@ from makoredis.version import VERSION
 
 if TYPE_CHECKING:
     from makoredis.admin.web.listener import Web
-
-STDIN = 0
-READ_BYTES = 4096
 
 
 @record
@@ -139,12 +138,16 @@ def _listen_for_peers(server: Server, progress: Callable[[str], None]) -> None:
 
 
 def start(
-    config: Config, settings: NodeSettings, before_clients: Callable[[Server], None] | None = None
+    config: Config,
+    settings: NodeSettings,
+    before_clients: Callable[[Server], None] | None = None,
+    *,
+    stops_with_stdin: bool = False,
 ) -> tuple[Server, Recorder, "Web | None"]:
     """Listens, then loads the data while `Loading` answers. It changes no setting of the process, and after an error
     it holds no port and no directory, because the library calls it too.
 
-    Raises: ConfigError, Fatal.
+    Raises: ConfigError, Fatal, Stopped.
     """
     directory, loading = Path(config.directory), Loading(config)
     settings = settings_to_open(directory, settings)
@@ -165,6 +168,7 @@ def start(
         with loading:
             if settings.members:  # a node that joins gets its data from the cluster
                 first_start.load_redis_files(config, settings, loading.report, start)
+            raise_old_level(config, settings, loading.report, stops_with_stdin=stops_with_stdin)
             server = Server(config, load, Recorder)
             _listen_for_peers(server, loading.report)
             if before_clients is not None:
@@ -184,7 +188,7 @@ def _write_buffer_bytes(config: Config) -> int:
 
 
 def _start(
-    config: Config, settings: NodeSettings, before_clients: Callable[[Server], None] | None
+    config: Config, settings: NodeSettings, before_clients: Callable[[Server], None] | None, *, stops_with_stdin: bool
 ) -> tuple[Server, Recorder, "Web | None"]:
     """`start`, for a node that has the process to itself."""
 
@@ -199,7 +203,7 @@ def _start(
     if address_file := os.environ.get(ADDRESS_FILE):
         tell_others(address_file, "")  # a restarted container is not healthy before it has loaded its data
     collector.tame()
-    server, recorder, web = start(config, settings, loaded)
+    server, recorder, web = start(config, settings, loaded, stops_with_stdin=stops_with_stdin)
     collections = collector.Collector()
     server.reclaimer.collect_garbage, server.reclaimer.collect_young = collections.collect, collections.tick
     if address_file:
@@ -231,7 +235,7 @@ def serve(
         use_one_arena()
     if supervision is not None:
         config.places = replace(config.places, workers=supervision.workers)
-    server, recorder, web = _start(config, settings, before_clients)
+    server, recorder, web = _start(config, settings, before_clients, stops_with_stdin=stops_with_stdin)
     addresses = ", ".join(_addresses(config, server))
     recovered = _recovered(server.node, monotonic() - started)
     durability = server.node.effective_durability().value

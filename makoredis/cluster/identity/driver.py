@@ -15,11 +15,12 @@ from typing import Any, get_args
 from makoredis.base import console
 from makoredis.base.errors import ClientError, Fatal, Retryable, StorageError
 from makoredis.base.ids import Index, NodeId
+from makoredis.base.levels import LEVEL_MIN
 from makoredis.base.record import changed
 from makoredis.cluster.directory.hosting import Hosting
 from makoredis.cluster.directory.shard_set import METADATA
 from makoredis.cluster.identity import registry
-from makoredis.cluster.identity.levels import Levels
+from makoredis.cluster.identity.levels import Levels, old_peer_refusal
 from makoredis.cluster.identity.screening import Screening
 from makoredis.cluster.membership.driver import Membership
 from makoredis.cluster.membership.joining import Search
@@ -59,6 +60,15 @@ def new_id(rng: Random) -> str:
     return f"{rng.getrandbits(128):032x}"
 
 
+def check_not_lost(node: NodeId, refusal: Refusal) -> None:
+    """Raises: Fatal for a lost node. Several that return together could serve their old data as a majority."""
+    if refusal.is_lost:
+        raise Fatal(
+            f"node {node} reports that the cluster has declared this node lost; move its directory away to let it "
+            "rejoin as a new replica, start it, and add it with `makoctl add`"
+        )
+
+
 class NodeIdentity:
     """One node's standing in its cluster."""
 
@@ -77,6 +87,8 @@ class NodeIdentity:
         self._busy_until = 0.0
         self._quorum_since: float | None = None
         self._has_met_data = False
+        self._old_peer = ""
+        """Why the last caller of an earlier release was refused."""
         self._reported = ""
         if not store.identity.directory_id:
             has_run = any(group.core.state.term for group in self._shards.groups.values())
@@ -143,6 +155,8 @@ class NodeIdentity:
         """Why this node does not vote, or takes no writes; empty if it does."""
         if self.refusal is not None or self.is_admitted:
             return (self.refusal or "").partition(" ")[2]
+        if self._old_peer and self.levels.active < LEVEL_MIN:
+            return f"this node is empty and does not vote: {self._old_peer}"
         if self._is_displaced() and self._settings.is_witness:
             return "this witness has lost its data directory and does not vote; remove it, and add another node"
         if self.standing is Standing.REPLACING:
@@ -235,16 +249,16 @@ class NodeIdentity:
         return refusal
 
     def _refusal_of(self, hello: Hello) -> Refusal | None:
+        if self.levels.active < LEVEL_MIN and (refusal := old_peer_refusal(hello, self._settings.id)) is not None:
+            self._has_met_data |= hello.credentials.standing is Standing.MEMBER
+            self._old_peer = refusal.reason
+            return refusal
         known = notes_of(self._latest()).directories.get(hello.node)
         return self._screening.refusal(hello, self._credentials(), known, self.lost()) or self.levels.refusal(hello)
 
     def refused(self, node: NodeId, refusal: Refusal) -> None:
-        """Raises: Fatal for a lost node. Several that return together could serve their old data as a majority."""
-        if refusal.is_lost:
-            raise Fatal(
-                f"node {node} reports that the cluster has declared this node lost; move its directory away to let it "
-                "rejoin as a new replica, start it, and add it with `makoctl add`"
-            )
+        """Raises: Fatal for a lost node."""
+        check_not_lost(node, refusal)
         if refusal.reason and self._may_follow_stranger():
             self._has_met_data = True
             with suppress(StorageError):
@@ -342,7 +356,8 @@ class NodeIdentity:
         if is_first or self._hosting.discard_first_replicas():
             was_replacing = self.standing is Standing.REPLACING
             forgotten_index = 0 if is_first else record.admitted[1]
-            self._save(standing=int(Standing.MEMBER), admitted=record.admitted, forgotten_index=forgotten_index)
+            member, level = int(Standing.MEMBER), max(self.levels.active, LEVEL_MIN)
+            self._save(standing=member, admitted=record.admitted, forgotten_index=forgotten_index, level=level)
             if was_replacing:
                 console.log("info", "the cluster has admitted this node's new data directory")
 

@@ -4,6 +4,7 @@
 * A node records a level in its directory before it uses it, so an older program refuses that directory.
 * A node announces a level on each connection before it uses it, and the receiver adopts it before it reads on. So
   nothing of a level reaches a program or a directory without that level, however far the metadata replica lags.
+* A member has `LEVEL_MIN` at least. Until a node has that level, it refuses the nodes of a cluster that is below it.
 """
 
 from collections.abc import Mapping
@@ -12,7 +13,7 @@ from contextlib import suppress
 from makoredis.base import console
 from makoredis.base.errors import ClientError, Fatal, Retryable, StorageError
 from makoredis.base.ids import NodeId
-from makoredis.base.levels import refusal_text
+from makoredis.base.levels import LEVEL_MIN, refusal_text
 from makoredis.base.record import changed, record
 from makoredis.cluster.membership.driver import Membership
 from makoredis.cluster.membership.members import notes_of, placement_of, with_notes
@@ -20,7 +21,7 @@ from makoredis.cluster.net.messages import Hello, Refusal, Standing
 from makoredis.cluster.net.outbox import Outbox
 from makoredis.consensus.types import Configuration
 from makoredis.storage.store import Store
-from makoredis.version import VERSION
+from makoredis.version import PREVIOUS_VERSION, VERSION
 
 
 @record
@@ -45,6 +46,10 @@ class Levels:
         """The highest level that this node supports."""
         self._outbox = outbox
         self._is_alone_at_start = membership.metadata.core.state.configuration.members() == {self._node}
+        if store.identity.standing == Standing.MEMBER and self.active < LEVEL_MIN:
+            if not self._is_alone_at_start:
+                raise Fatal(f"{store.directory.path}: is below feature level {LEVEL_MIN}; start it with `makoredis`")
+            store.raise_level(LEVEL_MIN)
         self.tick()
 
     @property
@@ -90,7 +95,7 @@ class Levels:
                 f"the cluster is at feature level {level}, and makoredis {VERSION} supports only up to "
                 f"{self.highest}; start this node with the version that the other nodes run"
             )
-        if level > self.active:
+        if level > self.active and level >= LEVEL_MIN:
             try:
                 self._store.raise_level(level)
             except StorageError:  # the disk is full
@@ -139,6 +144,19 @@ class Levels:
     def _of_members(self, configuration: Configuration) -> dict[NodeId, Program]:
         members = {self._node, *configuration.members()}
         return {node: each for node, each in self.programs().items() if node in members}
+
+
+def old_peer_refusal(hello: Hello, node: NodeId) -> Refusal | None:
+    """Returns why a node that is below `LEVEL_MIN` does not work with a caller, if it does not."""
+    shown = hello.credentials
+    is_unfinalized = hello.level_max == LEVEL_MIN > shown.level and shown.standing is Standing.MEMBER
+    if hello.level_max >= LEVEL_MIN and not is_unfinalized:
+        return None
+    return Refusal(
+        f"node {hello.node} runs makoredis {hello.software} at feature level {shown.level}, and node {node} runs "
+        f"{VERSION}, which needs level {LEVEL_MIN}; stop all nodes and start them with {VERSION}, or run "
+        f"{PREVIOUS_VERSION} on all nodes and `makoctl finalize` first"
+    )
 
 
 def _obstacle(node: NodeId, programs: Mapping[NodeId, Program], level: int) -> str:

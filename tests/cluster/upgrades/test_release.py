@@ -1,4 +1,4 @@
-"""The two promises to users of a release: its data opens whole, and its interfaces keep working.
+"""The two promises to users of a release: its data opens whole, and its interfaces keep working in the next one.
 
 Each release itself writes the data and shows its interfaces, so nothing here is a recording that could be updated.
 """
@@ -14,7 +14,7 @@ from typing import Any
 
 import pytest
 
-from makoredis.base.levels import LEVEL_MAX
+from makoredis.base.levels import LEVEL_MAX, LEVEL_MIN
 from makoredis.storage.layout import FORMAT_VERSION
 from tests.cluster.every_type import READS, differences, read_all, write_round
 from tests.cluster.processes import ROOT, WAIT_SECONDS, Cluster, Node, wait_for
@@ -22,6 +22,7 @@ from tests.cluster.release import (
     EIGHTH_RELEASE,
     FIFTH_RELEASE,
     FOURTH_RELEASE,
+    LAST_RELEASE,
     NINTH_RELEASE,
     RELEASE,
     SECOND_RELEASE,
@@ -49,10 +50,10 @@ DEPLOYMENTS = {
     "level6-three-shards": (SEVENTH_RELEASE, 3, 3),
     "level7-three-shards": (EIGHTH_RELEASE, 3, 3),
     "level8-three-shards": (NINTH_RELEASE, 3, 3),
+    "level9-three-shards": (LAST_RELEASE, 3, 3),
 }
 """The commit, nodes and shards."""
-RELEASES = {name.partition("-")[0]: commit for name, (commit, _, _) in DEPLOYMENTS.items()}
-BETWEEN = ("level3", "level4", "level5", "level6", "level7")
+BETWEEN = ("level3", "level4", "level5", "level6", "level7", "level8")
 """Only the release check runs these levels. CI has the first release of each format, and the last release."""
 ROUNDS = 4
 HISTORY_FIELDS = ("cmdstat_", "errorstat_", "latency_percentiles_")
@@ -104,9 +105,9 @@ def cases(names: Iterable[str]) -> list[Any]:
     return [pytest.param(name, marks=[pytest.mark.release] * name.startswith(BETWEEN)) for name in names]
 
 
-@pytest.fixture(scope="module", params=cases(RELEASES))
-def release(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> Path:
-    return sources_of(RELEASES[request.param], tmp_path_factory)
+@pytest.fixture(scope="module")
+def release(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    return sources_of(LAST_RELEASE, tmp_path_factory)
 
 
 @pytest.fixture(scope="module", params=cases(DEPLOYMENTS))
@@ -129,7 +130,7 @@ def released(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFa
             assert leader.client().swapdb(3, 9)
         assert leader.client().swapdb(9, 4)
         write_round(leader, ROUNDS - 2)
-        interfaces = interfaces_of(cluster, release)
+        interfaces = interfaces_of(cluster, release) if commit == LAST_RELEASE else set()
         for behind in cluster.followers(leader)[:1]:
             behind.kill()
         write_round(leader, ROUNDS - 1)
@@ -224,14 +225,14 @@ def test_directories_open_whole_and_interfaces_remain(released: Released) -> Non
         assert_every_node_has(cluster.start(), expected)
 
         # The release refuses what the present code has used.
+        assert makoctl(ROOT, cluster[1], "status")["feature_level"] == (LEVEL_MIN if cluster.nodes[1:] else LEVEL_MAX)
         refusal = f"format version {FORMAT_VERSION}, this makoredis reads"
         if released.commit not in (RELEASE, SECOND_RELEASE):  # the format is the same
             makoctl(ROOT, cluster[1], "finalize")
             refusal = f"feature level {LEVEL_MAX}"
             write_round(cluster.leader(), ROUNDS + 2)
             expected = read_all(cluster.leader())
-            for node in cluster.nodes:  # its rows become blocks
-                assert node.client().save()
+            assert all(node.client().save() for node in cluster.nodes)
             for node in cluster.nodes:
                 node.kill()
             assert_every_node_has(cluster.start(), expected)

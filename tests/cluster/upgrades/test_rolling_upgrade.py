@@ -1,4 +1,4 @@
-"""A cluster is upgraded from earlier versions while it serves, as docs/operations.md describes it."""
+"""A cluster is upgraded from the previous release while it serves, as docs/cluster-changes.md describes it."""
 
 import json
 import time
@@ -14,24 +14,12 @@ import redis
 
 import makoredis
 from makoredis.admin.ctl import makoctl
-from makoredis.base.levels import FIRST_LEVEL, LEVEL_MAX
-from makoredis.version import VERSION
+from makoredis.base.levels import LEVEL_MAX, LEVEL_MIN
+from makoredis.version import PREVIOUS_VERSION, VERSION
 from tests.cluster.every_type import differences, read_all, write_round
 from tests.cluster.operations.test_operator import with_http
 from tests.cluster.processes import WAIT_SECONDS, Node, wait_for
-from tests.cluster.release import (
-    EIGHTH_RELEASE,
-    FIFTH_RELEASE,
-    FOURTH_RELEASE,
-    NINTH_RELEASE,
-    ROLLING_FROM,
-    SEVENTH_RELEASE,
-    SIXTH_RELEASE,
-    THIRD_RELEASE,
-    UpgradableCluster,
-    extract_release,
-    run_python,
-)
+from tests.cluster.release import LAST_RELEASE, UpgradableCluster
 from tests.cluster.shards_chaos import SETTINGS, SHORT_LOGS, check_end, check_history, has_done_enough
 from tests.cluster.shards_workload import (
     Workload,
@@ -49,16 +37,6 @@ from tests.cluster.tpcc_load import TpccLoad
 from tests.cluster.upgrades.test_release import fetch, sources_of
 
 STEPS = (append, transfer, use_register, exchange, look_at_sum, look_at_ring)
-NEW_COMMANDS = [
-    ["MAKO ARCHIVE FORGET nowhere"],
-    ["MULTI", "MAKO ONCE token 60", "SET novelty 1", "EXEC"],
-    ["MULTI", "MAKO ATOMIC", "SET novelty 1", "EXEC"],
-    ["MULTI", "SET novelty 1", "EXEC NX missing"],
-    ["MAKO VERIFY 0 novelty"],
-    ["ARINSERT new-array x"],
-    ["XADD new-stream IDMPAUTO producer * field value"],
-]
-"""For each feature of a later level, the requests of one connection."""
 PAUSE_SECONDS = 0.02
 """Between two transactions of a client, so that a starting node gets CPU time."""
 
@@ -141,31 +119,17 @@ class Operator:
         self.cluster.wait_spread()
 
 
-def errors_of(node: Node, requests: list[str]) -> list[str]:
-    errors = []
-    with node.client(single_connection_client=True) as client:
-        for request in requests:
-            try:
-                client.execute_command(*request.split())
-            except redis.ResponseError as error:
-                errors.append(str(error))
-    return errors
-
-
 def file_names(cluster: UpgradableCluster) -> set[str]:
     return {each.name for node in cluster.nodes for each in node.data.iterdir() if each.suffix != ".new"}
 
 
 def check_pending(operator: Operator) -> None:
     status, node = operator.status(), operator.cluster[2]
-    assert (status["feature_level"], status["is_finalize_pending"]) == (FIRST_LEVEL, 1)
+    assert (status["feature_level"], status["is_finalize_pending"]) == (LEVEL_MIN, 1)
     assert "warning: the upgrade is not finalized: run `makoctl finalize`" in operator.makoctl("status")
     metrics = fetch(node, "/metrics")
-    assert "makoredis_finalize_pending 1" in metrics and f"makoredis_feature_level {FIRST_LEVEL}" in metrics
+    assert "makoredis_finalize_pending 1" in metrics and f"makoredis_feature_level {LEVEL_MIN}" in metrics
     assert "makoctl finalize" in json.loads(fetch(node, "/console/state"))["upgrade_reminder"]
-    for requests in NEW_COMMANDS:
-        assert any("run `makoctl finalize`" in error for error in errors_of(node, requests)), requests
-    assert not node.client().exists("novelty", "token")
 
 
 def check_finalized(operator: Operator) -> None:
@@ -173,8 +137,6 @@ def check_finalized(operator: Operator) -> None:
     assert {node["feature_level"] for node in status["nodes"]} == {LEVEL_MAX}
     assert not status["is_finalize_pending"] and not status["warnings"]
     assert "makoredis_finalize_pending 0" in fetch(operator.cluster[2], "/metrics")
-    for node in operator.cluster.nodes:
-        assert not [error for requests in NEW_COMMANDS for error in errors_of(node, requests)]
 
 
 def check_refused(node: Node, old: Path) -> None:
@@ -189,8 +151,7 @@ def check_refused(node: Node, old: Path) -> None:
 def test_a_cluster_is_upgraded_under_load_with_a_way_back(
     tmp_path: Path, tmp_path_factory: pytest.TempPathFactory, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    old = extract_release(tmp_path_factory.getbasetemp() / "rolling-from", ROLLING_FROM)
-    old_version = run_python(old, "-c", "from makoredis.version import VERSION; print(VERSION)").strip()
+    old = sources_of(LAST_RELEASE, tmp_path_factory)
     cluster = with_http(UpgradableCluster(tmp_path, **SETTINGS | SHORT_LOGS))
     with cluster.use(old).start().wait_spread():
         write_round(cluster[1], 0)
@@ -198,16 +159,16 @@ def test_a_cluster_is_upgraded_under_load_with_a_way_back(
         close_ring(cluster)
         with Bystanders(cluster) as work:
             operator = Operator(work, capsys)
-            assert operator.status()["feature_level"] == FIRST_LEVEL < LEVEL_MAX
+            assert operator.status()["feature_level"] == LEVEL_MIN < LEVEL_MAX
             old_names = file_names(cluster)
 
             operator.restart(1, None)
             operator.restart(2, None)
-            assert [node["version"] for node in operator.status()["nodes"]] == [VERSION, VERSION, old_version]
-            assert f"node 3 runs {old_version}" in operator.makoctl("finalize", status=1)
+            assert [node["version"] for node in operator.status()["nodes"]] == [VERSION, VERSION, PREVIOUS_VERSION]
+            assert f"node 3 runs {PREVIOUS_VERSION}" in operator.makoctl("finalize", status=1)
             write_round(cluster[1], 1)  # every type of value, through both programs
             write_round(cluster[3], 2)
-            for node in (cluster[1], cluster[3]):  # the library does without the features that it would use
+            for node in (cluster[1], cluster[3]):
                 with makoredis.connect(f"redis://{node.host}:{node.port}") as database:
                     database.put(b"library", node.name.encode())
 
@@ -219,7 +180,7 @@ def test_a_cluster_is_upgraded_under_load_with_a_way_back(
             operator.restart(3, None)
             check_pending(operator)
             assert file_names(cluster) <= old_names
-            assert f"from {FIRST_LEVEL} to {LEVEL_MAX}" in operator.makoctl("finalize")
+            assert f"from {LEVEL_MIN} to {LEVEL_MAX}" in operator.makoctl("finalize")
             assert f"feature level {LEVEL_MAX} is active" in operator.makoctl("finalize")
             check_finalized(operator)
 
@@ -244,26 +205,10 @@ def home_last_requests(cluster: UpgradableCluster) -> int:
     return sum(node.client().info("everything")["home_last_requests"] for node in cluster.nodes)
 
 
-@pytest.mark.parametrize(
-    ("commit", "level"),
-    [
-        pytest.param(THIRD_RELEASE, 2, id="0.2.0"),
-        pytest.param(FOURTH_RELEASE, 3, id="0.3.0", marks=pytest.mark.release),
-        pytest.param(FIFTH_RELEASE, 4, id="0.4.0", marks=pytest.mark.release),
-        pytest.param(SIXTH_RELEASE, 5, id="0.5.0", marks=pytest.mark.release),
-        pytest.param(SEVENTH_RELEASE, 6, id="0.6.0", marks=pytest.mark.release),
-        pytest.param(EIGHTH_RELEASE, 7, id="0.7.0", marks=pytest.mark.release),
-        pytest.param(NINTH_RELEASE, 8, id="0.8.0"),
-    ],
-)
-def test_the_commit_protocol_of_a_release_is_upgraded_under_cross_shard_load(
-    commit: str,
-    level: int,
-    tmp_path: Path,
-    tmp_path_factory: pytest.TempPathFactory,
-    capsys: pytest.CaptureFixture[str],
+def test_the_commit_protocol_is_upgraded_under_cross_shard_load(
+    tmp_path: Path, tmp_path_factory: pytest.TempPathFactory, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    old = sources_of(commit, tmp_path_factory)
+    old = sources_of(LAST_RELEASE, tmp_path_factory)
     with UpgradableCluster(tmp_path, **SETTINGS).use(old).start().wait_spread() as cluster:
         open_accounts(cluster)
         close_ring(cluster)
@@ -272,8 +217,7 @@ def test_the_commit_protocol_of_a_release_is_upgraded_under_cross_shard_load(
             operator = Operator(work, capsys)
             for id in (1, 2, 3):
                 operator.restart(id, None)
-                assert "makoctl finalize" in errors_of(cluster[1], ["ARINSERT new-array x"])[0]
-            assert f"from {level} to {LEVEL_MAX}" in operator.makoctl("finalize")
+            assert f"from {LEVEL_MIN} to {LEVEL_MAX}" in operator.makoctl("finalize")
             work.wait_for_more()
             wait_for(lambda: has_done_enough(work), "there is something to be checked")
             wait_for(lambda: home_last_requests(cluster) > 5, "scripts have run at their homes")
