@@ -11,10 +11,12 @@ FIRST_LEVEL: Final = 1
 """A directory has this level until it records another one."""
 BLOCKS: Final = 6
 """A directory below this level has no blocks of small keys."""
-AGREED_ORDER: Final = 3
 
 LEVEL_MIN: Final = 9
 """The previous release's level. A running node uses all that it has, so no lower level needs a name."""
+
+AUTHORITY: Final = 10
+"""A request carries the version of the users and definitions that its node has, and leaders log a floor for it."""
 
 LEVEL_MAX: Final = 10
 """CONTRIBUTING.md says how to add a level."""

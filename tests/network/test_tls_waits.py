@@ -41,4 +41,4 @@ def test_a_client_that_sends_its_hello_byte_by_byte_is_closed(new_server, author
         for _ in range(100):
             client.sendall(b"\x01")
             time.sleep(0.13)
-    assert "no handshake within 2 seconds" in server.read_output()
+    assert "no handshake within 2 seconds" in server.output()
