@@ -153,7 +153,7 @@ def _run_node(words: list[str], options: argparse.Namespace, file: FileConfig) -
             with recorded(directory) if is_new_repair else nullcontext():
                 config, settings, first = _PREPARATIONS[outcome](start)
         if describes_cluster(file, node):
-            settings = replace(settings, first_labels=in_file)
+            settings = replace(settings, first_labels=in_file, founds_with_majority=options.found_with_majority)
         # With more members the file has all addresses, and no node can found a cluster alone.
         seeds = read_seeds(options.join or ()) if len(settings.members) < 2 else None
         before_clients = partial(_before_clients, seeds, first)
@@ -265,6 +265,8 @@ def _check_recovery(options: argparse.Namespace) -> None:
     """Raises: ConfigError."""
     if options.alone and (options.join or options.repair):
         raise ConfigError("--alone continues without the other nodes; leave out --join and --repair")
+    if options.found_with_majority and (options.node is None or options.join or options.repair or options.alone):
+        raise ConfigError("--found-with-majority needs --node NAME, and excludes --join, --repair and --alone")
     if options.repair and options.node is None and not options.join:
         raise ConfigError("--repair needs --node NAME and a configuration file with several nodes, or --join HOST:PORT")
 
@@ -348,6 +350,11 @@ def _parser() -> argparse.ArgumentParser:
     )
     parser.add_argument(
         "--alone", action="store_true", help="continue with only this node's data after a majority is permanently lost"
+    )
+    parser.add_argument(
+        "--found-with-majority",
+        action="store_true",
+        help="found a new cluster although some nodes of the file are absent; for the first start only",
     )
     parser.add_argument("--stop-with-stdin", action="store_true", help="shut down when standard input closes")
     parser.add_argument("--check-config", action="store_true", help="validate and print the configuration, then exit")

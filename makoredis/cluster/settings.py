@@ -55,6 +55,8 @@ class NodeSettings:
     """The voters that a new cluster begins with; () on a node that will be added. They count at the first start only:
     from then on the membership is what the disk says."""
     witnesses: tuple[NodeId, ...] = ()
+    founds_with_majority: bool = False
+    """Whether an operator has said that the absent first members have no data."""
     addresses: dict[NodeId, tuple[str, int]] = field(default_factory=dict)
     """Where each node is dialled by its peers."""
     clients: dict[NodeId, tuple[str, int]] = field(default_factory=dict)

@@ -1,11 +1,12 @@
 """Takes a node from an empty directory to a member, and as metadata leader records the others (docs/adr/0110).
 
-    EMPTY ── a majority of the first members is empty, and the rest is silent ───▶ FOUNDING ──┐
+    EMPTY ── all first members are empty ────────────────────────────────────────▶ FOUNDING ──┐
       ├───── the cluster knows this node by another directory ──▶ REPLACING ─────────────────┤
       └──────────────────────────────────────────────────────────────────────────────────────┴─ recorded ──▶ MEMBER
 
 An EMPTY or REPLACING node takes part in no group, and a FOUNDING one only in the metadata group. A standing is on the
 disk before the node acts on it. A sole first member, and a directory that an earlier release has used, begin as MEMBER.
+An empty majority proves nothing, because a missing member may have the data. It founds only at an operator's request.
 """
 
 from contextlib import suppress
@@ -43,7 +44,7 @@ from makoredis.consensus.types import Configuration
 from makoredis.storage.store import Store
 
 FOUNDING_SECONDS = 1.5
-"""An empty majority waits so long for the other first members, any of which may have data."""
+"""With `--found-with-majority`, an empty majority waits so long for the other first members."""
 QUIET_SECONDS = BACKOFF_SECONDS_MAX + 1.0
 """It also waits until nothing has answered or called for a missing member for this long, which is more than the pause
 between two calls. Whatever is there may be that member, also if it refuses or hangs up."""
@@ -83,7 +84,7 @@ class NodeIdentity:
         self._outbox = outbox
         self.book = membership.book
         self.refusal: str | None = None
-        """The error for every write, once a cluster has claimed this node's address for a member."""
+        """The error for every use of data, once a cluster has claimed this node's address for a member."""
         self._busy_until = 0.0
         self._quorum_since: float | None = None
         self._has_met_data = False
@@ -147,12 +148,12 @@ class NodeIdentity:
         if is_meant and is_other and has_been_alone and self._latest().members() == {settings.id} and not self.refusal:
             self.refusal = (
                 f"MISCONF node {search.sender} of a running cluster has a member at this address, whose data this node "
-                "lacks, so writes are refused; restart this node with --repair --join HOST:PORT (with a file: --repair)"
+                "lacks, so it serves none; restart this node with --repair --join HOST:PORT (with a file: --repair)"
             )
             console.log("warning", self.problem())
 
     def problem(self) -> str:
-        """Why this node does not vote, or takes no writes; empty if it does."""
+        """Why this node does not vote, or serves no data; empty if it does."""
         if self.refusal is not None or self.is_admitted:
             return (self.refusal or "").partition(" ")[2]
         if self._old_peer and self.levels.active < LEVEL_MIN:
@@ -171,7 +172,11 @@ class NodeIdentity:
                 f"this node is empty and founds no cluster, because node {awaited[0]} may have data: something runs at "
                 "its address, but no connection lasts; compare the two nodes' logs, clocks, masterauth and TLS settings"
             )
-        return "this node is empty and waits for the other first members"
+        absent = ", ".join(map(str, self._absent())) or "none"
+        return (
+            f"this node is empty and waits for all first members (absent: {absent}); if it should have data, check its "
+            "volume; to found a new cluster without them, restart the empty nodes with --found-with-majority"
+        )
 
     def is_busy(self) -> bool:
         """Whether the next step should not wait for the node's next look at its members."""
@@ -193,8 +198,7 @@ class NodeIdentity:
 
     def missing(self) -> list[NodeId]:
         """The members that have not called. A node that is not admitted misses none."""
-        present = {self._settings.id, *(hello.node for hello in self.callers())}
-        return sorted(self._latest().members().difference(present)) if self.is_admitted else []
+        return self._absent() if self.is_admitted else []
 
     def empty_nodes(self) -> list[NodeId]:
         """Those of this node and its callers that take part in no group."""
@@ -371,12 +375,16 @@ class NodeIdentity:
             return False
         if self._quorum_since is None:
             self._quorum_since = now
-        return first.members() <= empty or (now - self._quorum_since >= FOUNDING_SECONDS and not self._awaited())
+        has_waited = now - self._quorum_since >= FOUNDING_SECONDS and not self._awaited()
+        return first.members() <= empty or (self._settings.founds_with_majority and has_waited)
+
+    def _absent(self) -> list[NodeId]:
+        """Returns the members that are not accepted as callers."""
+        return sorted(self._latest().members().difference({self._settings.id, *(each.node for each in self.callers())}))
 
     def _awaited(self) -> list[NodeId]:
-        """Returns the first members that are not accepted as callers, and at whose address something runs."""
-        transport, present = self._transport, {self._settings.id, *(hello.node for hello in self.callers())}
-        missing = sorted(self._latest().members().difference(present))
+        """Returns the absent members at whose address something runs."""
+        transport, missing = self._transport, self._absent()
         return [node for node in missing if transport and transport.now() < transport.last_sign(node) + QUIET_SECONDS]
 
     def _campaign_first(self) -> None:

@@ -29,6 +29,12 @@ from makoredis.server.turn.clock import TurnClock
 OUT_OF_MEMORY: Final = ClientError("OOM command not allowed when used memory > 'maxmemory'.")
 NO_REPLICAS: Final = ClientError("NOREPLICAS Not enough good replicas to write.")
 
+_WITHOUT_DATA: Final = (
+    *("INFO", "ROLE", "TIME", "COMMAND", "CONFIG|", "ACL|", "SLOWLOG|", "LATENCY|", "SHUTDOWN", "DISCARD"),
+    *("MAKO|STATUS", "MAKO|HEALTH", "MAKO|JOIN", "MAKO|HELP"),
+)
+"""Prefixes of the commands that a node answers while it lacks its cluster's data."""
+
 
 class Conditions:
     """Those of one node."""
@@ -99,6 +105,10 @@ class Conditions:
         return self.node.full_disk.takes_deletions() and not self.is_paused() and not self.config.data.is_standby
 
     def standby_refusal(self, session: Session, route: Route) -> ClientError | None:
+        """Why this node runs no such command: it lacks the data of the member in whose place it is, or is a standby."""
+        lack = self.node.identity.refusal
+        if lack is not None and route.row.group != "connection" and not route.name.startswith(_WITHOUT_DATA):
+            return ClientError(lack)
         return self.standby.refusal(session, route) if self.config.data.is_standby else None
 
     def redirects(self, session: Client) -> bool:
@@ -110,8 +120,6 @@ class Conditions:
         refusal = refusal_for(self.node.full_disk.refusal, [route.row]) if route.is_write else None
         if refusal is not None and self._leads_all() and "disk" not in self._lacking:
             return ClientError(refusal)
-        if route.is_write and self.node.identity.refusal is not None:
-            return ClientError(self.node.identity.refusal)
         if route.is_write and self.lacks_replicas():
             return NO_REPLICAS
         if "denyoom" in route.row.flags and self.lacks_memory(route.row, argv):

@@ -60,8 +60,10 @@ def test_a_standalone_node_that_has_lost_its_disk_learns_of_its_cluster(tmp_path
         second.start("--join", first.address).ready(), third.start().ready()
         assert wait_for(lambda: second.client().mget(KEYS), "the survivors serve") == [*KEYS.values()]
         wait_for(lambda: "has a member at this address" in first.output(), "it is told")
-        with pytest.raises(redis.ResponseError, match="--repair --join"):
-            first.client().set("k", "v")
+        for request in ("SET k v", "GET key0", "DBSIZE", "SCAN 0", "FT._LIST", "SUBSCRIBE news", "MULTI", "SYNC"):
+            with pytest.raises(redis.ResponseError, match="--repair --join"):
+                first.client().execute_command(*request.split())
+        assert first.client().ping() and first.status()["nodes"]
         with pytest.raises(redis.ResponseError, match="--repair --join"):
             first.client().eval("return redis.call('SET', KEYS[1], 'v')", 1, "k")
         first.kill()

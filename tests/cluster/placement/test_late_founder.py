@@ -12,8 +12,8 @@ from tests.cluster.processes import Cluster, wait_for
 def test_the_logs_name_the_cause_and_a_remedy_that_works(tmp_path):
     with Cluster(tmp_path, disk_ballast_bytes=0) as cluster:
         survivor, lost, late = cluster.nodes
-        survivor.start()
-        lost.start()
+        survivor.start("--found-with-majority")
+        lost.start("--found-with-majority")
         wait_for(lambda: survivor.client().set("k", "v"), "two nodes serve")
         lost.kill()
         late.start()

@@ -47,7 +47,8 @@ def test_a_cluster_whose_nodes_speak_tls(authority: Authority, tmp_path: Path) -
 def test_who_does_not_know_the_secret_or_the_authority(authority: Authority, tmp_path: Path) -> None:
     parameters = {**authority.parameters(), "tls-cluster": "yes", "masterauth": "sesame"}
     cluster = Cluster(tmp_path / "cluster", parameters=parameters)
-    with cluster.start(cluster[1], cluster[2]):
+    with cluster.start():
+        cluster[3].kill()
         log = cluster[1].log_path
 
         start_with(cluster[3], masterauth="open")
@@ -88,7 +89,8 @@ def test_nodes_get_a_secret_and_begin_to_speak_tls_while_the_cluster_runs(author
 
 def test_a_secret_of_any_bytes(tmp_path: Path) -> None:
     cluster = Cluster(tmp_path, parameters={"masterauth": "sesame"})
-    with cluster.start(cluster[1], cluster[2]):
+    with cluster.start():
+        cluster[3].kill()
         for id in (1, 2):
             with cluster[id].client() as client:
                 client.config_set("masterauth", b"\xff\xfe")

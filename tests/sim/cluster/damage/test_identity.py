@@ -122,8 +122,8 @@ def test_nor_while_that_member_takes_their_predecessors_for_alive(monkeypatch: p
     assert [each.node.identity.standing for each in world.up()[1:]] == [Standing.REPLACING] * 2
 
 
-def test_an_empty_majority_that_is_cut_off_founds_another_cluster_and_the_two_never_mix() -> None:
-    world = World()
+def test_a_cluster_that_an_empty_majority_founds_on_request_never_mixes_with_the_old_one() -> None:
+    world = World(founds_with_majority=True)
     write_keys(world, 1)
     for process in world.up():
         process.crash()
@@ -142,7 +142,7 @@ def test_an_empty_majority_that_is_cut_off_founds_another_cluster_and_the_two_ne
 
 def test_a_first_member_that_starts_late_keeps_its_place() -> None:
     world = World.__new__(World)
-    Network.__init__(world, 1, 3, shards=2)
+    Network.__init__(world, 1, 3, shards=2, founds_with_majority=True)
     world.node(1).start(), world.node(2).start()
     world.until(world.is_led)
     write_keys(world, 1)
