@@ -48,8 +48,8 @@ class MemoryAccounts:
     def release_arguments(self) -> None:
         """Between turns only the name of a client's last command is needed."""
         for session in self._clients.by_id.values():
-            if len(session.last_command) > 2 and session.wait.reason is None:
-                session.note_command(session.last_command[:2])
+            if session.wait.reason is None:
+                session.forget_arguments()
 
     def buffers(self, client_bytes: int) -> Buffers:
         """Takes what the sessions hold, which the census counts."""

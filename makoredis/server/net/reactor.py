@@ -129,6 +129,8 @@ class Reactor:
         self.sessions: dict[int, Session] = {}
         """By file descriptor, all whose sockets are open."""
         self.flush_queue: list[Connection] = []
+        self._deferred: set[Session] = set()
+        """The backlogs of these sessions continue in the next turn."""
         self._watched_sessions: list[Session] = []
         """These sessions have sent something since the last `check_clients`, or their connections are not settled."""
         self._active_since = 0.0
@@ -339,7 +341,6 @@ class Reactor:
             return
         self.stats.input_bytes += len(data)
         if connection.phase is not OPEN:
-            connection.set_input(Input.DISCARDED)
             return
         parser, backlog = connection.parser, connection.backlog
         if session.wait.reason is not None or backlog or not parser.at_boundary or connection.unsent.size > 0:
@@ -370,7 +371,7 @@ class Reactor:
         connection = session.connection
         backlog = connection.backlog
         if connection.pending_bytes() > _output_bytes_max(session):
-            self._hold_up(session)
+            connection.hold_up()
             return False
         # Each portion may be a transaction that waits for the disks of its shards.
         count = max(REQUESTS_PER_LOOK, min(COMMANDS_MAX, REPLY_BYTES_MAX // (session.remote_bytes + 1)))
@@ -379,8 +380,8 @@ class Reactor:
         if len(backlog) == 0:
             if connection.parser.broken:
                 self._end_with(session, connection.parser.error)
-            elif backlog and not connection.is_deferred:
-                connection.set_deferred(True)
+            elif backlog and session not in self._deferred:
+                self._deferred.add(session)
                 self.clients.defer(partial(self._resume_deferred, session))
             return False
         if self.long_requests.has(session):
@@ -393,12 +394,12 @@ class Reactor:
         backlog, held_bytes = session.connection.backlog, session.connection.parser.held_bytes
         count = len(backlog)
         if overdue := backlog.parse(self._turn_number):
-            session.set_overdue(session.overdue + overdue)
+            session.add_overdue(overdue)
         if held_bytes > AHEAD_BYTES and len(backlog) > count:
             self.long_requests.expect(session)
 
     def _resume_deferred(self, session: Session) -> None:
-        session.connection.set_deferred(False)
+        self._deferred.remove(session)
         self.clients.resume(session)
 
     def _apply_back_pressure(self, session: Session) -> None:
@@ -408,7 +409,7 @@ class Reactor:
         if is_ahead and session.authenticated and session.is_stalled() and not connection.is_full:
             self.clients.close(session, "query buffer limit")
         else:
-            connection.set_input(Input.PAUSED if is_ahead else Input.READ)
+            connection.pace_input(is_ahead=is_ahead)
             self.update_events(connection)
 
     def _input_bytes_max(self, session: Session) -> int:
@@ -457,11 +458,6 @@ class Reactor:
             connection.lose()
             self.epoll.unregister(connection.fd)
             self.clients.resume(session)
-
-    def _hold_up(self, session: Session) -> None:
-        """Its requests wait until enough of its replies have been sent."""
-        session.connection.set_full(True)
-        session.connection.want_flush()
 
     def _broken(self, session: Session) -> None:
         """A command failed in a way that it should not: says so, and ends the session."""
@@ -538,14 +534,13 @@ class Reactor:
             return
         self.update_events(connection)
         self.check_output_limit(session)
-        if connection.is_full and connection.phase is OPEN:
-            self._go_on(session)
+        if connection.is_full and connection.phase is OPEN and connection.go_on(_output_bytes_max(session)):
+            self.clients.resume(session)
 
     def _drain(self, session: Session) -> bool:
         """Takes the next steps of a close (`ClientTable.close`). Returns whether the socket is closed."""
         connection = session.connection
-        if connection.input is Input.PAUSED:
-            connection.set_input(Input.DISCARDED)
+        connection.discard_paused_input()
         if session.wait.reason is not None:
             return False
         if session.closing_reason is not None:
@@ -562,7 +557,7 @@ class Reactor:
             self.clients.close_unread(session, "output buffer limit")
 
     def _watch_session(self, session: Session) -> None:
-        session.connection.set_watched(True)
+        session.connection.watch()
         self._watched_sessions.append(session)
 
     def _close_idle(self, timeout: float) -> None:
@@ -583,9 +578,8 @@ class Reactor:
         sessions, self._watched_sessions = self._watched_sessions, []
         for session in sessions:
             connection, reason = session.connection, session.wait.reason
-            session.note_command(session.last_command[:2])  # its name: values are long
-            if connection.phase is Phase.CLOSED or (connection.is_settled() and reason is not Wait.REPLY):
-                connection.set_watched(False)
+            session.forget_arguments()
+            if not connection.stays_watched(awaits_reply=reason is Wait.REPLY):
                 continue
             self._watched_sessions.append(session)
             is_paused, quiet_seconds = connection.input is Input.PAUSED, self.clock.steady - connection.last_active
@@ -600,19 +594,12 @@ class Reactor:
             elif connection.unsent.size > 0:
                 connection.want_flush()  # a slow reader has made room long before its socket counts as writable
             elif connection.input is Input.DISCARDED and quiet_seconds > STALL_SECONDS:
-                connection.set_input(Input.READ)
-                connection.want_flush()
+                connection.end_discarding()
 
     def _drop_if_abandoned(self, session: Session) -> None:
         """A closed client's commands wait for the metadata leader, and it may have sent them again (`in_flight`)."""
         if self.clock.steady - session.connection.last_active > PATIENCE_SECONDS:
             self._end_with(session, timeout_error(may_have_effect=False))
-
-    def _go_on(self, session: Session) -> None:
-        """Ends `_hold_up` if there is room again."""
-        if session.connection.unsent.size <= _output_bytes_max(session) // 2:
-            session.connection.set_full(False)
-            self.clients.resume(session)
 
     def update_events(self, connection: Connection, events: int = -1) -> None:
         """Tells the inner epoll what a connection waits for (`Connection.update_events`)."""

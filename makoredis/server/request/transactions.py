@@ -48,12 +48,7 @@ _DROPS_INDEX: Final = frozenset(("FT.DROPINDEX", "FT.DROP", "FT._DROPINDEXIFX"))
 
 def _behind(client: Client, route: Route, argv: list[bytes]) -> Client:
     """What a client will be like behind one of `_CHANGES_SESSION`: a copy with its user, database and protocol."""
-    copy = Client(client.id, client.address, client.laddress)
-    copy.act_for(client.caller, client.login)
-    copy.select(client.database)
-    copy.set_protocol(client.protocol)
-    copy.set_name(client.name)
-    copy.note_command(client.last_command)
+    copy = client.copy()
     try:
         route.handler(copy, *argv[route.skip :])
     except ClientError as error:

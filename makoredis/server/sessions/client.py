@@ -123,6 +123,14 @@ class Client:
         """Returns the client that gets its invalidations; -1: it does not track, 0: itself."""
         return -1 if self.tracking is None else self.tracking.redirect
 
+    def copy(self) -> "Client":
+        """Returns a client without a connection that has the same login, name, database and protocol."""
+        other = Client(self.id, self.address, self.laddress)
+        other.database, other.protocol = self.database, self.protocol
+        other.name, other.last_command = self.name, self.last_command
+        other.act_for(self.caller, self.login)
+        return other
+
     # -- changes
 
     def reset(self) -> None:
@@ -188,8 +196,15 @@ class Client:
     def note_command(self, argv: list[bytes]) -> None:
         self.last_command = argv
 
+    def forget_arguments(self) -> None:
+        """Keeps only the name of the last command, because values may be long."""
+        if len(self.last_command) > 2:
+            self.last_command = self.last_command[:2]
+
     def see(self, ts: int) -> None:
-        self.seen_ts = ts
+        """Notes that it was answered as of a timestamp. `seen_ts` never falls."""
+        if ts > self.seen_ts:
+            self.seen_ts = ts
 
     def subscribe(self, kind: int, name: bytes) -> None:
         if self.subscriptions is NO_SUBSCRIPTIONS:

@@ -77,10 +77,8 @@ class ClientTable:
         self.waits.leave(session)
         if session.late_pushes is not None:
             session.release_pushes()
-        after_reply = session.after_reply
-        if after_reply is not None:
-            session.follow_reply(None)
-            after_reply()
+        if session.after_reply is not None:
+            session.run_after_reply()
         if connection.peer is not SENDING or connection.phase is not OPEN or connection.backlog:
             self.resume(session)
 

@@ -75,23 +75,25 @@ class Connection:
         self.is_flush_due = False
         self.is_full = False
         """Whether so many replies wait for the client that its requests have to wait too."""
-        self.is_deferred = False
-        """Whether its backlog continues in the next turn."""
         self.is_watched = False
         """Whether the next `Reactor.check_clients` looks at it."""
 
-    def is_settled(self) -> bool:
-        """Returns whether nothing is under way on it, so that only its client or a reply can change anything."""
-        return self.phase is OPEN and self.events == READABLE and self.peer is SENDING and not self.backlog
+    def watch(self) -> None:
+        self.is_watched = True
 
-    def set_watched(self, is_watched: bool) -> None:
-        self.is_watched = is_watched
+    def stays_watched(self, *, awaits_reply: bool) -> bool:
+        """Ends the watch on a connection that is closed or at rest. Returns whether the next check is due."""
+        is_settled = self.phase is OPEN and self.events == READABLE and self.peer is SENDING and not self.backlog
+        self.is_watched = self.phase is not Phase.CLOSED and (awaits_reply or not is_settled)
+        return self.is_watched
 
     def receive(self, size: int, now: float) -> bytes:
-        """Reads once. Raises: OSError."""
+        """Reads once. What arrives behind the last command counts as discarded. Raises: OSError."""
         data = receive(self.sock, self._bare_fd, size)
         if self.phase is OPEN:
             self.last_active = now
+        elif len(data) > 0:
+            self.input = Input.DISCARDED
         return data
 
     def send(self, data: bytes) -> None:
@@ -155,14 +157,30 @@ class Connection:
     def touch(self, now: float) -> None:
         self.last_active = now
 
-    def set_input(self, input: Input) -> None:
-        self.input = input
+    def pace_input(self, *, is_ahead: bool) -> None:
+        """Pauses or resumes the reading of an open connection."""
+        if self.phase is OPEN:
+            self.input = Input.PAUSED if is_ahead else Input.READ
 
-    def set_full(self, is_full: bool) -> None:
-        self.is_full = is_full
+    def discard_paused_input(self) -> None:
+        """Has a draining connection read what was left in its socket."""
+        if self.input is Input.PAUSED:
+            self.input = Input.DISCARDED
 
-    def set_deferred(self, is_deferred: bool) -> None:
-        self.is_deferred = is_deferred
+    def end_discarding(self) -> None:
+        """Lets the close go on, because the client has stopped sending."""
+        self.input = Input.READ
+        self.want_flush()
+
+    def hold_up(self) -> None:
+        """Has its requests wait until enough of its replies have been sent."""
+        self.is_full = True
+        self.want_flush()
+
+    def go_on(self, bytes_max: int) -> bool:
+        """Ends `hold_up` if the unsent replies take at most half of their limit. Returns whether requests may run."""
+        self.is_full = self.is_full and self.unsent.size > bytes_max // 2
+        return not self.is_full
 
     def reach_end(self) -> None:
         """Notes that the socket has nothing more to read."""

@@ -90,8 +90,13 @@ class Session(Client):
 
     def note_timeout(self, stalled: Sequence[int]) -> None:
         """A request has waited too long for a leader; so have the commands that were sent behind it."""
-        self.stalled = stalled
-        self.set_overdue(self.connection.backlog.mark_overdue())
+        self.stalled, self.overdue = stalled, self.connection.backlog.mark_overdue()
+        self._changed()
+
+    def add_overdue(self, count: int) -> None:
+        """Counts commands that were sent before a timeout, and parsed behind it."""
+        self.overdue += count
+        self._changed()
 
     def set_overdue(self, count: int) -> None:
         self.overdue = count
@@ -124,8 +129,14 @@ class Session(Client):
         if on_reply is not None:
             on_reply(data)
 
-    def follow_reply(self, after_reply: Callable[[], None] | None) -> None:
+    def follow_reply(self, after_reply: Callable[[], None]) -> None:
         self.after_reply = after_reply
+
+    def run_after_reply(self) -> None:
+        """Calls `after_reply`, once."""
+        after_reply, self.after_reply = self.after_reply, None
+        if after_reply is not None:
+            after_reply()
 
     def push(self, data: bytes) -> None:
         """Sends something that belongs to no request (a message, an invalidation), behind the replies so far."""

@@ -15,19 +15,15 @@ class UsedShards:
         self._newer = 0
         self._older = 0
         self._request_count = 0
-        self._shard_count = 0
 
     def note(self, divided: dict[int, list[tuple[int, bytes]]]) -> int:
         """Adds a request's shards, which are the keys of `divided`. Returns how many shards there are in all."""
-        before = self._newer | self._older
         self._request_count += 1
         if self._request_count % REQUESTS_MIN == 0:
             self._older, self._newer = self._newer, 0
         for shard in divided:
             self._newer |= 1 << shard % BITS
-        if self._newer | self._older != before:
-            self._shard_count = (self._newer | self._older).bit_count()
-        return self._shard_count
+        return (self._newer | self._older).bit_count()
 
     def among(self, shards: Sequence[int]) -> list[int]:
         """Those that it has used, and perhaps others whose numbers differ by `BITS`."""

@@ -112,10 +112,10 @@ def test_who_has_shut_down_its_side_gets_more_than_a_socket_takes_at_once(server
 def test_who_has_shut_down_its_side_is_answered_what_had_to_wait(server: Server) -> None:
     """Its requests, until it had read enough of what it was answered before."""
     client, session = connect(server)
-    server.reactor._hold_up(session)
+    session.connection.hold_up()
     session.connection.backlog.receive(b"PING\r\n")
     client.shutdown(socket.SHUT_WR)
-    server.reactor._go_on(session)
+    server.reactor._follow_flush(session)
     while session.id in server.by_id:
         assert server.reactor.turn()
     assert client.recv(100) == b"+PONG\r\n"
