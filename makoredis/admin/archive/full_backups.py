@@ -1,20 +1,16 @@
 """Streams a full backup from a node into the archive, a piece at a time."""
 
-import io
 import time
 from collections.abc import Iterator
-from zlib import crc32
 
 from makoredis.admin.archive.archive import Archive, Stopped
 from makoredis.admin.archive.format import FullBackup, Manifest, Position, piece_name
 from makoredis.admin.archive.nodes import describe
 from makoredis.admin.common.wire import Address, Failed, Refused, Wire
 from makoredis.admin.ctl.backup_tool import begin_backup
-from makoredis.admin.loader.backup_file import FRAME_BYTES_MAX, NotABackup, decoded_head
+from makoredis.admin.loader.backup_file import NotABackup, as_file, read_backup
 from makoredis.base.uptime import monotonic
 from makoredis.cluster.directory.shard_set import METADATA
-from makoredis.cluster.state.backup import MAGIC, BackupHead
-from makoredis.cluster.state.frames import read_frames
 
 PIECE_BYTES = 8 << 20
 BEGIN_SECONDS = 600.0
@@ -23,32 +19,6 @@ READ_SECONDS = 60.0
 CATCH_UP_SECONDS = 5.0
 WRITE_RETRY_SECONDS = 120.0
 """Then the backup is given up, because the node keeps old files for it."""
-
-
-class _Stream(io.RawIOBase):
-    """The concatenation of some pieces, as a file."""
-
-    def __init__(self, pieces: Iterator[bytes]) -> None:
-        self._pieces = pieces
-        self._rest = memoryview(b"")
-
-    def readable(self) -> bool:
-        return True
-
-    def readinto(self, buffer: memoryview) -> int:  # type: ignore[override]  # BufferedReader passes nothing else
-        self._rest = self._rest or memoryview(next(self._pieces, b""))
-        size = min(len(buffer), len(self._rest))
-        buffer[:size], self._rest = self._rest[:size], self._rest[size:]
-        return size
-
-
-def read_backup(pieces: Iterator[bytes]) -> tuple[BackupHead, Iterator[tuple[int, bytes]]]:
-    """The head, and the kind and body of the other frames. Raises: NotABackup, at the latest behind the last frame."""
-    file = io.BufferedReader(_Stream(pieces), 1 << 20)
-    if file.read(len(MAGIC)) != MAGIC:
-        raise NotABackup("this is not a makoredis backup")
-    frames = read_frames(file, NotABackup, crc32(MAGIC), FRAME_BYTES_MAX)
-    return decoded_head(*next(frames), NotABackup), frames
 
 
 def begin_behind(wire: Wire, history: str, metadata_index: int, seconds: float = BEGIN_SECONDS) -> None:
@@ -83,7 +53,7 @@ class Upload:
         wire = Wire(self._address, READ_SECONDS)
         try:
             begin_behind(wire, manifest.history, self._positions[METADATA].index)
-            head, frames = read_backup(self._uploaded(wire))
+            head, frames = read_backup(as_file(self._uploaded(wire)))
             if any(part.index < self._positions.get(part.shard, Position(0)).index for part in head.shards):
                 raise Failed("its replicas are behind the archive")
             for _ in frames:  # verifies them

@@ -17,12 +17,13 @@ from makoredis.admin.archive.moments import LATEST, moment_text
 from makoredis.admin.archive.replay import Replay
 from makoredis.admin.archive.sealing import Damaged
 from makoredis.admin.common.progress import Progress
-from makoredis.admin.common.spool import Spool
+from makoredis.admin.common.spool import Spool, temporary_file
 from makoredis.admin.common.wire import Address, Failed, Outcome, Words
 from makoredis.admin.loader.load import ending_with
 from makoredis.admin.loader.restore import NOTHING_RESTORED, Restore, Wanted, outcome_text, wanted_of
 from makoredis.base.record import wire_decoder, wire_encode
 
+_REQUESTS = ("requests", 0)
 _decode_request: Callable[[bytes], tuple[int, Words]] = wire_decoder(tuple[int, tuple[bytes, ...]])
 
 
@@ -88,19 +89,19 @@ def _prepare(
     """Spools the requests, and checks the target. Returns the full backup that was used. Raises: Failed, Refused."""
     phases, backup = _Phases(), manifest.backup_for(ts)
     assert backup is not None
-    replay = Replay(spool, ts, phases.advance)
+    file, log = temporary_file(), Spool()
+    replay = Replay(file, log, ts, phases.advance)
     try:
         later = [each.log_bytes_before for each in manifest.backups if each.ts > backup.ts]
         log_bytes = min(later, default=manifest.log_bytes) - backup.log_bytes_before
         phases.begin(f"verifying the full backup of {moment_text(backup.ts)} and its log", backup.bytes + log_bytes)
         backup = replay.download(archive, manifest, backup)
-        shards, settings = replay.shards(), replay.definitions()[1]
-        phases.begin(f"replaying up to {moment_text(moment_us)}", spool.size)
-        for shard in shards:
-            for piece in replay.items(shard):
-                for request in restoring.requests(restoring.select(piece, moment_us // 1000, settings)):
-                    spool.add(("requests", 0), wire_encode(request))
-        definitions = replay.definitions()  # this reads the spool, so all of that is written by now
+        definitions = replay.definitions()
+        phases.begin(f"replaying up to {moment_text(moment_us)}", backup.bytes + log.size)
+        for piece in replay.backup.items():
+            for request in restoring.requests(restoring.select(piece, moment_us // 1000, definitions[1])):
+                spool.add(_REQUESTS, wire_encode(request))
+        spool.flush()
     except Damaged as damage:
         advice = "`makoctl archive-status --verify` lists all damage and what can still be restored"
         raise Failed(f"{damage}; {advice}") from None
@@ -108,10 +109,12 @@ def _prepare(
         raise Failed(f"{tempfile.gettempdir()}: {error.strerror}; set TMPDIR to a place with more room") from None
     finally:
         phases.end()
+        file.close()
+        log.close()
     restoring.check(*definitions)
     return backup
 
 
 def _spooled(spool: Spool) -> Iterator[tuple[int, Words]]:
-    for block in spool.blocks(("requests", 0)):
+    for block in spool.blocks(_REQUESTS):
         yield from map(_decode_request, block)

@@ -17,7 +17,7 @@ from itertools import chain
 from math import inf
 from operator import itemgetter
 from threading import Event
-from typing import cast
+from typing import IO, cast
 
 from makoredis.admin.archive.archive import Stopped
 from makoredis.admin.archive.follower import Follower, Gap, first_cursor, hold_at
@@ -34,15 +34,16 @@ from makoredis.admin.archive.nodes import (
     is_complete,
     present_history,
 )
-from makoredis.admin.archive.replay import Replay, Spool, apply_again
+from makoredis.admin.archive.replay import apply_again
 from makoredis.admin.common.cluster import REFUSALS, first_of
+from makoredis.admin.common.spool import temporary_file
 from makoredis.admin.common.wire import Address, Failed, Refused, Wire
 from makoredis.admin.feed.core_types import Command
 from makoredis.admin.feed.position import Logs, logs_text, parse_position, position_text
 from makoredis.admin.feed.timeline import Item, Timeline
 from makoredis.admin.feed.translation import INTERNAL_KEYS, NotPublished, Wanted, commands_of, in_databases, steps_of
 from makoredis.admin.loader import bulk
-from makoredis.admin.loader.backup_file import NotABackup
+from makoredis.admin.loader.backup_file import BackupFile, NotABackup
 from makoredis.base.record import changed, record
 from makoredis.base.uptime import monotonic
 from makoredis.cluster.directory.shard_set import METADATA
@@ -439,19 +440,14 @@ class Feed:
     @contextmanager
     def snapshot(self) -> Iterator[Snapshot]:
         """It follows `start(None)`, and the feed goes on from its moment. Raises: OSError too, of a temporary file."""
-        with closing(Spool()) as spool:
-            replay = Replay(spool, 0, lambda size: self.renew())
-            self._download(replay)
-            definitions, settings, _ = replay.definitions()
-            self._note_takeovers(settings)
-            self._skip_to(replay.head.ts, definitions)
-            yield Snapshot(
-                definitions,
-                lambda: chain.from_iterable(map(replay.pieces, replay.shards())),
-                lambda: chain.from_iterable(map(replay.items, replay.shards())),
-            )
+        with temporary_file() as file:
+            backup = self._download(file)
+            definitions = backup.definitions()
+            self._note_takeovers(backup.head.settings)
+            self._skip_to(backup.ts, definitions)
+            yield Snapshot(definitions, backup.pieces, backup.items)
 
-    def _download(self, replay: Replay) -> None:
+    def _download(self, file: IO[bytes]) -> BackupFile:
         """A backup that is not older than the feed's start. After a failure, another node is asked."""
         deadline, attempt = monotonic() + self.patience_seconds, 0
         while True:
@@ -462,9 +458,9 @@ class Feed:
                 address = able[attempt % len(able)].address if able else self._nodes.seed.address
                 with closing(Wire(address, FIRST_BEGIN_SECONDS)) as wire:
                     begin_behind(wire, self._history, self._trail[0][1].positions[METADATA].index, seconds)
-                    replay.take_backup_alone(self._pieces(wire))
-                if replay.head.ts >= self.ts:
-                    return
+                    backup = BackupFile(file, self._pieces(wire), lambda size: self.renew())
+                if backup.ts >= self.ts:
+                    return backup
             except (Refused, NotABackup) as error:
                 is_late = monotonic() > deadline and not is_brief
                 if str(error).startswith(("NOPERM", "NOAUTH", "WRONGPASS")) or is_late:

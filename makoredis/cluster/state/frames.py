@@ -10,7 +10,7 @@ import struct
 from collections.abc import Callable, Iterator
 from enum import IntEnum
 from itertools import chain
-from typing import BinaryIO
+from typing import IO
 from zlib import crc32
 
 from makoredis.base.record import wire_encode
@@ -98,7 +98,7 @@ class Chunks:
 
 
 def read_frames(
-    file: BinaryIO, damaged: Callable[[str], Exception], crc: int = 0, bytes_max: int = 1 << 32
+    file: IO[bytes], damaged: Callable[[str], Exception], crc: int = 0, bytes_max: int = 1 << 32
 ) -> Iterator[tuple[int, bytes]]:
     """Kind and body of the frames from the file's position to its end.
 

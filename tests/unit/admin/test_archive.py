@@ -1,7 +1,7 @@
 """The parts of continuous backup that need no cluster."""
 
 from contextlib import closing
-from itertools import chain
+from io import BytesIO
 from pathlib import Path
 from typing import Any
 from zlib import crc32
@@ -14,9 +14,10 @@ from makoredis.admin.archive.follower import Follower, Gap
 from makoredis.admin.archive.format import Chain, Cursor, Flush, FullBackup, Manifest, Position, Segment, piece_name
 from makoredis.admin.archive.moments import duration_us, moment_text, parse_moment
 from makoredis.admin.archive.pruning import garbage_among, pruned
-from makoredis.admin.archive.replay import Replay, Spool
+from makoredis.admin.archive.replay import Replay
 from makoredis.admin.archive.sealing import Damaged, read_key, seal, unseal
 from makoredis.admin.archive.stores import DirectoryStore
+from makoredis.admin.common.spool import Spool
 from makoredis.admin.common.wire import Failed
 from makoredis.admin.ctl import options
 from makoredis.base.record import changed, wire_encode
@@ -194,10 +195,10 @@ def test_a_replay_leaves_out_what_is_void_later_or_of_a_removed_shard(tmp_path: 
         archive.write(manifest.segment_name(number), wire_encode(segment))
 
     with closing(Spool()) as spool:
-        replay = Replay(spool, 20, lambda size: None)
+        replay = Replay(BytesIO(), spool, 20, lambda size: None)
         replay.download(archive, manifest, full)
-        keys = {each: [*chain(*(space.by_id[0].keys() for space in replay.pieces(each)))] for each in replay.shards()}
-    assert keys == {1: [b"final"], 2: [], 3: [b"added"]}
+        keys = [key for space in replay.backup.pieces() for key in list(space.by_id[0].keys())]
+    assert keys == [b"final", b"added"]
 
 
 # -- conf/deploy

@@ -2,14 +2,16 @@
 
 import time
 from contextlib import closing
-from unittest.mock import Mock
+from io import BytesIO
+from unittest.mock import MagicMock, Mock
 
 import pytest
 
 from makoredis.admin.archive import clock
 from makoredis.admin.archive.clock import Reading, elapsed_us, timestamp_of, with_reading
 from makoredis.admin.archive.format import Chain, FullBackup, Manifest, Segment
-from makoredis.admin.archive.replay import Replay, Spool
+from makoredis.admin.archive.replay import Replay
+from makoredis.admin.common.spool import Spool
 from makoredis.admin.common.wire import Failed
 from makoredis.base.clock import HybridClock
 from makoredis.base.record import changed, wire_encode
@@ -98,8 +100,9 @@ def test_a_long_lead_keeps_the_manifest_small_and_its_time_counts(monkeypatch):
 
 def test_an_archive_without_readings_refuses_a_moment_before_a_segment_of_the_future(monkeypatch):
     monkeypatch.setattr(Replay, "_download_backup", Mock())
+    monkeypatch.setattr(Replay, "backup", MagicMock(), raising=False)
     archive = Mock(read_all=lambda names: [wire_encode(Segment(time.time_ns() // 1000 + 3600 * SECOND, {}, []))])
     with closing(Spool()) as spool:
-        assert Replay(spool, START, int).download(archive, EMPTY, EMPTY.backups[0])
+        assert Replay(BytesIO(), spool, START, int).download(archive, EMPTY, EMPTY.backups[0])
         with pytest.raises(Failed, match="clock has jumped"):
-            Replay(spool, START + 1, int).download(archive, EMPTY, EMPTY.backups[0])
+            Replay(BytesIO(), spool, START + 1, int).download(archive, EMPTY, EMPTY.backups[0])
