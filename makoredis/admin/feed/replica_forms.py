@@ -17,12 +17,12 @@ from makoredis.admin.feed.feed import Change, Snapshot
 from makoredis.admin.feed.translation import is_shown
 from makoredis.data.config import DataConfig
 from makoredis.data.copying import copy_value
+from makoredis.data.keyspace import Keyspace
 from makoredis.data.rdb import types
-from makoredis.data.rdb.file import FileWriter
 from makoredis.data.rdb.payload import dump, restore
 from makoredis.data.values import Array, Hash, ModuleValue, Stream, Value
 from makoredis.search.catalog import name_of_entry
-from makoredis.search.rdb.encode import sections
+from makoredis.server.transfer.rdb_file import Key, keys_in_memory, write_file
 from resp.encode import encode_command
 
 FIELD_DEADLINES, MODULES, REDIS_8_8, NEVER = "7.4", "8.0", "8.8", "none"
@@ -68,18 +68,18 @@ class ReplicaForms:
 
     def write_file(self, file: IO[bytes], snapshot: Snapshot) -> None:
         """In the lowest version that holds the data, since Valkey reads no later one. Raises: Unsupported, OSError."""
-        writer, definitions = FileWriter(file, DataConfig()), snapshot.definitions
-        self._indexes = names = [*map(name_of_entry, definitions.catalog)]
+        self._indexes = names = [*map(name_of_entry, snapshot.definitions.catalog)]
+        definitions = Keyspace(1)
+        definitions.libraries.update(snapshot.definitions.libraries)
         if all([self._takes(MODULES, name, "a search index or dictionary") for name in names]):  # noqa: C419
-            for section in sections(definitions.catalog):
-                writer.section(section.name, section.version, section.write)
-        for source in definitions.libraries.values():
-            writer.library(source)
-        for number, key, stored, deadline_ms in _keys(snapshot):
-            if (value := self._value(key, stored)) is not None:
+            definitions.catalog.update(snapshot.definitions.catalog)
+        write_file(file, definitions, self._keys(snapshot))
+
+    def _keys(self, snapshot: Snapshot) -> Iterator[Key]:
+        for number, key, stored, deadline_ms in keys_in_memory(snapshot.pieces()):
+            if is_shown(key, None) and (value := self._value(key, stored)) is not None:
                 self._need_databases(number + 1)
-                writer.put(number, key, value, deadline_ms)
-        writer.finish()
+                yield number, key, value, deadline_ms
 
     def _need_databases(self, count: int) -> None:
         if count > max(self._databases, DATABASES_DEFAULT):
@@ -149,12 +149,3 @@ class ReplicaForms:
             is_last = len(self._warned) == WARNINGS_MAX
             report("warning", f"{text}; left out" + "; further keys are not named" * is_last)
         return False
-
-
-def _keys(snapshot: Snapshot) -> Iterator[tuple[int, bytes, Value, int]]:
-    """Each with its database, value and deadline."""
-    for space in snapshot.pieces():
-        for number, database in enumerate(space.databases):
-            for key in database.keys() if database.size else ():
-                if is_shown(key, None):
-                    yield number, key, cast(Value, database.get(key)), database.deadline(key)

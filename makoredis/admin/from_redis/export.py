@@ -31,9 +31,10 @@ from makoredis.admin.from_redis.definitions import catalog_of
 from makoredis.admin.from_redis.held_deadlines import field_deadlines
 from makoredis.admin.loader.backup_file import BackupFile, NotABackup
 from makoredis.admin.loader.target import as_dict
-from makoredis.admin.loader.to_rdb import begin_file, convert
+from makoredis.admin.loader.to_rdb import convert
 from makoredis.base.files import open_large
 from makoredis.base.uptime import monotonic
+from makoredis.data.config import DataConfig
 from makoredis.data.keyspace import Keyspace
 from makoredis.data.rdb.file import FileWriter
 from makoredis.data.rdb.payload import restore
@@ -41,6 +42,7 @@ from makoredis.data.rdb.types import HASH_DEADLINES
 from makoredis.search.catalog import definitions as indexes_of
 from makoredis.search.catalog import dictionaries
 from makoredis.server.state.takeovers import released
+from makoredis.server.transfer.rdb_file import origin_of, write_head
 from resp.replies import Error, Reply
 
 PAUSE_SECONDS = 60.0
@@ -130,7 +132,9 @@ def _key_by_key(wire: Wire, file: IO[bytes], definitions: Keyspace) -> str:
     """Returns what was exported."""
     _check_has_all(wire)
     wire.ask_all([(b"CLIENT", b"NO-TOUCH", b"ON")])  # without that right, the keys count as used
-    count = _dump_keys(wire, begin_file(file, definitions, REDIS_VERSION))
+    writer = FileWriter(file, DataConfig())
+    write_head(writer, definitions, origin_of(REDIS_VERSION))
+    count = _dump_keys(wire, writer)
     return counts_text(count, len(definitions.libraries), definitions.catalog)
 
 

@@ -18,8 +18,8 @@ from makoredis.admin.standby.connection import Standby
 from makoredis.admin.standby.users import Users
 from makoredis.admin.standby.writer import Writer
 from makoredis.base.record import changed
-from makoredis.data.config import DataConfig
-from makoredis.data.rdb.file import FileWriter
+from makoredis.data.keyspace import Keyspace
+from makoredis.server.transfer.rdb_file import write_file
 from makoredis.server.transfer.standby import Mark
 from makoredis.server.transfer.standby_position import POSITION_KEY
 
@@ -81,15 +81,11 @@ def _items(snapshot: Snapshot) -> Iterator[Item]:
 
 def compare(snapshot: Snapshot, standby: Standby, path: Path) -> int:
     """With a standby that is at the snapshot's moment. Returns the number of keys. Raises: Failed, Refused, OSError."""
-    count = 0
+    definitions = Keyspace(1)
+    definitions.libraries.update(snapshot.definitions.libraries)
+    keys = ((each.db, each.key, each.value, each.deadline_ms) for each in entries_of(_items(snapshot)))
     with path.open("wb") as file:
-        writer = FileWriter(file, DataConfig())
-        for source in snapshot.definitions.libraries.values():
-            writer.library(source)
-        for entry in entries_of(_items(snapshot)):
-            writer.put(entry.db, entry.key, entry.value, entry.deadline_ms)
-            count += 1
-        writer.finish()
+        count = write_file(file, definitions, keys)
     with closing(Target(standby.address, standby.patience_seconds)) as target:
         verify(target.wire(), path, has_exact_deadlines=True, allows_other_keys=True)
         if (size := sum(target.repeatable(database_sizes).values()) - 1) != count:  # one is the position

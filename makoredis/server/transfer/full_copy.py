@@ -24,10 +24,10 @@ from typing import IO, Any, cast
 
 from makoredis.base import console
 from makoredis.base.uptime import monotonic
-from makoredis.data.config import DataConfig
-from makoredis.data.rdb.file import FileWriter
+from makoredis.data.keyspace import Keyspace
 from makoredis.server.sessions.session import Session
 from makoredis.server.transfer.client_thread import LOCAL_SECONDS, ClientThread, Connection, Ends, Words, checked
+from makoredis.server.transfer.rdb_file import origin_of, write_file
 from resp.encode import encode
 from resp.replies import Error, Reply
 
@@ -87,11 +87,9 @@ class FullCopy(ClientThread):
     # -- reading
 
     def _write_functions(self, file: IO[bytes], here: Connection) -> None:
-        writer = FileWriter(file, DataConfig())
-        writer.aux(b"redis-ver", self.redis_version)
-        for source in _libraries(here):
-            writer.library(source)
-        writer.finish()
+        definitions = Keyspace(1)
+        definitions.libraries.update((b"%d" % number, each) for number, each in enumerate(_libraries(here)))
+        write_file(file, definitions, (), origin_of(self.redis_version))
 
     def _back_up(self, file: IO[bytes], here: Connection) -> dict[bytes, Any]:
         """The leaders answer DBSIZE, so the backup has all that was acknowledged. Returns BEGIN's fields."""

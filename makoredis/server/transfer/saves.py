@@ -20,21 +20,15 @@ from makoredis.base import console
 from makoredis.base.errors import StorageError
 from makoredis.base.files import copy_access, open_large, sync_directory
 from makoredis.cluster.node import Node
-from makoredis.data.keyspace import Cold
-from makoredis.data.paging import is_paged
-from makoredis.data.rdb.file import FileWriter
-from makoredis.data.rdb.steps import value_pieces
-from makoredis.data.values import Value
-from makoredis.search.rdb.encode import sections
 from makoredis.server.config.config import Config
 from makoredis.server.lookup.routes import Routes
 from makoredis.server.settings.local import has_stored_takeover
 from makoredis.server.state.conditions import Conditions
 from makoredis.server.state.takeovers import release
 from makoredis.server.transfer.cold_feed import ColdFeed
+from makoredis.server.transfer.rdb_file import Key, keys_in_memory, origin_of, write_file
 from makoredis.server.transfer.redis_files import RedisFiles, keep_unless_own, marks_of, read_known, write_known
 from makoredis.server.turn.clock import TurnClock
-from makoredis.version import VERSION
 from resp.replies import OK, Error, Reply
 
 RETRY_SECONDS = 5.0
@@ -324,38 +318,18 @@ def _write_and_exit(node: Node, config: Config, path: Path, server_pid: int, col
 
 def _write(node: Node, config: Config, path: Path, server_pid: int, cold: ColdFeed | None) -> None:
     """Raises: OSError, also when the server has exited."""
-    data, definitions = config.data, node.definitions()
-    is_held = has_stored_takeover(Path(config.directory))
-    mode = 0o600 if RedisFiles(path.parent, config.table).dump.exists() else 0o666  # `_install` copies that one's
-    with open_large(path, "x+", mode) as file:
-        writer = FileWriter(file, data, compresses=config.table["rdbcompression"] == "yes")
-        writer.aux(b"redis-ver", config.redis_version.encode())
-        writer.aux(b"makoredis-ver", VERSION.encode())
-        writer.aux(b"ctime", b"%d" % time.time())
-        for section in sections(definitions.catalog):
-            writer.section(section.name, section.version, section.write)
-        for source in definitions.libraries.values():
-            writer.library(source)
-        for number, key, value, stored_ms in chain(_entries(node), () if cold is None else cold.entries()):
-            deadline_ms = release(value, stored_ms) if is_held else stored_ms
-            if is_paged(value):
-                form, pieces = value_pieces(value, definitions, writer.compressible_bytes)
-                writer.put_pieces(number, key, form, pieces, deadline_ms)
-            else:
-                writer.put(number, key, value, deadline_ms)
+    origin = *origin_of(config.redis_version.encode()), (b"ctime", b"%d" % time.time())
+    is_held, compresses = has_stored_takeover(Path(config.directory)), config.table["rdbcompression"] == "yes"
+
+    def keys() -> Iterator[Key]:
+        on_disk = () if cold is None else cold.entries()
+        for number, key, value, stored_ms in chain(keys_in_memory(node.spaces()), on_disk):
+            yield number, key, value, release(value, stored_ms) if is_held else stored_ms
             if os.getppid() != server_pid:
                 raise OSError(errno.ESRCH, "the server has exited")
-        writer.finish()
+
+    mode = 0o600 if RedisFiles(path.parent, config.table).dump.exists() else 0o666  # `_install` copies that one's
+    with open_large(path, "x+", mode) as file:
+        write_file(file, node.definitions(), keys(), origin, config=config.data, compresses=compresses)
         file.flush()
         os.fsync(file.fileno())
-
-
-def _entries(node: Node) -> Iterator[tuple[int, bytes, Value, int]]:
-    """Database number, key, value and deadline (0: none) of the values in memory."""
-    for space in node.spaces():
-        for number, database in enumerate(space.databases):
-            for key in database.keys() if database.size else ():
-                value = database.stored(key)
-                assert value is not None
-                if not isinstance(value, Cold):
-                    yield number, key, value, database.deadline(key)
