@@ -22,7 +22,7 @@ from makoredis.commands.guards import NO_ROOM, aborted, not_allowed, once_key
 from makoredis.server.acl.control import AccessControl
 from makoredis.server.execute.handlers import Handlers
 from makoredis.server.lookup.keys import divide, is_routed
-from makoredis.server.lookup.reach import GUARD, Reach
+from makoredis.server.lookup.reach import GUARD, MESSAGE, SCRIPT, Reach
 from makoredis.server.lookup.routes import CONDITIONAL_EXEC, FLUSHES, NO_REPLY, Route
 from makoredis.server.notify.tracking import TrackingTable
 from makoredis.server.request.accounts import NULLS
@@ -34,6 +34,7 @@ from makoredis.server.sessions.modes import Queued
 from makoredis.server.sessions.request import ALONE, BATCH, NO_NANOS, NO_STOP
 from makoredis.server.sessions.session import Session
 from makoredis.server.settings.replication import SharedSettings
+from makoredis.server.state.outage import SUBSCRIBES
 from resp.encode import encode
 from resp.replies import OK, Error
 
@@ -42,8 +43,24 @@ _CHANGES_SESSION: Final = frozenset(("SELECT", "HELLO", "AUTH"))
 _NEEDS_NO_PLACE: Final = frozenset(("SELECT", "PING", "ECHO", "UNWATCH", "TIME"))
 """Own commands whose order among the commands on keys nobody can tell."""
 _SUBSCRIBES: Final = frozenset(("SUBSCRIBE", "PSUBSCRIBE"))
+_HALF_DONE: Final = Error(
+    b"UNKNOWN no leader answered in time; the commands on keys were not executed, but others of the transaction were"
+)
 _DROPS_INDEX: Final = frozenset(("FT.DROPINDEX", "FT.DROP", "FT._DROPINDEXIFX"))
 """They are on keys, but change a definition too, which is a second commit."""
+
+
+def _check_subscriptions(session: Session, queued: Queued) -> None:
+    """Raises: ClientError for a block that could publish to its own client, and then ends a subscription.
+
+    Messages leave when the block is final, so that client would no longer get them.
+    """
+    listens, has_published = session.subscription_count() > 0, False
+    for route, _ in queued:
+        listens = listens or route.name in SUBSCRIBES
+        has_published = has_published or (listens and route.kind in (MESSAGE, SCRIPT))
+        if has_published and route.name.endswith("UNSUBSCRIBE"):
+            raise aborted(f"'{route.name.lower()}' could lose a message of this transaction; send it after EXEC")
 
 
 def _behind(client: Client, route: Route, argv: list[bytes]) -> Client:
@@ -145,6 +162,7 @@ class Transactions:
         watches = watches_of(session)
         session.leave_transaction()
         self._check_guards(session, queued)
+        _check_subscriptions(session, queued)
         if self.handlers.conditions.monitors.sessions:
             self._show(session, [*queued, (self.handlers.routes.by_name["EXEC"], session.last_command)])
         block = _Block(self, session, queued, conditions, is_watched=len(watches) > 0)
@@ -331,6 +349,8 @@ class _Block:
             self._nanos += router.accounts.count_request(session, 1, len(self.places) + 1)
         else:
             router.accounts.count_errors(session)
+            if data.startswith((b"-CLUSTERDOWN", b"-TRYAGAIN")) and self._has_lasting_effect():
+                data = encode(_HALF_DONE, session.protocol)
         if has_run and self._own:
             self._run_own(len(self.queued))
             sizes, end = session.request.sizes or [], len(data)
@@ -347,6 +367,10 @@ class _Block:
             router.clients.waits.hold(session)
         else:
             reply()
+
+    def _has_lasting_effect(self) -> bool:
+        """Returns whether a command on the connection or the server has run, which no rollback undoes."""
+        return any(self._own[at] is None and self.queued[at][0].name not in _NEEDS_NO_PLACE for at in self._replies)
 
     def _reply(self, data: bytes, has_run: bool, follow_ups: list[Callable[[], None]]) -> None:
         """Sends EXEC's reply, once no leader can serve the blocking commands that the block has ended."""
