@@ -123,10 +123,15 @@ def _appends_to_file() -> bool:
 def _resume_output(stored: str | None) -> str | None:
     """Cuts an unfinished line or snapshot off the output file, and returns the position behind what remains."""
     descriptor = sys.stdout.fileno()
-    if not os.fstat(descriptor).st_size:
-        return stored
     try:
-        with open(f"/dev/fd/{descriptor}", "rb") as file, mmap(file.fileno(), 0, access=ACCESS_READ) as text:
+        file = open(f"/dev/fd/{descriptor}", "rb")  # noqa: SIM115 - only the opening may fail so
+    except OSError as error:
+        advice = "a restart would repeat lines, so give this user the right to read it"
+        raise Failed(f"the output file cannot be read ({error.strerror}); {advice}") from None
+    with file:
+        if not os.fstat(descriptor).st_size:
+            return stored
+        with mmap(file.fileno(), 0, access=ACCESS_READ) as text:
             size, end = len(text), text.rfind(b"\n") + 1
             last = text.rfind(_LINE + b'"', 0, end)
             printed = "" if last < 0 else text[last + len(_LINE) + 1 : text.find(b'",', last)].decode("latin-1")
@@ -134,9 +139,6 @@ def _resume_output(stored: str | None) -> str | None:
                 size = snapshot
             elif _LINE.startswith(text[end : end + len(_LINE)]):
                 size = end
-    except OSError as error:
-        report("warning", f"the output file cannot be read, so lines may be repeated: {error.strerror}")
-        return stored
     if size < os.fstat(descriptor).st_size:
         os.ftruncate(descriptor, size)
         os.lseek(descriptor, size, os.SEEK_SET)

@@ -8,7 +8,7 @@ import argparse
 from pathlib import Path
 
 from makoredis.admin.common.arguments import file as local_file
-from makoredis.admin.common.wire import Address
+from makoredis.admin.common.wire import Address, Failed
 from makoredis.admin.from_redis.aof_import import import_parts, parts_at
 from makoredis.admin.from_redis.export import BACKUP_SECONDS, counts_text, export_file
 from makoredis.admin.from_redis.key_tools import add_server_options, address_of, carry_out, compare_kind
@@ -61,4 +61,7 @@ def import_file(address: Address, path: Path, *, replaces: bool) -> str:
             imported = import_parts(address, [path], replaces=replaces)
     compare_kind(str(path), address, is_cluster=b"slot-info" in imported.facts.aux)
     expired = f"; {imported.expired:,} had expired" if imported.expired else ""
-    return f"{counts_text(imported.keys, imported.libraries, imported.catalog)} imported from {path}{expired}"
+    text = f"{counts_text(imported.keys, imported.libraries, imported.catalog)} imported from {path}{expired}"
+    if imported.left_out:
+        raise Failed(f"{text}, but {imported.left_out:,} indexes or dictionaries were left out; create them by hand")
+    return text
