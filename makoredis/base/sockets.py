@@ -6,8 +6,12 @@ number of a closed one may be another file's.
 
 import os
 import socket
+import sys
+from fcntl import ioctl
 from typing import Final
 
+UNSENT: Final = 0x894B
+"""This is SIOCOUTQNSD, for `queued_bytes`."""
 _read: Final = os.read
 _write: Final = os.write
 
@@ -23,3 +27,12 @@ def receive(sock: socket.socket, fd: int, size: int) -> bytes:
 
 def send(sock: socket.socket, fd: int, data: bytes | memoryview) -> int:
     return sock.send(data) if fd < 0 else _write(fd, data)
+
+
+def is_tcp(sock: socket.socket) -> bool:
+    return isinstance(sock, socket.SocketType) and sock.family != socket.AF_UNIX
+
+
+def queued_bytes(sock: socket.socket, queue: int) -> int:
+    """Returns the length of one of the kernel's queues of a TCP connection (tcp(7)), and 0 for any other socket."""
+    return int.from_bytes(ioctl(sock, queue, bytes(4)), sys.byteorder) if is_tcp(sock) else 0

@@ -273,7 +273,7 @@ def memory_stats(server: "Server", session: Client) -> Reply:
             (b"startup.allocated", STARTUP_BYTES),
             (b"replication.backlog", 0),
             (b"clients.slaves", 0),
-            (b"clients.normal", sum(each.connection.unsent.size for each in server.by_id.values())),
+            (b"clients.normal", sum(each.connection.unsent.size for each in server.clients.connected())),
             (b"cluster.links", 0),
             (b"aof.buffer", server.node.disk.queued_bytes),
             (b"lua.caches", 0),

@@ -60,7 +60,7 @@ def client_info(server: "Server", session: Session) -> Reply:
 
 @session_command("CLIENT|LIST", "Lists open connections.")
 def client_list(server: "Server", session: Session, *options: bytes) -> Reply:
-    chosen = list(server.by_id.values())
+    chosen = server.clients.connected()
     if options:
         word = options[0].upper()
         if word == b"TYPE" and len(options) == 2:
@@ -84,7 +84,7 @@ def _type(raw: bytes) -> str:
 @session_command("CLIENT|KILL", "Terminates open connections.")
 def client_kill(server: "Server", session: Session, *options: bytes) -> Reply:
     if len(options) == 1:
-        victims = [each for each in server.by_id.values() if each.address.encode() == options[0]][:1]
+        victims = [each for each in server.clients.connected() if each.address.encode() == options[0]][:1]
         if not victims:
             raise ClientError("ERR No such client")
     elif len(options) % 2:
@@ -92,10 +92,11 @@ def client_kill(server: "Server", session: Session, *options: bytes) -> Reply:
     else:
         pairs = zip(map(bytes.upper, options[::2]), options[1::2])
         filters = {name: _kill_filter(server, session, name, value) for name, value in [(b"SKIPME", b"yes"), *pairs]}
-        victims = [each for each in server.by_id.values() if all(passes(each) for passes in filters.values())]
+        victims = [each for each in server.clients.connected() if all(passes(each) for passes in filters.values())]
     others = [each for each in victims if each is not session]
     for victim in others:
-        server.clients.close(victim, _KILLED)
+        is_repeated = victim.closed_reason is not None  # only its unread replies are left
+        (server.clients.close_unread if is_repeated else server.clients.close)(victim, _KILLED)
     if session in victims:  # a client that kills itself still gets its reply
         server.clients.hang_up(session, _KILLED)
     reply = OK if len(options) == 1 else len(victims)

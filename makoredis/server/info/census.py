@@ -88,6 +88,7 @@ class Census:
     ) -> None:
         self._now = now = node.now
         self._sessions = clients.by_id
+        self._connected = clients.connected
         self._waiting = waiting
         self._eviction = eviction
         self._clients = ClientFigures()
@@ -125,7 +126,7 @@ class Census:
     def _measure_buffers(self) -> dict[str, int]:
         """Only a pass at once finds the messages that many subscribers share."""
         is_at_once, self._is_exact = self._is_exact or len(self._sessions) <= AT_ONCE_MAX, False
-        client_bytes = held_bytes(self._sessions.values()) if is_at_once else self._clients.memory
+        client_bytes = held_bytes(self._connected()) if is_at_once else self._clients.memory
         return asdict(self._eviction.accounts.buffers(client_bytes))
 
     def clients(self) -> ClientFigures:
@@ -147,7 +148,7 @@ class Census:
 
     def _count_clients(self) -> Iterator[None]:
         figures = ClientFigures(blocking_keys=self._waiting.key_counts())
-        for session in list(self._sessions.values()):
+        for session in self._connected():
             figures.input_max = max(figures.input_max, session.connection.parser.held_bytes)
             figures.output_max = max(figures.output_max, session.connection.unsent.size)
             figures.memory += session_bytes(session)

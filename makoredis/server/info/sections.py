@@ -78,7 +78,7 @@ def _clients(server: "Server") -> Lines:
     waiting, figures = server.waiting, server.census.clients()
     blocking_keys, blocking_keys_on_nokey = figures.blocking_keys
     return {
-        "connected_clients": len(server.by_id),
+        "connected_clients": server.clients.connected_count(),
         "cluster_connections": 0,
         "maxclients": server.config.maxclients,
         "client_recent_max_input_buffer": figures.input_max,

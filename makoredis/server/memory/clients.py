@@ -98,6 +98,10 @@ def held_bytes(sessions: Iterable[Session]) -> int:
     return size
 
 
+def _is_freed(session: Session) -> bool:
+    return session.closed_reason is not None and not session.connection.pending_bytes()
+
+
 class ClientLimit:
     """`maxmemory-clients` on one node.
 
@@ -130,7 +134,7 @@ class ClientLimit:
         if not (self._time.is_due() or is_urgent):
             return
         started = thread_time()
-        sessions = [each for each in self._clients.by_id.values() if not (each.is_internal or each.is_tool)]
+        sessions = [each for each in self._clients.connected() if not (each.is_internal or each.is_tool)]
         sizes = [(charged_bytes(each), each) for each in sessions]
         total = sum(map(itemgetter(0), sizes))
         self._time.spend(thread_time() - started)
@@ -141,7 +145,7 @@ class ClientLimit:
                 self._clients.close_unread(session, "output buffer limit")
                 total -= size
         for size, session in sorted(sizes, key=itemgetter(0), reverse=True):
-            if total >= self.limit and not session.no_evict and session.closed_reason is None:
+            if total >= self.limit and not session.no_evict and not _is_freed(session):
                 self._close(size, session)
                 total -= size
 
@@ -154,7 +158,7 @@ class ClientLimit:
             self._close(*self._replies.freed.pop())
 
     def _close(self, size: int, session: Session) -> None:
-        if session.closed_reason is None and (session.closing_reason is None or output_bytes(session)):
+        if not _is_freed(session) and (session.closing_reason is None or output_bytes(session)):
             console.log("info", f"closing client {session.address}, which holds {size:,} bytes: maxmemory-clients")
             close = self._clients.close_unread if output_bytes(session) else self._clients.close
             close(session, "maxmemory-clients")

@@ -638,7 +638,7 @@ class Reactor:
             if error.errno not in (errno.ENOENT, errno.EBADF):
                 raise
         connection.sock.close()
-        self.clients.end(session, reason or "closed")
+        self.clients.remove(session, reason or "closed")
 
     def close_clients(self) -> bool:
         """Closes the listeners and all clients of a node that has drained. Returns whether all sockets are closed."""

@@ -35,6 +35,8 @@ class ClientTable:
         self._now = now
         self._on_end = on_end
         self.by_id: dict[int, Session] = {}
+        self._delivering: dict[int, Session] = {}
+        """By id, the sessions that have ended while their sockets are open."""
         self.waits = WaitTable(self.by_id, now, wake_at)
         self.read_ahead_bytes = 0
         """While a client's request runs, input beyond this stays in its socket; 0: only commands are counted."""
@@ -48,6 +50,16 @@ class ClientTable:
         """While the reactor waits for a descriptor."""
         self.latencies = no_latencies()
         """From a request's start to its reply; without those that waited for keys."""
+
+    def connected(self) -> list[Session]:
+        """Returns the sessions that limits and statistics count: the open ones, and ended ones with unsent replies."""
+        return [*self.by_id.values(), *self._owed()]
+
+    def connected_count(self) -> int:
+        return len(self.by_id) + len(self._owed())
+
+    def _owed(self) -> list[Session]:
+        return [session for session in self._delivering.values() if session.connection.has_output()]
 
     def resume(self, session: Session) -> None:
         """Continues with a session's backlog in this turn or the next."""
@@ -139,12 +151,18 @@ class ClientTable:
         if session.closed_reason is not None:
             return
         self.by_id.pop(session.id, None)
+        self._delivering[session.id] = session
         job = session.wait.job
         if job is not None:
             job.forget()
         self.waits.leave(session)
         session.end(reason)
         self._on_end(session)
+
+    def remove(self, session: Session, reason: str) -> None:
+        """Forgets a session whose socket is closed."""
+        self.end(session, reason)
+        del self._delivering[session.id]
 
     def close_listeners(self, reason: str, is_concerned: Callable[[Session], bool]) -> None:
         """Closes the subscribers or caching clients that may have missed something."""

@@ -5,7 +5,7 @@ import socket
 from enum import Enum, IntEnum, auto
 from typing import Any, Final
 
-from makoredis.base.sockets import bare_fd, receive, send
+from makoredis.base.sockets import UNSENT, bare_fd, queued_bytes, receive, send
 from makoredis.server.sessions.backlog import Backlog
 from makoredis.server.sessions.unsent import SEND_BYTES_MAX, Unsent
 from resp.parser import RequestLimits, RequestParser
@@ -140,6 +140,10 @@ class Connection:
     def pending_bytes(self) -> int:
         """Returns how much waits to be sent, this turn's replies included."""
         return self.unsent.size + sum(map(len, self.out))
+
+    def has_output(self) -> bool:
+        """Returns whether replies wait for the client to read, here or in the kernel."""
+        return self.peer is not Peer.GONE and (self.pending_bytes() > 0 or queued_bytes(self.sock, UNSENT) > 0)
 
     def update_events(self, events: int = -1) -> bool:
         """Sets `events`, by default from its state. Returns whether they have changed."""

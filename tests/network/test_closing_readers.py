@@ -1,0 +1,58 @@
+"""A connection that the server ends counts until its socket is closed, and its client gets all that it is owed."""
+
+import socket
+import time
+from contextlib import ExitStack, suppress
+
+import pytest
+
+from tests.cluster.processes import wait_for
+
+SIZE = 30_000_000
+
+
+def slow_reader(server, command):
+    """Returns a connection that has the first byte of its reply, and its id."""
+    connection = server.connect()
+    connection.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 1 << 16)
+    connection.sendall(b"CLIENT ID\r\n")
+    id = int(connection.recv(100)[1:])
+    connection.sendall(command + b"\r\n")
+    connection.recv(1)
+    return connection, id
+
+
+def count_rest(connection):
+    size = 0
+    with suppress(ConnectionResetError):
+        while piece := connection.recv(1 << 20):
+            size += len(piece)
+    return size
+
+
+def test_a_killed_reader_is_shown_until_a_second_kill(new_server):
+    server = new_server().start()
+    admin = server.client(single_connection_client=True)
+    admin.setrange("big", SIZE, "x")
+    reader, id = slow_reader(server, b"GET big")
+    with reader:
+        assert admin.client_kill_filter(_id=id) == 1
+        assert [each["flags"] for each in admin.client_list(client_id=[str(id)])] == ["c"]
+        assert admin.info("clients")["connected_clients"] == 2
+        assert admin.info("memory")["mem_clients_normal"] > SIZE
+        assert admin.client_kill_filter(_id=id) == 1
+        assert count_rest(reader) < SIZE / 2 and len(admin.client_list()) == 1
+
+
+def test_killed_readers_stay_within_maxmemory_clients(new_server):
+    server = new_server(parameters={"maxmemory-clients": "40mb"}).start()
+    admin = server.client(single_connection_client=True)
+    admin.setrange("big", SIZE, "x")
+    with ExitStack() as stack:
+        readers = []
+        for _ in range(4):
+            reader, id = slow_reader(server, b"GET big")
+            readers.append(stack.enter_context(reader))
+            admin.client_kill_filter(_id=id)
+        wait_for(lambda: admin.info("stats")["evicted_clients"] == 3, "all but one are closed", 3)
+        assert sum(count_rest(reader) > SIZE for reader in readers) == 1
