@@ -10,8 +10,10 @@ import sys
 from fcntl import ioctl
 from typing import Final
 
+UNREAD: Final = 0x541B
+UNACKNOWLEDGED: Final = 0x5411
 UNSENT: Final = 0x894B
-"""This is SIOCOUTQNSD, for `queued_bytes`."""
+"""These are SIOCINQ, SIOCOUTQ and SIOCOUTQNSD, for `queued_bytes`."""
 _read: Final = os.read
 _write: Final = os.write
 

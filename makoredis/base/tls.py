@@ -94,6 +94,12 @@ class TlsSocket(ssl.SSLSocket):
                 break
         return self.send(joined)
 
+    def shutdown(self, how: int) -> None:
+        """Ends TLS first. What arrives afterwards is not decrypted. Raises: OSError."""
+        with suppress(OSError, ValueError):
+            self.unwrap()
+        super().shutdown(how)
+
     def close(self) -> None:
         """Says so to the other end, without waiting for its answer."""
         with suppress(OSError, ValueError):  # ValueError: before the handshake

@@ -56,3 +56,20 @@ def test_killed_readers_stay_within_maxmemory_clients(new_server):
             admin.client_kill_filter(_id=id)
         wait_for(lambda: admin.info("stats")["evicted_clients"] == 3, "all but one are closed", 3)
         assert sum(count_rest(reader) > SIZE for reader in readers) == 1
+
+
+@pytest.mark.parametrize("ending", ["kill", "signal"])
+def test_a_worker_that_sends_while_it_reads_gets_all_of_its_job(new_server, ending):
+    server, job = new_server().start(), b"j" * 1_000_000
+    admin = server.client()
+    admin.rpush("jobs", job)
+    worker, id = slow_reader(server, b"BLPOP jobs 0")
+    admin.client_kill_filter(_id=id) if ending == "kill" else server.process.terminate()
+    time.sleep(0.3)
+    data = bytearray()
+    with worker:
+        while piece := worker.recv(1 << 16):
+            data += piece
+            worker.sendall(b"PING\r\n")
+    assert data.endswith(job + b"\r\n")
+    assert ending == "kill" or server.wait() == 0

@@ -545,7 +545,15 @@ class Reactor:
             return False
         if session.closing_reason is not None:
             self.clients.end(session, session.closing_reason)
-        if connection.unsent.size > 0 or connection.input is Input.DISCARDED:
+        if connection.unsent.size > 0:
+            return False
+        if connection.peer is SENDING and session.closing_reason is not None:
+            try:
+                if not connection.is_delivered(self.clock.steady):
+                    return False
+            except OSError:
+                connection.lose()
+        if connection.input is Input.DISCARDED:
             return False
         self.close(session, None)
         return True
@@ -595,6 +603,8 @@ class Reactor:
                 connection.want_flush()  # a slow reader has made room long before its socket counts as writable
             elif connection.input is Input.DISCARDED and quiet_seconds > STALL_SECONDS:
                 connection.end_discarding()
+            elif session.closed_reason is not None:
+                connection.want_flush()  # no event announces an acknowledgement
 
     def _drop_if_abandoned(self, session: Session) -> None:
         """A closed client's commands wait for the metadata leader, and it may have sent them again (`in_flight`)."""

@@ -152,12 +152,20 @@ class ClientTable:
             return
         self.by_id.pop(session.id, None)
         self._delivering[session.id] = session
+        if session.tracking is not None and session.tracking.awaited_ts:
+            self._send_held_reply(session)
         job = session.wait.job
         if job is not None:
             job.forget()
         self.waits.leave(session)
         session.end(reason)
         self._on_end(session)
+
+    def _send_held_reply(self, session: Session) -> None:
+        """Sends a reply without its invalidations. A caching client forgets everything when its connection ends."""
+        for holder, data, _ in self.held_replies:
+            if holder is session and not session.wait.is_silent:
+                session.connection.send(data)
 
     def remove(self, session: Session, reason: str) -> None:
         """Forgets a session whose socket is closed."""

@@ -5,7 +5,7 @@ import socket
 from enum import Enum, IntEnum, auto
 from typing import Any, Final
 
-from makoredis.base.sockets import UNSENT, bare_fd, queued_bytes, receive, send
+from makoredis.base.sockets import UNACKNOWLEDGED, UNSENT, bare_fd, is_tcp, queued_bytes, receive, send
 from makoredis.server.sessions.backlog import Backlog
 from makoredis.server.sessions.unsent import SEND_BYTES_MAX, Unsent
 from resp.parser import RequestLimits, RequestParser
@@ -22,7 +22,7 @@ class Phase(IntEnum):
     """The TLS handshake is under way."""
     OPEN = auto()
     DRAINING = auto()
-    """No further command runs. The socket is closed when the last reply has been sent."""
+    """No further command runs. The socket is closed when the client has the last reply."""
     CLOSED = auto()
 
 
@@ -75,6 +75,8 @@ class Connection:
         self.is_flush_due = False
         self.is_full = False
         """Whether so many replies wait for the client that its requests have to wait too."""
+        self._unacknowledged = -1
+        """How many bytes the client lacked at the last `is_delivered`; -1 while the output is not shut down."""
         self.is_watched = False
         """Whether the next `Reactor.check_clients` looks at it."""
 
@@ -144,6 +146,18 @@ class Connection:
     def has_output(self) -> bool:
         """Returns whether replies wait for the client to read, here or in the kernel."""
         return self.peer is not Peer.GONE and (self.pending_bytes() > 0 or queued_bytes(self.sock, UNSENT) > 0)
+
+    def is_delivered(self, now: float) -> bool:
+        """Shuts down the output, all of which the kernel has. Returns whether the client has acknowledged it.
+
+        A closed socket answers any further input with a reset, which would discard the rest. Raises: OSError.
+        """
+        if self._unacknowledged < 0 and is_tcp(self.sock):
+            self.sock.shutdown(socket.SHUT_WR)
+        before, self._unacknowledged = self._unacknowledged, queued_bytes(self.sock, UNACKNOWLEDGED)
+        if self._unacknowledged < before:
+            self.last_active = now
+        return self._unacknowledged <= 1  # the FIN counts as one
 
     def update_events(self, events: int = -1) -> bool:
         """Sets `events`, by default from its state. Returns whether they have changed."""

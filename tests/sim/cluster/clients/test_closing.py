@@ -143,3 +143,16 @@ def test_a_tick_looks_at_no_blocked_client(monkeypatch, command):
     ticks = count_calls(monkeypatch, Deadlines, "tick")
     world.run(3000)
     assert ticks and not any(map(sum, seen))
+
+
+def test_a_reply_that_waits_for_its_invalidations_is_sent_at_the_close():
+    world = World(shards=3)
+    process = world.node(1)
+    world.ask(1, "RPUSH a job")
+    worker, clients = world.send(1, "CLIENT TRACKING ON BCAST"), process.server.clients
+    world.run(500)
+    worker.say(*requests("LPOP a"))
+    world.until(lambda: clients.held_replies)
+    process.deliver(lambda: clients.close_now(worker.session, "killed"))
+    world.run(500)
+    assert replies(worker) == ["OK", "job"]
