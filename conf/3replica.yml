@@ -141,7 +141,7 @@ peer_delay_ms: 0
 region_delay_ms: {}
 
 # Redis parameters, with the names that CONFIG SET uses. TLS needs tls-cert-file, tls-key-file and tls-ca-cert-file;
-# `tls-cluster: yes` also encrypts traffic between nodes. With `requirepass`, also set `masterauth`, which protects the
-# peer port. To keep a secret out of this file, write `{env: NAME}` or `{file: PATH}`.
+# `tls-cluster: yes` also encrypts traffic between nodes. Nodes that are not on loopback need the same secret in
+# `masterauth`. To keep a secret out of this file, write `{env: NAME}` or `{file: PATH}`.
 parameters:
   maxmemory: 0

@@ -139,8 +139,7 @@ MEANINGS = {
     "list-max-listpack-size": _ENCODING,
     "logfile": "Log file to use instead of standard output. It can be rotated at any time.",
     "loglevel": "`warning` logs only warnings and errors. The other levels are equivalent.",
-    "masterauth": "Shared secret of the nodes. A peer without it is refused. It is sent in clear text without "
-    "`tls-cluster`.",
+    "masterauth": "Shared secret of the nodes. A peer port beyond loopback [needs it](security.md#tls-and-secrets).",
     "maxclients": "Maximum number of client connections.",
     "maxmemory": "Limit for the data. Above it, keys are evicted or writes that need memory get `-OOM`; 0 = no limit.",
     "maxmemory-clients": "Limit for all connections of a node, in bytes or percent of `maxmemory`. The largest are "

@@ -18,6 +18,9 @@ LEVEL_MIN: Final = 9
 AUTHORITY: Final = 10
 """A request carries the version of the users and definitions that its node has, and leaders log a floor for it."""
 
+PEER_PROOF: Final = 10
+"""Nodes prove their secret to each other, and no longer send it."""
+
 LEVEL_MAX: Final = 10
 """CONTRIBUTING.md says how to add a level."""
 

@@ -6,6 +6,7 @@ from contextlib import closing, suppress
 from functools import partial
 from pathlib import Path
 from random import Random, SystemRandom
+from socket import socket
 from typing import Final, Protocol
 
 from makoredis.base import console
@@ -285,7 +286,7 @@ class Node(Host):
 
     # -- peers
 
-    def connect(self, poller: Poller) -> None:
+    def connect(self, poller: Poller, admits: Callable[[socket], bool]) -> None:
         """Listens for the peers, and dials them.
 
         Raises: OSError when the address is taken.
@@ -299,7 +300,7 @@ class Node(Host):
         hello = changed(hello, founding=founding, databases=self._databases)
         self.transport = self.outbox.transport = Transport(
             hello, poller, self.inbox, self.identity, self.now, self.clocks, settings.tls,
-            is_tls_optional=settings.is_tls_optional, delay_to=settings.delay_seconds_to,
+            is_tls_optional=settings.is_tls_optional, delay_to=settings.delay_seconds_to, admits=admits,
         )  # fmt: skip
         self.identity.begin(self.transport)
         self.transport.callers.listen(*settings.listen)

@@ -76,6 +76,7 @@ from makoredis.server.memory.prefetch import Prefetch
 from makoredis.server.memory.reclaimer import Reclaimer
 from makoredis.server.net.hooks import make_hooks
 from makoredis.server.net.listeners import Listeners
+from makoredis.server.net.peer_guard import admits_without_secret
 from makoredis.server.net.reactor import Reactor, Stages
 from makoredis.server.notify.feed import Feed
 from makoredis.server.notify.interests import OWN_EVENTS
@@ -323,7 +324,7 @@ class Server(Stages):
     def connect(self) -> None:
         """Listens for the peers, and dials them. Raises: OSError when the address is taken."""
         self._address.refresh()
-        self.node.connect(self.reactor)
+        self.node.connect(self.reactor, partial(admits_without_secret, self.config.table, self.acl))
 
     def set_parameters(self, pairs: list[tuple[str, str]]) -> None:
         """CONFIG SET on this node. Raises: ClientError."""

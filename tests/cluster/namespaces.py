@@ -185,7 +185,8 @@ class NetworkedCluster(Cluster):
     node_class = NetworkedNode
 
     def __init__(self, folder: Path, network: Network, **settings: Any) -> None:
-        super().__init__(folder, len(network.names), parameters={"protected-mode": "no"}, **settings)
+        parameters = {"protected-mode": "no", "masterauth": "secret"}
+        super().__init__(folder, len(network.names), parameters=parameters, **settings)
         for node in self.nodes:
             assert isinstance(node, NetworkedNode)
             node.place(network)

@@ -232,7 +232,7 @@ def test_backups_and_restores_wait_for_a_closed_port_only_with_a_timeout(
 def test_a_node_waits_for_its_own_name(node: HeldNode, tmp_path: Path, bind: str) -> None:
     file = tmp_path / "pod.yml"
     file.write_text(f"shards: 2\nnodes: {{n1: {{host: pod.test, peer_port: {free_ports(1)[0]}}}}}\n")
-    node.start(LATE_NAME, "--config", str(file), "--bind", bind)
+    node.start(LATE_NAME, "--config", str(file), "--bind", bind, "--masterauth", "secret")
     node.wait_for_line("for this node's name 'pod.test': Name or service not known")
     if bind != "pod.test":
         assert node.get("/live")[0] == 200

@@ -5,6 +5,7 @@
 * `client`: makoctl's commands on that client, with notices and exit statuses
 * `connection_options`: which server, and as whom, on a command line
 * `arguments`: the durations, sizes, times and places on a command line
+* `protection`: whether a copy's target needs a login
 * `new_file`: replaces a file only with a complete one
 * `spool`: lists in a temporary file
 * `progress`: a progress bar

@@ -52,6 +52,7 @@ from makoredis.cluster.net.messages import PROTOCOL_VERSION
 from makoredis.cluster.net.names import wait_for_own_name
 from makoredis.placement.model import Labels
 from makoredis.server.config.config import Config
+from makoredis.server.net.peer_guard import exposure
 from makoredis.storage.directory import DataDirectory, read_identity, worker_directories
 from makoredis.storage.errors import Damaged
 from makoredis.storage.layout import FORMAT_VERSION
@@ -298,6 +299,9 @@ class Joiner:
 
     def _check_peer_port(self, member: Member) -> None:
         host = listen_host(member, self._config) if self._has_bind else member.host
+        secret = member.secret or self._config.table["masterauth"]
+        if reason := exposure((host, member.peer_port), secret.encode(errors="replace"), self._config.table):
+            raise ConfigError(f"--join: {reason}")
         wait_for_own_name(host, lambda text: console.log("warning", text))
         check_free(host, member.peer_port, "for other nodes", "; pass --peer-port N")
 

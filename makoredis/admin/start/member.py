@@ -26,6 +26,7 @@ from makoredis.base.ids import NodeId
 from makoredis.cluster.membership.joining import DEFAULT_REPLICATION_FACTOR, Roster
 from makoredis.cluster.settings import Invitation, NodeSettings, SharedKeys
 from makoredis.server.config.config import Config
+from makoredis.server.net.peer_guard import exposure
 from makoredis.storage.bad_sectors import read_with_zeros
 from makoredis.storage.directory import MEMBER_FILE, DataDirectory, has_data, old_places
 from makoredis.storage.errors import Damaged
@@ -199,13 +200,13 @@ def configured(
         options, file, node = _taken_over(options, file, node, member)
         config = configure(options, file, node)
         _sync_with_peers(config, stated_durability)
-        return config, _member_settings(file, node, config, member)
+        return config, _guarded(_member_settings(file, node, config, member), config)
     durability = options.durability or options.redis_conf.durability()
     settings = with_security(node_settings(file, node, durability), file, config)
     settings = replace(settings, secret=settings.secret or (b"" if member is None else member.secret.encode()))
     if settings.is_replicated:
         _sync_with_peers(config, stated_durability)
-        return config, replace(settings, invitation=Invitation(_shared_keys(file)))
+        return config, replace(_guarded(settings, config), invitation=Invitation(_shared_keys(file)))
     first = founder(file, node, "", 0)
     as_member = partial(_as_member, file, node, config, first, stated_durability)
     return config, replace(
@@ -218,6 +219,13 @@ def _sync_with_peers(config: Config, stated_durability: str) -> None:
     if config.table["durability"] == "interval" != stated_durability:
         config.durability = "sync"
         config.table.set_at_start("durability", "sync")
+
+
+def _guarded(settings: NodeSettings, config: Config) -> NodeSettings:
+    """Returns the settings unless strangers could use their peer port. Raises: ConfigError."""
+    if reason := exposure(settings.listen, settings.secret, config.table):
+        raise ConfigError(reason)
+    return settings
 
 
 def _shared_keys(file: FileConfig) -> SharedKeys:

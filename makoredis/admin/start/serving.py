@@ -40,7 +40,6 @@ from makoredis.cluster.state.budget import budget_for
 from makoredis.server.commands.admin import save_and_stop
 from makoredis.server.config.config import Config
 from makoredis.server.config.places import Places
-from makoredis.server.info.cluster import warnings
 from makoredis.server.memory.meter import release_free_pages, use_one_arena
 from makoredis.server.net.admission import room_for_clients
 from makoredis.server.net.listeners import Listeners
@@ -248,7 +247,7 @@ def serve(
     stay_on(config.table["server_cpulist"])
 
     def announce() -> None:
-        for text in (*warnings(server), *_config_warnings(config), *_dump_warnings(server)):
+        for text in (*_config_warnings(config), *_dump_warnings(server)):
             console.log("warning", text)
         if supervision is None:
             console.announce(banner)

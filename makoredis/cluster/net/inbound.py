@@ -6,7 +6,7 @@ is left unread of its older connection is dropped.
 
 import errno
 import socket
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from contextlib import suppress
 from functools import partial
 from hmac import compare_digest
@@ -21,6 +21,7 @@ from makoredis.base.tls import READABLE, RECORD_BYTES_MAX, Greetings, Tls, begin
 from makoredis.cluster.net.chunked_stream import PIECE, Assembly
 from makoredis.cluster.net.messages import (
     PROTOCOL_VERSION,
+    Challenge,
     Clock,
     Credentials,
     Hello,
@@ -30,6 +31,7 @@ from makoredis.cluster.net.messages import (
     Standing,
     decode_peer_message,
 )
+from makoredis.cluster.net.proof import CALLED, CALLER, NO_PROOF, NONCE_BYTES, new_nonce, proof
 from resp.parser import RequestLimits, RequestParser
 
 if TYPE_CHECKING:
@@ -115,12 +117,15 @@ class _Caller:
         self.node: NodeId | None = None
         """None until it has said hello, which is all that it has memory for."""
         self.assembly = _NOTHING
+        self.nonces = b""
+        """The caller's and this node's, if it has sent a challenge."""
 
 
 class Callers:
     """All nodes that have called, and strangers."""
 
-    def __init__(self, transport: "Transport", receiver: Receiver) -> None:
+    def __init__(self, transport: "Transport", receiver: Receiver, admits: Callable[[socket.socket], bool]) -> None:
+        self._admits = admits
         self.transport = transport
         self.receiver = receiver
         self.poller = transport.poller
@@ -314,6 +319,8 @@ class Callers:
     def _handle(self, caller: _Caller, message: PeerMessage, borrowed: Sequence[int] = ()) -> None:
         if type(message) is Hello:
             self._welcome(caller, message)
+        elif type(message) is Challenge:
+            self._answer_challenge(caller, message)
         elif caller.node is None:
             raise _BadPeer("no hello")
         elif type(message) is Clock:
@@ -326,11 +333,35 @@ class Callers:
         elif self.is_admitted or self.identity.passes(message):
             self.receiver.peer_message(caller.node, message, borrowed)
 
+    def _answer_challenge(self, caller: _Caller, challenge: Challenge) -> None:
+        if caller.node is not None or caller.nonces or len(challenge.nonce) != NONCE_BYTES:
+            raise _BadPeer("its challenge is not valid")
+        nonce = new_nonce()
+        caller.nonces = challenge.nonce + nonce
+        with suppress(OSError):
+            caller.sock.send(nonce)
+
+    def _exchange_proofs(self, caller: _Caller, hello: Hello) -> Hello:
+        """Sends this node's proof if the caller's is right. Returns the hello, then with the secret in its place."""
+        own = self.transport.hello
+        expected = proof(own.secret, CALLER, caller.nonces, hello.node, hello.called)
+        is_proven = compare_digest(hello.secret, expected)
+        with suppress(OSError):
+            caller.sock.send(proof(own.secret, CALLED, caller.nonces, hello.node, own.node) if is_proven else NO_PROOF)
+        return changed(hello, secret=own.secret) if is_proven else hello
+
     def _welcome(self, caller: _Caller, hello: Hello) -> None:
         if caller.node is not None:
             raise _BadPeer(f"node {caller.node} says hello twice")
         node = NodeId(hello.node)
         self.transport.note_call(node)
+        if caller.nonces:
+            hello = self._exchange_proofs(caller, hello)
+        if not self.transport.hello.secret and not self._admits(caller.sock):
+            raise _BadPeer(
+                f"clients need a password, and node {node} does not run as this node's system user; set the same "
+                "masterauth on all nodes"
+            )
         cluster_ids = (hello.credentials.cluster_id, self.identity.credentials_for(node).cluster_id)
         if all(cluster_ids) and cluster_ids[0] != cluster_ids[1] and hello.cluster == self.transport.hello.cluster:
             self._screen(caller, hello)  # whatever else differs follows from that

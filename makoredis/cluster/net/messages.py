@@ -1,7 +1,8 @@
 """What nodes say to each other, beside the consensus messages.
 
-A frame is one RESP array of bulk strings, each of them one encoded message. The first frame of a connection is a
-`Hello` alone. Tags and field order are a wire format: append, never reorder, never reuse a tag.
+A frame is one RESP array of bulk strings, each of them one encoded message. A connection begins with a `Hello`
+alone, or with a `Challenge` before that. Tags and field order are a wire format: append, never reorder, never reuse a
+tag.
 """
 
 from enum import IntEnum
@@ -55,7 +56,7 @@ class Credentials(Wire, tag=90):
 
 
 class Refusal(Wire):
-    """All that is ever sent back on a connection, just before it is closed."""
+    """Why a call is not taken. It is sent back just before the connection is closed."""
 
     reason: str
     """Empty: the next call may be taken."""
@@ -64,6 +65,12 @@ class Refusal(Wire):
 
 
 decode_refusal = wire_decoder(Refusal)
+
+
+class Challenge(Wire, tag=91):
+    """The caller wants to prove the secret without sending it (`proof`)."""
+
+    nonce: bytes
 
 
 class Hello(Wire, tag=1):
@@ -85,7 +92,7 @@ class Hello(Wire, tag=1):
     client_tls_port: int = 0
     """The same for those who speak TLS."""
     secret: bytes = b""
-    """What all nodes of a cluster know, if its operator wants that."""
+    """The nodes' shared secret, if they have one. After a `Challenge`, the caller's proof is sent in its place."""
     format: int = 1
     """The latest format of data that the caller reads (`storage.layout`)."""
     unused_0: bool = False
@@ -510,6 +517,7 @@ ShardPeerMessage = (
 )
 PeerMessage = (
     Hello
+    | Challenge
     | Credentials
     | Consensus
     | AwaitMetadata

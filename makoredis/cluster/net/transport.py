@@ -21,6 +21,7 @@ from typing import Final
 
 from makoredis.base.addresses import address_text, family_of
 from makoredis.base.ids import NodeId
+from makoredis.base.levels import PEER_PROOF
 from makoredis.base.record import changed
 from makoredis.base.sockets import bare_fd, send
 from makoredis.base.tls import READABLE, RECORD_BYTES_MAX, WRITABLE, Greetings, Poller, Tls
@@ -30,6 +31,7 @@ from makoredis.cluster.net.clocks import PeerClocks
 from makoredis.cluster.net.inbound import CLOSED, Callers, Identity, Receiver
 from makoredis.cluster.net.keepalives import take_keepalives
 from makoredis.cluster.net.messages import (
+    Challenge,
     Clock,
     Credentials,
     Hello,
@@ -41,6 +43,8 @@ from makoredis.cluster.net.messages import (
     encode_peer_message,
 )
 from makoredis.cluster.net.names import Lookup
+from makoredis.cluster.net.proof import Call
+from makoredis.cluster.net.watcher import FIRST, NEXT
 from resp.encode import encode_command
 
 QUEUE_BYTES_MAX: Final = 64 * 1024 * 1024
@@ -78,7 +82,9 @@ class _Link:
         self.sock: socket.socket | None = None
         self.bare_fd = -1
         self.state = "down"
-        """down, dialling, greeting (the TLS handshake is under way), on trial (`_up`) or up."""
+        """down, dialling, greeting (the TLS handshake is under way), proving, on trial (`_up`) or up."""
+        self.call: Call | None = None
+        """The exchange of proofs, while it is under way."""
         self.out: list[bytes] = []
         self.queue: deque[tuple[float, bytes | memoryview]] = deque()
         """Frames, or what is left of the first, with the time before which they may not leave."""
@@ -122,9 +128,15 @@ def _no_delay(node: NodeId) -> float:
     return 0.0
 
 
+def _admits_any(sock: socket.socket) -> bool:
+    return True
+
+
 def _refusal_on(link: _Link, sock: socket.socket) -> Refusal | None:
     """Why the peer has closed a connection, if it has said so. A write may have noticed the end first."""
     try:
+        if link.call is not None:  # the peer has proved nothing, so it cannot stop this node
+            return Refusal(decode_refusal(link.call.rest()).reason)
         if not link.response:
             take_keepalives(sock)
         refusal: Refusal = decode_refusal(link.response or sock.recv(RECORD_BYTES_MAX))
@@ -148,12 +160,14 @@ class Transport:
         *,
         is_tls_optional: bool = False,
         delay_to: Callable[[NodeId], float] = _no_delay,
+        admits: Callable[[socket.socket], bool] = _admits_any,
     ) -> None:
         """
         Args:
             hello: what this node says first; its clock is looked at anew each time.
             now: monotonic seconds.
             tls: None: nodes speak in the clear.
+            admits: judges a caller by its connection, if the nodes have no secret.
         """
         self.hello = hello
         self.poller = poller
@@ -181,7 +195,7 @@ class Transport:
         """Messages for a peer that could not be reached."""
         self.moving: set[NodeId] = set()
         """Peers that have taken or sent a part of a long message since `take_moving`."""
-        self.callers = Callers(self, receiver)
+        self.callers = Callers(self, receiver, admits)
 
     # -- set-up
 
@@ -204,7 +218,7 @@ class Transport:
         if hello != self.hello:
             self.hello = hello
             for link in self.links.values():
-                if link.state == "up":
+                if link.state in ("up", "proving"):
                     self._down(link, "this node announces a new address", is_failure=False)
 
     def update_credentials(self) -> None:
@@ -389,7 +403,7 @@ class Transport:
 
     def _write(self, link: _Link) -> None:
         sock = link.sock
-        if sock is None or link.state != "up":
+        if sock is None or (link.state != "up" and link.call is None):
             return
         pieces = 0
         while True:
@@ -461,7 +475,7 @@ class Transport:
             elif link.state == "on trial" and (link.node not in self._refusals or link.retry_at <= self.now()):
                 self._refusals.pop(link.node, None)
                 self._use(link)
-            elif link.state == "dialling" and link.retry_at <= self.now():
+            elif link.state in ("dialling", "proving") and link.retry_at <= self.now():
                 self._down(link, "no answer")
             elif link.state == "down" and link.retry_at <= self.now():
                 self._dial(link)
@@ -537,7 +551,9 @@ class Transport:
             elif event & WRITABLE:
                 self._greet(link, sock)
             return
-        if event & ~WRITABLE:
+        if event & ~WRITABLE and link.call is not None:
+            self._prove(link, sock, link.call)
+        elif event & ~WRITABLE:
             try:
                 if keepalives := take_keepalives(sock):
                     self.receiver.peer_working(link.node, keepalives)
@@ -581,18 +597,52 @@ class Transport:
 
     def _up(self, link: _Link) -> None:
         """Says hello. Where the last call was refused, the node hears of this one only when it has lasted."""
-        link.state = "up"
-        link.up_at = self.now()
+        link.up_at, link.response = self.now(), b""
         link.delay_seconds = self.delay_to(link.node)
-        link.credentials, link.response = self.identity.credentials_for(link.node), b""
-        hello = changed(self.hello, clock_us=self.clocks.wall_us(), called=link.node, credentials=link.credentials)
-        link.queue.append((0.0, encode_command([encode_peer_message(hello)])))
+        if self.hello.secret and not self._needs_clear_secret(link.node):
+            link.call = call = Call(self.hello.secret, self.hello.node, link.node)
+            link.state, link.retry_at = "proving", self.now() + DIAL_SECONDS
+            link.queue.append((0.0, encode_command([encode_peer_message(Challenge(call.nonce))])))
+            self._write(link)
+            return
+        link.state = "up"
+        self._queue_hello(link, self.hello.secret)
         is_on_trial = link.address in self._refusals.get(link.node, ())
         self._write(link)
         if not is_on_trial:
             self.receiver.peer_connected(link.node)
         elif link.state == "up":
             link.state, link.retry_at = "on trial", self.now() + DIAL_SECONDS
+
+    def _needs_clear_secret(self, node: NodeId) -> bool:
+        """Returns whether a peer may run the previous release. An empty node knows that only from that peer's call."""
+        level, hello = self.identity.credentials_for(node).level, self.callers.hellos.get(node)
+        return level == PEER_PROOF - 1 or (level < PEER_PROOF and hello is not None and hello.level_max < PEER_PROOF)
+
+    def _queue_hello(self, link: _Link, secret: bytes) -> None:
+        link.credentials, clock_us = self.identity.credentials_for(link.node), self.clocks.wall_us()
+        hello = changed(self.hello, clock_us=clock_us, called=link.node, credentials=link.credentials, secret=secret)
+        link.queue.append((0.0, encode_command([encode_peer_message(hello)])))
+
+    def _prove(self, link: _Link, sock: socket.socket, call: Call) -> None:
+        """Takes the next step of the exchange. A peer without a proof gets nothing, but may still send its refusal."""
+        try:
+            data = sock.recv(RECORD_BYTES_MAX)
+        except BlockingIOError:
+            return
+        except OSError:
+            data = b""
+        if not data or len(call.rest()) > RECORD_BYTES_MAX:
+            self._down(link, CLOSED)
+        elif own_proof := call.receive(data):
+            link.retry_at = self.now() + DIAL_SECONDS
+            self._queue_hello(link, own_proof)
+        elif call.is_proven():
+            link.call, link.response = None, call.rest().lstrip(FIRST + NEXT)
+            if link.address in self._refusals.get(link.node, ()):
+                link.state, link.retry_at = "on trial", self.now() + DIAL_SECONDS
+            else:
+                self._use(link)
 
     def _use(self, link: _Link) -> None:
         link.state = "up"
@@ -606,9 +656,12 @@ class Transport:
         was_short = self.now() - link.up_at < SHORT_SECONDS
         if was_up and not was_short:
             link.backoff = BACKOFF_SECONDS_MIN
-        has_said_hello = was_up or link.state == "on trial"
+        has_said_hello = was_up or link.state in ("proving", "on trial")
         refusal = _refusal_on(link, link.sock) if has_said_hello and is_failure and link.sock is not None else None
         link.failures = link.failures + 1 if not was_up or (refusal is not None and refusal.reason) else 0
+        if link.call is not None and refusal is None and reason == CLOSED:
+            self.say(f"node {link.node} has not proved the secret; check its log, and that it has the same masterauth")
+        link.call = None
         if link.sock is not None:
             self.greetings.forget(link.sock.fileno())
             self.poller.unwatch(link.sock.fileno())

@@ -42,7 +42,7 @@ from makoredis.consensus.types import Configuration
 from makoredis.placement.model import SETTABLE, Placement
 from makoredis.placement.planner import check_drop, check_removal, even_leaders, healing, outlook, plan
 from makoredis.server.commands.replication import users_to_compare
-from makoredis.server.info.cluster import reaches, warnings
+from makoredis.server.info.cluster import reaches
 from makoredis.server.info.placement import PlacementView, leavers
 from makoredis.server.info.shards import member_status, shards_status
 from makoredis.server.info.versions import Versions
@@ -104,7 +104,7 @@ def local_status(server: "Server") -> Map:
             (b"goal", notes.goal),
             (b"nodes", nodes),
             (b"shards", shards_status(server)),
-            (b"warnings", [text.encode() for text in (*warnings(server), versions.reminder(), *outdated) if text]),
+            (b"warnings", [text.encode() for text in (versions.reminder(), *outdated) if text]),
             (b"shard_set", None if notes.shard_set is None else _set_status(notes.shard_set)),
             (b"placement", view.status()),
             *versions.cluster_status(),

@@ -51,19 +51,6 @@ def replication(server: "Server", session: Client | None = None) -> Lines:
     }
 
 
-def warnings(server: "Server") -> list[str]:
-    """What an operator should change, for the log at the start and for MAKO STATUS."""
-    settings = server.node.settings
-    needs_certificate = settings.tls is not None and not settings.is_tls_optional
-    transport = server.node.transport
-    if transport is None or server.acl.is_open() or transport.hello.secret or needs_certificate:
-        return []
-    return [
-        "clients need a password, but the peer port does not: any node that connects there can read and write all "
-        "data; run `makoctl each CONFIG SET masterauth SECRET`, and add `masterauth` to the file's parameters"
-    ]
-
-
 def is_slave(server: "Server", session: Client | None) -> bool:
     """Whether this node calls itself one. At its replica port, a master is its own slave."""
     is_replica = session is not None and session.is_at_replica_port

@@ -14,6 +14,7 @@ from makoredis.server.config.persistence import Persistence
 from makoredis.server.config.places import Places
 from makoredis.server.net.admission import room_for_clients
 from makoredis.server.net.listeners import Listeners
+from makoredis.server.net.peer_guard import exposure
 
 HZ_MAX = 500
 """As Redis has it, whatever is asked for."""
@@ -31,11 +32,12 @@ def make_hooks(config: Config, node: Node, listeners: Listeners, address: OwnAdd
     hooks["maxclients"] = _check_room if config.is_embedded else _make_room
     hooks["shows-cluster"] = partial(_check_shown, node)
     hooks["loglevel"] = set_log_level
-    hooks["masterauth"] = lambda value: node.set_secret(value.encode("utf-8", "surrogateescape"))
+    hooks["masterauth"] = partial(_set_secret, node, not config.table["masterauth"])
     hooks["hz"] = lambda value: str(min(max(int(value), 1), HZ_MAX))
-    refresh_tls = partial(_refresh_tls, config, listeners, address)
+    refresh_tls = partial(_refresh_tls, config, node, listeners, address)
     joint: dict[str, Callable[[], None]] = {name: refresh_tls for name in PARAMETERS if name.startswith("tls-")}
     joint.update((name, address.refresh) for name in PARAMETERS if "-announce-" in name or name == "port")
+    joint["masterauth"] = partial(_check_peer_port, config, node)
     return Hooks(hooks, joint)
 
 
@@ -45,8 +47,21 @@ def _check_shown(node: Node, value: str) -> None:
         raise BadValue("with `redirect: moved`, clients have to see the cluster")
 
 
-def _refresh_tls(config: Config, listeners: Listeners, address: OwnAddress) -> None:
+def _set_secret(node: Node, was_empty_at_start: bool, value: str) -> None:
+    """Without a value, a node returns to the generated secret that it has started with, if any."""
+    generated = node.settings.secret if was_empty_at_start else b""
+    node.set_secret(value.encode("utf-8", "surrogateescape") or generated)
+
+
+def _check_peer_port(config: Config, node: Node) -> None:
+    """Raises: BadValue."""
+    if node.transport and (reason := exposure(node.settings.listen, node.transport.hello.secret, config.table)):
+        raise BadValue(reason)
+
+
+def _refresh_tls(config: Config, node: Node, listeners: Listeners, address: OwnAddress) -> None:
     """Raises: BadValue, and everything is as before."""
+    _check_peer_port(config, node)
     before = config.tls.contexts
     try:
         config.load_tls()

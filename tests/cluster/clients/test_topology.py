@@ -7,7 +7,6 @@ from typing import Any
 import pytest
 import redis
 
-from makoredis.admin.ctl import makoctl
 from tests.certificates import Authority
 from tests.cluster.processes import Cluster, Node, wait_for
 from tests.cluster.proxy import Proxy
@@ -108,7 +107,7 @@ def test_a_hidden_cluster_names_no_other_node(tmp_path: Path) -> None:
 @pytest.mark.parametrize(
     ("parameters", "warning"),
     [
-        ({"requirepass": "a"}, "the peer port does not"),
+        ({"requirepass": "a"}, None),
         ({"requirepass": "${A}", "masterauth": "b"}, "requirepass is taken literally"),
         ({"requirepass": "a", "masterauth": "b"}, None),
         ({}, None),
@@ -135,21 +134,6 @@ def test_nodes_dial_the_announced_peer_address(tmp_path: Path) -> None:
         cluster[3].kill()
         cluster.start(cluster[3])
         assert "the other nodes dial this node at" not in cluster[3].output()
-
-
-def test_makoctl_warns_of_an_open_peer_port_until_its_advice_is_followed(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
-) -> None:
-    monkeypatch.setenv("MAKOREDIS_PASSWORD", "secret")
-    with Cluster(tmp_path, 2, parameters={"requirepass": "secret"}) as cluster:
-        for node in cluster.nodes:
-            node.start()
-        port = ["--port", str(cluster[1].port), "--timeout", "60"]
-        assert makoctl.main([*port, "status"]) == 0
-        assert "warning: clients need a password, but the peer port does not" in capsys.readouterr().out
-        assert makoctl.main([*port, "each", "CONFIG", "SET", "masterauth", "another"]) == 0
-        assert makoctl.main([*port, "status"]) == 0
-        assert "warning" not in capsys.readouterr().out
 
 
 def test_each_client_is_told_the_ports_for_what_it_speaks(tmp_path: Path, authority: Authority) -> None:

@@ -106,7 +106,7 @@ class Process:
         self.is_up = True
         if self.is_archived:
             self.begin_archiving()
-        self.node.connect(self.server.reactor)
+        self.node.connect(self.server.reactor, lambda sock: True)
         self._own_fd = self.open_file(self)
         self.server.reactor.watch(self._own_fd, READABLE, self._run_actions)
         self._timer = self.server.timer.run()

@@ -10,6 +10,8 @@ from collections import deque
 from collections.abc import Callable
 from typing import Any
 
+from makoredis.cluster.net.proof import NONCE_BYTES, PROOF_BYTES
+
 READABLE, WRITABLE = select.EPOLLIN, select.EPOLLOUT
 RETRANSMIT_US = 200_000
 """Data that does not get through is tried again so often."""
@@ -186,9 +188,11 @@ class PeerSocket:
         return len(segment)
 
     def _respond(self, data: bytes) -> int:
-        """The end that was dialled sends only keepalives and a refusal, which is read at the connection's end."""
+        """The end that was dialled sends its nonce and its proof. Keepalives and a refusal wake nobody."""
         if self.other is not None and self.world.is_reachable(self.process.id, self.other.process.id):
             self.other.input += data
+            if len(data) in (NONCE_BYTES, PROOF_BYTES):
+                self.other._notify()
         return len(data)
 
     def recv(self, size: int, flags: int = 0) -> bytes:

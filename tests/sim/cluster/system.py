@@ -29,6 +29,7 @@ from makoredis.base.uptime import monotonic, uptime_seconds
 from makoredis.cluster.jobs import Slice
 from makoredis.cluster.net.keepalives import Keepalives
 from makoredis.server.memory.meter import mapped_bytes, resident_bytes
+from makoredis.server.net.peer_guard import exposure, is_own_user
 from makoredis.storage.disk import DiskThread
 from makoredis.storage.engine import LevelDbEngine
 from makoredis.storage.space import DiskSpace
@@ -198,6 +199,8 @@ _SUBSTITUTES = [
     (LevelDbEngine, lambda path, **options: MemoryEngine(System.current.rows, path)),
     (DiskThread, lambda store, durability: SimulatedDisk(System.current, store, durability)),
     (Keepalives, lambda timeout_seconds, now, log: SimulatedKeepalives(System.current, timeout_seconds)),
+    (exposure, lambda listen, secret, table: ""),  # all simulated nodes are one user's, on one machine
+    (is_own_user, lambda sock: True),
     (DiskSpace, _Space),
     (resident_bytes, lambda: 0),
     (mapped_bytes, lambda: 0),

@@ -202,7 +202,8 @@ def test_secrets_come_from_elsewhere_and_stay_there(command: Command, monkeypatc
 def test_nodes_in_containers_may_all_listen_on_the_same_ports(command: Command) -> None:
     inside = "host: 0.0.0.0, dir: /data, announce_host: 192.0.2.1"
     nodes = (f"  n{n}: {{{inside}, announce_port: 700{n}, announce_peer_port: 1700{n}}}\n" for n in (1, 2))
-    assert command.shown("nodes:\n" + "".join(nodes))["nodes"]["n2"]["announce_peer_port"] == 17002
+    text = "parameters: {masterauth: secret}\nnodes:\n" + "".join(nodes)
+    assert command.shown(text)["nodes"]["n2"]["announce_peer_port"] == 17002
 
 
 def test_the_check_shows_what_the_command_line_overrides(command: Command) -> None:
