@@ -17,7 +17,7 @@ RECORDS: Final = PRIVATE_RECORDS
 class Refused(Exception):
     """The server does not take the block, and this attempt has run nothing.
 
-    It may be older or not finalized, lack memory or disk, or deny the user a command or the record's key.
+    It may lack memory or disk, or deny the user a command or the record's key.
     """
 
 

@@ -22,8 +22,6 @@ EIGHTH_RELEASE = "a6562153f3c9bd0bf2180bc278ef0cc67bc4e41d"
 NINTH_RELEASE = "7004ffed05b6d60398ae72adcd7072361981216d"
 TENTH_RELEASE = "73eeed7040aebc7411b2639b56c61c276a90a675"
 LAST_RELEASE = TENTH_RELEASE
-ROLLING_FROM = "933dc0ce0896a36f1650f3d6036155d6b00d3d10"
-"""Every later version runs beside this one in a cluster. It supports only feature level 1."""
 
 
 @cache

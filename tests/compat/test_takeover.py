@@ -272,14 +272,14 @@ def test_a_source_whose_auth_takes_no_user(real, target, log, monkeypatch):
     assert status == 0 and "1 keys verified" in text, text
 
 
-@pytest.mark.parametrize("less", [[], ["-spublish", "-mako|standby"]], ids=["documented", "fewer"])
+@pytest.mark.parametrize("less", [[], ["-spublish"]], ids=["documented", "fewer"])
 def test_least_rights(target, log, less):
     ours = target.client()
     ours.execute_command("ACL", "SETUSER", "follow", "on", ">word", *RULES["follow"], *less)
     with told(VALKEY, "SCRIPT LOAD return\nMULTI\nSPUBLISH channel 1\nSCRIPT FLUSH\nINCR count\nEXEC") as port:
         status, text = follow_once(ours, target, log, "--user", "follow", "--password", "word", port=port)
     assert status == 0 and ours.get("count") == b"1" and "SCRIPT LOAD is not repeated" in text, text
-    assert ("SPUBLISH is not" in text) == ("does not record" in text) == bool(less)
+    assert ("SPUBLISH is not" in text) == bool(less)
 
 
 def test_a_connection_that_was_closed_in_a_lull(target):

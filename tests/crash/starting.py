@@ -69,7 +69,7 @@ def start(told: Path, cluster_id: str, damage: str, *words: str) -> Loaded | Non
         (survivor, "_is_running", lambda _: False),
         (DiskSpace, "place_ballast", lambda _: None),  # each recorded moment would hold a copy
         (Waiting, "run", lambda *_, **__: told.touch() or verdict),
-        (joining, "ask_facts", lambda *_: {}),
+        (joining, "ask_facts", lambda *_: {"nodes": []}),
         (Repair, "_status", lambda *_: {}),
         (repair, "obstacle_in", lambda *_: ""),
         (Repair, "is_member", lambda _: told.touch() or True),

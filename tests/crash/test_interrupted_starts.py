@@ -33,7 +33,7 @@ class Case(NamedTuple):
     node: str
     options: str
     after: Loaded
-    level: int = 0
+    is_unknown: bool = False
     """Below 5, the planner does not know the directory."""
     is_link: bool = False
     damage: str = ""
@@ -58,9 +58,11 @@ CASES = {
     "report and rejoin": Case(Outcome.REPORT, "joined", "", AS_THIRD, damage="a bad sector"),
     "repair and rejoin": Case(Outcome.REPAIR, "listed", "--repair", AS_SECOND),
     "repair a joined node": Case(Outcome.REPAIR, "joined", "--repair --join SEED", AS_THIRD),
-    "replace and rejoin": Case(Outcome.REPLACE, "listed", "--repair", AS_SECOND, level=4),
-    "replace and join": Case(Outcome.REPLACE, "joined", "--repair --join SEED", AS_FOURTH, level=4),
-    "replace on a volume": Case(Outcome.REPLACE, "joined", "--repair --join SEED", AS_FOURTH, level=4, is_link=True),
+    "replace and rejoin": Case(Outcome.REPLACE, "listed", "--repair", AS_SECOND, is_unknown=True),
+    "replace and join": Case(Outcome.REPLACE, "joined", "--repair --join SEED", AS_FOURTH, is_unknown=True),
+    "replace on a volume": Case(
+        Outcome.REPLACE, "joined", "--repair --join SEED", AS_FOURTH, is_unknown=True, is_link=True
+    ),
     "replace a removed node": Case(Outcome.REPLACE, "joined", "--join SEED", AS_FOURTH),
     "alone": Case(Outcome.ALONE, "joined", "--alone", Loaded(3, {3}, True)),
 }
@@ -115,8 +117,8 @@ class Start:
         self.disk.mkdir()
         if self.source is not None:
             file = shutil.copytree(self.source, self.disk / "data") / "identity.json"
-            if self.case.level:
-                file.write_text(json.dumps(json.loads(file.read_text()) | {"level": self.case.level}))
+            if self.case.is_unknown:  # as 0.1.0 has left it, so no planner knows it
+                file.write_text(json.dumps(json.loads(file.read_text()) | {"directory_id": "", "standing": 0}))
         if self.case.node == "emptied":
             with closing(DataDirectory(self.data)) as directory:
                 directory.put_store_aside(successor_of(directory.read_identity()))

@@ -69,7 +69,6 @@ _CROWD = "nodes=3,shards,crowd,crowd-throngs"
 _HARSH = [name for name, event in EVENTS.items() if name not in HARMLESS + MILD and event.when is not When.THROUGHOUT]
 _STRICT = ",".join(f"-{name}" for name in (*IMPATIENT, *LARGE, *REFUSING, *_HARSH, "long-faults"))
 """This excludes the rows that widen the excuses for errors. A preset may name some of them again behind it."""
-_UPGRADES = f"{_STRICT},nodes=3|3|4|5,crowd,old-release,upgrade,step-back,finalize,late-step-back"
 _CALM = ",".join(f"-{name}" for name in (*EVENTS, *WORKLOADS, "chase", "long-faults", "listeners", "repeats"))
 _COPIES = ",".join(f"{name}=|1" for name in (*BESIDE, "changes", "archive", "restore"))
 _COPIES += ",staging.STEP_BYTES=|200|200,parts.PART_LENGTH=|4|4"
@@ -99,8 +98,7 @@ PRESETS = {
         "shards,busy-key,census,several-databases,staging.STEP_BYTES=300,parts.PART_LENGTH=8,parts.PART_BYTES,"
         "paging.SHARED_BYTES_MIN,journal_copy.STEP_SHARE,large_keys.ABANDONED_SECONDS"
     ),
-    "upgrades": f"{_UPGRADES},old-level=1",
-    "upgrades-blocks": f"{_UPGRADES},old-level=5,checkpoint_log_bytes=1500,log_keep_bytes=1000",
+    "upgrades": f"{_STRICT},nodes=3|3|4|5,crowd,old-release,upgrade,step-back,finalize,late-step-back",
     "mistakes": f"{_STRICT},nodes=3|3|4|5,crowd,stranger,empty-disk",
     "lost-majority": f"{_STRICT},nodes=3|4|5|5,shards=|2|3|4,replication_factor=|3|3,lost-majority,kill",
     "restarted": f"{_STRICT},nodes=3|3|4|5,shards=|2|3|4,restarted-survivors,kill,slow-link",
@@ -117,8 +115,7 @@ PRESETS = {
     "cold-foretold": "cold-values=always",
     "evicting": f"chase=|3,maxmemory={STARTUP_BYTES + 30_000},maxmemory-policy,long-values,deadlines,-repeats",
     "standby": "standby,chase=|3,-long-faults",
-    "tour": f"{_STRICT},{_CALM},{','.join(SECTIONS)},"
-    f"several-databases,-tags,nodes=|3,shards=|3|3|3,tour,{_COPIES}",
+    "tour": f"{_STRICT},{_CALM},{','.join(SECTIONS)},several-databases,-tags,nodes=|3,shards=|3|3|3,tour,{_COPIES}",
 }
 MINUTES = 30
 CONSENSUS_MS = 5000

@@ -294,23 +294,6 @@ def _upgrade_all(run):
     return not any(node.is_old for node in run.driver.nodes)
 
 
-def finish_upgrade(run):
-    """Upgrades the remaining nodes and finalizes. All have to get to the new level."""
-
-    def has_level():
-        run.await_calm()
-        for node in run.nodes():
-            if node.process.settings.level_max < LEVEL_MAX:  # it was just starting when its turn came
-                _switch(node, is_old=False)
-        if not (is_done := all(node.levels()[0] == LEVEL_MAX for node in run.nodes())):
-            finalize(run, run.rng)
-        return is_done
-
-    with run.excuses.playing("upgrade"):
-        _upgrade_all(run)
-        run.insist(has_level, "all nodes get to the new level")
-
-
 @ACTIONS.row(0.05, When.REST)
 def recover(run, rng):
     """All but one node lose their disks under load. Only what that one had not received yet may be missing."""

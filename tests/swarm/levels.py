@@ -2,7 +2,6 @@
 
 * The feature level rises only by `finalize`.
 * Nothing of the new level reaches a node that has not recorded it.
-* No block is on a disk before its level.
 """
 
 from functools import partial
@@ -10,11 +9,9 @@ from types import SimpleNamespace
 from typing import Any
 
 from makoredis.base.errors import Fatal
-from makoredis.base.levels import BLOCKS, LEVEL_MAX
+from makoredis.base.levels import LEVEL_MAX
 from makoredis.base.record import wire_encode
 from makoredis.cluster.net.inbound import Receiver
-from makoredis.storage.blocks import BLOCK_TABLE
-from makoredis.storage.layout import table_range
 from tests.sim.cluster.node import Process
 from tests.swarm.connection import try_to_ask
 
@@ -40,10 +37,6 @@ class LevelChecker:
             methods["peer_message"] = partial(self._receive, inbox.peer_message)
             if node.transport is not None:
                 node.transport.callers.receiver = SimpleNamespace(**methods)
-        if node.levels.active < BLOCKS:
-            start, stop = table_range(BLOCK_TABLE)
-            has_block = any(start <= key < stop for key in self.process.rows.by_key)
-            assert not has_block, f"a block is stored too early: node {self.owner.id}"
         if node.levels.active == LEVEL_MAX and (not self._write_count or self._writes_again()):
             self._write_count += 1
             if len(self.driver.nodes) > 1:  # a lone node needs no operator

@@ -45,7 +45,6 @@ CONDITIONS = [
     "witness",
     "durability",
     "old-release",
-    "old-level",
     "workers",
     "maxmemory-policy",
     "tls",
@@ -202,7 +201,6 @@ def impossible(plan):
             "It looks into the program's memory.",
             "chase pause-in-turn late-step-back late-writes every-checkpoint repeats tour",
         ),
-        (plan.driver == "chaos", "Only the last release is built.", "old-level"),
         (plan.driver == "chaos", "It needs simulated sockets.", "slow-sockets narrow-link"),
         (plan.driver == "chaos", "The referee's version of Redis decides which arguments are wrong.", "documented"),
         ("tls" in plan, "A TLS socket cannot shut down one side.", "half-close"),
@@ -261,26 +259,11 @@ def impossible(plan):
         ("crowd" not in plan, "It needs the crowd.", " ".join(MANNERS)),
         ("chase" in plan, "A chase has one storm, and only short faults.", "long-faults repeats"),
         ("redis.conf" not in plan or "workers" in plan or is_volatile, "It needs a dump.rdb.", "dump-file"),
-        (
-            "old-release" not in plan,
-            "It needs an older release.",
-            "upgrade step-back finalize late-step-back old-level",
-        ),
-        ("old-release" in plan, "The model has no feature levels, and these need level 9.", "arrays newer-options"),
-        (plan["old-level"] == 1, "Level 1 lacks read floors, script times and repairs.", "crowd-waits leases repair"),
-        ("old-level" in plan, "Below feature level 6, a block does not wait for its indexes.", "search"),
+        ("old-release" not in plan, "It needs an older release.", "upgrade step-back finalize late-step-back"),
         (
             plan.driver == "chaos" and "old-release" in plan,
             "The last release misses rights, invalidations and vanished workers.",
             "crowd-rights crowd-caches queues",
-        ),
-        (
-            plan.driver == "sim"
-            and "old-release" in plan
-            and "time-series" in plan
-            and plan.has("shards", "workers", "add-shard"),
-            "Below feature level 7, the log lacks the order of a series and its compactions.",
-            "changes standby standby-faults",
         ),
         (plan.driver == "chaos" and "alone" in plan, "A survivor admits new nodes only by --join.", "add replace"),
         (nodes == 1, "A standalone server raises its level when it starts.", "step-back finalize late-step-back"),

@@ -14,7 +14,6 @@ from makoredis.server.config.parameters import Hooks
 from makoredis.server.memory.policy import STARTUP_BYTES
 from tests.sim.txn import workload
 from tests.swarm import settings
-from tests.swarm.actions import finish_upgrade
 from tests.swarm.census import Census
 from tests.swarm.chase import chase
 from tests.swarm.clients import Clients
@@ -87,15 +86,12 @@ class Run:
         count = 1 if "chase" in self.plan else self.rng.choice((1, 2, 2, 3))
         for number in range(count):
             self.clients.all[0].define()
-            is_upgrading = "old-level" in self.plan and not number  # no tool can follow such a cluster yet
-            for name in () if is_upgrading else self.rows(When.THROUGHOUT):
+            for name in self.rows(When.THROUGHOUT):
                 if name not in self._followers and self.plan.rng(f"{name} {number}").random() < 0.7 + number:
                     self._rest()
                     self._followers[name] = EVENTS[name].play(self, self.plan.rng(name))
                     next(self._followers[name], None)
             self.storm(number)
-            if is_upgrading:
-                finish_upgrade(self)
             self.is_last_rest = number == count - 1 or self.driver.is_over_budget()
             self._rest()
             self._check_copies()

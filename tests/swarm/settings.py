@@ -14,7 +14,6 @@ DEPLOYMENTS = {
     "redis.conf": (0.4, (True,)),
     "tls": (0.15, (True,)),
     "old-release": (0.15, (True,)),
-    "old-level": (0.25, (1, 5)),
     "listeners": (0.15, (True,)),
     "crowd": (0.35, (True,)),
     "queues": (0.2, (True,)),
@@ -37,7 +36,6 @@ DEPLOYMENTS = {
 A long fault has its seconds: 45 outlast a request's timeout, a replica's staleness, and the memory of committed
 transactions. A slow checkpoint has the milliseconds of its longest pause. With a small write buffer, little data makes
 LevelDB switch its logs and compact. A lone notifier is the only node whose file has `notify-keyspace-events`.
-An old level is that of a much older release, whose upgrade the operator finishes with the first storm.
 Slow sockets of clients often take and give only a few bytes.
 With `every-checkpoint`, the check of checkpoints skips none to save time.
 With `repeats`, one storm runs at least six times, and `remains` compares the rests.

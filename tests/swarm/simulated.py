@@ -25,7 +25,7 @@ from makoredis.admin.from_redis import follow, rdb_tool
 from makoredis.admin.start.stopping import Stopping
 from makoredis.admin.web.recorder import Recorder
 from makoredis.base.errors import Diverged
-from makoredis.base.levels import LEVEL_MAX
+from makoredis.base.levels import LEVEL_MAX, LEVEL_MIN
 from makoredis.base.record import wire_encode
 from makoredis.cluster.directory.slot_migration import Mover
 from makoredis.cluster.membership.members import notes_of
@@ -600,8 +600,7 @@ class Simulated(Driver):
         return node.caught_up_at >= seconds
 
     def level_of(self, node):
-        old = self.plan["old-level"] or LEVEL_MAX - self.plan.rng("level").choice((1, 2))
-        return old if node.is_old else LEVEL_MAX
+        return LEVEL_MIN if node.is_old else LEVEL_MAX
 
     def _new_node(self):
         number = max(self.network.processes | self.network.dead) + 1

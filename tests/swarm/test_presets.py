@@ -10,7 +10,6 @@ import pytest
 from makoredis.base.errors import ClientError
 from makoredis.cluster.directory.journal_copy import JournalCopy
 from makoredis.cluster.membership import driver
-from makoredis.cluster.state.block_capture import BlockCapture
 from makoredis.cluster.state.snapshots import SnapshotReceiver
 from makoredis.commands.guards import Guards
 from makoredis.consensus.progress import Progress
@@ -45,7 +44,6 @@ SHORT = {
     "lost-majority": "strings,nodes=5,shards=3,replication_factor=3,chase=1",
     "restarted": "strings,nodes=3,shards=3,chase=1",
     "upgrades": "strings,nodes=3,shards=2,chase=2",
-    "upgrades-blocks": "strings,nodes=3,chase=2,kill",
     "resizing": "strings,nodes=3,shards=2,chase=2,kill",
     "large-keys": "lists,nodes=3,shards=2,chase=1,kill,large_keys.ABANDONED_SECONDS=1",
 }
@@ -61,7 +59,6 @@ WANTED = {
     "resizing": {"add-shard": 1, "remove-shard": 1, "counted leaders": 2, "counted snapshots": 2},
     "large-keys": {"last steps": 1, "kill": 1},
     "upgrades": {"late-step-back": 1, "new forms": 1},
-    "upgrades-blocks": {"crowd": 1, "blocks": 1, "snapshots": 1},
     "mistakes": {"stranger": 1, "empty-disk": 1},
     "lost-majority": {"lost-majority": 1},
     "restarted": {"restarted-survivors": 1},
@@ -90,7 +87,7 @@ SHAPES = {
 }
 """Each has its rows, and what has to happen."""
 SEED_COUNTS = {"foretold": 300, "replicas": 600, "fast-path": 200, "checkpoints": 20, "resizing": 120, "large-keys": 30}
-SEED_COUNTS |= dict.fromkeys(("upgrades", "upgrades-blocks", "mistakes", "lost-majority", "restarted"), 100)
+SEED_COUNTS |= dict.fromkeys(("upgrades", "mistakes", "lost-majority", "restarted"), 100)
 FULL_SEEDS = 20
 """This many seeds of a long search draw further rows. The others are short, and cost a tenth as much."""
 
@@ -130,7 +127,6 @@ def counts(monkeypatch):
     spy(RestartChecker, "_restart", lambda *_: {"loaded checkpoints": 1})
     spy(Node, "kill", lambda node: {"fast": node.is_up and node.process.server.requests.fast_path.success_count})
     spy(JournalCopy, "last_step", lambda *_: {"last steps": 1})
-    spy(BlockCapture, "_write_block", lambda *_: {"blocks": 1})
     return found
 
 

@@ -16,10 +16,6 @@ class Evictions:
         self._before = self._of_members() | self._of_connected()
         """These are the first counts, by the `run_id` of a node's process."""
 
-    def has_restarted(self) -> bool:
-        """Returns whether the connected node is a process that did not run at the beginning."""
-        return self._before.keys().isdisjoint(self._of_connected())
-
     def check(self, *, everywhere: bool) -> None:
         """Raises Failed if the connected node has evicted keys, or with `everywhere` any node that responds."""
         lost = 0

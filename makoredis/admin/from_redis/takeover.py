@@ -75,7 +75,7 @@ class Claim:
 
     def advice(self) -> str:
         """Returns how to get a whole copy after a failure."""
-        knows_stale = self._own.kept is not None and not (self._records.refusal or self._has_migration)
+        knows_stale = self._own.kept is not None and not self._has_migration
         return "follow again with --replace, or with --abandon to keep it" if knows_stale else _BEGIN_AGAIN
 
     # -- the beginning
@@ -96,9 +96,6 @@ class Claim:
                 raise Failed(f"{unfinished}, which had other slots then; {_BEGIN_AGAIN}")
             if not replaces and any(scope.keys_in(self._target, slots)):
                 raise Failed(f"{unfinished}; --replace overwrites or deletes all keys that were written since it began")
-        if self._records.refusal:
-            consequence = "so its health and its backups will not know of it"
-            _warn(f"the target does not record this takeover, because {self._records.refusal}, {consequence}")
 
     def note_history(self, history: str) -> None:
         """Takes the snapshot's replication id. A Redis changes its id when it gets its first replica."""
@@ -199,8 +196,6 @@ class Claim:
             self.check_record()
             self._evictions.check(everywhere=False)
             self._check_due, self._connections = now + CHECK_SECONDS, self._target.retries
-            if self._records.refusal and self._evictions.has_restarted():
-                raise Failed(f"{self._target.address.place} has restarted, and may have lost keys")
 
     def check_record(self) -> None:
         """Raises Superseded if the record is gone."""
@@ -310,8 +305,6 @@ class Claim:
 def abandon(target: Target, source: str) -> str:
     """Keeps what an unfinished takeover has copied, and lets it expire. Raises: Failed, Refused."""
     records = Records(target)
-    if records.refusal:
-        raise Failed(f"{target.address.place} has no record of takeovers, because {records.refusal}")
     if as_dict(target.look(b"MAKO", b"STATUS", b"LOCAL") or []).get("standby"):
         raise Failed(f"{target.address.place} is a standby; end the takeover at its source, or promote it first")
     listed = records.read()

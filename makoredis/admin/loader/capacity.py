@@ -7,7 +7,7 @@ from typing import Any
 from makoredis.admin.common.wire import Refused, Wire, plain
 from makoredis.admin.ctl.balancing import size_text
 from makoredis.admin.loader.sizes import Sizes
-from makoredis.admin.loader.target import ORDINARY_REMEDY, Target, as_dict
+from makoredis.admin.loader.target import Target, as_dict
 from makoredis.base.ids import SLOT_COUNT
 from makoredis.base.record import record
 from makoredis.server.memory.policy import STARTUP_BYTES, value_bytes_max
@@ -45,7 +45,7 @@ def info_of(wire: Wire, target: Target) -> dict[str, str]:
     with suppress(Refused):
         lines = plain(wire.ask(b"INFO", b"memory", b"persistence")).splitlines()
         found.update(line.split(":", 1) for line in lines if ":" in line)
-        if target.facts.get("may_get_parameters", 1):
+        if target.facts["may_get_parameters"]:
             found.update(as_dict(plain(wire.ask(b"CONFIG", b"GET", b"proto-max-bulk-len"))))
     return found
 
@@ -137,11 +137,11 @@ class Capacity:
             return ""
         if not may_evict and (evicts_any or (policy.startswith("volatile") and (sizes.has_deadlines or not flushes))):
             return f"{lack}, so it could evict keys; {wanted}, or set maxmemory-policy to noeviction meanwhile"
-        return "" if self._target.facts else f"{lack}; {wanted}, or {ORDINARY_REMEDY}"
+        return ""
 
     def _disk_shortage(self, node: Node, size: int) -> str:
         """Flushed keys give their space back too late to count."""
-        needed = size + min(size, LOG_BYTES_MAX) + self._target.facts.get("disk_free_bytes_min", 0)
+        needed = size + min(size, LOG_BYTES_MAX) + self._target.facts["disk_free_bytes_min"]
         free = node.number("disk_free_bytes")
         if not node.number("aof_enabled") or "disk_free_bytes" not in node.info or needed <= free:
             return ""

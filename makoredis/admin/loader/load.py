@@ -17,13 +17,13 @@ from makoredis.admin.loader.bulk import Item, entries_of, gathered
 from makoredis.admin.loader.capacity import Capacity
 from makoredis.admin.loader.requests import LENGTHS, content_bytes, requests_of
 from makoredis.admin.loader.sizes import Sizes
-from makoredis.admin.loader.target import APPENDS, ORDINARY_REMEDY, Request, Target
+from makoredis.admin.loader.target import APPENDS, Request, Target
 from makoredis.base.ids import SLOT_COUNT
 from makoredis.commands.dump import KEY_EXISTS
 from makoredis.data import blocks
 from makoredis.data.rdb.file import Entry
 from makoredis.data.slots import slot_of
-from makoredis.data.values import Array, List, Stream, Value
+from makoredis.data.values import List, Stream, Value
 from resp.replies import Error, Reply
 
 BATCH_BYTES = 512 << 10
@@ -67,13 +67,10 @@ class Load:
         self.eviction_warning = ""
         """Set by `check` if the keys fill a flushed cache, which may then evict some."""
         self._existing = existing
-        self._takes_blocks = bool(target.facts.get("takes_blocks"))
-        self._is_restricted = bool(target.facts.get("is_restricted", True))
+        self._takes_blocks = bool(target.facts["takes_blocks"])
+        self._is_restricted = bool(target.facts["is_restricted"])
         self._databases: set[int] = set()
         self._key_of_slot: dict[int, bytes] = {}
-        self._largest: Words = ()
-        """The request; its words are kept only for an ordinary client."""
-        self._largest_bytes = BATCH_BYTES
         self._new_in_pieces: set[tuple[int, bytes]] = set()
         """Keys that the target lacked. If one exists when its RESTORE is repeated, the first attempt has created it."""
         self._skipped: tuple[int, bytes] | None = None
@@ -109,7 +106,7 @@ class Load:
                 yield bulk.db, (LOAD, mode, values, *bulk.keys)
 
     def _as_taken(self, items: Iterable[Item]) -> Iterable[Item]:
-        """Below feature level 6, and for a user without MAKO.LOAD, every key is a RESTORE."""
+        """For a user without MAKO.LOAD, every key is a RESTORE."""
         return items if self._takes_blocks else entries_of(items)
 
     @cached_property
@@ -190,16 +187,12 @@ class Load:
     def _rehearsal(self, entry: Entry) -> list[Words]:
         """One of each command that a key needs. A large key's requests are made on trial."""
         commands: dict[bytes, Words] = {b"RESTORE": (b"RESTORE", entry.key, b"0", b"")}
-        if isinstance(entry.value, Array) and not self._is_restricted:  # a server without arrays refuses it
-            commands[b"ARLEN"] = (b"ARLEN", entry.key)
         if len(entry.key) + content_bytes(entry.value) > BATCH_BYTES // 4 or self._is_split(entry.value):
             for words in (words for _, words in self._requests_of(entry) if words[0] not in LENGTHS.values()):
                 commands.setdefault(words[0], (*words[:2], *(b"" for _ in words[2:6])))
                 size = sum(map(len, words))
                 if size > REQUEST_BYTES_MAX:
                     raise Failed(f"{shown(entry.key)} takes {size:,} bytes, more than one transaction may write")
-                if size > self._largest_bytes and not self.target.facts:
-                    self._largest, self._largest_bytes = words, size
         return list(commands.values())
 
     def _presence(self, batch: list[Entry]) -> list[bool]:
@@ -214,16 +207,7 @@ class Load:
     def check(self, commands: Sequence[Words]) -> Capacity:
         """Checks what concerns all keys, and the other commands that will be sent."""
         target = self.target
-        if not target.rehearse(commands) and (b"FLUSHALL",) in commands:
-            raise Failed(target.explained("NOPERM MULTI or ACL DRYRUN has to check the rights before data is deleted"))
-        try:
-            if self._largest:
-                target.rehearse([self._largest])
-        except (Refused, Failed):
-            raise Failed(
-                f"{shown(self._largest[1])} needs a request of {self._largest_bytes:,} bytes; raise proto-max-bulk-len "
-                f"and client-query-buffer-limit above that, or {ORDINARY_REMEDY}"
-            ) from None
+        target.rehearse(commands)
         capacity = Capacity(target)
         flushes = self._existing is Existing.FLUSHED
         if shortage := capacity.shortage(self.sizes, {}, flushes=flushes):

@@ -161,10 +161,9 @@ class Restore:
         if sources := as_dict(self._target.look(b"MAKO", b"STATUS", b"LOCAL") or []).get("takeovers"):
             self._takeovers = Records(self._target)
             unfinished = f"the target's unfinished takeover from {', '.join(sources)}"
-            if self._takeovers.refusal:
-                raise Failed(f"{unfinished} cannot be ended, because {self._takeovers.refusal}")
             if not self._wanted.replaces:
                 raise Failed(f"{unfinished} may still write; --replace ends it")
+            self._takeovers.read()  # the user may lack the right
             self._warnings.append(f"the restore ends {unfinished}")
 
     def _missing_definitions(self, catalog: dict[bytes, bytes]) -> list[Words]:

@@ -23,25 +23,12 @@ class Records:
 
     def __init__(self, target: Target) -> None:
         self._target = target
-        self.refusal = ""
-        """This says why the target keeps no records. The list is then in this process alone."""
-        self._unstored: list[Takeover] = []
-        try:
-            self.read()
-        except Refused as error:
-            if not str(error).startswith(("ERR", "NOPERM")):
-                raise
-            is_denied = str(error).startswith("NOPERM")
-            self.refusal = "the user lacks +mako|standby" if is_denied else "it is below feature level 8"
 
     def read(self) -> list[Takeover]:
-        return self._unstored if self.refusal else takeovers_of(self._ask(b"TAKEOVERS"))
+        return takeovers_of(self._ask(b"TAKEOVERS"))
 
     def update(self, change: Callable[[list[Takeover]], list[Takeover]]) -> None:
         """Applies a change until the list has it. An attempt is dropped if it overlaps with another process's."""
-        if self.refusal:
-            self._unstored = change(self._unstored)
-            return
         stored = self._ask(b"TAKEOVERS")
         for _ in attempts(PATIENCE_SECONDS):
             new = change(takeovers_of(stored))

@@ -1,8 +1,6 @@
 """The connection of a load.
 
-`MAKO RESTORE` exempts it from redirects and from the limits on requests. A server of an earlier release does not know
-that command, and a user may lack the right to it. The connection is then an ordinary client's, and the checks of the
-first pass meet an ordinary client's limits.
+`MAKO RESTORE` exempts it from redirects and from the limits on requests.
 """
 
 from collections.abc import Callable, Sequence
@@ -27,7 +25,6 @@ from resp.replies import Error, Reply
 PATIENCE_SECONDS = 30.0
 APPENDS = {b"RPUSH": b"LLEN", b"XADD": b"XLEN"}
 """Commands that must not take effect twice, each with the one that tells whether it has."""
-ORDINARY_REMEDY = "use a user with +mako|restore on a current makoredis"
 
 Request = tuple[int, Words]
 """A command with the number of its database."""
@@ -41,22 +38,22 @@ class Target:
         """Unless it `loads`, it is an ordinary client, and the audit log shows no restore. Raises: Refused."""
         self.address = address
         self.facts: dict[str, int] = {}
-        """The reply to MAKO RESTORE; empty for an ordinary client."""
+        """The reply to MAKO RESTORE; empty unless it loads."""
         self.retries = -1
         """It rises with each repeated batch, and with each connection but the first."""
         self._patience_seconds = patience_seconds
         self._loads = loads
         self._greeting: Words = (b"MAKO", b"RESTORE", b"OVERCOMMIT")
         self._client = ClusterClient(address, greet=self._greet)
-        self._client.wire()
+        try:
+            retried(self._client.wire, patience_seconds, lambda error: str(error).startswith(TRANSIENT_IF_REPEATABLE))
+        except Refused as error:
+            raise Refused(self.explained(str(error))) from None
 
     def _greet(self, wire: Wire) -> None:
         self.retries += 1
         if self._loads:
-            reply = wire.ask_all([self._greeting])[0]
-            if self.facts and isinstance(reply, Error):  # it is loading; later requests would meet a client's limits
-                raise Refused(error_text(reply))
-            facts = {} if isinstance(reply, Error) else as_dict(plain(reply))
+            facts = as_dict(plain(wire.ask(*self._greeting)))
             if self.facts.get("unlogged_process") not in (None, 0, facts.get("unlogged_process")):
                 raise Failed(f"{self.address.place} has restarted, and its durability may have cost it writes")
             self.facts = facts
@@ -68,7 +65,7 @@ class Target:
 
     def obey_maxmemory(self) -> None:
         """Ends the exemption from `maxmemory`, before writes whose size was not checked. Raises: Refused."""
-        if self.facts and self._greeting[2:]:
+        if self._greeting[2:]:
             self._greeting = self._greeting[:2]
             self.ask(*self._greeting)
 
@@ -190,14 +187,12 @@ class Target:
         (reply,) = self._exchange([(0, words)])
         return None if isinstance(reply, Error) else plain(reply)
 
-    def rehearse(self, commands: Sequence[Words]) -> bool:
-        """Queues commands in a transaction and discards it, which checks their names, rights and sizes.
+    def rehearse(self, commands: Sequence[Words]) -> None:
+        """Queues commands in a transaction and discards it, which checks their names and rights.
 
-        Returns: False if the user may not begin a transaction, and some command could not be checked otherwise.
         Raises: Failed, Refused.
         """
-        if self.look(b"MULTI") is None:
-            return self._check_rights(commands)
+        self.ask(b"MULTI")
         *replies, discarded = self._client.wire().ask_all([*commands, (b"DISCARD",)])
         if isinstance(discarded, Error):
             self._client.close()
@@ -205,24 +200,6 @@ class Target:
         for reply in replies:
             if isinstance(reply, Error) and not reply.text.startswith(b"OOM"):  # memory has a check of its own
                 raise Failed(self.explained(error_text(reply)))
-        return True
-
-    def _check_rights(self, commands: Sequence[Words]) -> bool:
-        """Without a transaction: by a request that can only fail, or else by ACL DRYRUN."""
-        probes = [probe for words in commands if (probe := _failing_form(words))]
-        for reply in self._client.wire().ask_all(probes):
-            if isinstance(reply, Error) and reply.text.startswith((b"NOPERM", b"ERR unknown")):
-                raise Failed(self.explained(error_text(reply)))
-        others = [words for words in commands if not _failing_form(words)]
-        user = self.look(b"ACL", b"WHOAMI") if others else ""
-        if user is None:
-            return False
-        for reply in self._client.wire().ask_all([(b"ACL", b"DRYRUN", user.encode(), *words) for words in others]):
-            if isinstance(reply, Error):
-                return False
-            if plain(reply) != "OK":
-                raise Failed(self.explained(f"NOPERM {plain(reply)}"))
-        return True
 
     def explained(self, error: str) -> str:
         """A refusal of the target with its remedy."""
@@ -230,7 +207,6 @@ class Target:
             "NOPERM": f"grant that to the user '{self.address.user}' with ACL SETUSER, or name another with --user",
             "NOAUTH": "set MAKOREDIS_PASSWORD, and --user unless it is the default user",
             "ERR unknown": "remove its rename-command, or upgrade the target",
-            "MOVED": f"{ORDINARY_REMEDY}, or the ordinary client port of a node with `redirect: forward`",
             "NOREPLICAS": "start the missing nodes, or lower min-replicas-to-write",
             "CLUSTERDOWN": "see `makoctl health`",
             "UNKNOWN": "see `makoctl health`",
@@ -238,17 +214,6 @@ class Target:
         }
         error = error.partition(", with args beginning with")[0]
         return "; ".join([error, *(remedy for start, remedy in remedies.items() if start in error)])
-
-
-def _failing_form(words: Words) -> Words:
-    """A request that needs the same rights, and is then refused for its syntax. Empty if none is known."""
-    if words[0] == b"RESTORE":
-        return b"RESTORE", words[1], b"-1", words[3], b"REPLACE"
-    if words[0] == b"MAKO.LOAD":
-        return words[0], b"?", *words[2:]
-    if words[:2] in ((b"FLUSHALL",), (b"FUNCTION", b"FLUSH"), (b"FUNCTION", b"LOAD")):
-        return *words[:2], b"?"
-    return ()
 
 
 def _is_transient(reply: Reply) -> bool:

@@ -328,11 +328,14 @@ class ShardCheckpointer:
         state.written.journals.clear()
         state.space.moves.partners.clear()
 
+    def _has_blocks(self) -> bool:
+        return self.replica.shard != METADATA
+
     def _begin(self, local: Replica | Participant, may_write: Callable[[], bool]) -> None:
         """Starts one, unless nothing new is chosen or what there is can't be begun with: then the next tick tries."""
         replica = self.replica
         index = replica_of(local).index
-        has_blocks = replica.shard != METADATA
+        has_blocks = self._has_blocks()
         has_flush = is_held_back(local) if has_blocks else any(each.key is None for each in executed_ahead(local))
         if index <= self.table.checkpoint.index:
             if self.is_requested:  # the last one has all that is committed, and clients poll LASTSAVE

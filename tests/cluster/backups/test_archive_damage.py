@@ -2,8 +2,6 @@
 
 import os
 import shutil
-import subprocess
-import sys
 from pathlib import Path
 
 import pytest
@@ -11,7 +9,7 @@ import pytest
 from makoredis.admin.archive import sealing
 from makoredis.admin.ctl.makoctl import table
 from tests.cluster.archiving import QUICK, Archiver, ctl, ts_of
-from tests.cluster.processes import WAIT_SECONDS, Cluster, wait_for
+from tests.cluster.processes import Cluster, wait_for
 from tests.cluster.release import UpgradableCluster, extract_release
 
 VERSION_0_2_0 = "425cd0b5"
@@ -131,10 +129,10 @@ def test_an_archive_of_0_2_0_is_restored_and_continued(tmp_path, tmp_path_factor
         archiver.kill()
         assert not (tmp_path / "archive/manifest.copy").exists()
         assert archiver.restore(target, moments[-1])["keys"] == 2
-        archiver.start(node)
-        write()
         node.stop()
         cluster.use(None).start()
+        archiver.start(node)
+        write()
         write()
         ctl("-p", node.port, "finalize")
         write()
@@ -142,8 +140,6 @@ def test_an_archive_of_0_2_0_is_restored_and_continued(tmp_path, tmp_path_factor
         assert archiver.stop() == 0
     assert not archiver.status("--verify")["gaps"]
     assert [archiver.restore(target, ts)["keys"] for ts in moments] == [1, 2, 3, 4, 5]
-    words = [sys.executable, "-m", "makoredis.admin.makoctl", "archive-status", "--verify", *archiver.place]
-    subprocess.run(words, cwd=release, check=True, capture_output=True, timeout=WAIT_SECONDS)
 
 
 @pytest.mark.parametrize("size", [1000, pytest.param((1 << 31) + 1, marks=pytest.mark.long)])

@@ -37,7 +37,6 @@ from tests.cluster.backups.test_archive_faults import ACCOUNTS, BALANCE, SETTING
 from tests.cluster.backups.test_backup import LIBRARY
 from tests.cluster.following import everything, makoctl, replay, until_now
 from tests.cluster.processes import ROOT, WAIT_SECONDS, Cluster, wait_for
-from tests.cluster.release import UpgradableCluster, extract_release
 from tools.ports import free_series
 
 
@@ -427,20 +426,6 @@ def test_a_dead_consumer_costs_a_live_one_nothing(tmp_path, monkeypatch):
                 db.put("key", "x" * 20_000)
                 until_now(feed, node.client())
         assert "no longer kept" not in node.output()
-
-
-def test_a_node_of_0_2_0_is_refused_and_gets_no_hold(tmp_path, tmp_path_factory):
-    release = extract_release(tmp_path_factory.getbasetemp() / "0.2.0", "425cd0b5")
-    with UpgradableCluster(tmp_path, 1, disk_ballast_bytes=0).use(release).start() as cluster:
-        db = makoredis.connect(f"redis://127.0.0.1:{cluster[1].port}")
-        with db, pytest.raises(makoredis.DatabaseError, match="makoctl finalize"):
-            db.changes()
-        assert cluster[1].info("mako")["archives"] == 0
-        cluster[1].client().set("old", 1)
-        cluster[1].stop()
-        ctl("-p", cluster.use(None).start()[1].port, "finalize")
-        with makoredis.connect(f"redis://127.0.0.1:{cluster[1].port}") as db, db.changes(snapshot=True) as feed:
-            assert next(feed).commands == [("SET", b"old", b"1")]
 
 
 @pytest.mark.parametrize("seed", [1, *(pytest.param(seed, marks=pytest.mark.long) for seed in range(2, 8))])

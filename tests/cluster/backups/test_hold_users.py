@@ -1,4 +1,4 @@
-"""A hold on the log belongs to its user, and a tool of an earlier release works or ends with an error."""
+"""A hold on the log belongs to its user, and the previous release's library works or ends with an error."""
 
 import pytest
 import redis
@@ -9,7 +9,7 @@ from makoredis.cluster.state.log_retention import Hold
 from makoredis.server.transfer.archives import HoldRequest
 from tests.cluster.archiving import ctl
 from tests.cluster.processes import Cluster, wait_for
-from tests.cluster.release import FIFTH_RELEASE, FOURTH_RELEASE, UpgradableCluster, run_python
+from tests.cluster.release import LAST_RELEASE, UpgradableCluster, run_python
 from tests.cluster.upgrades.test_release import sources_of
 
 RULES = ("on", ">word", "+mako|archive", "+mako|status", "+mako|backup", "+mako|snapshot", "+dbsize")
@@ -61,13 +61,14 @@ def test_no_request_ends_another_users_hold(tmp_path):
             HoldRequest("", "/backups", Hold(0), "archive-id"),
             HoldRequest("", "/backups", Hold(BYTES, lifetime_us=1), "archive-id"),
             HoldRequest("", "/backups", Hold(BYTES, {0: 1 << 40, 1: 1 << 40}, user=b"archiver"), "archive-id"),
-            HoldRequest("", "archive-id", Hold(BYTES)),
             HoldRequest("", "archive-id", Hold(BYTES), "new-id"),
             HoldRequest("", "consumer search", Hold(BYTES), "new-id"),
             CONSUMER,
         ]:
             with pytest.raises(redis.exceptions.NoPermissionError, match="another user's"):
                 send(node, "other", "HOLD", wire_encode(request))
+        with pytest.raises(redis.exceptions.NoPermissionError, match="upgrade it"):  # as 0.2.0 asks
+            send(node, "other", "HOLD", wire_encode(HoldRequest("", "archive-id", Hold(BYTES))))
         assert holders(node) == ["/backups", "search"]
 
         node.client().execute_command("ACL", "SETUSER", "archiver", "off")
@@ -85,18 +86,17 @@ except makoredis.DatabaseError as error:
 
 
 def test_an_earlier_library_takes_a_snapshot_or_is_told_to_upgrade(tmp_path, tmp_path_factory):
-    third, fourth = (sources_of(commit, tmp_path_factory) for commit in (FOURTH_RELEASE, FIFTH_RELEASE))
-    with UpgradableCluster(tmp_path, 2, disk_ballast_bytes=0).use(fourth).start().wait_spread() as cluster:
+    old = sources_of(LAST_RELEASE, tmp_path_factory)
+    with UpgradableCluster(tmp_path, 2, disk_ballast_bytes=0).use(old).start().wait_spread() as cluster:
         node = cluster[1]
         url = f"redis://127.0.0.1:{node.port}"
         node.client().set("key", "value")
         for each in cluster.nodes:
             each.kill()
         cluster.use(None).start().wait_spread()
-        assert "levels up to 3, and the cluster is at 4; upgrade it" in run_python(third, "-c", SNAPSHOT, url)
-        assert "b'value'" in run_python(fourth, "-c", SNAPSHOT, url)
+        assert "b'value'" in run_python(old, "-c", SNAPSHOT, url)
         wait_for(lambda: ctl("-p", node.port, "status")["health"]["verdict"] == "healthy", "both nodes are up")
         ctl("-p", node.port, "finalize")
-        assert "levels up to 4, and the cluster is at" in run_python(fourth, "-c", SNAPSHOT, url)
+        assert "levels up to 9, and the cluster is at" in run_python(old, "-c", SNAPSHOT, url)
         with makoredis.connect(url) as database, database.changes(snapshot=True) as changes:
             assert next(changes).commands == [("SET", b"key", b"value")]

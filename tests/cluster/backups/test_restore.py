@@ -95,7 +95,7 @@ def test_values_above_the_request_limits(node, file):
     back_up(node, file)
 
     ordinary = user(client, "~*", "+@all", "-mako|restore")
-    assert "'filter' needs a request of" in refusal(node, file, "--replace", *ordinary)
+    assert "'mako|restore' command; grant that" in refusal(node, file, "--replace", *ordinary)
     assert client.dbsize() == len(expected)
     restore(node, file, "--replace")
     assert {key: client.dump(key) for key in client.scan_iter()} == expected
@@ -204,7 +204,7 @@ def test_a_node_that_redirects(tmp_path, file, way):
         words = ("-p", port, "restore", file)
         assert "there are 600 keys" in ctl(*words, status=1)["error"]
         error = ctl(*words, "--replace", *user(client, "~*", "+@all", "-mako|restore"), status=1)["error"]
-        assert "MOVED" in error and "+mako|restore" in error and client.dbsize() == 600
+        assert "'mako|restore' command; grant that" in error and client.dbsize() == 600
         assert ctl(*words, "--replace")["keys"] == client.dbsize() == 600
         with closing(Wire(Address("127.0.0.1", port, "default", ""))) as wire, pytest.raises(Refused, match="MOVED"):
             wire.ask(b"SET", b"{a}key:1", b"ordinary")

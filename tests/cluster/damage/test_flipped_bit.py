@@ -12,10 +12,8 @@ import redis
 from makoredis.admin.ctl import makoctl
 from makoredis.admin.damage import salvage
 from makoredis.admin.from_redis import rdb_tool
-from makoredis.admin.start.member import read_member
 from makoredis.cluster.directory.shard_set import METADATA
 from makoredis.data.blocks import BLOCK_KEYS
-from makoredis.server.acl import repair_login
 from makoredis.storage.engine import LevelDbEngine
 from makoredis.storage.salvage import LogEnd, SoundCopy
 from tests.cluster.damage.test_repair import damage
@@ -203,9 +201,6 @@ def test_a_founder_among_acl_users_repairs_itself_at_its_start(tmp_path):
         first.client().execute_command("ACL", "SETUSER", "admin", "on", ">secret", "+@all", "~*")
         admin = second.client(username="admin", password="secret")
         wait_for(lambda: admin.execute_command("ACL", "SETUSER", "default", "off"), "only ACL users are left")
-        password = repair_login.password_of(read_member(first.data).secret.encode())
-        with pytest.raises(redis.AuthenticationError):
-            second.client(username=repair_login.NAME, password=password).ping()
 
         first.kill()
         shutil.rmtree(first.data / "db")

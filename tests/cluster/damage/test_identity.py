@@ -167,7 +167,7 @@ def test_a_released_cluster_gets_its_ids_at_the_upgrade(tmp_path: Path) -> None:
         shutil.rmtree(cluster[3].data)
         cluster.use(None)
         cluster[2].start(), cluster[3].start()
-        wait_for(lambda: cluster[3].info("mako")["connected_peers"], "they meet")
+        wait_for(lambda: "start nodes 1, 3 with" in cluster[2].output(), "an empty node makes no majority")
         cluster[1].start()
         wait_for(lambda: "has admitted this node's new data directory" in cluster[3].output(), "it has rejoined")
         assert cluster.wait_equal() == KEYS

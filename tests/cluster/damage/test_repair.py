@@ -17,7 +17,6 @@ from makoredis.admin.start import repair
 from makoredis.base.config import load_config
 from makoredis.base.errors import Fatal
 from makoredis.base.ids import NodeId
-from makoredis.base.levels import REPAIR
 from makoredis.storage.directory import DataDirectory
 from makoredis.storage.store import open_store
 from tests.cluster.processes import ROOT, Cluster, Node, wait_for
@@ -55,10 +54,10 @@ def assert_refused(node: Node) -> None:
 
 
 def run(node: Node, *options: str) -> "subprocess.CompletedProcess[str]":
-    """Starts a node that is to be refused. Its directory gets the level of an upgrade, which has no self-repair."""
+    """Starts a node that is to be refused. Its directory loses its id, so that it cannot repair itself."""
     identity = node.data / "identity.json"
     if not options:
-        identity.write_text(json.dumps({**json.loads(identity.read_text()), "level": REPAIR - 1}))
+        identity.write_text(json.dumps({**json.loads(identity.read_text()), "directory_id": "", "standing": 0}))
     words = [*server_command(), "--config", str(node.config), "--node", node.name, *options]
     return subprocess.run(words, capture_output=True, text=True, timeout=100, cwd=ROOT)
 

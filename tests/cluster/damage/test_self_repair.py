@@ -1,29 +1,22 @@
 """Self-repair with a second fault: a lagging follower, another damaged node, a full disk, a kill, an upgrade."""
 
-import json
 import shutil
 import ssl
 from dataclasses import replace
 
 import pytest
-import redis
 
 from makoredis.admin.ctl import makoctl
 from makoredis.admin.damage import salvage
 from makoredis.admin.start.repair import Repair
 from makoredis.base.config import load_config
 from makoredis.base.errors import Fatal
-from makoredis.base.levels import LEVEL_MAX
-from makoredis.cluster.membership.joining import proof
-from makoredis.cluster.net.messages import PROTOCOL_VERSION
-from makoredis.server.acl import repair_login
 from makoredis.storage.directory import DataDirectory, is_replacing, successor_of
 from makoredis.storage.space import DiskSpace
 from makoredis.storage.store import open_store
 from tests.certificates import Authority
 from tests.cluster.damage.test_flipped_bit import COLD, VALUES, compact, flip, has_all, reasons, saved
 from tests.cluster.processes import Cluster, wait_for
-from tests.cluster.release import FIFTH_RELEASE, UpgradableCluster, extract_release
 
 SMALL = {"disk_ballast_bytes": 0}
 
@@ -178,41 +171,6 @@ def test_the_password_of_a_repair_by_command_goes_to_the_tls_port(tmp_path):
     other, context = replace(file.nodes[1], tls_port=7443), ssl.create_default_context()
     login = Repair(file, file.nodes[0], context)._address(other)
     assert (login.port, login.tls) == (7443, context)
-
-
-@pytest.mark.long
-def test_a_node_of_the_last_release_repairs_itself_until_the_upgrade_is_finalized(tmp_path):
-    release = extract_release(tmp_path / "release", FIFTH_RELEASE)
-    cluster = UpgradableCluster(tmp_path, parameters={"masterauth": "secret"}, **SMALL)
-    login = {"username": repair_login.NAME, "password": repair_login.password_of(b"secret")}
-    with cluster.use(release).start():
-        *upgraded, old = filled(cluster).nodes
-        for node in upgraded:
-            node.stop()
-            node.release = None
-            cluster.start(node)
-        for node in cluster.nodes:
-            as_observer, address = ["", "", "", True], [node.host, node.peer_port]
-            request = json.dumps({
-                "protocol": PROTOCOL_VERSION, "format": 4, "cluster": "", "tls_cluster": "no", "level_max": 5,
-                "labels": as_observer, "node": node.id, "address": address,
-            })  # fmt: skip
-            with pytest.raises(redis.exceptions.NoPermissionError):
-                upgraded[0].client(**login).execute_command(
-                    "MAKO", "JOIN", "ADD", request, proof("secret", request.encode())
-                )
-        admin = upgraded[0].client(single_connection_client=True)
-        admin.execute_command("ACL", "SETUSER", "default", ">known to clients only")
-        lose_store(old)
-        old.start()
-        wait_for(lambda: "now a voter" in old.output().partition("restarts with --repair")[2], "it is repaired")
-        old.stop()
-        old.release = None
-        old.start()
-        wait_for(lambda: admin.execute_command("MAKO", "FINALIZE"), "the level rises")
-        wait_for(lambda: f"feature level {LEVEL_MAX} is active" in upgraded[0].output(), "the node has adopted it")
-        with pytest.raises(redis.AuthenticationError):
-            upgraded[0].client(**login).execute_command("MAKO", "STATUS")
 
 
 @pytest.mark.parametrize("end", ["kill", "stop"])

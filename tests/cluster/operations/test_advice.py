@@ -10,7 +10,7 @@ import pytest
 from makoredis.admin.archive.moments import LATEST
 from makoredis.admin.from_redis import rdb_tool
 from makoredis.admin.loader import load, requests
-from makoredis.base.levels import CHANGE_FEED
+from makoredis.base.levels import LEVEL_MIN
 from tests.cluster.archiving import Archiver, ctl
 from tests.cluster.backups.test_restore import (
     KEYS,
@@ -28,7 +28,7 @@ from tests.cluster.backups.test_restore import (
 )
 from tests.cluster.following import makoctl
 from tests.cluster.processes import WAIT_SECONDS, wait_for
-from tests.cluster.release import FOURTH_RELEASE, THIRD_RELEASE, UpgradableCluster
+from tests.cluster.release import LAST_RELEASE, UpgradableCluster
 from tests.cluster.upgrades.test_release import sources_of
 
 __all__ = ["default_signals", "file", "node"]
@@ -88,21 +88,15 @@ def test_undoing_a_flush_restores_the_indexes_or_names_them(node, file):
     assert b"age" in str(client.execute_command("FT.INFO", "current")).encode()
 
 
-@pytest.mark.parametrize("more", [[], ["-acl"]], ids=["all else", "without ACL DRYRUN"])
-def test_a_user_without_transactions_can_replace_the_data(node, file, more):
+def test_a_missing_right_is_named_before_any_data_is_replaced(node, file):
     client = node.client()
     client.mset(KEYS) and client.function_load(LIBRARY)
-    if not more:
-        client.config_set("hash-max-listpack-entries", 7, "notify-keyspace-events", "KEA")
-        client.execute_command("FT.DICTADD", "dictionary", "word")
+    client.execute_command("FT.DICTADD", "dictionary", "word")
     back_up(node, file)
-    client.set("since", 1) and client.config_set("hash-max-listpack-entries", 8)
-    for lacking in ["~key:1*"], ["~*", "-function|load"], *([] if more else [["~*", "-mako|define"]]):
-        assert "NOPERM" in refusal(node, file, "--replace", *user(client, "+@all", "-@transaction", *lacking, *more))
+    client.set("since", 1)
+    for lacking in ["~key:1*"], ["~*", "-function|load"], ["~*", "-mako|define"], ["~*", "-@transaction"]:
+        assert "NOPERM" in refusal(node, file, "--replace", *user(client, "+@all", *lacking))
         assert client.dbsize() == len(KEYS) + 1 and client.fcall("one", 0) == 1
-    restore(node, file, "--replace", *user(client, "~*", "+@all", "-@transaction", *more))
-    assert strings(client) == KEYS and client.fcall("one", 0) == 1
-    assert [*client.config_get("hash-max-listpack-entries").values()] == ["8" if more else "7"]
 
 
 def test_each_refusal_of_a_restore_has_a_cure(node, file, monkeypatch):
@@ -119,12 +113,14 @@ def test_each_refusal_of_a_restore_has_a_cure(node, file, monkeypatch):
     assert "set MAKOREDIS_PASSWORD" in refusal(node, file, "--db", 0)
     monkeypatch.setenv("MAKOREDIS_PASSWORD", "word")
     client = node.client(password="word")
+
+    def grant(command, name):
+        client.execute_command("ACL", "SETUSER", name, f"+{command}")
+
     cures = {
-        r"run the '(\w+)' command; grant that to the user '(\w+)'": lambda command, name: (
-            client.execute_command("ACL", "SETUSER", name, f"+{command}")
-        ),
+        r"run the '(mako.restore)' command; grant that to the user '(\w+)'": grant,
+        r"run the '(restore)' command; grant that to the user '(\w+)'": grant,
         r"lower (min-replicas-to-write)": lambda name: client.config_set(name, 0),
-        r"or use a user with (\S+)": lambda rule: client.execute_command("ACL", "SETUSER", "operator", rule),
         r"raise (maxmemory) to (\w+)": client.config_set,
     }
     while cures:
@@ -216,12 +212,8 @@ def test_a_target_gets_the_databases_that_a_backup_needs(node, file, new_server)
     assert strings(target.client(db=9)) == KEYS
 
 
-@pytest.mark.parametrize(
-    ("commit", "level"),
-    [pytest.param(THIRD_RELEASE, 2, marks=pytest.mark.long, id="0.2.0"), pytest.param(FOURTH_RELEASE, 3, id="0.3.0")],
-)
-def test_finalize_names_an_old_archiver_and_its_successor_leaves_no_gap(tmp_path, tmp_path_factory, commit, level):
-    old = sources_of(commit, tmp_path_factory)
+def test_finalize_names_an_old_archiver_and_its_successor_leaves_no_gap(tmp_path, tmp_path_factory):
+    old, level = sources_of(LAST_RELEASE, tmp_path_factory), LEVEL_MIN
     with UpgradableCluster(tmp_path, 2, disk_ballast_bytes=0).use(old).start() as cluster:
         for each in cluster.nodes:
             each.kill()
@@ -233,11 +225,10 @@ def test_finalize_names_an_old_archiver_and_its_successor_leaves_no_gap(tmp_path
             assert f"the archiver {archiver.place[0]} supports up to level {level}. Restart these tools" in error
             assert archiver.stop() == 0
             archiver.start(first).wait()
-            if level >= CHANGE_FEED:
-                with makoctl(tmp_path / "changes", "-p", first.port, "changes", "--consumer", "search", tree=old):
-                    wait_for(lambda: "position" in (tmp_path / "changes").read_text(), "the consumer follows")
-                    error = ctl("-p", first.port, "finalize", status=1)["error"]
-                    assert f": the consumer search supports up to level {level}. Restart" in error
+            with makoctl(tmp_path / "changes", "-p", first.port, "changes", "--consumer", "search", tree=old):
+                wait_for(lambda: "position" in (tmp_path / "changes").read_text(), "the consumer follows")
+                error = ctl("-p", first.port, "finalize", status=1)["error"]
+                assert f": the consumer search supports up to level {level}. Restart" in error
             assert ctl("-p", first.port, "finalize")["previous_feature_level"] == level
             first.client().set("after", 1)
             archiver.wait()

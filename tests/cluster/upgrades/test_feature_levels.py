@@ -16,13 +16,13 @@ from makoredis.cluster.net.messages import PROTOCOL_VERSION
 from makoredis.placement.model import Labels
 from makoredis.storage.layout import FORMAT_VERSION
 from tests.cluster.processes import Commands, wait_for
-from tests.cluster.release import ROLLING_FROM, UpgradableCluster, extract_release, run_python
+from tests.cluster.release import THIRD_RELEASE, UpgradableCluster, extract_release, run_python
 from tools.ports import free_series
 
 
 @pytest.fixture(scope="module")
 def old(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    return extract_release(tmp_path_factory.getbasetemp() / "rolling-from", ROLLING_FROM)
+    return extract_release(tmp_path_factory.getbasetemp() / "0.2.0", THIRD_RELEASE)
 
 
 def levels_in(folder: Path) -> list[int]:
@@ -31,7 +31,7 @@ def levels_in(folder: Path) -> list[int]:
 
 def test_an_embedded_database_needs_no_operator(old: Path, tmp_path: Path) -> None:
     run_python(old, "-c", f"import makoredis\nwith makoredis.open({str(tmp_path)!r}) as db: db.put(b'key', b'value')")
-    assert levels_in(tmp_path) == [FIRST_LEVEL]
+    assert levels_in(tmp_path) == [2]
     with makoredis.open(tmp_path) as database:
         assert database.get(b"key") == b"value" and levels_in(tmp_path) == [LEVEL_MAX]
 
@@ -44,7 +44,7 @@ def test_a_server_with_workers_needs_no_operator(old: Path, tmp_path: Path) -> N
         cluster.write_config()
         node.start("--workers", "2")
         wait_for(lambda: "ready on" in node.output() and node.client().set("key", "value"), "it serves")
-        assert node.stop() == 0 and levels_in(node.data) == [FIRST_LEVEL] * 2
+        assert node.stop() == 0 and levels_in(node.data) == [2] * 2
         cluster.use(None)
         node.start("--workers", "2")
         wait_for(lambda: levels_in(node.data) == [LEVEL_MAX] * 2, "both workers have the level")

@@ -2,9 +2,10 @@
 
 from dataclasses import replace
 
+from makoredis.base.levels import LEVEL_MAX, LEVEL_MIN
 from tests.sim.cluster.node import Process
 
-OLD, NEW = 1, 2
+OLD, NEW = LEVEL_MIN, LEVEL_MAX
 """The highest levels of the two programs."""
 
 

@@ -1,12 +1,9 @@
 """Small limits, so that a handful of keys meets all of them."""
 
-from dataclasses import replace
-
 import pytest
 
-from makoredis.base.levels import BLOCKS
 from makoredis.storage import log, state
-from tests.unit.cluster.world import FakeStore
+from tests.unit.cluster.world import write_no_blocks
 
 
 @pytest.fixture(autouse=True)
@@ -19,8 +16,7 @@ def small_limits(monkeypatch: pytest.MonkeyPatch) -> None:
 
 @pytest.fixture
 def without_blocks(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Every key gets a row, as below feature level 6 and in the metadata group."""
-    monkeypatch.setattr(FakeStore, "identity", replace(FakeStore.identity, level=BLOCKS - 1))
+    write_no_blocks(monkeypatch)
 
 
 @pytest.fixture(params=["rows", "blocks"])

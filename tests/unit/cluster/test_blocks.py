@@ -1,11 +1,9 @@
 """Checkpoints with blocks: whatever of them is on the disk, a start finds the state that the log leads to."""
 
-from dataclasses import replace
 from random import Random
 
 import pytest
 
-from makoredis.base.levels import BLOCKS
 from makoredis.data import blocks, sizes
 from makoredis.data.slot_table import POSITION_MAX, SLOT_TABLE_DB
 from makoredis.storage import state
@@ -15,11 +13,7 @@ from makoredis.storage.state import StateTable
 from makoredis.txn.state import replica
 from tests.unit.cluster.test_large_collections import Shard as World
 from tests.unit.cluster.test_shard_checkpointer import SHARD, crash_everywhere
-from tests.unit.cluster.world import FakeStore
-
-
-def set_level(monkeypatch, level):
-    monkeypatch.setattr(FakeStore, "identity", replace(FakeStore.identity, level=level))
+from tests.unit.cluster.world import write_no_blocks
 
 
 def fail(effect, space, error):
@@ -172,12 +166,12 @@ def test_a_checkpoint_ends_although_a_swap_is_always_pending(is_full):
 
 
 def test_rows_of_level_5_are_converted_in_place(monkeypatch):
-    set_level(monkeypatch, BLOCKS - 1)
-    world = settled(filled(20), "DEL key1", "SWAPDB 1 2")
-    assert not heads(world) and not world.saved().stored_ids
-    world.do("DEL key2", "APPEND key3 w")
-    world.release()
-    set_level(monkeypatch, BLOCKS)
+    with monkeypatch.context() as patch:
+        write_no_blocks(patch)
+        world = settled(filled(20), "DEL key1", "SWAPDB 1 2")
+        assert not heads(world) and not world.saved().stored_ids
+        world.do("DEL key2", "APPEND key3 w")
+        world.release()
     generation = world.table.checkpoint.generation
     crash_everywhere(world)
     assert not own_rows(world) and world.table.checkpoint.generation == generation

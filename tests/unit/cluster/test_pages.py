@@ -1,12 +1,10 @@
 """Lists and streams in pages, and rows with summaries: replies, undos and restarts are those of values in memory."""
 
-from dataclasses import replace
 from random import Random
 
 import pytest
 
 from makoredis.base.errors import TooLarge, Unreadable
-from makoredis.base.levels import COLD_PARTS
 from makoredis.cluster.jobs import Slice
 from makoredis.cluster.state import page_store, row_capture
 from makoredis.cluster.state.checkpointer import ShardCheckpointer
@@ -25,16 +23,15 @@ from tests.unit.cluster import test_cold_values as unpaged
 from tests.unit.cluster import test_shard_checkpointer as plain
 from tests.unit.cluster.test_cold_values import call
 from tests.unit.cluster.test_shard_checkpointer import SHARD
-from tests.unit.cluster.world import DATABASES, FakeStore, state_of
+from tests.unit.cluster.world import DATABASES, FakeStore, state_of, write_no_blocks
 
 
 class World(unpaged.World):
-    level = COLD_PARTS
     is_cold = True
 
     def start(self):
         store, self.reads, made = FakeStore(self.engine), ColdReads(), []
-        store.identity, self.reads.is_eager = replace(store.identity, level=self.level), True
+        self.reads.is_eager = True
 
         def load(engine, table, space, *arguments):
             space.config.cold_values, space.config.stream_node_max_entries = self.is_cold, 3
@@ -243,8 +240,10 @@ def test_a_value_that_is_apart_goes_with_its_row(request_, restarts):
     assert not world.rows(b"w")
 
 
-def test_the_earlier_level_writes_none_of_it_and_its_rows_are_read_later(monkeypatch):
-    monkeypatch.setattr(World, "level", COLD_PARTS - 1)
+def test_the_rows_of_a_release_without_pages_are_read(monkeypatch):
+    used_pages = ShardCheckpointer.used_pages
+    monkeypatch.setattr(ShardCheckpointer, "used_pages", lambda self: None)
+    write_no_blocks(monkeypatch)
     world = filled(2000)
     world.do(*LONG_VALUES)
     world.settle()
@@ -252,7 +251,7 @@ def test_the_earlier_level_writes_none_of_it_and_its_rows_are_read_later(monkeyp
     rows = StateTable(world.engine, SHARD).streamed_rows(world.engine, is_cold=True)
     assert state.SUMMARY not in [row[5] for row in rows]
     expected = state_of(world.local.space)
-    world.level = COLD_PARTS
+    monkeypatch.setattr(ShardCheckpointer, "used_pages", used_pages)
     world.start()
     assert state_of(world.local.space) == expected
     assert world.call("RPUSH k x") == 2001

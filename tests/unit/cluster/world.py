@@ -79,6 +79,11 @@ class FakeStore:
     identity = Identity(FORMAT_VERSION, "test", NodeId(1), 0, level=LEVEL_MAX)
 
 
+def write_no_blocks(monkeypatch):
+    """Gives every key a row of its own, as in the metadata group and in the checkpoints of releases before 0.6.0."""
+    monkeypatch.setattr(ShardCheckpointer, "_has_blocks", lambda self: False)
+
+
 class FakeDisk:
     """Takes submissions, writes them in order when told to."""
 

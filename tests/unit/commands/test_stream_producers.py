@@ -7,13 +7,11 @@ import pytest
 from makoredis.admin.feed.feed import Change
 from makoredis.admin.feed.replica_forms import ReplicaForms, Unsupported
 from makoredis.admin.feed.translation import commands_of
-from makoredis.base.levels import STREAM_NACKS
 from makoredis.commands.registry import load
 from makoredis.data import digest, parts, sizes
 from makoredis.data.access import Access
 from makoredis.data.encoding import encode_value
 from makoredis.data.keyspace import Keyspace
-from makoredis.data.rdb import types
 from makoredis.data.rdb.payload import restore
 from makoredis.data.values import Stream
 from makoredis.data.values.stream_group import Consumer, Group, Pending, released
@@ -91,13 +89,6 @@ def test_the_feed_rebuilds_streams_and_arrays():
     assert content_of(copy.value(b"a")) == content_of(source.value(b"a"))
     assert content_of(copy.value())[:-1] == content_of(source.value())[:-1]
     assert copy("XADD k IDMP p1 1 * f v") == source("XADD k IDMP p1 1 * f v")
-
-
-def test_below_their_level_restore_leaves_them_out():
-    shard, payload = Shard(), _with_everything(4)("DUMP k")
-    shard.space.config.active_level = lambda: STREAM_NACKS - 1
-    shard(["RESTORE", "k", 0, payload])
-    assert shard("DUMP k")[0] == types.STREAM_2 and shard("XPENDING k g")[3] == [[b"", b"2"], [b"c", b"2"]]
 
 
 @pytest.mark.parametrize("name", ["XNACK", "XIDMPRECORD", "XCFGSET", "ARMSET", "RESTORE"])

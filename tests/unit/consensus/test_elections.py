@@ -7,7 +7,6 @@ from makoredis.consensus.messages import (
     AppendRequest,
     AppendResponse,
     Heartbeat,
-    HeartbeatResponse,
     PreVoteRequest,
     PreVoteResponse,
     VoteRequest,
@@ -313,14 +312,6 @@ def test_what_was_accepted_from_one_leader_is_not_acknowledged_to_the_next() -> 
     assert not any(response.accepted for response in bench.sent_by(1, AppendResponse))
 
 
-def begin_long(bench: Bench, node: int, patience: int) -> None:
-    """Node 1 or one of its followers says that it may be silent, as 0.8.0 does."""
-    if node != 1:
-        bench.step(1, node, HeartbeatResponse(bench.term(node), 0, patience))
-    for other in (2, 3) if node == 1 else ():
-        bench.step(other, 1, Heartbeat(bench.term(1), Index(0), 0, Index(0), patience))
-
-
 def leader_without_the_first(bench: Bench, ticks: int) -> bool:
     """Whether nodes 2 and 3 elect somebody within this time, of which node 1 does not notice anything."""
     bench.isolate(1)
@@ -329,35 +320,6 @@ def leader_without_the_first(bench: Bench, ticks: int) -> bool:
         bench.tick(3)
         bench.settle()
     return Role.LEADER in (bench.role(2), bench.role(3))
-
-
-def test_followers_wait_for_a_leader_that_begins_something_long_and_not_for_ever() -> None:
-    bench = Bench(THREE)
-    bench.lead(1)
-    begin_long(bench, 1, 50)
-    assert not leader_without_the_first(bench, 55)
-    assert leader_without_the_first(bench, 60), "it hangs, and is replaced"
-    bench = Bench(THREE)
-    bench.lead(1)
-    begin_long(bench, 1, 1_000_000)
-    assert leader_without_the_first(bench, 700), "whatever it has said"
-
-
-def test_what_a_leader_says_next_ends_its_followers_patience() -> None:
-    bench = Bench(THREE)
-    bench.lead(1)
-    begin_long(bench, 1, 500)
-    bench.tick_all(2)
-    assert leader_without_the_first(bench, 60)
-
-
-def test_nobody_waits_for_a_leader_whose_process_is_gone() -> None:
-    bench = Bench(THREE)
-    bench.lead(1)
-    begin_long(bench, 1, 500)
-    for node in (2, 3):
-        bench[node].unreachable(NodeId(1))
-    assert leader_without_the_first(bench, 60)
 
 
 def test_a_leader_waits_for_followers_that_are_working() -> None:
@@ -403,16 +365,3 @@ def test_followers_wait_for_a_working_leader_but_not_for_ever() -> None:
         for node in (2, 3):
             bench[node].note_alive(NodeId(1), is_working=True)
     assert 600 <= ticks < 660
-
-
-@pytest.mark.parametrize("is_gone", [False, True])
-def test_a_leader_waits_for_a_follower_that_says_so_and_not_for_one_that_is_gone(is_gone: bool) -> None:
-    bench = Bench(THREE)
-    bench.lead(1)
-    begin_long(bench, 2, 50)
-    bench.isolate(1)
-    if is_gone:
-        bench[1].unreachable(NodeId(2))
-    bench.tick(1, 40)
-    assert (bench.role(1) is Role.LEADER) != is_gone
-    assert not bench[1].lease_valid()

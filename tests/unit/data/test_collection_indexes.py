@@ -122,13 +122,6 @@ def test_a_scan_misses_nothing_of_a_set_that_is_replaced(size, line):
     assert cursor != b"0" and found | scanned(access, cursor)[1] == set(members)
 
 
-def test_cursors_of_sets_hold_between_releases():
-    access, members = new_access(), names(3000)
-    run(access, "SADD s", *members)
-    assert scanned(access, b"1500")[1] == set(members[:1500]), "0.8.0 has returned the other places"
-    assert int(scanned(access, calls=1)[0]) >= 2**30, "0.8.0 starts again, as for any place beyond the end"
-
-
 @pytest.mark.parametrize(("add", "remove", "scan"), [("SADD s", "SREM s", "SSCAN s"), ("HSET s", "HDEL s", "HSCAN s")])
 def test_a_scan_follows_changes_and_their_rollback(add, remove, scan):
     def words(members):

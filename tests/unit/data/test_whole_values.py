@@ -28,22 +28,20 @@ def state(space):
     return {key: encode_moved(space.by_id[0].get(key)) for key in space.by_id[0].keys()}, space.counts()  # noqa: SIM118
 
 
-@pytest.mark.parametrize("logs_packed", [False, True])
 @pytest.mark.parametrize("size", [3, 200])
 @pytest.mark.parametrize("fill", FILLS)
-def test_a_follower_has_the_values_of_its_leader(fill, size, logs_packed, monkeypatch):
-    config = DataConfig(logs_packed=logs_packed)
+def test_a_follower_has_the_values_of_its_leader(fill, size, monkeypatch):
+    config = DataConfig()
     access, follower = Access(Keyspace(1, config), Random(0)), Keyspace(1, config)
     run(access, fill, b"first", *words(fill, range(size)))
     before, count = state(access.space), len(access.effects)
     with monkeypatch.context() as patch:
-        if logs_packed:
-            patch.delattr(keys, "decode_value")
+        patch.delattr(keys, "decode_value")
         run(access, "RESTORE", b"restored", b"0", dump(access.get(b"first"), config))
         run(access, "COPY", b"first", b"copied")
         run(access, "RENAME", b"first", b"renamed")
     puts = [effect.encoded for effect in access.effects if isinstance(effect, PutValue)]
-    assert [encoded[2 if encoded[0] == ord("f") else 0] in b"1234" for encoded in puts] == [logs_packed] * 3
+    assert [encoded[2 if encoded[0] == ord("f") else 0] in b"1234" for encoded in puts] == [True] * 3
     for number, key in enumerate([b"restored", b"copied", b"renamed"]):
         run(access, fill, key, *words(fill, [size + number]))
     for effect in decode_effects(wire_encode(access.effects)):

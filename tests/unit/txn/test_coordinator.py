@@ -41,9 +41,8 @@ def in_first_epoch(shards: list[int]) -> Knowledge:
     return knowledge
 
 
-def begun(*, is_read_only: bool, agrees_on_order: bool = True) -> Coordinator:
+def begun(*, is_read_only: bool) -> Coordinator:
     coordinator = Coordinator(1, 7, in_first_epoch([1, 2]))
-    coordinator.ways.agrees_on_order = agrees_on_order
     coordinator.tick(1_000_000)
     coordinator.begin("ticket", PARTS, is_read_only=is_read_only)
     return coordinator
@@ -90,20 +89,6 @@ def test_what_takes_long_to_work_out_is_waited_for_the_next_time() -> None:
     messages, _ = coordinator.take_output()
     prepares = [message for _, message in messages if isinstance(message, Prepare)]
     assert [prepare.patience_us for prepare in prepares] == [8_000_000] * 2
-
-
-def test_who_met_a_lock_asks_one_shard_after_the_other_and_tells_those_who_voted_that_it_is_alive() -> None:
-    """Below feature level 3."""
-    coordinator = begun(is_read_only=False, agrees_on_order=False)
-    coordinator.take_output()
-    coordinator.step(Refused(next(iter(coordinator._by_id)), 2, 0, Refusal.CONFLICT))
-    assert sent(coordinator) == [(1, Abort), (2, Abort), (1, Prepare)]
-    prepared(coordinator, 1)
-    assert sent(coordinator) == [(2, Prepare)]
-    coordinator.tick(1_000_000 + coordinator.timeouts.resend_after_us)
-    assert sent(coordinator) == [(2, Prepare), (1, Prepare)]
-    coordinator.tick(1_000_000 + 2 * coordinator.timeouts.prepare_timeout_us)
-    assert Abort not in [kind for _, kind in sent(coordinator)]
 
 
 def patience_of_attempts(coordinator: Coordinator) -> list[int]:
@@ -251,20 +236,6 @@ def test_a_shard_that_has_voted_is_not_silent_until_it_is_lost_again() -> None:
     coordinator.suspect(frozenset())
     coordinator.suspect(frozenset({2}))
     assert sent(coordinator) == [(1, Abort), (2, Abort), (2, Prepare)], "the other one has its proposal"
-
-
-def test_who_met_a_lock_does_not_wait_in_a_queue_out_of_turn() -> None:
-    """Below feature level 3."""
-    coordinator = begun(is_read_only=False, agrees_on_order=False)
-    coordinator.suspect(frozenset({2}))
-    coordinator.step(Refused(next(iter(coordinator._by_id)), 1, 0, Refusal.CONFLICT))
-    messages, _ = coordinator.take_output()
-    last = messages[-1]
-    assert last[0] == 2 and isinstance(last[1], Prepare) and not last[1].may_wait
-    coordinator.step(Refused(next(iter(coordinator._by_id)), 2, 0, Refusal.CONFLICT))
-    messages, _ = coordinator.take_output()
-    last = messages[-1]
-    assert last[0] == 1 and isinstance(last[1], Prepare) and last[1].may_wait, "it has answered"
 
 
 def test_what_is_declined_lets_go_of_its_locks_and_is_committed_nowhere() -> None:

@@ -9,9 +9,9 @@ from tests.unit.txn.test_replica import follower, leader
 COUNT = 400
 
 
-@pytest.mark.parametrize(("way", "response"), [(Way.QUEUE, Proposed), (Way.LEND, Refused), (Way.SHARD_ORDER, Refused)])
+@pytest.mark.parametrize(("way", "response"), [(Way.QUEUE, Proposed), (Way.LEND, Refused)])
 def test_each_waiter_passes_the_lock_on_at_once(way, response):
-    """A queued transaction does so when it has its place. The others are refused, since the shard set has changed."""
+    """A queued transaction does so when it has its place. A loan is refused, since the shard set has changed."""
     participant, part = leader(*follower(shards=2)), Part(b"", [KeyLock(0, None, True)])
     assert participant.locks.try_lock("holder", part.locks)
     for number in range(COUNT):

@@ -2,7 +2,6 @@
 
 import pytest
 
-from makoredis.cluster.identity.levels import Levels, Program
 from makoredis.txn.gate import JointGate
 from tests.sim.cluster.costs.test_admission import line_up_workers
 from tests.sim.cluster.spread import SpreadWorld
@@ -100,13 +99,3 @@ def test_the_next_command_follows_a_long_chain_of_tries(wait):
     count = len(workers) if "BRPOP" in wait else 1
     assert world.ask(3, ["LPUSH", "a", *map(str, range(count))], "LLEN a") == ("BLMOVE" in wait)
     assert sum(bool(each.replies) for each in workers) >= 299
-
-
-@pytest.mark.parametrize(("level", "push"), [(2, "LPUSH a job"), (3, "BLMOVE {a}in a LEFT LEFT 0")])
-def test_the_order_holds_before_an_upgrade_is_finalized(monkeypatch, level, push):
-    world = SpreadWorld(level_max=level)
-    monkeypatch.setattr(Levels, "programs", lambda levels: {1: Program("", 9, level, True)})
-    world.ask(3, "RPUSH {a}in job")
-    [worker] = line_up_workers(world, [1], "BRPOP c a 0", 1)
-    world.slow[3, 1] = 20 * MS
-    assert world.ask(3, push, "LPOP a") is None and replies(worker) == [["a", "job"]]

@@ -4,7 +4,6 @@ import pytest
 
 from makoredis.admin.start.decision import Outcome
 from makoredis.base.errors import Fatal
-from makoredis.base.levels import REPAIR
 from makoredis.storage.directory import intent_files
 from tests.sim.cluster.damage.test_identity import KEYS, write_keys
 from tests.sim.cluster.starting import Start, join
@@ -21,6 +20,11 @@ def await_data(world, process):
     assert not intent_files(process.folder)
 
 
+def forget_identities(monkeypatch):
+    """No directory proves to the planner whose it is, as if its identity were damaged."""
+    monkeypatch.setattr("makoredis.storage.directory.repairable_identity", lambda path: None)
+
+
 def test_a_node_joins():
     world = World(size=2)
     write_keys(world, 1)
@@ -31,9 +35,11 @@ def test_a_node_joins():
 
 @pytest.mark.sample(2)
 @pytest.mark.parametrize("is_interrupted", [False, True])
-@pytest.mark.parametrize(("level", "outcome"), [(REPAIR, Outcome.REPAIR), (REPAIR - 1, Outcome.REPLACE)])
-def test_a_node_is_started_for_a_repair(level, outcome, is_interrupted):
-    world = World(level_max=level)
+@pytest.mark.parametrize("outcome", [Outcome.REPAIR, Outcome.REPLACE])
+def test_a_node_is_started_for_a_repair(outcome, is_interrupted, monkeypatch):
+    if outcome is Outcome.REPLACE:
+        forget_identities(monkeypatch)
+    world = World()
     write_keys(world, 1)
     process = world.leader()
     before = process.node.identity.directory_id
@@ -49,8 +55,9 @@ def test_a_node_is_started_for_a_repair(level, outcome, is_interrupted):
     assert start.outcome is outcome and process.node.identity.directory_id != before
 
 
-def test_a_replacement_without_the_planner_keeps_the_only_copy():
-    world = World(shards=3, replication_factor=1, level_max=REPAIR - 1)
+def test_a_replacement_without_the_planner_keeps_the_only_copy(monkeypatch):
+    forget_identities(monkeypatch)
+    world = World(shards=3, replication_factor=1)
     write_keys(world, 1)
     process = world.follower(0)
     before = process.node.identity.directory_id

@@ -3,7 +3,6 @@
 import hiredis
 import pytest
 
-from makoredis.base.levels import BLOCKS
 from makoredis.base.record import changed
 from makoredis.cluster.jobs import Jobs
 from makoredis.cluster.verify import standing
@@ -18,7 +17,12 @@ from tests.sim.cluster.storage.test_checkpoints import row_by_write_time
 from tests.sim.cluster.storage.test_row_times import Story
 from tests.sim.cluster.world import MS, World
 
-BY_NAME = {"level_max": BLOCKS - 1}
+
+@pytest.fixture
+def by_name(monkeypatch):
+    """Has keys compared one by one, as in the metadata group and in a run that differs."""
+    steps = Comparison.steps
+    monkeypatch.setattr(Comparison, "steps", lambda *given, uses_runs: steps(*given, uses_runs=False))
 
 
 def filled(**settings):
@@ -41,11 +45,13 @@ DAMAGE = {
 
 
 @pytest.mark.sample(4)
-@pytest.mark.parametrize("settings", [{}, BY_NAME], ids=["by runs", "by name"])
+@pytest.mark.parametrize("is_by_name", [False, True])
 @pytest.mark.parametrize("leads", [False, True])
 @pytest.mark.parametrize("damage", DAMAGE)
-def test_the_node_and_the_key_are_named(damage, leads, settings):
-    world = filled(**settings)
+def test_the_node_and_the_key_are_named(damage, leads, is_by_name, request):
+    if is_by_name:
+        request.getfixturevalue("by_name")
+    world = filled()
     victim = world.member(leads=leads)
     DAMAGE[damage](database(victim))
     (comparison,) = verifying.compare(world).values()
@@ -62,11 +68,11 @@ def test_a_key_that_only_a_follower_has_is_found_among_those_of_a_large_slot():
     assert list(comparison.differences) == [(3, b"{tag}more")] and comparison.key_count == 1500
 
 
-def test_short_batches_fill_the_window_by_their_keys(monkeypatch):
+def test_short_batches_fill_the_window_by_their_keys(monkeypatch, by_name):
     """In a large keyspace, a slice is over after a few keys."""
     monkeypatch.setattr("makoredis.cluster.verify.comparison.BATCH_KEYS", 2)
     monkeypatch.setattr("makoredis.cluster.verify.comparison.KEYS_MAX", 200)
-    world, request, in_flight = filled(**BY_NAME), Comparison._request, []
+    world, request, in_flight = filled(), Comparison._request, []
 
     def counted(comparison, *arguments):
         request(comparison, *arguments)
@@ -79,10 +85,10 @@ def test_short_batches_fill_the_window_by_their_keys(monkeypatch):
     assert comparison.key_count == 601 and not comparison.differences and 200 <= max(in_flight) <= 201
 
 
-def test_batches_that_wait_for_a_retry_stay_in_the_window(monkeypatch):
+def test_batches_that_wait_for_a_retry_stay_in_the_window(monkeypatch, by_name):
     monkeypatch.setattr("makoredis.cluster.verify.comparison.BATCH_KEYS", 10)
     monkeypatch.setattr("makoredis.cluster.verify.comparison.KEYS_MAX", 100)
-    world, take, waiting = filled(**BY_NAME), Comparison.take, []
+    world, take, waiting = filled(), Comparison.take, []
     until = world.clock.now + 1000 * MS
 
     def unable_at_first(comparison, sender, response):
@@ -199,9 +205,9 @@ def test_bad_arguments_are_refused(words):
     assert isinstance(World().ask(2, f"MAKO VERIFY {words}"), hiredis.ReplyError)
 
 
-def test_a_replica_lists_thousands_of_names_in_a_response(monkeypatch):
+def test_a_replica_lists_thousands_of_names_in_a_response(monkeypatch, by_name):
     """Each response costs a round trip, and often a tick."""
-    world, listed, take = World(**BY_NAME), [], Comparison.take
+    world, listed, take = World(), [], Comparison.take
     world.ask(1, ["MSET", *(word for number in range(5000) for word in (f"key:{number}", "value"))])
     world.run(100)
     database(world.follower()).put(b"more", b"value")

@@ -5,7 +5,6 @@ from unittest.mock import Mock
 import hiredis
 import pytest
 
-from makoredis.base.levels import MARKS
 from makoredis.base.record import changed, wire_encode
 from makoredis.cluster.state import snapshots
 from makoredis.cluster.verify import driver, repair, standing
@@ -244,10 +243,10 @@ def spoil(process, numbers):
         database(process).put(b"key:%d" % number, b"wrong")
 
 
-@pytest.mark.parametrize("what", ["many keys", "a large value", "an older level"])
+@pytest.mark.parametrize("what", ["many keys", "a large value"])
 def test_the_replica_is_replaced_for(what, monkeypatch):
     monkeypatch.setattr(repair, "BYTES_MAX", 10 if what == "a large value" else repair.BYTES_MAX)
-    world = filled(**{"level_max": MARKS - 1} if what == "an older level" else {})
+    world = filled()
     victim = world.follower()
     before = victim.node.identity.directory_id
     spoil(victim, range(400 if what == "many keys" else 1))

@@ -2,7 +2,6 @@
 
 import pytest
 
-from makoredis.base.levels import USE_COUNTS
 from makoredis.data.uses import INITIAL
 from tests.sim.cluster.spread import SpreadWorld
 from tests.sim.cluster.world import Client, replies
@@ -56,9 +55,3 @@ def test_a_script_over_several_shards_restores_and_reads_a_counter():
     call(world, 3, "EVAL", f"redis.call('RESTORE',KEYS[1],0,ARGV[1],'FREQ',{HOT})", 2, "c", "b", payload)
     assert world.ask(2, "OBJECT FREQ c") == HOT
     assert world.ask(3, "EVAL return(redis.call('OBJECT','FREQ',KEYS[1])) 2 c b") == HOT
-
-
-def test_no_counter_is_sent_below_its_feature_level():
-    world, payload = with_payload(level_max=USE_COUNTS - 1)
-    assert call(world, 1, "RESTORE", "c", 0, payload, "FREQ", HOT) == "OK"
-    assert world.ask(3, "RENAME c a") == "OK" and world.ask(3, "OBJECT FREQ a") == INITIAL

@@ -1,4 +1,4 @@
-"""Feature levels: stories on the simulated network. The presets `upgrades` and `upgrades-blocks` add faults."""
+"""Feature levels: stories on the simulated network. The preset `upgrades` adds faults."""
 
 from dataclasses import replace
 from typing import Any

@@ -5,9 +5,7 @@ from typing import Any
 import pytest
 
 from makoredis.base.ids import NodeId
-from makoredis.base.levels import CLIENT_MEMORY
 from makoredis.server.users.user import hash_of
-from tests.sim.cluster.upgrades import use
 from tests.sim.cluster.world import World, ask, replies
 
 NODES = (1, 2, 3)
@@ -196,24 +194,3 @@ def test_a_node_that_joins_gets_the_values_of_the_files_too() -> None:
     new = world.add_node(has_joined=True)
     assert world.ask(1, f"MAKO ADD {new.id} {new.settings.listen[0]}:{new.settings.listen[1]}") == "OK"
     assert world.ask(new.id, "CONFIG GET maxmemory-policy") == ["maxmemory-policy", "allkeys-lfu"]
-
-
-def test_cold_values_are_shared_from_their_feature_level_on() -> None:
-    world = World(level_max=CLIENT_MEMORY - 1)
-
-    def modes() -> list[str]:
-        return [each.server.config.table["cold-values"] for each in world.up()]
-
-    assert answer(world, 2, "CONFIG SET maxmemory 1gb cold-values yes") == ["OK"]
-    assert modes() == ["no", "yes", "no"]
-    for process in world.up():
-        use(process, CLIENT_MEMORY)
-    world.run(5000)
-    assert answer(world, 2, "CONFIG SET cold-values yes") == ["OK"]
-    world.run(1000)
-    assert modes() == ["no", "yes", "no"]
-    answer(world, 1, "MAKO FINALIZE")
-    world.until(lambda: modes() == ["yes"] * 3, 10_000)
-    assert answer(world, 3, "CONFIG SET cold-values no") == ["OK"]
-    world.run(1000)
-    assert modes() == ["no"] * 3

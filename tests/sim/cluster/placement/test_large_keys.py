@@ -5,7 +5,6 @@ from contextlib import nullcontext
 import pytest
 
 from makoredis.base.errors import Unreadable
-from makoredis.base.levels import LEVEL_MAX
 from makoredis.cluster.directory import large_keys, slot_migration
 from makoredis.cluster.directory.journal_copy import JournalCopy
 from makoredis.cluster.state.page_store import PageStore
@@ -137,16 +136,6 @@ def test_a_packed_list_of_short_elements_moves_with_cold_values(long_count):
     world.send(3, MOVE)
     world.until(lambda: has_moved(world), 5000)
     assert world.ask(2, "LRANGE b 0 -1") == elements
-
-
-def test_below_its_level_a_collection_in_memory_moves_whole(monkeypatch):
-    monkeypatch.setattr(large_keys, "STAGED_EFFECTS", LEVEL_MAX + 1)
-    with small_steps(is_cold=False):
-        world = SpreadWorld()
-        world.ask(1, FILLS["set"][0])
-        world.send(3, MOVE)
-        finish(world, "SMEMBERS b")
-    assert world.participant(2).space.staged is None
 
 
 @pytest.fixture

@@ -1,10 +1,7 @@
 """Keepalives keep a working node in place, and nothing else does."""
 
-from dataclasses import replace
-
 import pytest
 
-from makoredis.base.levels import KEEPALIVES
 from makoredis.server.crossshard import fetching
 from makoredis.server.crossshard.workspace import Scratch
 from tests.sim.cluster.spread import SpreadWorld
@@ -67,17 +64,6 @@ def test_a_loop_that_spins_is_replaced_after_sixty_timeouts():
     leader = world.leader()
     leader.work(100_000 * MS)
     assert 30_000 < failover_ms(world, leader) < 32_000
-
-
-def test_a_peer_of_an_earlier_release_gets_no_keepalives():
-    """They would break its TLS connections. An upgraded one gets them before the level is raised."""
-    world = World(level_max=KEEPALIVES - 1)
-    for process in world.up()[:2]:
-        process.crash()
-        process.settings = replace(process.settings, level_max=KEEPALIVES)
-        process.start()
-    world.run(3000)
-    assert [set(process.node.keepalives._sockets) for process in world.up()] == [{2}, {1}, set()]
 
 
 @pytest.mark.parametrize("is_escalated", [False, True])

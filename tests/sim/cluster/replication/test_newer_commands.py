@@ -1,13 +1,7 @@
-"""Arrays and the streams of Redis 8.8 through failovers, checkpoints, slot migrations and feature levels."""
+"""Arrays and the streams of Redis 8.8 through failovers, checkpoints and slot migrations."""
 
-import hiredis
-import pytest
-
-from makoredis.base.levels import ARRAYS
-from makoredis.data.config import DataConfig
 from makoredis.data.encoding import encode_value
-from makoredis.data.rdb.payload import dump
-from makoredis.data.values.array import INDEX_MAX, array_of
+from makoredis.data.values.array import INDEX_MAX
 from tests.sim.cluster.large_keys import small_steps
 from tests.sim.cluster.placement.test_large_keys import copying, has_moved
 from tests.sim.cluster.world import ShardsWorld, World
@@ -79,26 +73,3 @@ def test_arrays_in_commands_over_several_shards():
     block = ["MULTI", "RENAME a c", "ARCOUNT c", "ARNEXT c", "ARGET b 0", "EXEC"]
     assert world.ask(3, *block) == ["OK", 3000, 3000, "far"]
     assert sorted(world.ask(1, "MULTI", "SET a 1", "SCAN 0 TYPE array COUNT 100000", "EXEC")[1][1]) == ["b", "c"]
-
-
-@pytest.mark.parametrize("in_script", [False, True])
-def test_nothing_new_is_written_below_its_level(in_script):
-    world = World(level_max=ARRAYS - 1)
-    world.ask(1, "XGROUP CREATE s g 0 MKSTREAM", "GEOADD g 1 1 a")
-    lines = ["ARSET k 0 x", "ARRING k 1 x", "INCREX k", "XADD k IDMPAUTO p * f v", "XCFGSET s IDMP-MAXSIZE 1"]
-    lines += ["XNACK s g FAIL IDS 1 1", "HSETEX k NX FIELDS 1 f v", "GEOSEARCHSTORE k g BYPOLYGON 3 0 0 5 0 0 5"]
-    payload = "".join(f"\\{byte}" for byte in dump(array_of([0], [b"x"], 0), DataConfig()))
-    requests = [["EVAL", "return redis.call(unpack(ARGV))", "0"] * in_script + line.split() for line in lines]
-    for request in [*requests, ["EVAL", f"return redis.call('RESTORE', 'k', 0, '{payload}')", "0"]]:
-        reply = world.ask(world.follower().id, request)
-        assert isinstance(reply, hiredis.ReplyError) and "needs feature level 9" in str(reply), (request, reply)
-    assert world.ask(1, "EXISTS k") == 0
-
-
-@pytest.mark.parametrize(("level", "reply"), [(ARRAYS - 1, "needs feature level 9"), (ARRAYS, "OK")])
-def test_no_shared_setting_names_them_below_their_level(level, reply):
-    world, rules = World(level_max=level), ["+@array", "-xnack", "(+ARGET ~*)"]
-    for request in [*(["ACL", "SETUSER", "u", rule] for rule in rules), "CONFIG SET notify-keyspace-events Ka"]:
-        assert reply in str(world.ask(1, request))
-    for request in ("ACL SETUSER u >+arget +@stream", "CONFIG SET notify-keyspace-events KA"):
-        assert world.ask(1, request) == "OK"

@@ -4,7 +4,6 @@ from itertools import pairwise
 
 import pytest
 
-from makoredis.base.levels import DELAYS
 from makoredis.base.record import wire_encode
 from makoredis.cluster.membership import connectivity, slowness
 from makoredis.cluster.state.log_retention import Hold
@@ -208,14 +207,13 @@ def test_the_back_off_of_elections_ends_when_a_voter_returns(seconds):
     world.until(lambda: sound.group().is_leader or hung.group().is_leader, 4000)
 
 
-def test_no_delay_is_reported_before_its_level():
-    world = World(level_max=DELAYS - 1)
-    assert [report.delay for report in world.node(1).node.connectivity._reports.values()] == [None, None]
-
-
 MUTATIONS = {
     "lead-while-slow": (
-        connectivity, "try_transfer", lambda *_: None, lambda: check_limping("replicas", "starved"), "not returned"
+        connectivity,
+        "try_transfer",
+        lambda *_: None,
+        lambda: check_limping("replicas", "starved"),
+        "not returned",
     ),
     "ignore-peers": (slowness, "PEER_FACTOR", 0, lambda: check_all_slow("slow"), "counts as slow"),
     "return-at-once": (connectivity, "AVOID_SLOW_SECONDS", 0, check_return, "too soon"),

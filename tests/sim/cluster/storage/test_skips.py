@@ -6,7 +6,6 @@ The mutations run without blocks, whose rules have theirs in tests/unit/cluster/
 
 import pytest
 
-from makoredis.base.levels import BLOCKS
 from makoredis.cluster.state.capture import Capture
 from makoredis.cluster.state.loading import ShardLoader
 from makoredis.cluster.state.row_capture import RowCapture
@@ -18,6 +17,7 @@ from makoredis.txn.state import replica, rows
 from makoredis.txn.state.journal import Journals
 from tests.sim.cluster.restarts import RestartChecker
 from tests.sim.cluster.world import World
+from tests.unit.cluster.world import write_no_blocks
 
 LARGE = ["RPUSH", "large", *map(str, range(400))]
 
@@ -29,7 +29,7 @@ def fail(effect, space, error):
 class Story(World):
     """The leader's checkpoints begin on request, and capture no row until `finish`."""
 
-    def __init__(self, monkeypatch, level):
+    def __init__(self, monkeypatch, has_blocks):
         self.is_held, steps = False, RowCapture.steps
 
         def held_steps(capture, *arguments):
@@ -41,7 +41,9 @@ class Story(World):
         monkeypatch.setattr(RowCapture, "steps", held_steps)
         monkeypatch.setattr(replica, "mark_failed", fail)
         monkeypatch.setattr(sizes, "LARGE_LENGTH", 100)
-        super().__init__(shards=1, level_max=level)
+        if not has_blocks:
+            write_no_blocks(monkeypatch)
+        super().__init__(shards=1)
         self.process = self.leader()
         self.checkpointer = self.process.node.keepers.of[1].checkpointer
         self.do("RPUSH list first", LARGE)
@@ -162,9 +164,9 @@ MUTATIONS = {
 
 @pytest.mark.sample(6)
 @pytest.mark.parametrize("story", dict.fromkeys(MUTATIONS.values()))
-@pytest.mark.parametrize("level", [BLOCKS - 1, BLOCKS])
-def test_a_restart_loads_what_memory_has(monkeypatch, story, level):
-    story(Story(monkeypatch, level))
+@pytest.mark.parametrize("has_blocks", [False, True])
+def test_a_restart_loads_what_memory_has(monkeypatch, story, has_blocks):
+    story(Story(monkeypatch, has_blocks))
 
 
 @pytest.mark.parametrize("mutation", MUTATIONS)
@@ -172,4 +174,4 @@ def test_mutation_is_noticed(monkeypatch, mutation):
     mutation(monkeypatch)
     # An effect also asserts the type of its key's value. That has a text only where pytest rewrites the sources.
     with pytest.raises(AssertionError, match=r"would load other data|isinstance\(None, List\)|^$"):
-        MUTATIONS[mutation](Story(monkeypatch, BLOCKS - 1))
+        MUTATIONS[mutation](Story(monkeypatch, has_blocks=False))

@@ -174,15 +174,6 @@ def test_permissions(place) -> None:
     assert place.block("MAKO ONCE own:1 9", "INCR own", end="EXEC NX read", before=login) == [1, 1]
 
 
-def test_a_cluster_that_is_not_finalized_refuses() -> None:
-    world = World(level_max=1)
-    for is_whole in (True, False):
-        place = Place(world, world.follower().id, is_whole=is_whole)
-        for block, end in ((["MAKO ONCE k 9"], "EXEC"), (["MAKO ATOMIC"], "EXEC"), ([], "EXEC NX k")):
-            assert "run `makoctl finalize`" in place.block("INCR a", *block, end=end)
-    assert world.ask(1, "DBSIZE") == 0
-
-
 def test_one_hash_tag_stays_in_one_shard() -> None:
     place = Place(SpreadWorld(), 1, is_whole=True)
     scheduler = place.world.node(1).server.router.scheduler

@@ -31,15 +31,6 @@ def test_the_keyed_forms_are_the_same_guards(place) -> None:
     assert place.ask("GET a") == "-30"
 
 
-def test_the_keyed_forms_need_their_level() -> None:
-    world = World(level_max=2)
-    for is_whole in (True, False):
-        place = Place(world, world.follower().id, is_whole=is_whole)
-        for guard in ("MAKO.ONCE k 9", "MAKO.ATOMIC a", "MAKO ATOMIC a"):
-            assert "run `makoctl finalize`" in place.block("INCR a", guard)
-    assert place.block(*TRANSFER) == [1, "OK", -30, 30]
-
-
 def test_command_names_the_keys_of_guards() -> None:
     world = World(size=1)
     for line in ("MAKO ONCE k 9", "MAKO.ONCE k 9", "MAKO ATOMIC k", "MAKO.ATOMIC k", "EXEC IFEQ k 1"):

@@ -2,7 +2,6 @@
 
 import pytest
 
-from makoredis.base.levels import FIRST_LEVEL, LEVEL_MAX
 from makoredis.server.memory.expiry import GROWTH_KEYS
 from tests.sim.cluster.node import EPOCH_US
 from tests.sim.cluster.spread import SpreadWorld
@@ -143,10 +142,9 @@ def shown_ahead_ms(world, node, keys):
     return (replies(client)[0] - EPOCH_US - world.clock.now) / MS
 
 
-@pytest.mark.parametrize("level_max", [FIRST_LEVEL, LEVEL_MAX])
 @pytest.mark.parametrize("seed", few_of(12, 3))
-def test_a_failover_lets_no_key_expire_early(seed, level_max):
-    world = World(seed, level_max=level_max)
+def test_a_failover_lets_no_key_expire_early(seed):
+    world = World(seed)
     survivor = world.follower()
     world.leader().crash()
     assert shown_ahead_ms(world, survivor.id, "a") < 1
