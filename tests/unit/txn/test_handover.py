@@ -4,7 +4,7 @@ from makoredis.data.effects import AssignSlots
 from makoredis.data.keyspace import Keyspace
 from makoredis.data.slot_table import POSITION_MAX, SlotTable, position_of
 from makoredis.txn.dedup.records import RequestRecord
-from makoredis.txn.messages import KeyLock, Part, Prepare, Refusal, Refused
+from makoredis.txn.messages import KeyLock, Part, Prepare, Refusal, Refused, Way
 from makoredis.txn.shard.output import Reply
 from makoredis.txn.shard.participant import Participant
 from makoredis.txn.shard.slot_migration import keys_in
@@ -42,7 +42,7 @@ def test_a_transaction_over_shards_is_refused_with_where_the_keys_are() -> None:
     participant = leader([], Knowledge([0, 1]))
     participant.take_output()
     participant.space.slot_table = ELSEWHERE
-    participant.step(Prepare((1, 7), 3, [(0, 2), (1, 3)], 90, WRITE, False, False))
+    participant.step(Prepare((1, 7), 3, [(0, 2), (1, 3)], 90, WRITE, False, False, way=Way.TRY))
     ((node, answer),) = participant.take_output().to_nodes
     assert node == 3 and isinstance(answer, Refused) and answer.reason == Refusal.MOVED
     assert decode_moved(answer.moved) == [(0, POSITION_MAX, 1)] and not len(participant.locks)

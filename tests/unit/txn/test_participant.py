@@ -20,6 +20,7 @@ from makoredis.txn.messages import (
     Refusal,
     Refused,
     Watermark,
+    Way,
 )
 from makoredis.txn.shard.participant import Participant
 from makoredis.txn.shard.recovery import recover
@@ -32,7 +33,7 @@ PART = Part(b"x", [KeyLock(0, b"k", True)])
 
 
 def prepare(epoch: int = 2) -> Prepare:
-    return Prepare(ID, 0, [(0, epoch), (1, 3)], 90, PART, False, False)
+    return Prepare(ID, 0, [(0, epoch), (1, 3)], 90, PART, False, False, way=Way.TRY)
 
 
 def fresh() -> Participant:
@@ -65,16 +66,6 @@ def test_a_keepalive_gets_no_response() -> None:
     assert not participant.take_output().to_nodes, "the coordinator has the vote"
 
 
-def test_a_coordinator_of_level_two_learns_which_locks_are_in_its_way() -> None:
-    """It takes that in place of a vote without them."""
-    participant = fresh()
-    taken, free = KeyLock(0, b"k", True), KeyLock(0, b"j", True)
-    assert participant.locks.try_lock("somebody", [taken])
-    participant.step(changed(prepare(), part=Part(b"x", [taken, free]), may_lack=True))
-    assert participant.take_output().to_nodes == [(0, Refused(ID, 0, 2, Refusal.CONFLICT, blocked=[taken]))]
-    assert participant.locks.blocked([taken, free]) == [taken] and not participant.prepared
-
-
 def test_a_frozen_vote_takes_no_commit_from_the_coordinator() -> None:
     participant = fresh()
     proposal_ts = vote(participant).proposal_ts
@@ -100,7 +91,7 @@ def test_who_is_told_to_be_patient_waits_longer_for_the_coordinator() -> None:
     """It has many values to work on."""
     participant = fresh()
     patience_us = 2 * participant.resolve_after_us
-    participant.step(Prepare(ID, 0, [(0, 2), (1, 3)], 90, PART, False, False, patience_us))
+    participant.step(Prepare(ID, 0, [(0, 2), (1, 3)], 90, PART, False, False, patience_us, way=Way.TRY))
     participant.take_output()
     participant.tick(participant.now_us + patience_us)
     assert not participant.take_output().to_shards
@@ -124,7 +115,7 @@ def test_a_long_vote_is_not_repeated_while_it_is_on_its_way() -> None:
 def test_who_takes_part_alone_gives_up_on_a_silent_coordinator() -> None:
     """There is nobody to ask, so nobody's answer to wait for. The coordinator's late commit is refused."""
     participant = fresh()
-    participant.step(Prepare(ID, 0, [(0, 2)], 90, PART, False, False))
+    participant.step(Prepare(ID, 0, [(0, 2)], 90, PART, False, False, way=Way.TRY))
     (_, answer), *_ = participant.take_output().to_nodes
     assert isinstance(answer, Prepared)
     participant.tick(participant.now_us + participant.resolve_after_us)
@@ -191,7 +182,9 @@ def test_what_a_client_does_is_later_than_what_it_has_seen() -> None:
     participant.submit("one", Part(b"y", [KeyLock(0, b"j", True)], after_ts=seen_ts))
     assert participant.pending.items[-1].record.ts > seen_ts
     seen_ts = participant.clock.last + 1_000_000
-    participant.step(Prepare(ID, 0, [(0, 2), (1, 3)], 90, Part(b"x", PART.locks, after_ts=seen_ts), False, False))
+    participant.step(
+        Prepare(ID, 0, [(0, 2), (1, 3)], 90, Part(b"x", PART.locks, after_ts=seen_ts), False, False, way=Way.TRY)
+    )
     (_, answer), *_ = participant.take_output().to_nodes
     assert isinstance(answer, Prepared) and answer.proposal_ts > seen_ts
 
@@ -347,7 +340,7 @@ def test_without_a_lease_the_locks_of_what_only_reads_are_held_until_a_quorum_ha
     participant = fresh()
     participant.has_lease = False
     part = Part(b"", [KeyLock(0, b"k", False)])
-    participant.step(Prepare(ID, 0, [(0, 2), (1, 3)], 90, part, True, False))
+    participant.step(Prepare(ID, 0, [(0, 2), (1, 3)], 90, part, True, False, way=Way.TRY))
     participant.take_output()
     commit = Commit(ID, 0, 2, 100, [], [])
     participant.step(commit)

@@ -2,7 +2,7 @@
 
 import pytest
 
-from makoredis.txn.messages import Abort, KeyLock, Part, Prepare, Prepared, Refused
+from makoredis.txn.messages import Abort, KeyLock, Part, Prepare, Prepared, Refused, Way
 from makoredis.txn.shard.commit import undecided
 from tests.unit.txn.test_participant import fresh
 
@@ -24,7 +24,7 @@ def test_each_coordinator_has_its_own_clock(monkeypatch: pytest.MonkeyPatch, ske
     for incarnation, start_us in started_us.items():
         for number, kind in ((0, Refused), (100, Prepared)):
             id = (incarnation, number)
-            participant.step(Prepare(id, 0, [(0, 2), (1, 3)], start_us + number, PART, False, False))
+            participant.step(Prepare(id, 0, [(0, 2), (1, 3)], start_us + number, PART, False, False, way=Way.TRY))
             [(_, answer)] = participant.take_output().to_nodes
             assert isinstance(answer, kind)
             participant.step(Abort(id, start_us + number))

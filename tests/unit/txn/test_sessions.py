@@ -9,7 +9,7 @@ from makoredis.txn.dedup import sessions
 from makoredis.txn.dedup.records import RequestRecord
 from makoredis.txn.dedup.sessions import ALL_SESSIONS, GoneSessions, Intervals
 from makoredis.txn.dedup.table import RequestTable
-from makoredis.txn.messages import KeyLock, Part, Prepare
+from makoredis.txn.messages import KeyLock, Part, Prepare, Way
 from makoredis.txn.shard.output import Turned
 from makoredis.txn.shard.participant import Participant
 from makoredis.txn.watermark.tracker import Knowledge
@@ -127,7 +127,7 @@ def test_a_late_copy_is_not_executed() -> None:
 
 def test_a_session_whose_request_waits_for_locks_is_closed_later() -> None:
     participant = fresh()
-    prepare = Prepare((1, 7), 0, [(0, 2), (1, 3)], 90, WRITE, False, False)
+    prepare = Prepare((1, 7), 0, [(0, 2), (1, 3)], 90, WRITE, False, False, way=Way.TRY)
     participant.step(prepare)
     participant.submit("write", WRITE, request(3))
     assert participant.sessions_in_progress(7) == {3} and participant.sessions_in_progress(8) == set()

@@ -285,8 +285,8 @@ def test_a_follower_corrects_a_run_for_later_writes(is_corrected, monkeypatch):
         monkeypatch.setattr(Sampler, "_overtake_runs", lambda *given: None)
     keep_writing(world)
     names = set()
-    for number in range(6):  # while a write is pending at the leader, its key is in no run
-        world.run_until(world.clock.now + 100_300)
+    for number in range(6 if is_corrected else 30):  # while a write is pending at the leader, its key is in no run
+        world.run_until(world.clock.now + 100_130)
         comparison, found = names_compared(world, monkeypatch, b"runs%d" % number)
         assert not comparison.differences
         names |= found

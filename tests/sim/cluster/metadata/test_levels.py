@@ -67,7 +67,7 @@ def test_finalize_names_what_holds_it_up_and_can_be_repeated() -> None:
 
     upgrade(world, 3, 2)
     assert levels(world) == {OLD} and status(world, 2)["is_finalize_pending"]
-    with pytest.raises(ClientError, match=r"ERR NOVELTY needs feature level 2.*`makoctl finalize`"):
+    with pytest.raises(ClientError, match=rf"ERR NOVELTY needs feature level {NEW}.*`makoctl finalize`"):
         world.node(1).node.levels.require(NEW, "NOVELTY")
 
     assert world.ask(3, "MAKO FINALIZE") == "OK"
@@ -105,7 +105,7 @@ def test_a_node_that_goes_back_as_the_level_rises_is_stopped() -> None:
     world.send(leader.id, "MAKO FINALIZE")
     world.until(lambda: notes_of(leader.group(0).core.state.configuration).level == NEW)
     use(late, OLD)
-    with pytest.raises(Fatal, match="the cluster is at feature level 2"):
+    with pytest.raises(Fatal, match=f"the cluster is at feature level {NEW}"):
         world.run(3000)
     assert late.node.store.identity.level == OLD
     upgrade(world, late.id)
@@ -117,7 +117,7 @@ def test_an_added_node_takes_the_level_or_is_refused() -> None:
     added = world.join()
     world.until(lambda: added.node.identity.is_admitted)
     assert levels(world) == {NEW}
-    with pytest.raises(Fatal, match="the cluster is at feature level 2"):
+    with pytest.raises(Fatal, match=f"the cluster is at feature level {NEW}"):
         world.join(level_max=OLD)
         world.run(3000)
 
