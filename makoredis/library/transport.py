@@ -76,7 +76,7 @@ class CommandTransport:
         try:
             value: bytes | None = self.call("GET", key, is_write=False)
         except DatabaseError as error:
-            if str(error).startswith("WRONGTYPE"):
+            if _code(error) == "WRONGTYPE":
                 return Other.TYPE
             raise
         return value
@@ -240,9 +240,14 @@ def _exchange(pool: redis.ConnectionPool, exchange: Exchange, *, is_write: bool)
             pool.release(connection)
 
 
+def _code(error: Exception) -> str:
+    """Returns an error's first word. redis-py leaves the code there if it has no class for it."""
+    return str(error).partition(" ")[0]
+
+
 def _translated(error: Exception) -> DatabaseError:
     text = str(error)
-    if text.startswith("UNKNOWN "):
+    if _code(error) == "UNKNOWN":
         return UnknownOutcome(text.removeprefix("UNKNOWN "))
-    is_retryable = isinstance(error, exceptions.TryAgainError) or text.startswith(("BUSY ", "NOREPLICAS "))
+    is_retryable = isinstance(error, exceptions.TryAgainError) or _code(error) in ("BUSY", "NOREPLICAS")
     return Unavailable(text) if is_retryable else DatabaseError(text)

@@ -35,7 +35,7 @@ from makoredis.admin.archive.nodes import Answers, Nodes, committed_ts
 from makoredis.admin.archive.pruning import last_run, pruned, sweep
 from makoredis.admin.archive.stores import Conflict, Full
 from makoredis.admin.common.cluster import DENIALS, REFUSALS, first_of, retried
-from makoredis.admin.common.wire import Address, Failed, Refused
+from makoredis.admin.common.wire import Address, Failed, Refused, code_of
 from makoredis.base.record import changed, record, wire_encode
 from makoredis.base.uptime import monotonic, uptime_seconds
 from makoredis.cluster.directory.shard_set import METADATA
@@ -165,7 +165,7 @@ class Archiver:
 
         hold, seconds = partial(self._nodes.seed.hold, HoldRequest(expected, "", None)), self._archive.patience_seconds
         try:
-            return retried(hold, seconds, lambda error: not str(error).startswith(REFUSALS), on_retry).history
+            return retried(hold, seconds, lambda error: error.code not in REFUSALS, on_retry).history
         except Refused as error:
             raise (self._other_history(str(error)) if str(error).startswith(OTHER_HISTORY) else error) from None
 
@@ -174,7 +174,7 @@ class Archiver:
 
     def _denied(self, text: str) -> Failed:
         remedy = "check MAKOREDIS_PASSWORD and --user"
-        if text.startswith("NOPERM"):
+        if code_of(text) == "NOPERM":
             user = self._nodes.seed.address.user
             remedy = f"grant that to the user '{user}' with ACL SETUSER, or name the archive's own user with --user"
         return Failed(f"{self._archive.location}: {text}; {remedy}")
@@ -324,7 +324,7 @@ class Archiver:
                 backup = job.result()
             except (Failed, Refused) as error:
                 # With a full backup, the log alone keeps new moments restorable, so the archiver continues.
-                if str(error).startswith(DENIALS) and not manifest.backups:
+                if code_of(str(error)) in DENIALS and not manifest.backups:
                     raise self._denied(str(error)) from None
                 report("warning", f"a full backup has failed: {error}; retrying")
                 self._backup_due = monotonic() + min(BACKUP_RETRY_SECONDS_MAX, 2 ** min(self._failures, 10) / 2)

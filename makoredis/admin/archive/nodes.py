@@ -79,7 +79,7 @@ class Link:
         except Refused as error:
             if self.paused_until > monotonic():
                 self._slow_group_seconds[request.shard] = min(4 * seconds, READ_SECONDS_MAX)
-            if monotonic() >= self._report_due and not str(error).startswith("TRYAGAIN"):
+            if monotonic() >= self._report_due and error.code != "TRYAGAIN":
                 self._report_due = monotonic() + REPORT_SECONDS
                 text = f"the log of group {request.shard} cannot be read: {error}"
                 self._report("warning", f"{self.address.place}: {text}")

@@ -11,7 +11,7 @@ from threading import Timer
 from typing import Any
 
 from makoredis.admin.common.cluster import RETRY_SECONDS, TRANSIENT, ClusterClient, retried
-from makoredis.admin.common.wire import Address, NoReply, Refused, Wire, error_text, plain
+from makoredis.admin.common.wire import Address, NoReply, Refused, Wire, code_of, error_text, plain
 from makoredis.base.uptime import monotonic
 from resp.decode import ReplyError
 from resp.replies import Error
@@ -131,7 +131,7 @@ class Client:
             text = error_text(reply)
             if text.startswith("LOADING Redis"):
                 raise Refused("the node is loading its data")
-            raise Refused(text) if text.startswith(TRANSIENT) else Failure(text.removeprefix("ERR "))
+            raise Refused(text) if code_of(text) in TRANSIENT else Failure(text.removeprefix("ERR "))
         return plain(reply)
 
     def _connect(self) -> None:
@@ -142,9 +142,9 @@ class Client:
         login = ("AUTH", self.address.user, self.address.password) if self.address.logs_in else ()
         if isinstance(reply := self._exchange(wire, ("HELLO", "3", *login)), Error):
             text = error_text(reply)
-            if text.startswith("LOADING"):
+            if code_of(text) == "LOADING":
                 raise Refused("the node is loading its data")
-            raise Failure(f"NOAUTH {NO_PASSWORD}" if text.startswith("NOAUTH") else text)
+            raise Failure(f"NOAUTH {NO_PASSWORD}" if code_of(text) == "NOAUTH" else text)
 
     def _exchange(self, wire: Wire, words: tuple[str, ...]) -> Any:
         wire.set_timeout(seconds_left(self.deadline))

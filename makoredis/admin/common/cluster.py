@@ -10,7 +10,7 @@ from collections.abc import Callable, Iterable, Iterator
 from contextlib import closing, suppress
 from typing import TypeVar
 
-from makoredis.admin.common.wire import TIMEOUT_SECONDS, Address, Refused, Wire, plain
+from makoredis.admin.common.wire import TIMEOUT_SECONDS, Address, Refused, Wire, code_of, plain
 from makoredis.base.uptime import monotonic
 
 RETRY_SECONDS = 0.2
@@ -19,7 +19,7 @@ LIST_SECONDS = 2.0
 
 TRANSIENT = ("TRYAGAIN", "CLUSTERDOWN", "LOADING")
 """These errors pass by themselves, and the request was not executed. Any tool may send it again."""
-TRANSIENT_IF_REPEATABLE = (*TRANSIENT, "UNKNOWN", "BUSY ", "OOM")
+TRANSIENT_IF_REPEATABLE = (*TRANSIENT, "UNKNOWN", "BUSY", "OOM")
 """A load also retries these, since its writes may take effect twice. Flushed keys count as memory for a moment."""
 TRANSIENT_FOR_SERVICES = (*TRANSIENT_IF_REPEATABLE, "MISCONF", "NOREPLICAS", "READONLY")
 """A tool that runs until it is stopped also waits for an operator to cure these."""
@@ -134,9 +134,9 @@ def member_addresses(
     return [address.at(place) for place in places if place]
 
 
-def first_of(kinds: tuple[str, ...], failures: Iterable[str]) -> str:
-    """Returns the first failure of one of these kinds, or an empty text."""
-    return next((text for text in failures if text.startswith(kinds)), "")
+def first_of(codes: tuple[str, ...], failures: Iterable[str]) -> str:
+    """Returns the first failure with one of these codes, or an empty text."""
+    return next((text for text in failures if code_of(text) in codes), "")
 
 
 def attempts(seconds: float) -> Iterator[None]:

@@ -11,7 +11,7 @@ def is_open(address: Address) -> bool:
     """Returns whether a client without a password becomes the default user there. Raises: Refused."""
     with closing(Wire(replace(address, user="default", password=""))) as wire:
         replies = wire.ask_all([(b"PING",), (b"ACL", b"WHOAMI")])
-    is_denied = isinstance(replies[0], Error) and replies[0].text.startswith((b"NOAUTH", b"NOPERM"))
+    is_denied = isinstance(replies[0], Error) and replies[0].code in (b"NOAUTH", b"NOPERM")
     is_named = isinstance(replies[1], bytes) and replies[1] != b"default"  # by its certificate
     return not (is_denied or is_named)
 

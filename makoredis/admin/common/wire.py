@@ -33,6 +33,10 @@ class Failed(Exception):
 class Refused(Exception):
     """An error reply, or a server that cannot be talked to."""
 
+    @property
+    def code(self) -> str:
+        return code_of(str(self))
+
 
 class NoReply(Refused):
     """The connection could not be made, or has failed. `cause` is the error of the socket or of the parser."""
@@ -40,6 +44,10 @@ class NoReply(Refused):
     def __init__(self, text: str, cause: Exception) -> None:
         super().__init__(text)
         self.cause = cause
+
+
+class NoServer(NoReply):
+    """The connection could not be made."""
 
 
 @record
@@ -111,9 +119,9 @@ class Wire:
         try:
             self.socket = address.connect(timeout_seconds)
         except UnicodeError as error:
-            raise NoReply(f"'{address.host}' is not a valid host name", error) from None
+            raise NoServer(f"'{address.host}' is not a valid host name", error) from None
         except OSError as error:
-            raise NoReply(f"no server at {address.place}: {error.strerror or error}", error) from None
+            raise NoServer(f"no server at {address.place}: {error.strerror or error}", error) from None
         if address.logs_in:
             try:
                 self._log_in(address)
@@ -173,6 +181,16 @@ class Wire:
 def is_disconnect(error: Refused) -> bool:
     """Returns whether the server does not listen, or has dropped the connection, as it does during a restart."""
     return isinstance(error, NoReply) and isinstance(error.cause, ConnectionError | FileNotFoundError | ssl.SSLEOFError)
+
+
+def code_of(text: str) -> str:
+    """Returns an error's first word, such as `TRYAGAIN`. Tools decide by it, since the rest differs between servers."""
+    return text.partition(" ")[0]
+
+
+def is_unavailable(text: str) -> bool:
+    """Returns whether an error means that the user may not run a command, or that the server lacks it."""
+    return code_of(text) == "NOPERM" or text.startswith("ERR unknown")  # Redis has no code for the latter.
 
 
 def error_text(reply: Error) -> str:

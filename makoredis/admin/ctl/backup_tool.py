@@ -99,7 +99,7 @@ def _prepare(wire: Wire, deadline: float) -> None:
     try:
         _ask_patiently(wire, _PREPARE, deadline, _WRITING)
     except Refused as error:
-        if not str(error).startswith("MISCONF"):  # on a full disk, the backup carries a longer log
+        if error.code != "MISCONF":  # on a full disk, the backup carries a longer log
             raise
     # A node that redirects has only now learned that this is a tool, for which it asks the other leaders too.
     _ask_patiently(wire, (b"DBSIZE",), deadline, "a shard's leader has not responded yet")
@@ -122,7 +122,7 @@ def _ask_patiently(wire: Wire, words: Words, deadline: float, reason: str) -> An
 
     with notice(tell):
         seconds = deadline - monotonic()
-        return retried(ask, seconds, lambda error: str(error).startswith(TRANSIENT), reasons.append)
+        return retried(ask, seconds, lambda error: error.code in TRANSIENT, reasons.append)
 
 
 def download(wire: Wire, file: Any) -> None:

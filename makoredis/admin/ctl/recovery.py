@@ -13,7 +13,7 @@ from typing import Any, Protocol, TypeVar
 
 import msgspec
 
-from makoredis.admin.common.wire import Address, Failed, Refused, Wire, plain
+from makoredis.admin.common.wire import Address, Failed, NoReply, Refused, Wire, plain
 from makoredis.admin.ctl.resharding import Sender
 from makoredis.base.addresses import read_address
 from makoredis.base.console import time_text
@@ -83,7 +83,7 @@ class _Nodes:
     def ask(self, node: int, *words: bytes) -> Any:
         """Raises: Refused."""
         if node not in self._addresses:
-            raise Refused("its client address is unknown")
+            raise NoReply("its client address is unknown", KeyError(node))
         host, port = self._addresses[node]
         with closing(Wire(replace(self._login, host=host, port=port), ASK_SECONDS)) as wire:
             wire.ask(b"HELLO", b"3")
@@ -208,7 +208,7 @@ class Recovery:
             return msgspec.json.decode(reply, type=kind)
         except Refused as error:
             text = str(error).removeprefix("ERR ")
-            advice = "; start it, or name it in --lost" if text.startswith(("no server", "its client", "timed")) else ""
+            advice = "; start it, or name it in --lost" if isinstance(error, NoReply) else ""
             if text.endswith("a standalone node") and node != self._first:
                 text = f"a standalone node answers at its address; name node {node} in --lost"
             raise Failed(f"node {node}: {text}{advice}") from None

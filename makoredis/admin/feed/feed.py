@@ -37,7 +37,7 @@ from makoredis.admin.archive.nodes import (
 from makoredis.admin.archive.replay import apply_again
 from makoredis.admin.common.cluster import REFUSALS, first_of
 from makoredis.admin.common.spool import temporary_file
-from makoredis.admin.common.wire import Address, Failed, Refused, Wire
+from makoredis.admin.common.wire import Address, Failed, Refused, Wire, code_of
 from makoredis.admin.feed.core_types import Command
 from makoredis.admin.feed.position import Logs, logs_text, parse_position, position_text
 from makoredis.admin.feed.timeline import Item, Timeline
@@ -463,7 +463,7 @@ class Feed:
                     return backup
             except (Refused, NotABackup) as error:
                 is_late = monotonic() > deadline and not is_brief
-                if str(error).startswith(("NOPERM", "NOAUTH", "WRONGPASS")) or is_late:
+                if code_of(str(error)) in ("NOPERM", "NOAUTH", "WRONGPASS") or is_late:
                     raise Refused(f"the snapshot has failed: {error}") from None
             attempt += 1
             self._pause(min(attempt * IDLE_ROUND_SECONDS, PROGRESS_SECONDS))

@@ -23,6 +23,7 @@ from makoredis.admin.common.wire import (
     Wire,
     database_sizes,
     error_text,
+    is_unavailable,
     plain,
     shown,
 )
@@ -111,9 +112,9 @@ def _from_backup(wire: Wire, file: IO[bytes], folder: Path, seconds: float) -> s
             wire.set_timeout(max(seconds, PIECE_SECONDS_MIN))
             download(wire, stored)
         except Refused as error:
-            if not str(error).startswith(("NOPERM", "ERR", "MISCONF")):
+            if error.code not in ("NOPERM", "ERR", "MISCONF"):
                 raise
-            if not str(error).startswith(("NOPERM", "ERR unknown")):
+            if not is_unavailable(str(error)):
                 print(f"makoredis: warning: reading key by key, because a backup failed: {error}", file=sys.stderr)
             wire.set_timeout(max(seconds, PIECE_SECONDS_MIN))
             return ""
@@ -141,7 +142,7 @@ def _key_by_key(wire: Wire, file: IO[bytes], definitions: Keyspace) -> str:
 def _check_has_all(wire: Wire) -> None:
     """Raises: Failed if this is one node of several that redirect clients, each for a part of the keys."""
     replies = wire.ask_all([(b"EXISTS", b"%d" % number) for number in range(PROBES)])
-    if any(isinstance(reply, Error) and error_text(reply).startswith("MOVED ") for reply in replies):
+    if any(isinstance(reply, Error) and reply.code == b"MOVED" for reply in replies):
         remedy = "use a node with redirect: forward, and not its cluster_client_port"
         raise Failed(f"this server redirects clients for some keys (redirect: moved); {remedy}")
 

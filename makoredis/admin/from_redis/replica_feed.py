@@ -15,7 +15,7 @@ from threading import Condition, Thread
 from typing import TypeVar
 
 from makoredis.admin.common.progress import Progress, write_quietly
-from makoredis.admin.common.wire import READ_BYTES, TIMEOUT_SECONDS, Address, Failed, Refused, Wire
+from makoredis.admin.common.wire import READ_BYTES, TIMEOUT_SECONDS, Address, Failed, Refused, Wire, code_of
 from makoredis.base.uptime import monotonic
 from resp.encode import encode_command
 
@@ -28,7 +28,7 @@ SILENCE_SECONDS = 60.0
 INFO_SECONDS = 30.0
 VALKEY_VERSION = b"9.0.0"
 """Valkey sends deadlines of hash fields only to a replica that announces this version or a later one."""
-_TEMPORARY = ("-LOADING", "-NOMASTERLINK", "-BUSY", "-MASTERDOWN")
+_TEMPORARY = ("LOADING", "NOMASTERLINK", "BUSY", "MASTERDOWN")
 """Refusals that end by themselves."""
 T = TypeVar("T")
 
@@ -60,7 +60,7 @@ def when_ready(name: str, attempt: Callable[[], T]) -> T:
             reason = str(error)
         except Refused as error:
             reason = str(error) if name in str(error) else f"{name}: {error}"
-            if not f"-{error}".startswith(_TEMPORARY):
+            if error.code not in _TEMPORARY:
                 raise Refused(reason) from None
         if reason != reported:
             reported = reason
@@ -141,7 +141,7 @@ class ReplicaLink:
         return answer
 
     def _check_temporary(self, answer: str) -> None:
-        if answer.startswith(_TEMPORARY):
+        if code_of(answer.removeprefix("-")) in _TEMPORARY:
             raise _NotYet(f"{self._name}: {answer[1:]}")
 
     def _line(self) -> str:

@@ -7,7 +7,7 @@ from itertools import pairwise
 from pathlib import Path
 from typing import Any, cast
 
-from makoredis.admin.common.wire import Address, Refused, Wire, Words, database_sizes, plain
+from makoredis.admin.common.wire import Address, Refused, Wire, Words, database_sizes, is_unavailable, plain
 from makoredis.admin.from_redis.definitions import catalog_of
 from makoredis.admin.from_redis.rdb_import import batches_of, library_name
 from makoredis.admin.loader.target import Request, Target, as_dict
@@ -34,7 +34,7 @@ def slots_of_node(source: Address) -> bytes | None:
         try:
             nodes = [line.split() for line in plain(wire.ask(b"CLUSTER", b"NODES")).splitlines()]
         except Refused as error:
-            if str(error).startswith(("NOPERM", "ERR unknown")):
+            if is_unavailable(str(error)):
                 return ALL_SLOTS
             raise
     own = next(node for node in nodes if "myself" in node[2].split(","))

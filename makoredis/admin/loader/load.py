@@ -287,7 +287,7 @@ class Load:
         self._note_unfinished((batch[-1][0], batch[-1][1][1]))  # only a batch's last key can have pieces
         replies = self.target.send([(db, (*words, b"REPLACE")) for db, words in batch] if replaces else batch)
         for (db, words), reply in zip(batch, replies):
-            is_taken = isinstance(reply, Error) and reply.text.startswith(b"BUSYKEY")
+            is_taken = isinstance(reply, Error) and reply.code == b"BUSYKEY"
             is_own = is_taken and self.target.retries > retries  # its first attempt has created it
             if is_taken and self._existing is Existing.KEPT and not (is_own and (db, words[1]) in self._new_in_pieces):
                 self._skipped = (db, words[1])

@@ -17,6 +17,7 @@ from makoredis.admin.common.wire import (
     Wire,
     Words,
     ask_in_databases,
+    code_of,
     error_text,
     plain,
 )
@@ -46,7 +47,7 @@ class Target:
         self._greeting: Words = (b"MAKO", b"RESTORE", b"OVERCOMMIT")
         self._client = ClusterClient(address, greet=self._greet)
         try:
-            retried(self._client.wire, patience_seconds, lambda error: str(error).startswith(TRANSIENT_IF_REPEATABLE))
+            retried(self._client.wire, patience_seconds, lambda error: error.code in TRANSIENT_IF_REPEATABLE)
         except Refused as error:
             raise Refused(self.explained(str(error))) from None
 
@@ -71,7 +72,7 @@ class Target:
 
     def await_server(self, seconds: float) -> None:
         """Waits so long for a server that restarts. Raises: Refused."""
-        retried(self.wire, seconds, lambda error: not str(error).startswith(REFUSALS))
+        retried(self.wire, seconds, lambda error: error.code not in REFUSALS)
 
     def close(self) -> None:
         self._client.close()
@@ -126,7 +127,7 @@ class Target:
         return retried(
             lambda: work(self.wire()),
             self._patience_seconds,
-            lambda error: str(error).startswith(TRANSIENT_IF_REPEATABLE),
+            lambda error: error.code in TRANSIENT_IF_REPEATABLE,
         )
 
     def append(self, requests: list[Request]) -> list[Reply]:
@@ -198,7 +199,7 @@ class Target:
             self._client.close()
             self._client.wire()
         for reply in replies:
-            if isinstance(reply, Error) and not reply.text.startswith(b"OOM"):  # memory has a check of its own
+            if isinstance(reply, Error) and reply.code != b"OOM":  # memory has a check of its own
                 raise Failed(self.explained(error_text(reply)))
 
     def explained(self, error: str) -> str:
@@ -217,7 +218,7 @@ class Target:
 
 
 def _is_transient(reply: Reply) -> bool:
-    return isinstance(reply, Error) and error_text(reply).startswith(TRANSIENT_IF_REPEATABLE)
+    return isinstance(reply, Error) and code_of(error_text(reply)) in TRANSIENT_IF_REPEATABLE
 
 
 def as_dict(pairs: list[Any]) -> dict[str, Any]:

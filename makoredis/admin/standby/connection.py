@@ -120,7 +120,7 @@ class Standby:
             except AllRefused as error:
                 if FENCED in error.failures:
                     raise Fenced from None
-                kind = Failed if str(error).startswith(REFUSALS) else Refused
+                kind = Failed if error.code in REFUSALS else Refused
                 raise kind(f"{self.seed.place}: {error}") from None
 
         return retried(attempt, self.patience_seconds)

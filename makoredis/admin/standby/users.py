@@ -44,7 +44,7 @@ def _listing(client: ClusterClient) -> _Listing:
     try:
         return client.repeatable(_read, finds_members=True)
     except Refused as error:
-        if not str(error).startswith(REFUSALS):
+        if error.code not in REFUSALS:
             raise Refused(f"{client.seed.place}: {error}") from None
         raise Failed(f"{client.seed.place} does not list its users: {error}") from None
 

@@ -15,7 +15,7 @@ from typing import cast
 
 from makoredis.admin.archive.archive import REPORT_SECONDS, report
 from makoredis.admin.common.cluster import TRANSIENT_FOR_SERVICES, ClusterClient, retried
-from makoredis.admin.common.wire import Failed, Refused, Wire, Words, error_text, plain, shown
+from makoredis.admin.common.wire import Failed, Refused, Wire, Words, code_of, error_text, plain, shown
 from makoredis.admin.feed.core_types import Command, databases_needed
 from makoredis.admin.feed.feed import SET_TAKEOVERS, Change
 from makoredis.admin.standby.connection import REPLY_SECONDS, Fenced, Standby
@@ -223,7 +223,7 @@ def _check(replies: list[Reply]) -> list[Reply]:
     for reply in replies:
         if isinstance(reply, Error):
             text = error_text(reply).removeprefix(_ABORTED)
-            if text.startswith(TRANSIENT_FOR_SERVICES):
+            if code_of(text) in TRANSIENT_FOR_SERVICES:
                 raise Refused(text)
             remedy = "; raise the standby's maxmemory, and run the same command again" if "maxmemory" in text else ""
             raise Failed(f"the standby has refused a write: {text.partition(';')[0] if remedy else text}{remedy}")

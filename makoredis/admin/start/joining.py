@@ -21,7 +21,7 @@ import msgspec
 
 from makoredis.admin.common.cluster import REFUSALS, RETRY_SECONDS
 from makoredis.admin.common.wire import Address as Login
-from makoredis.admin.common.wire import Refused, Wire
+from makoredis.admin.common.wire import NoReply, NoServer, Refused, Wire
 from makoredis.admin.start.lookout import login_at
 from makoredis.admin.start.member import (
     LABELS,
@@ -68,8 +68,6 @@ CHECK_SECONDS = 2.0
 NOTICE_SECONDS = UNREACHABLE_SECONDS + 1
 """After so long, a node that waits for a single member says what for."""
 NEEDS_FACTOR = "--workers: the cluster has no replication_factor, so every worker would hold every shard"
-_UNREACHABLE = "no server at"
-_CLOSED = ("the server has closed the connection", "connection lost")
 
 T = TypeVar("T")
 
@@ -114,7 +112,7 @@ def _check_level(wire: Wire, address: Address) -> None:
     try:
         status = ask_facts(wire, b"MAKO", b"STATUS", b"LOCAL")
     except Refused as error:
-        if not str(error).startswith("NOPERM"):
+        if error.code != "NOPERM":
             raise
         return  # the handshake of the peers checks it too
     is_old = any(node["id"] == status["answered_by"] and node["version"] != VERSION for node in status["nodes"])
@@ -180,7 +178,7 @@ class Joiner:
     def _join_any(self) -> Member:
         started, logged = monotonic(), ""
         while True:
-            tokens, reasons = [], []
+            tokens, reasons, is_unreachable = [], list[str](), False
             for seed in self._seeds:
                 for address in _resolved(seed):
                     try:
@@ -188,34 +186,35 @@ class Joiner:
                             return self._join(address)
                         tokens.append(token)
                     except Refused as error:
-                        reasons.append(self._reason(address, str(error)))
+                        is_unreachable = is_unreachable if reasons else _is_unreachable(error)
+                        reasons.append(self._reason(address, error))
             if not reasons and tokens[0] == self._token and len(set(tokens)) > 1 and len(self._seeds) > 1:
                 return self._found()
             reason = reasons[0] if reasons else "no address is that of a member"
             if len(self._seeds) == 1:
-                self._check_patience(reason, tokens, monotonic() - started)
+                self._check_patience(reason, tokens, monotonic() - started, is_unreachable=is_unreachable)
             if reason != logged and (len(self._seeds) > 1 or monotonic() - started > NOTICE_SECONDS):
                 console.log("info", f"waiting to join: {reason}")
                 logged = reason
             time.sleep(RETRY_SECONDS)
 
-    def _reason(self, address: Address, text: str) -> str:
+    def _reason(self, address: Address, error: Refused) -> str:
         """Raises: Fatal for a refusal that waiting does not change."""
-        place = address_text(*address)
-        if text.startswith("DENIED"):
+        place, text = address_text(*address), str(error)
+        if error.code == "DENIED":
             raise Fatal(f"--join: {place} is in protected mode; set a password there, and the same here")
-        if text.startswith(("NOAUTH", "WRONGPASS")):
+        if error.code in ("NOAUTH", "WRONGPASS"):
             raise Fatal(f"--join: {place} needs its password; pass --requirepass, or set MAKOREDIS_PASSWORD")
-        if text.startswith(REFUSALS):
+        if error.code in REFUSALS:
             raise Fatal(f"--join: {place} refuses: {text.removeprefix('ERR ')}")
-        if text.startswith(_UNREACHABLE):
+        if isinstance(error, NoServer):
             return text
-        if text.startswith(_CLOSED):
-            return f"{_UNREACHABLE} {place}: {text}; check that both nodes agree on TLS (--tls-replication)"
+        if _is_unreachable(error):
+            return f"no server at {place}: {text}; check that both nodes agree on TLS (--tls-replication)"
         return f"{place}: {text}"
 
-    def _check_patience(self, reason: str, tokens: list[str], seconds: float) -> None:
-        if (reason.startswith(_UNREACHABLE) and seconds > UNREACHABLE_SECONDS) or seconds > BUSY_SECONDS:
+    def _check_patience(self, reason: str, tokens: list[str], seconds: float, *, is_unreachable: bool) -> None:
+        if (is_unreachable and seconds > UNREACHABLE_SECONDS) or seconds > BUSY_SECONDS:
             raise Fatal(f"--join: {reason}")
         if tokens == [self._token] and len(_resolved(self._seeds[0])) == 1:
             raise Fatal(f"--join: {address_text(*self._seeds[0])} is this node itself; name a running member")
@@ -311,6 +310,11 @@ class Joiner:
             record_founder(self._directory, member)
         console.log("info", "no other node has data either: this one founds the cluster")
         return member
+
+
+def _is_unreachable(error: Refused) -> bool:
+    """Returns whether a connection has failed, and its server is not merely slow to respond."""
+    return isinstance(error, NoServer) or (isinstance(error, NoReply) and not isinstance(error.cause, TimeoutError))
 
 
 def _resolved(seed: Address) -> list[Address]:

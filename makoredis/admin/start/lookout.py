@@ -106,7 +106,7 @@ def _ask(login: Login, search: Search) -> bytes:
         try:
             reply = wire.ask(*words)
         except Refused as error:
-            if not (login.logs_in and str(error).startswith(("NOAUTH", "NOPERM"))):
+            if not (login.logs_in and error.code in ("NOAUTH", "NOPERM")):
                 raise
             wire.ask(b"AUTH", login.user.encode(), login.password.encode())
             reply = wire.ask(*words)

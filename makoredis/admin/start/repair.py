@@ -16,7 +16,7 @@ from pathlib import Path
 from typing import Any
 
 from makoredis.admin.common.cluster import RETRY_SECONDS
-from makoredis.admin.common.wire import Address, Refused, Wire, plain
+from makoredis.admin.common.wire import Address, Refused, Wire, code_of, plain
 from makoredis.admin.start.decision import Refusal
 from makoredis.admin.start.member import read_member
 from makoredis.base import console
@@ -129,7 +129,7 @@ class Repair:
                         return ask_facts(wire, *words)
                 except Refused as error:
                     reason = str(error)
-                    if reason.startswith(("ERR", "NOAUTH", "NOPERM", "WRONGPASS")):
+                    if code_of(reason) in ("ERR", "NOAUTH", "NOPERM", "WRONGPASS"):
                         raise Fatal(f"--repair: node {each.name} refuses {words[1].decode()}: {reason}") from None
             _pause(deadline, f"the other nodes do not respond ({reason})")
 

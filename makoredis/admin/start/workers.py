@@ -368,7 +368,7 @@ class Workers:
                 waiting = setup.step(wire)
             except Refused as error:
                 waiting = f"waiting for the cluster: {error}"
-                if str(error).startswith("ERR") and not setup.has_all_workers:
+                if error.code == "ERR" and not setup.has_all_workers:
                     raise Fatal(f"--workers: {str(error).removeprefix('ERR ')}") from None
             if not waiting:
                 break

@@ -220,7 +220,7 @@ async def _holds(call: Call, key: bytes) -> bool:
     try:
         await _condition(call, key)
     except HttpError as error:
-        if error.status in (404, 412) or str(error).startswith("WRONGTYPE"):
+        if error.status in (404, 412) or (isinstance(error, CommandError) and error.code == "WRONGTYPE"):
             return False
         raise
     return True
@@ -349,7 +349,7 @@ async def _mako(session: Session, *words: str) -> Any:
         try:
             return plain(await session.call(b"MAKO", *(word.encode() for word in words)))
         except CommandError as error:
-            if not str(error).startswith(TRANSIENT) or trio.current_time() > deadline:
+            if error.code not in TRANSIENT or trio.current_time() > deadline:
                 raise
         await trio.sleep(RETRY_SECONDS)
 

@@ -13,7 +13,7 @@ from typing import Any, cast
 
 import trio
 
-from makoredis.admin.common.wire import error_text
+from makoredis.admin.common.wire import code_of, error_text
 from makoredis.admin.web.bridge import Bridge
 from makoredis.admin.web.protocol import Connection, HttpError, Request
 from makoredis.base.addresses import address_text
@@ -29,16 +29,20 @@ READ_BYTES = 256 * 1024
 
 _CHALLENGE = (("WWW-Authenticate", 'Basic realm="makoredis", charset="UTF-8"'),)
 _HEADERS = {401: _CHALLENGE, 503: (("Retry-After", "1"),)}
-_STATUS_BY_PREFIX = {
-    ("NOAUTH", "WRONGPASS"): 401,
-    ("NOPERM", "DENIED"): 403,
-    ("MOVED", "ASK"): 421,
-    ("ERR unknown command",): 501,
-    ("CLUSTERDOWN", "TRYAGAIN", "LOADING", "BUSY", "NOREPLICAS", "MASTERDOWN", "ERR max number of clients"): 503,
-    ("UNKNOWN",): 504,
-    ("OOM", "MISCONF"): 507,
-    ("the key of MAKO ONCE was already used",): 422,
+_STATUS_BY_CODE = {
+    **dict.fromkeys(("NOAUTH", "WRONGPASS"), 401),
+    **dict.fromkeys(("NOPERM", "DENIED"), 403),
+    **dict.fromkeys(("MOVED", "ASK"), 421),
+    **dict.fromkeys(("CLUSTERDOWN", "TRYAGAIN", "LOADING", "BUSY", "NOREPLICAS", "MASTERDOWN"), 503),
+    "UNKNOWN": 504,
+    **dict.fromkeys(("OOM", "MISCONF"), 507),
 }
+_STATUS_BY_TEXT = {
+    "ERR unknown command": 501,
+    "ERR max number of clients": 503,
+    "the key of MAKO ONCE was already used": 422,
+}
+"""These errors have no code of their own."""
 _OTHER_STATUS = 409
 """Commands are well-formed by construction, so any other error is about the state of a key or of the cluster."""
 
@@ -47,8 +51,9 @@ class CommandError(HttpError):
     """An error reply, with the HTTP status that means the same."""
 
     def __init__(self, text: str) -> None:
-        matching = (status for prefixes, status in _STATUS_BY_PREFIX.items() if text.startswith(prefixes))
-        status = next(matching, _OTHER_STATUS)
+        self.code = code_of(text)
+        by_text = (status for start, status in _STATUS_BY_TEXT.items() if text.startswith(start))
+        status = _STATUS_BY_CODE.get(self.code) or next(by_text, _OTHER_STATUS)
         super().__init__(status, text, _HEADERS.get(status, ()))
 
 

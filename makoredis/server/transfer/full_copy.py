@@ -110,7 +110,7 @@ class FullCopy(ClientThread):
     def _ask_patiently(self, here: Connection, words: Words) -> Reply:
         until = monotonic() + LOCAL_SECONDS
         while isinstance(reply := here.ask([words])[0], Error):
-            if not reply.text.startswith(b"TRYAGAIN") or monotonic() > until:
+            if reply.code != b"TRYAGAIN" or monotonic() > until:
                 raise Ends(reply)
             self._check_client()
             time.sleep(_LOOK_SECONDS)

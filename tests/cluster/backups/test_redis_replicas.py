@@ -53,7 +53,7 @@ def serving(folder, node, *options):
     (port,), log = free_ports(1), folder / "serve.log"
     log.unlink(missing_ok=True)
     with makoctl(log, "--port", node.port, "serve-replicas", "--port", port, *options) as process:
-        wait_for(lambda: log.read_text(), "it has started")
+        wait_for(lambda: "serving replicas" in log.read_text() or process.poll() is not None, "it has started")
         process.port, process.output = port, log.read_text
         yield process
 

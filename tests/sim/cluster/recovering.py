@@ -6,7 +6,7 @@ from unittest.mock import patch
 
 import hiredis
 
-from makoredis.admin.common.wire import Refused
+from makoredis.admin.common.wire import NoReply, Refused
 from makoredis.admin.ctl.recovery import Recovery
 from makoredis.admin.start.survivor import carry_on
 from makoredis.base.config import FileConfig, NodeConfig
@@ -23,7 +23,7 @@ def recovery(world: Network, lost: Collection[int]) -> Recovery:
     def ask(node: int, *words: bytes) -> bytes:
         process = world.processes.get(node)
         if process is None or not process.is_up:
-            raise Refused(f"no server at node {node}")
+            raise NoReply(f"no server at node {node}", ConnectionRefusedError())
         client = Client(process, [[*words]])
         for _ in range(PATIENCE_MS // 5):
             world.run_until(world.clock.now + 5 * MS)
