@@ -1,6 +1,6 @@
 # Three replicas on one machine, with Docker Compose.
 #
-#   export MAKOREDIS_PASSWORD=$(openssl rand -hex 32)  # keep it for later starts
+#   export MAKOREDIS_PASSWORD=$(openssl rand -hex 32) MAKOREDIS_SECRET=$(openssl rand -hex 32)  # keep both
 #   docker compose -f conf/deploy/compose.yml up --build
 #   redis-cli -p 6380 -a "$MAKOREDIS_PASSWORD"
 #   docker compose -f conf/deploy/compose.yml exec n1 makoctl status
@@ -20,6 +20,8 @@ x-node: &node
     - --join=n1:6380,n2:6380,n3:6380
     - --requirepass
     - ${MAKOREDIS_PASSWORD:?set a password}
+    - --masterauth
+    - ${MAKOREDIS_SECRET:?set a secret for the nodes}
   environment:
     MAKOREDIS_PASSWORD: ${MAKOREDIS_PASSWORD}
 

@@ -18,10 +18,11 @@ from typing import TYPE_CHECKING, TypeVar
 import msgspec
 
 from makoredis.base import console
-from makoredis.base.addresses import PORT_MAX, address_text, read_address
+from makoredis.base.addresses import PORT_MAX, address_text, is_loopback, read_address
 from makoredis.base.config import zone_name
 from makoredis.base.errors import Busy, ClientError, NotLeader, StorageError, printable
 from makoredis.base.ids import NODE_ID_MAX
+from makoredis.base.levels import PEER_PROOF
 from makoredis.cluster.directory.shard_set import METADATA
 from makoredis.cluster.identity import recovery
 from makoredis.cluster.identity.plan import Order
@@ -62,7 +63,13 @@ def mako_join(server: "Server", session: Client, step: bytes, *words: bytes) -> 
         _check_secret(server.config.table["masterauth"], *words)
         _check_fit(server, request)
         if step == b"OFFER":
-            return msgspec.json.encode(_offer(server))
+            offer = _offer(server)
+            if offer.secret and server.node.levels.active >= PEER_PROOF and _may_be_overheard(session):
+                raise ClientError(
+                    "ERR the cluster's generated secret would cross the network in the clear; run `makoctl each CONFIG "
+                    "SET masterauth SECRET`, and start every node with --masterauth SECRET from now on"
+                )
+            return msgspec.json.encode(offer)
         if not 1 <= request.node <= NODE_ID_MAX or not request.address[0] or not 1 <= request.address[1] <= PORT_MAX:
             raise ClientError(f"ERR a node needs a peer address and an id from 1 to {NODE_ID_MAX}")
         if not server.node.is_replicated:
@@ -134,6 +141,12 @@ def _check_fit(server: "Server", request: Request) -> None:
         raise ClientError("ERR durability 'memory' is for a single node; restart it with 'interval' or 'sync'")
     if {tls_cluster, request.tls_cluster} == {"yes", "no"}:
         raise ClientError(f"ERR the cluster has tls-cluster {tls_cluster}; set the same on the new node")
+
+
+def _may_be_overheard(session: Session) -> bool:
+    """Returns whether a client is on another machine, without TLS."""
+    remote, local = (address.rpartition(":")[0] for address in (session.address, session.laddress))
+    return not (session.has_tls or remote == local or is_loopback(remote))
 
 
 def _offer(server: "Server") -> Offer:

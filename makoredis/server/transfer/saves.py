@@ -328,8 +328,7 @@ def _write(node: Node, config: Config, path: Path, server_pid: int, cold: ColdFe
             if os.getppid() != server_pid:
                 raise OSError(errno.ESRCH, "the server has exited")
 
-    mode = 0o600 if RedisFiles(path.parent, config.table).dump.exists() else 0o666  # `_install` copies that one's
-    with open_large(path, "x+", mode) as file:
+    with open_large(path, "x+", 0o600) as file:  # `_install` copies the mode of an earlier dump
         write_file(file, node.definitions(), keys(), origin, config=config.data, compresses=compresses)
         file.flush()
         os.fsync(file.fileno())

@@ -156,7 +156,7 @@ def test_the_services_of_the_compose_file_form_one_cluster(tmp_path: Path) -> No
             assert (DEPLOY / service["build"] / "Dockerfile").exists()
             program, *words = [*service["entrypoint"], *service["command"]]
             assert program == "makoredis"
-            _start(node, [re.sub(r"\$\{MAKOREDIS_PASSWORD.*\}", "word", word) for word in words], names)
+            _start(node, [re.sub(r"\$\{MAKOREDIS_.*\}", "word", word) for word in words], names)
         wait_for(lambda: nodes[2].voters() == [1, 2, 3], "three replicas")
         assert nodes[1].client().set("k", "v")
         assert nodes[2].client().get("k") == b"v"

@@ -123,12 +123,11 @@ def test_backups_and_exports_are_private_and_a_backup_is_recorded(tmp_path: Path
 
 
 def test_a_dump_has_the_mode_that_the_operator_chose(tmp_path: Path) -> None:
-    (tmp_path / "any").touch()
     (tmp_path / "redis.conf").write_text(f"dir {tmp_path}\nsave 3600 1\n")
     with Commands(tmp_path) as commands:
         node = commands.new()
         assert node.run(str(tmp_path / "redis.conf"), "--port", str(node.port)).ready().client().save()
-        assert (tmp_path / "dump.rdb").stat().st_mode == (tmp_path / "any").stat().st_mode, "by the umask, as in Redis"
+        assert (tmp_path / "dump.rdb").stat().st_mode & 0o777 == 0o600, "as private as the data directory"
         for mode in (0o600, 0o644):
             (tmp_path / "dump.rdb").chmod(mode)
             assert node.client().save()

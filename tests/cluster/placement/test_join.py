@@ -240,6 +240,10 @@ def test_another_machine_joins_without_bind_but_not_past_protected_mode(tmp_path
         first.password = new.password = "word"
         first.start("--bind", "0.0.0.0", "--requirepass", "word").ready()
         words = ("--join", first.address, "--requirepass", "word")
+        assert "secret would cross the network" in new.start(*words).refusal()
+        with network.inside():
+            first.client().config_set("masterauth", "secret")
+        words += ("--masterauth", "secret")
         assert "other machines cannot reach this node" in new.start(*words, "--bind", "127.0.0.1").refusal()
         new.start(*words).ready()
         with network.inside():
