@@ -115,7 +115,7 @@ def test_the_secret_is_sent_only_where_the_previous_release_may_run(stack, new, 
     assert type(first_message(dialled(stack, caller))) is (Hello if is_clear else Challenge)
 
 
-@pytest.mark.parametrize("answer", ["right", "none", "echo"])
+@pytest.mark.parametrize("answer", ["right", "none", "echo", "relayed"])
 def test_a_called_node_counts_only_with_its_proof(stack, new, answer):
     caller = new(1)
     sock = dialled(stack, caller)
@@ -126,6 +126,7 @@ def test_a_called_node_counts_only_with_its_proof(stack, new, answer):
     shown = first_message(sock).secret
     assert shown == proof(SECRET, CALLER, nonces, 1, 2)
     answers = {"right": proof(SECRET, CALLED, nonces, 1, 2), "none": NO_PROOF, "echo": shown}
+    answers["relayed"] = proof(SECRET, CALLED, nonces, 1, 3)
     sock.sendall(answers[answer] + wire_encode(Refusal("it is lost", is_lost=True)))
     settle(caller)
     assert caller.transport.is_up(2) == (answer == "right")
