@@ -30,6 +30,7 @@ _CHECKED = f"PYTHONMALLOC=debug {_PYTHON}"
 """This allocator ends the process when compiled code writes outside an object."""
 _PYTEST = f"{_PYTHON} -m pytest -m 'long or not long'"
 _OLD = f"build/release-check/{LAST_RELEASE}"
+_BUILD_OLD = f"mkdir -p {_OLD} && git archive {LAST_RELEASE} | tar -x -C {_OLD} && make -C {_OLD} setup"
 PARTS = {
     "mutations": f"{_PYTEST} tests/sim tests/swarm tests/unit -k 'mutation or is_noticed or begins_again'",
     **{f"sim-{number}": f"{_CHECKED} -m tests.sim --kind swarm --jobs 1 --minutes 15" for number in range(1, 4)},
@@ -40,8 +41,9 @@ PARTS = {
     **{f"chaos-{number}": f"{_PYTHON} -m tools.chaos --seconds 900" for number in range(1, 5)},
     "upgrade": f"{_PYTEST} tests/cluster/upgrades && {_PYTHON} -m tools.chaos upgrade --runs 5",
     "bounds": f"{_PYTEST} tests/swarm/test_bounds.py",
-    "costs": f"mkdir -p {_OLD} && git archive {LAST_RELEASE} | tar -x -C {_OLD} && make -C {_OLD} setup && "
+    "costs": f"{_BUILD_OLD} && "
     f"{_PYTHON} -m makobench compare --big --row collections --beside {_OLD}/.venv/bin/makoredis",
+    "scaling": f"{_BUILD_OLD} && {_PYTHON} -m tools.scaling {_OLD}",
 }
 """Each part is a shell command. An hour of seeds has four parts, so that an interruption loses little."""
 INTERRUPTED = (-signal.SIGINT, 128 + signal.SIGINT, 2)

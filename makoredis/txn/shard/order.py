@@ -27,7 +27,10 @@ STRIDE_MAX: Final = 256
 """A proposal moves the clock on by up to a stride of microseconds. With more, it would run ahead of real time."""
 AVERAGED_PLACES: Final = 16
 PASSES_MAX = 16
-"""Work without a place lets this many later places take its keys. Then it has to join the order."""
+"""Work without a place lets this many later cross-shard transactions take its keys. Then it has to join the order."""
+LOCAL_PLACES_PER_PASS: Final = 16
+"""This many places of one shard's own requests count as one pass. They queue only behind other places and end with
+them, but a hot key gets one in every turn."""
 NO_ORIGINS: Final[list[tuple[int, int]]] = []
 
 
@@ -57,6 +60,7 @@ class Place:
         """Places are numbered in order of arrival."""
         self.added_us = 0
         self.is_fixed = False
+        self.spans_shards = False
         self.keeps_locks = False
         """Whether it lasts beyond its run."""
         self.has_locks = False
@@ -354,9 +358,10 @@ class Passes:
         """Counts the new places on these keys. Returns whether the wait has to end."""
         order = self._order
         if order.arrival_count > self._last_number:
-            self._count += sum([place.number > self._last_number for place in order.places_on(names)])
+            later = [place for place in order.places_on(names) if place.number > self._last_number]
+            self._count += sum([LOCAL_PLACES_PER_PASS if place.spans_shards else 1 for place in later])
             self._last_number = order.arrival_count
-        return self._count > PASSES_MAX
+        return self._count > PASSES_MAX * LOCAL_PLACES_PER_PASS
 
 
 def _list(by_name: dict[Name, list[Place]], place: Place) -> None:

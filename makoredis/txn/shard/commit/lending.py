@@ -2,7 +2,7 @@
 
 A lender votes without a place, because the timestamp is unknown until the home has run. So it waits for the places on
 its keys to end, and holds nothing meanwhile: those may wait for proposals that another loan keeps back. Later places
-can pass it, but only `PASSES_MAX` of them. Then it is refused, and its requests take places themselves.
+can pass it, but only a few (`Passes`). Then it is refused, and its requests take places themselves.
 """
 
 from functools import partial

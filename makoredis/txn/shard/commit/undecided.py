@@ -108,6 +108,7 @@ class Undecided:
         prepare = self.prepare
         place = Place(prepare.part.names, prepare.part.locks, when_due, self)
         place.origins, place.may_log = prepare.epochs, prepare.is_independent or not prepare.is_read_only
+        place.spans_shards = True
         return place
 
     def has_voted(self) -> bool:

@@ -6,6 +6,7 @@ import pytest
 
 from makoredis.server.crossshard import window
 from makoredis.txn.messages import KeyLock
+from makoredis.txn.shard import order
 from tests.sim.cluster.spread import SpreadWorld
 from tests.sim.cluster.world import MS, Client, World, replies, requests
 from tests.sim.marks import reaches
@@ -116,6 +117,26 @@ def test_a_loan_is_not_passed_for_ever():
 
 def test_a_guest_is_not_passed_for_ever():
     run_a_script_beside_movers("{c}hot")
+
+
+@pytest.mark.parametrize(("passes_max", "keeps_home"), [(order.PASSES_MAX, True), (1, False)])
+@pytest.mark.parametrize("hot", ["b", "c"], ids=["lender", "home"])
+def test_requests_of_one_shard_take_long_to_cost_a_script_its_home(hot, passes_max, keeps_home, monkeypatch):
+    """They queue behind a slow transaction. A declined script would be the next one, and so on for ever."""
+    monkeypatch.setattr(order, "PASSES_MAX", passes_max)
+    world = SpreadWorld()
+    world.ask(1, *[["EVAL", "return 1", "1", hot]] * 50)
+    world.slow[2, 3] = 50 * MS
+    world.send(3, LONE, "MSET c 0 a 0")
+    world.until(lambda: world.participant(2).order.places)
+    client = world.send(1, ["EVAL", "return redis.call('INCR', KEYS[1])", "2", "b", "c"])
+    world.run(2)
+    for _ in range(40):
+        world.send(2, "INCR c")
+        world.run(1)
+    world.heal()
+    world.until(lambda: client.replies)
+    assert replies(client) == [1] and sum(world.info(node, "home_last_requests") for node in (1, 2)) == keeps_home
 
 
 @pytest.mark.parametrize("look", ["SCAN 0", "DBSIZE", "KEYS *"])
