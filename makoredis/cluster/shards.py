@@ -143,8 +143,9 @@ class Shards:
         self._outside = outside
         self.rng = rng
         self.knowledge = Knowledge(slots.shards)
+        self.authority = self.knowledge.authority
         self.snapshot = Snapshot([], self.knowledge)
-        self.definitions = Snapshot([], Knowledge([METADATA]))
+        self.definitions = Snapshot([], Knowledge([METADATA], self.authority))
         """Of the metadata group alone."""
         self.coordinator = Coordinator(node, incarnation, self.knowledge)
         self.replicas: dict[ShardId, ShardReplica] = {}
@@ -514,6 +515,7 @@ class Shards:
         """Takes in watermarks, which came after `since` in monotonic seconds."""
         self._is_stirred = True
         self.knowledge.note_version(message.set_version)
+        self.authority.raise_floor(message.authority_floor)
         highest_ts = 0
         for watermark in message.watermarks:
             if watermark.shard not in self.leaders.groups:
@@ -660,7 +662,8 @@ class Shards:
             if replica.early:
                 self._answer_from_log(replica)
         self.snapshot.advance()
-        self.definitions.advance()
+        if self.definitions.advance():
+            self.authority.note_metadata()
         for shard in self.replicas:  # also while the snapshot stands still, because a shard is down
             self.slots.follow(shard, self.snapshot.local[shard].space)
         return has_done or self.knowledge.version != version

@@ -38,6 +38,8 @@ class Record(Wire):
     commands: list[list[bytes]]
     keys: list[bytes]
     """All that it reads or writes."""
+    authority: int = 0
+    """The version under which it was admitted; from feature level 10 on."""
 
     @property
     def id(self) -> RequestId:

@@ -39,9 +39,12 @@ from makoredis.cluster.net.messages import (
     BackupRequest,
     BackupResponse,
     EvictRequest,
+    FetchMetadata,
+    FloorsLogged,
     FullShards,
     HasMetadata,
     Holds,
+    RaiseFloor,
     SettingsNews,
     SettingsRequest,
     ToShard,
@@ -88,6 +91,7 @@ from makoredis.server.request.all_keys import AllKeys
 from makoredis.server.request.cutter import Cutter
 from makoredis.server.request.deadlines import Deadlines
 from makoredis.server.request.delays.long_requests import LongRequests
+from makoredis.server.request.delays.rechecks import Rechecks
 from makoredis.server.request.delays.recovery import Recovery
 from makoredis.server.request.dispatch import Dispatcher
 from makoredis.server.request.drain import Drain
@@ -217,7 +221,9 @@ class Server(Stages):
         snapshot = SnapshotReads(node, clock, handlers)
         fetching = Fetching(node, clock, handlers, pubsub, conditions.oversize, snapshot)
         self.scheduler = scheduler = Scheduler(node, clients, leader, fetching)
-        self.requests = requests = Requests(node, config, clients, leader, FastPath(node, conditions))
+        self.pause = Pause(clock, timer, clients, conditions, scripting)
+        rechecks = Rechecks(acl, self.pause)
+        self.requests = requests = Requests(node, config, clients, leader, FastPath(node, conditions), rechecks)
         self.metadata = metadata = Metadata(scripting, requests, settings.propagation)
         self.accounts = accounts = Accounts(config, clock, stats, scripting, slow)
         self.router = router = Router(
@@ -226,7 +232,6 @@ class Server(Stages):
         self.waiting = Waiting(clock, conditions, router)
         self.transactions = Transactions(acl, handlers, settings, self.waiting)
         self.client_info = ClientInfo(clock, routes, self.transactions)
-        self.pause = Pause(clock, timer, clients, conditions, scripting)
         self.drain = Drain(self.pause, self.waiting)
         self.waits = Waits(node, agenda, clock, stats, clients)
         self.long_requests = LongRequests(node, agenda, routes, clients)
@@ -266,7 +271,10 @@ class Server(Stages):
         """Enters the stages in the node's table of peer messages."""
         of_feed = self._announcing(FEED, self.feed.peer_message)
         of_settings = self._announcing(SETTINGS, self.settings.peer_message)
-        of_propagation = self._announcing(SETTINGS, self.settings.propagation.peer_message)
+        propagation = self.settings.propagation
+        of_propagation = self._announcing(SETTINGS, propagation.peer_message)
+        of_floors = self._announcing(SETTINGS, propagation.floors.peer_message)
+        of_level9 = self._announcing(SETTINGS, propagation.level9.peer_message)
         receivers: dict[type, Callable[[NodeId, Any], None]] = {
             Submit: self._take_batch,
             ToShard: partial(self._take_for_shard, node.inbox.receivers[ToShard]),
@@ -285,7 +293,9 @@ class Server(Stages):
             Holds: self.archives.adopt,
             **dict.fromkeys((FetchChanges, Changes, BarrierRequest, BarrierResponse), of_feed),
             **dict.fromkeys((SettingsRequest, SettingsNews), of_settings),
-            **dict.fromkeys((AwaitMetadata, HasMetadata, Definitions), of_propagation),
+            **dict.fromkeys((FetchMetadata, Definitions), of_propagation),
+            **dict.fromkeys((RaiseFloor, FloorsLogged), of_floors),
+            **dict.fromkeys((AwaitMetadata, HasMetadata), of_level9),
         }
         if self.reporter is not None:
             receivers.update(self.reporter.receivers())
@@ -334,6 +344,7 @@ class Server(Stages):
     def config_changed(self) -> None:
         """Has the stages take over the parameters."""
         self.standby.configure(self.settings.local.standby_mark())
+        self.pause.follow(self.settings.local.pause())
         self.accounts.configure()
         self.requests.configure()
         self.node.verifier.period_seconds = self.config.table.integer("verify-period-seconds")
@@ -366,6 +377,7 @@ class Server(Stages):
 
     def _settings_answered(self) -> None:
         self.admission.tick()
+        self.requests.retry_outdated()
 
     # -- what the node calls
 
@@ -431,6 +443,8 @@ class Server(Stages):
         while self.waiting.has_work():
             self.waiting.serve()
             self.router.end_turn()
+        if shards.authority.take_news():
+            agenda.announce(SETTINGS)
         if agenda.stages:
             self._visit_stages()
         if self.conditions.is_out_of_memory:
@@ -464,8 +478,9 @@ class Server(Stages):
         agenda = self.agenda
         if agenda.take(SETTINGS):
             self.settings.end_turn()
-            agenda.keep(SETTINGS, self.settings.is_waiting() or self.settings.propagation.is_waiting())
-        if agenda.take(FEED):
+            agenda.keep(SETTINGS, self.settings.is_waiting())
+        # A listener's user may have lost its rights by a change that this node lacks.
+        if not self.node.shards.authority.is_behind() and agenda.take(FEED):
             self.feed.end_turn()
             agenda.keep(FEED, self.feed.is_used())
         if agenda.take(WAITS) and self.waits.queues:

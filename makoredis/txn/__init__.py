@@ -4,6 +4,7 @@ docs/protocol.md explains the protocol. `entries` are what the log carries (`enc
 waits for.
 
 * `watermark`: when a transaction is final
+* `authority`: the version of users and definitions that a request needs
 * `shard`: a shard's leader
 * `coordinator`: the node that drives a transaction over several shards, by `messages` and with their `timing`
 * `state`: a replica, its checkpoint, and the snapshot over all shards

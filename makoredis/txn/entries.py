@@ -72,6 +72,8 @@ class EntryPayload(Wire):
     """Only in format 2; ignored."""
     closed_ranges: list[SessionRange] = field(default_factory=list)
     """Sessions that are gone."""
+    authority_floor: int = 0
+    """No request of a lower version follows in this log; 0: unchanged. From feature level 10 on."""
 
 
 decode_payload = wire_decoder(EntryPayload)

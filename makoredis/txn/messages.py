@@ -119,6 +119,8 @@ class Prepare(Wire, tag=1):
     """Always sent as true, because 0.9.0 reads it."""
     wants_exposed: bool = False
     """Whether the response lists the *exposed* keys: those with pending work of a shard that does not take part."""
+    authority: int = 0
+    """The lowest version under which its requests were admitted (`authority`); from feature level 10 on."""
 
 
 class Proposed(Wire, tag=10):
@@ -272,6 +274,8 @@ class Refusal(IntEnum):
     """This attempt is known to have failed."""
     MOVED = 5
     """Some of the keys belong to another shard now."""
+    OUTDATED = 6
+    """The transaction, or the leader's node, is below the shard's authority floor. From feature level 10 on."""
 
 
 class Fate(IntEnum):

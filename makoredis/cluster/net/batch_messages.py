@@ -60,6 +60,8 @@ class Submit(Wire, tag=28):
     The leader must have the same."""
     now_ms: int = 0
     """If the other voters get the requests too (`RecordBatch`), the time in their records."""
+    authority: int = 0
+    """The sender has checked the requests under this version (`txn.authority`); from feature level 10 on."""
 
 
 class Blocked(Wire):

@@ -69,11 +69,13 @@ class BarrierResponse(Wire, tag=83):
 
 
 class Definitions(Wire, tag=85):
-    """All of them, from the metadata leader for a node whose log lacks them."""
+    """All of them, for a node whose log lacks them."""
 
     ts: int
     libraries: dict[bytes, bytes]
     catalog: dict[bytes, bytes]
+    settings_version: int = 0
+    """The settings had this version at `ts`. It is used from feature level 10 on."""
 
 
 FeedMessage = FetchChanges | Changes | BarrierRequest | BarrierResponse | Definitions

@@ -127,7 +127,7 @@ class Consensus(Wire, tag=2):
 
 
 class AwaitMetadata(Wire, tag=16):
-    """To be answered when the receiver has the metadata group's state up to here (`server.settings.propagation`)."""
+    """To be answered when the receiver has the metadata group's state up to here (`server.settings.level9`)."""
 
     ts: int
     """Of the definitions."""
@@ -140,6 +140,25 @@ class HasMetadata(Wire, tag=17):
 
     ts: int
     version: int
+
+
+class RaiseFloor(Wire, tag=190):
+    """Asks the leaders to log an authority floor (`server.settings.floors`). From feature level 10 on."""
+
+    version: int
+
+
+class FloorsLogged(Wire, tag=191):
+    """Reports the floors that are committed in the logs of some groups."""
+
+    floors: dict[int, int]
+
+
+class FetchMetadata(Wire, tag=192):
+    """Asks for `Definitions` and settings that are newer than the sender's. From feature level 10 on."""
+
+    ts: int
+    settings_version: int
 
 
 class Listeners(Wire, tag=11):
@@ -271,6 +290,8 @@ class Announced(Wire, tag=22):
     """Of the newest shard set that the sender knows to exist."""
     quiesced: list[int] = field(default_factory=list)
     """Those of the groups that are quiesced. Only statements say as of when their watermarks hold."""
+    authority_floor: int = 0
+    """The sender's. So a node hears of a change before it shows what followed it. From feature level 10 on."""
 
 
 class Submitted(Wire, tag=24):
@@ -522,6 +543,9 @@ PeerMessage = (
     | Consensus
     | AwaitMetadata
     | HasMetadata
+    | RaiseFloor
+    | FloorsLogged
+    | FetchMetadata
     | SettingsRequest
     | SettingsNews
     | BackupRequest

@@ -121,7 +121,10 @@ class Announcer:
         if self._news:
             news, self._news = self._news, {}
             for node, watermarks in news.items():
-                self._send(NodeId(node), Announced(list(watermarks.values()), self.knowledge.heard_version))
+                self._send(NodeId(node), self._announcement(list(watermarks.values()), []))
+
+    def _announcement(self, watermarks: list[Watermark], quiesced: list[int]) -> Announced:
+        return Announced(watermarks, self.knowledge.heard_version, quiesced, self.knowledge.authority.shared_floor())
 
     def _ask(self) -> None:
         by_leader: dict[int, dict[int, int]] = {}
@@ -154,6 +157,6 @@ class Announcer:
         ]
         if current:
             self._announced_at = now
-            message = Announced(current, self.knowledge.heard_version, quiesced)
+            message = self._announcement(current, quiesced)
             for peer in peers:
                 self._send(peer, message)

@@ -5,6 +5,7 @@ from functools import partial
 from typing import TYPE_CHECKING
 
 from makoredis.base.errors import ClientError, printable
+from makoredis.base.levels import AUTHORITY
 from makoredis.commands.arguments import INT64_MAX, SYNTAX_ERROR, int64, ranged, timeout_in_ms
 from makoredis.server.acl.control import user_name
 from makoredis.server.commands.connection import checked_name
@@ -13,6 +14,7 @@ from makoredis.server.lookup.routes import NO_REPLY, session_command
 from makoredis.server.sessions.client_request import State
 from makoredis.server.sessions.modes import ReplyMode
 from makoredis.server.sessions.session import Session
+from makoredis.server.settings.model import PAUSE
 from resp.encode import encode
 from resp.replies import OK, Reply, Verbatim
 
@@ -187,14 +189,25 @@ def client_pause(server: "Server", session: Session, timeout: bytes, *mode: byte
     what = mode[0].upper() if mode else b"ALL"
     if what not in (b"WRITE", b"ALL"):
         raise ClientError("ERR CLIENT PAUSE mode must be WRITE or ALL")
-    server.pause.start(server.clock.steady_ms + timeout_in_ms(timeout), writes_only=what == b"WRITE")
-    return OK
+    until_ms = server.clock.steady_ms + timeout_in_ms(timeout)
+    if server.node.is_replicated:
+        server.node.levels.require(AUTHORITY, "CLIENT PAUSE in a cluster")
+    server.pause.start(until_ms, writes_only=what == b"WRITE")
+    return _share_pause(server, session)
 
 
 @session_command("CLIENT|UNPAUSE", "Resumes processing commands from paused clients.")
 def client_unpause(server: "Server", session: Session) -> Reply:
     server.pause.end()
-    return OK
+    return _share_pause(server, session)
+
+
+def _share_pause(server: "Server", session: Session) -> Reply:
+    """Has the other nodes follow this node's pause of writes. The reply waits until all leaders enforce it."""
+    if not server.node.is_replicated or server.node.levels.active < AUTHORITY:
+        return OK
+    edits = server.settings.local.edits({PAUSE: server.pause.shared_value()})
+    return server.settings.replicate(session, edits, OK)
 
 
 @session_command("CLIENT|UNBLOCK", "Unblocks a client blocked by a blocking command from a different connection.")

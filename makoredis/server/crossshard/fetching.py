@@ -34,9 +34,11 @@ from makoredis.server.execute.operations import Fetch, Surveyed, decode_surveyed
 from makoredis.server.execute.performing import answer
 from makoredis.server.execute.snapshot_reads import SnapshotReads
 from makoredis.server.execute.values import survey
-from makoredis.server.lookup.keys import Name, divide, lock_on_all, locks_on, ranges_of, wants_names
+from makoredis.server.execute.wire import calls_functions
+from makoredis.server.lookup.keys import MESSAGE_KEY, Name, divide, lock_on_all, locks_on, ranges_of, wants_names
 from makoredis.server.lookup.reach import CENSUS, EXEC, MULTI, OTHER, Reach
 from makoredis.server.notify.pubsub import PubSub
+from makoredis.server.sessions.request import Request
 from makoredis.server.state.oversize import TOO_LARGE, Oversize
 from makoredis.server.turn.clock import TurnClock
 from makoredis.txn.coordinator.timeouts import PATIENCE_MAX_US
@@ -132,6 +134,8 @@ class Fetching:
             needs.is_escalated, needs.walks = True, needs.walks or set()
         if needs.walks is not None and not needs.seed:
             needs.seed = self.node.rng.getrandbits(32)
+        if not member.names and self._needs_leader(request):
+            member.names = [(0, MESSAGE_KEY)]
         names = [(watch.db, watch.key) for watch in request.watches] if needs.is_escalated else member.names
         if not names and needs.walks is None:  # whether it gets by without keys is seen by trying
             self._try([member], names, Values({}), snapshot.time(), lambda scratch: self.run(member, scratch))
@@ -147,6 +151,13 @@ class Fetching:
         needs.set_version = self.shards.knowledge.set_version
         member.divided = divided if needs.walks is None else {each: divided.get(each, []) for each in slots.shards}
         return True
+
+    def _needs_leader(self, request: Request) -> bool:
+        """Returns whether a leader has to check the version of a request without keys, for its use of definitions."""
+        if not self.node.is_replicated or not self.shards.authority.known:
+            return False
+        changes = [each for each in request.routes if each.reach is Reach.DEFINITIONS and each.is_write]
+        return len(changes) > 0 or calls_functions(request)
 
     def _of_snapshot(self, needs: Needs, names: list[Name]) -> Values | None:
         """What a request reads. It must not be changed. None: a row is damaged here, so the leaders are asked."""

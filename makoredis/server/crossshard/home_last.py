@@ -88,7 +88,7 @@ class HomeLast:
                 self.shards.turn_away(guest.batch.ticket(guest.request))
             elif not guest.is_wanted():
                 continue
-            elif not is_possible:
+            elif not is_possible or _is_outdated(guest):
                 self._decline(guest)
             elif name_count >= NAMES_MAX:
                 later.append(guest)
@@ -126,7 +126,8 @@ class HomeLast:
         """All lenders have voted (`Conclude`)."""
         guests, participant = self._take_guests(loan), loan.participant
         is_home = self.shards.leading(ShardId(participant.shard)) is participant
-        if not is_home or not participant.two_phase.home.begin(id, started_ts, votes.values()):
+        is_allowed = is_home and not any(map(_is_outdated, guests))
+        if not is_allowed or not participant.two_phase.home.begin(id, started_ts, votes.values()):
             self._hand_on(guests, [])
             return None
         run = HomeRun(self.leader, self.fetching, loan)
@@ -163,3 +164,8 @@ class HomeLast:
         """Nothing of it has run, or will: this was its latest attempt, or its node ignores the result."""
         guest.request.set_result(b"", 0, NO_NANOS, Stop.DECLINED)
         guest.batch.wait_at(None, 0)
+
+
+def _is_outdated(guest: Guest) -> bool:
+    """Returns whether the home's authority floor has passed a guest since its arrival."""
+    return guest.participant.floor.refuses(guest.batch.authority)

@@ -70,6 +70,7 @@ class Member(Entry):
         self.names = session.request.names()
         """With those that a run has lacked."""
         self.size = session.request.size()
+        self.authority = session.request.authority
         self.divided: dict[int, list[Name]] = {}
         """The keys that are locked one by one, by shard."""
         self.table: SlotTable | None = None

@@ -124,6 +124,7 @@ class Scheduler:
                 author=operation.session.id,
                 since_us=self._as_us(operation.session.wait.since),
                 set_version=operation.set_version,
+                authority=operation.session.request.authority,
             )
 
     def _as_us(self, at: float) -> int:
@@ -240,6 +241,7 @@ class Scheduler:
             wants_exposed=group.is_shared and not first.is_roaming,
             avoids_exposed=len(group.members) > 1 and not self.contention.is_exposed(group),
             set_version=None if first.needs is None else first.needs.set_version,
+            authority=min([member.authority for member in group.members]),
         )
 
     def _is_notifying(self) -> bool:

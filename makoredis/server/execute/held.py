@@ -30,11 +30,9 @@ def resume(leader: Leader, ready: list[Held]) -> None:
         by_batch.setdefault(held.batch, []).append(held)
     for origin, members in by_batch.items():
         requests = [held.request for held in members if held.is_wanted()]
-        batch = Batch(leader, origin.node, origin.incarnation, origin.shard, requests)
-        batch.ts, batch.now_ms = origin.ts, origin.now_ms
+        batch = origin.with_requests(requests)
         replica = leader.shards.replicas.get(origin.shard)
         if replica is None or replica.term != members[0].term:
-            for request in requests:
-                leader.shards.turn_away(batch.ticket(request))
+            batch.refuse()
         elif requests:
             leader.run(batch)

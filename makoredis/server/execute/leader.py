@@ -16,6 +16,7 @@ from functools import partial
 from typing import Final
 
 from makoredis.base.ids import NodeId, ShardId
+from makoredis.base.marks import rare_branch
 from makoredis.cluster.net.batch_messages import AwaitKeys, BatchAnswered, ForgetWaiter, Stop, Submit, WakeWaiter
 from makoredis.cluster.node import Node
 from makoredis.cluster.shards import Shards
@@ -59,15 +60,23 @@ class Batch(AtGate):
         self.ts = 0
         """Before the run, the highest timestamp that the clients have seen; then that of the results."""
         self.now_ms = 0
-        """See `Submit`."""
+        self.authority = 0
+        """See `Submit` for these two."""
 
     def of(self, requests: list[Request]) -> "Batch":
         """Some of its requests; this very batch if they are all."""
-        if len(requests) == len(self.requests):
-            return self
+        return self if len(requests) == len(self.requests) else self.with_requests(requests)
+
+    def with_requests(self, requests: list[Request]) -> "Batch":
+        """Returns a new batch of the same origin."""
         part = Batch(self.leader, self.node, self.incarnation, self.shard, requests)
-        part.ts, part.now_ms = self.ts, self.now_ms
+        part.ts, part.now_ms, part.authority = self.ts, self.now_ms, self.authority
         return part
+
+    def refuse(self) -> None:
+        """Turns away requests that have not begun."""
+        for request in self.requests:
+            self.leader.shards.turn_away(self.ticket(request))
 
     def ticket(self, request: Request) -> Ticket:
         return Ticket(self.node, self.incarnation, request.id, request.sequence, request.attempt)
@@ -170,7 +179,7 @@ class Leader:
         """Runs another node's requests."""
         shard = ShardId(message.shard)
         batch = Batch(self, sender, message.incarnation, shard, requests_in(self.handlers.scripting, message))
-        batch.ts, batch.now_ms = message.after_ts, message.now_ms
+        batch.ts, batch.now_ms, batch.authority = message.after_ts, message.now_ms, message.authority
         replica = self.shards.groups.get(shard)
         if replica is not None and replica.term == message.term and not self.is_stopping:
             self.run(batch)
@@ -179,6 +188,10 @@ class Leader:
 
     def run(self, batch: Batch) -> None:
         """Runs a batch. Each request gets a result, or is turned away."""
+        if self._is_outdated(batch):
+            rare_branch("authority: a batch is outdated")
+            batch.refuse()
+            return
         hold = self.hold
         if hold is not None:
             batch = hold(batch)
@@ -214,6 +227,14 @@ class Leader:
             self._run_others(participant, batch, others, writes)
         elif writes:
             self._run_group(participant, batch.of(writes), is_write=True)
+
+    def _is_outdated(self, batch: Batch) -> bool:
+        authority = self.shards.authority
+        if batch.authority >= authority.floor and not authority.is_behind():  # no leader's floor is above its node's
+            return False
+        replica = self.shards.groups.get(batch.shard)
+        participant = None if replica is None else replica.participant
+        return participant is not None and participant.floor.refuses(batch.authority)
 
     def _run_others(self, participant: Participant, batch: Batch, others: list[Request], writes: list[Request]) -> None:
         """Groups the requests that may have to wait for something, and runs them with the plain writes."""
@@ -254,7 +275,7 @@ class Leader:
                 names += request.names()
         if copies:
             deferred = Batch(self, batch.node, batch.incarnation, batch.shard, copies)
-            deferred.ts = batch.ts
+            deferred.ts, deferred.authority = batch.ts, batch.authority
             in_place.wait_for_place(names, batch.ts, Deferred(participant, deferred))
 
     def run_at_place(self, participant: Participant, batch: Batch) -> None:
@@ -300,8 +321,9 @@ class Leader:
             self._commit(execution, batch.of(requests))
             replica = self.shards.replicas[batch.shard]
             assert replica.fast is not None
+            incarnation, epoch = batch.incarnation, participant.epoch
             votes = [
-                (record_of(request, batch.incarnation, participant.epoch, after_ts, batch.now_ms), request.result())
+                (record_of(request, incarnation, epoch, after_ts, batch.now_ms, batch.authority), request.result())
                 for request in requests
                 if is_whole(request)
             ]
@@ -342,7 +364,7 @@ class Leader:
             return False
         if participant.in_place.admit(batch.incarnation, request.id, request.sequence, request.attempt):
             own = Batch(self, batch.node, batch.incarnation, batch.shard, [request.copy()])
-            own.ts = batch.ts
+            own.ts, own.authority = batch.ts, batch.authority
             self.guests.append((participant, own))
         return True
 
@@ -467,8 +489,7 @@ class Leader:
                 if isinstance(waiter, Batch):
                     waiter.turn_away()
                 elif isinstance(waiter, Deferred):
-                    for request in waiter.batch.requests:
-                        self.shards.turn_away(waiter.batch.ticket(request))
+                    waiter.batch.refuse()
 
     # -- clients that wait for keys
 
@@ -497,6 +518,7 @@ class Leader:
         origin, queue = (batch.incarnation, request.id), queue_of(request.routes[0].row, argv)
         participant.asked.note(*origin, request.sequence, request.attempt)
         waiter = Waiter(NodeId(batch.node), origin, request.sequence, names, queue, parked)
+        waiter.authority = batch.authority
         if blocked.timeout_ms:
             waiter.deadline = self.shards.turn_began + blocked.timeout_ms / 1000
         self._waiters_of(participant).add(waiter)

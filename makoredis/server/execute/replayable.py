@@ -45,11 +45,11 @@ def is_whole(request: Request) -> bool:
     return request.count == len(request.commands) and len(request.replies) <= REQUEST_BYTES_MAX
 
 
-def record_of(request: Request, incarnation: int, term: int, after_ts: int, now_ms: int) -> Record:
+def record_of(request: Request, incarnation: int, term: int, after_ts: int, now_ms: int, authority: int) -> Record:
     id, keys = (incarnation, request.id, request.sequence), [key for _, key in request.names()]
     # The record has the commands' own names, because a successor's `rename-command` may differ.
     commands = [[route.name.encode(), *argv[1:]] for route, argv in zip(request.routes, request.commands)]
-    return Record(*id, term, after_ts, now_ms, request.database, request.protocol, commands, keys)
+    return Record(*id, term, after_ts, now_ms, request.database, request.protocol, commands, keys, authority)
 
 
 def is_independent(participant: Participant, names: list[Name]) -> bool:
@@ -66,7 +66,7 @@ def _may_replay(participant: Participant, names: list[Name]) -> bool:
         database = participant.space.databases[number]
         value = database.stored(key)
         of_fields = value.deadlines if type(value) is Hash else None
-        if key in database.expires or (of_fields is not None and of_fields.by_name):
+        if database.deadline(key) != 0 or (of_fields is not None and of_fields.by_name):
             return False
     return participant.in_place.is_free(names, is_exclusive=True)
 
@@ -86,6 +86,8 @@ class Replay:
         table, logged_ts, count = participant.requests, participant.logged_ts(), 0
         for record in records:
             if record.last_ts <= logged_ts or table.find(*record.id) is not None or table.is_past(*record.id):
+                continue
+            if record.authority < participant.floor.version:  # all that were acknowledged precede the floor in the log
                 continue
             request = self._request_of(record)
             if _may_replay(participant, request.names()):

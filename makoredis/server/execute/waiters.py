@@ -9,7 +9,8 @@ A waiter is one of two kinds:
   for the same keys are woken together, one for each element, so that their tries share a transaction.
 
 A parked request that takes something is run only within its timeout, and while its node's lease is fresh. Otherwise its
-client may be gone, so the waiter becomes a registered one, and keeps its place (docs/adr/0215).
+client may be gone, so the waiter becomes a registered one, and keeps its place (docs/adr/0215). So does any
+parked request below the leader's authority floor, because its node has to check it again.
 
 Waiters stand in one queue per key and kind of command, in order of arrival. Serving stops at the first that finds
 nothing, so a wake-up costs the same however many wait. The queues end with the leadership; the clients' nodes notice
@@ -89,6 +90,8 @@ class Waiter:
         """None: it is only registered."""
         self.deadline = inf
         """When the timeout of a parked request ends; monotonic seconds."""
+        self.authority = 0
+        """A parked request was admitted under this version."""
         self.number = 0
         """Counts the waiters of a leadership, in order of arrival."""
         self.tried: Try | None = None
@@ -251,6 +254,8 @@ class Waiters:
             if not self._has_something(name, kind, woken_count if is_alike else kept_back):
                 break
             if waiter.request is not None and kind != READERS and not kept_back and not self._has_lease(waiter):
+                waiter.request = None
+            if self.participant.floor.refuses(waiter.authority):
                 waiter.request = None
             request, stop = waiter.request, Stop.BLOCKED
             if request is None:

@@ -25,14 +25,17 @@ _UNRESTRICTED: Final = Caller(ALL_RIGHTS, 0, False)
 def message_of(
     scripting: Scripting, requests: list[Request], shard: int = 0, term: int = 0, after_ts: int = 0, now_ms: int = 0
 ) -> Submit:
-    """The arguments behind `requests` are fields of the message; a request inside an operation needs none."""
+    """The arguments behind `requests` are fields of the message; a request inside an operation needs none.
+
+    The requests must have been checked under this node's present authority version.
+    """
     node, scripts, has_functions = scripting.node, dict[bytes, bytes](), False
     sent: list[BatchedRequest] = []
     for each in requests:
         commands, options, caller = each.commands if each.part is None else NO_COMMANDS, None, each.caller_at(0)
         if each.kinds & (SCRIPT | BETWEEN) and each.part is None:
             commands = [_with_script(scripting, scripts, route, argv) for route, argv in zip(each.routes, commands)]
-            has_functions = has_functions or _calls_functions(each)
+            has_functions = has_functions or calls_functions(each)
         has_rights = each.kinds & _CHECKED != 0 and each.part is None
         has_rights = has_rights and (caller.is_restricted() or _must_state_rights(each))
         path = each.path if each.part is None and each.path != METADATA else BATCH  # an operation has no path
@@ -53,7 +56,8 @@ def message_of(
     # A node without libraries may rely on the leader's only if no call can fall back to running here.
     is_compared = has_functions and (node.is_member() or not node.shards.slots.sole_shard())
     libraries = node.library_digest() if is_compared else None
-    return Submit(shard, term, node.incarnation, after_ts, sent, scripts or None, libraries, now_ms)
+    authority = node.shards.authority.known if term else 0
+    return Submit(shard, term, node.incarnation, after_ts, sent, scripts or None, libraries, now_ms, authority)
 
 
 def requests_in(scripting: Scripting, message: Submit) -> list[Request]:
@@ -71,7 +75,7 @@ def requests_in(scripting: Scripting, message: Submit) -> list[Request]:
         except ClientError:
             routes = []
         request.set_commands(routes, commands)
-        if is_outdated and _calls_functions(request):
+        if is_outdated and calls_functions(request):
             request.set_commands([], commands)
         if request.kinds & _CHECKED:
             request.set_caller(_UNRESTRICTED)
@@ -128,7 +132,7 @@ def _with_script(scripting: Scripting, texts: dict[bytes, bytes], route: Route, 
     return argv
 
 
-def _calls_functions(request: Request) -> bool:
+def calls_functions(request: Request) -> bool:
     return request.kinds & SCRIPT != 0 and any(route.name.startswith("FCALL") for route in request.routes)
 
 

@@ -11,6 +11,7 @@ are part of the group that every node has; the shards are told them with each qu
 """
 
 import traceback
+from collections.abc import Callable
 from functools import partial
 from typing import Any
 
@@ -52,6 +53,8 @@ RUNS_MAX = 8
 few keys, as clients expect of a small keyspace, and not over each of a thousand runs where slots were moved a lot."""
 CURSOR_DIGITS_MAX = 20
 
+_Plan = Callable[[Session, Route, list[bytes]], None]
+
 
 class AllKeys:
     """Runs them for this node's clients."""
@@ -88,9 +91,13 @@ class AllKeys:
             # The leaders know of their disks; but what all of them do none can refuse alone, and it is little to write.
             session.answer(self.handlers.stats.error_reply(ClientError(text)))
         else:
-            is_first = route.name == "FLUSHALL" or (route.name == "FLUSHDB" and not session.database)
-            dropped = flushed_definitions(self.node.definitions()) if is_first else []
-            self._change(session, route, argv, _request(session.caller, session.database, route, argv), dropped)
+            self._change_databases(session, route, argv)
+
+    def _change_databases(self, session: Session, route: Route, argv: list[bytes]) -> None:
+        is_first = route.name == "FLUSHALL" or (route.name == "FLUSHDB" and not session.database)
+        dropped = flushed_definitions(self.node.definitions()) if is_first else []
+        each = _request(session.caller, session.database, route, argv)
+        self._change(session, route, argv, each, dropped, self._change_databases)
 
     def _drop(self, session: Session, route: Route, argv: list[bytes]) -> None:
         """Runs FT.DROPINDEX or FT.DROP: if documents are meant, too, each shard deletes its own first."""
@@ -100,18 +107,24 @@ class AllKeys:
                 options = options_of_drop(catalog, name, options)
             definition, has_documents = what_to_drop(catalog, name, options)
         except ClientError as error:
-            session.answer(self.handlers.stats.error_reply(error))
+            self.answer(session, route, argv, error, 0)
             return
         entry = index_entry(definition.name)
         if has_documents:
             clear, words = self.handlers.routes.by_name["MAKO|CLEAR"], [b"MAKO", b"CLEAR", wire_encode(definition)]
-            self._change(session, route, argv, _request(session.caller, 0, clear, words), [entry])
+            self._change(session, route, argv, _request(session.caller, 0, clear, words), [entry], self._drop)
         else:
             answer = partial(self.answer, session, route, argv, OK, 0)
-            self.router.metadata.define(session, [DeleteDefinition(entry)], 0, {}, answer)  # it is the only commit
+            self.router.metadata.define(session, [DeleteDefinition(entry)], 0, {}, answer, follows_commit=False)
 
-    def _change(self, session: Session, route: Route, argv: list[bytes], each: Request, dropped: list[bytes]) -> None:
-        """Has every shard run `each` on its part of whole databases. Unless that fails, `dropped` leave the catalog."""
+    def _change(
+        self, session: Session, route: Route, argv: list[bytes], each: Request, dropped: list[bytes], plan: _Plan
+    ) -> None:
+        """Has every shard run `each` on its part of whole databases. Unless that fails, `dropped` leave the catalog.
+
+        Args:
+            plan: has called this method. A retry calls it again, because the definitions may have changed.
+        """
         operation = wire_encode(RunPart(message_of(self.handlers.scripting, [each]), self.clock.now_ms, 1, True))
         part = Part(operation, lock_on_all(is_exclusive=True), after_ts=session.seen_ts)
         seen_ts, dictionaries = self.node.definitions_ts(), seen_dictionaries(self.node, dropped)
@@ -129,11 +142,8 @@ class AllKeys:
             changes: list[Effect] = [DeleteDefinition(name) for name in dropped if reply == OK.encoded]
             self.router.metadata.define(session, changes, seen_ts, dictionaries, answer)
 
-        def start() -> None:
-            parts = {int(shard): part for shard in self.shards.slots.shards}
-            self.router.coordinate(session, parts, finished, start, is_read_only=False)
-
-        start()
+        parts = {int(shard): part for shard in self.shards.slots.shards}
+        self.router.coordinate(session, parts, finished, partial(plan, session, route, argv), is_read_only=False)
 
     def _look(self, session: Session, route: Route, argv: list[bytes]) -> None:
         operation = Look(session.database, argv, client=self.client_of(session))

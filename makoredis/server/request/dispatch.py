@@ -27,6 +27,7 @@ from makoredis.server.request.waiting import Waiting
 from makoredis.server.sessions.connection import OPEN, is_local
 from makoredis.server.sessions.modes import Tool
 from makoredis.server.sessions.session import Session
+from makoredis.server.sessions.wait import REPLY
 from makoredis.server.settings.admission import Admission
 from makoredis.server.state.conditions import OUT_OF_MEMORY, Conditions
 from makoredis.server.state.outage import OVERDUE, ends_by_close
@@ -76,18 +77,20 @@ class Dispatcher:
         self.router = router
         self.all_keys = all_keys
         self.waiting = waiting
+        self._authority = node.shards.authority
         self._has_started = False
         """Whether the node has caught up with the metadata group since its start."""
 
     def take(self, session: Session, commands: list[list[bytes]]) -> None:
         """Takes a session's commands, up to one that has to wait. The rest goes to its backlog."""
         session.note_command(commands[-1])
+        session.request.admit(self._authority.known)
         if not self._has_started:
             self._has_started = self.admission.is_confirmed and not self.recovery.is_on()
         at = 0
         while at < len(commands):
             is_checked = not self._has_started or (self.conditions.is_special and self._is_stepwise())
-            is_checked = is_checked or (session.is_special and session.is_occupied())
+            is_checked = is_checked or self._authority.is_behind() or (session.is_special and session.is_occupied())
             count = 0 if is_checked else self.cutter.cut(session, commands, at)
             if not count:
                 self.process(session, commands[at])
@@ -157,6 +160,8 @@ class Dispatcher:
         if self.acl.is_audited:
             self.acl.audit.begin(session, route, argv)
         self.call(session, route, argv)
+        if session.wait.reason is REPLY:
+            session.request.work_for(route, argv)
         if session.on_reply is not None:
             self.acl.audit.settle(session)
         _end_command(session, route)

@@ -96,7 +96,8 @@ class FastPath:
     def record(self, shard: ShardId, requests: list[Request], leader: int, term: int, after_ts: int) -> int:
         """Sends chosen requests to the voters beside the leader. Returns the time in their records."""
         now_ms = self.shards.wall_us // 1000
-        records = [record_of(each, self.shards.incarnation, term, after_ts, now_ms) for each in requests]
+        incarnation, authority = self.shards.incarnation, self.shards.authority.known
+        records = [record_of(each, incarnation, term, after_ts, now_ms, authority) for each in requests]
         for voter in self._voters[shard]:
             if voter != leader:
                 self.shards.tell(voter, RecordBatch(shard, records))

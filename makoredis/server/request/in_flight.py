@@ -11,21 +11,24 @@ on it, and may have sent it again.
 from collections.abc import Callable
 from typing import Any, Final
 
+from makoredis.base.errors import ClientError
 from makoredis.base.ids import NodeId, ShardId
+from makoredis.base.record import changed
 from makoredis.cluster.directory.shard_set import METADATA
 from makoredis.cluster.node import Node
 from makoredis.cluster.tickets import ANY_ATTEMPT
 from makoredis.server.config.config import Config
 from makoredis.server.execute.leader import Batch, Leader
 from makoredis.server.execute.limits import REQUEST_BYTES_MAX
-from makoredis.server.execute.operations import WAS_IT_EXECUTED
+from makoredis.server.execute.operations import AWAIT_TRIES, WAS_IT_EXECUTED
 from makoredis.server.execute.wire import message_of
 from makoredis.server.lookup.keys import Name, shards_for
 from makoredis.server.request.delays.fences import Fences
+from makoredis.server.request.delays.rechecks import Rechecks
 from makoredis.server.request.delays.stalls import StallLog
 from makoredis.server.request.fast_path import FastPath
 from makoredis.server.request.locality import needs_connection
-from makoredis.server.sessions.client_request import Errand, State
+from makoredis.server.sessions.client_request import ClientRequest, Errand, State
 from makoredis.server.sessions.clients import ClientTable
 from makoredis.server.sessions.connection import SENDING
 from makoredis.server.sessions.request import Request
@@ -45,14 +48,18 @@ PATIENCE_SECONDS: Final = 0.25
 class Requests:
     """Sends and retries the requests of this node's clients."""
 
-    def __init__(self, node: Node, config: Config, clients: ClientTable, leader: Leader, fast_path: FastPath) -> None:
+    def __init__(
+        self, node: Node, config: Config, clients: ClientTable, leader: Leader, fast_path: FastPath, rechecks: Rechecks
+    ) -> None:
         self.node = node
         self.config = config
         self.clients = clients
         self.waits = clients.waits
         self.leader = leader
         self.fast_path = fast_path
+        self.rechecks = rechecks
         self.shards = node.shards
+        self.authority = node.shards.authority
         self.queued: list[Session] = []
         """The sessions whose requests leave at the end of this turn."""
         self.ended: list[Session] = []
@@ -120,6 +127,21 @@ class Requests:
         self.waits.start_deadline(session)
         self._stalled.append(session)
 
+    def turned_away(self, session: Session) -> None:
+        """Retries a request that its leader has not taken: at once if it has a newer authority version by now."""
+        self.stall(session)
+        self._retry_if_renewed(session)
+
+    def retry_outdated(self) -> None:
+        """Retries the stalled requests that have waited for this node to learn a new authority version."""
+        for session in self._stalled[:]:
+            self._retry_if_renewed(session)
+
+    def _retry_if_renewed(self, session: Session) -> None:
+        request = session.request
+        if request.state is State.UNSENT and request.authority != self.authority.valid and self.rechecks.renew(session):
+            self._retry_if_moved(session)
+
     def ask(
         self,
         session: Session,
@@ -162,7 +184,11 @@ class Requests:
             request = session.request
             if not leader or (len(session.unfenced) > 0 and session.awaits_fence([shard])):
                 self.stall(session)
-            elif request.state is State.QUEUED:
+            elif request.state is not State.QUEUED:
+                continue
+            elif request.authority != self.authority.valid and not self.rechecks.renew(session):
+                requests += self._withhold(session, leader, term)
+            else:
                 request.send(leader, term)
                 after_ts = max(after_ts, session.seen_ts)
                 requests.append(request if leader == shards.node else self._to_forward(session))
@@ -170,7 +196,7 @@ class Requests:
             return
         if leader == shards.node:
             batch = Batch(self.leader, leader, shards.incarnation, shard, requests)
-            batch.ts = after_ts
+            batch.ts, batch.authority = after_ts, self.authority.known
             self.leader.run(batch)
             return
         shards.wake(shard)  # the leader may be gone unnoticed
@@ -182,6 +208,31 @@ class Requests:
             requests = [each for each in requests if not (each.is_recorded and each.attempt == 1)]
         for portion in _portions(requests):
             self._forward(NodeId(leader), shard, term, portion, after_ts, 0)
+
+    def _withhold(self, session: Session, leader: int, term: int) -> list[Request]:
+        """Handles a request that may not run now. Returns what its leader is sent in its place, if anything.
+
+        An inquiry brings the result of an earlier attempt. Without one, the router refuses or holds the commands.
+        """
+        request = session.request
+        if self.authority.is_behind():
+            self.stall(session)
+        elif _only_completes(request):
+            request.send(leader, term)
+            return [request]
+        elif request.part is None:
+            request.send(leader, term)
+            inquiry = request.copy()
+            inquiry.set_part(changed(WAS_IT_EXECUTED, is_logged=request.is_recorded))
+            return [inquiry]
+        elif (refusal := self.rechecks.refusal(session)) is None:
+            session.wait.restart()  # a pause has no deadline
+            self.stall(session)
+        elif _may_have_effect(session):
+            self.give_up(session)
+        else:
+            self.refuse(session, refusal)
+        return []
 
     def _to_forward(self, session: Session) -> Request:
         """Returns what another node is sent for a request. If the request has to run here, its leader has moved since
@@ -239,6 +290,12 @@ class Requests:
         session.note_timeout([shard for shard in needed if not self.shards.leaders.answers(shard)] or needed)
         request.set_errand(None, None)
         request.fail(encode(error, session.protocol))
+        self.end(session)
+
+    def refuse(self, session: Session, refusal: ClientError) -> None:
+        """Ends a request of which nothing has run with an error."""
+        session.request.set_errand(None, None)
+        session.request.fail(encode(self.leader.handlers.stats.error_reply(refusal), session.protocol))
         self.end(session)
 
     def drop_if_abandoned(self, session: Session) -> bool:
@@ -346,6 +403,14 @@ def _first_closing_step(request: Request) -> int | None:
             return at
         at = request.step_end(at)
     return None
+
+
+def _only_completes(request: ClientRequest) -> bool:
+    """Returns whether an operation needs no rights, because it only completes or reports what has been executed."""
+    part, errand = request.part, request.errand
+    if errand is not None and errand.follows_commit:
+        return True
+    return part is not None and part.operation in (WAS_IT_EXECUTED.operation, AWAIT_TRIES)
 
 
 def _may_have_effect(session: Session) -> bool:

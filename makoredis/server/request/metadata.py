@@ -17,6 +17,8 @@ from makoredis.server.sessions.session import Session
 from makoredis.server.settings.propagation import Propagation
 from makoredis.txn.messages import Part
 from makoredis.txn.shard.output import Reply
+from resp.encode import encode
+from resp.replies import Error
 
 
 class Metadata:
@@ -29,7 +31,7 @@ class Metadata:
         self.node = scripting.node
 
     def run(self, session: Session) -> None:
-        """Runs a request that is about nothing but definitions. It ends when all nodes have its changes."""
+        """Runs a request that is about nothing but definitions. It ends when all leaders enforce its changes."""
 
         def answered(reply: Reply) -> None:
             session.request.take_encoded(reply.results)
@@ -67,6 +69,8 @@ class Metadata:
         seen_ts: int,
         dictionaries: dict[bytes, bytes],
         then: Callable[[], None],
+        *,
+        follows_commit: bool = True,
     ) -> None:
         """Commits changes of definitions that a transaction on keys has made, if there are any, and goes on."""
         if not changes:
@@ -81,10 +85,19 @@ class Metadata:
                 self._await_propagation(session, then, reply)
 
         part = Part(wire_encode(Log(changes, [], seen_ts, dictionaries)), lock_on_all(is_exclusive=True))
-        self.requests.ask(session, METADATA, part, logged, nothing, follows_commit=True)
+        self.requests.ask(session, METADATA, part, logged, nothing, follows_commit=follows_commit)
 
     def _await_propagation(self, session: Session, then: Callable[[], None], reply: Reply) -> None:
-        self.propagation.wait(lambda: then() if session.closed_reason is None else None, ts=reply.ts)
+        def enforced(error: Error | None) -> None:
+            if session.closed_reason is not None:
+                return
+            if error is None:
+                then()
+            else:
+                session.request.fail(encode(error, session.protocol))
+                self.requests.end(session)
+
+        self.propagation.wait(enforced, ts=reply.ts)
 
     def administer(
         self,

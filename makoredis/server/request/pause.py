@@ -1,5 +1,7 @@
 """CLIENT PAUSE: requests that wait until a moment in time. Nothing expires meanwhile: deletions would be writes.
 
+In a cluster, the pause of writes is a shared setting, so that all nodes and leaders follow it (docs/adr/0278).
+
 Commands that add data also wait here while the node `holds_writes`.
 """
 
@@ -36,6 +38,27 @@ class Pause:
         self.writes_only = False
         self.is_for_stop = False
         self._before_stop: tuple[int, bool] = (0, False)
+        self._shared: list[bytes] | None = None
+        """This is the value of the shared setting that was followed last."""
+
+    def shared_value(self) -> list[bytes]:
+        """Returns the present pause as a shared setting: its end by the wall clock, and its length."""
+        left_ms = max(0, self.conditions.paused_until_ms - self.clock.steady_ms)
+        return [b"%d" % (self.clock.now_ms + left_ms), b"%d" % left_ms]
+
+    def follow(self, shared: list[bytes] | None) -> None:
+        """Begins or ends the cluster's pause of writes. It ends early on no node whose clock is within the bound."""
+        if shared is None or shared == self._shared:
+            return
+        self._shared = shared
+        latest_ms = int(shared[0]) + self.conditions.node.settings.max_clock_offset_ms
+        left_ms = min(int(shared[1]), latest_ms - self.clock.now_ms)
+        if self.is_for_stop:
+            self._before_stop = (self.clock.steady_ms + left_ms, True)
+        elif left_ms > 0:
+            self.start(self.clock.steady_ms + left_ms, writes_only=True)
+        else:
+            self.end()
 
     def start(self, until_ms: int, *, writes_only: bool) -> None:
         """Begins or extends a pause; the stricter kind wins while one is on."""
@@ -75,10 +98,10 @@ class Pause:
         if not self.writes_only:
             return True
         if route.name == "EXEC":
-            return any(self._may_write(*queued) for queued in session.queued())
-        return self._may_write(route, argv)
+            return any(self.may_write(*queued) for queued in session.queued())
+        return self.may_write(route, argv)
 
-    def _may_write(self, route: Route, argv: list[bytes]) -> bool:
+    def may_write(self, route: Route, argv: list[bytes]) -> bool:
         return route.is_write or route.name in _MAY_WRITE or self._may_write_in_script(route.name, argv)
 
     def _may_write_in_script(self, name: str, argv: list[bytes]) -> bool:

@@ -84,6 +84,7 @@ class Router:
         self.long_replies = long_replies
         self.shards = node.shards
         self.slots = node.shards.slots
+        self.authority = node.shards.authority
         self.scripting = leader.handlers.scripting
         self.homes = Homes(node, scheduler.home_last)
         self.facts = Facts(node, conditions, snapshot, self.homes)
@@ -113,6 +114,9 @@ class Router:
         """Gives a request a new id and routes it, unless it first waits for values from the disk."""
         request, hold = session.request, self.hold
         self.requests.begin(session)
+        if request.authority != self.authority.valid and not self.requests.rechecks.renew(session):
+            self._withhold(session, partial(self._begin, session, least))
+            return
         if request.kinds & SCRIPT and not request.seed and not self.slots.table.sole_shard:
             request.set_seed(1 + self.node.rng.getrandbits(SEED_BITS))
         if session.reads_here and hold is not None and not request.kinds & BLOCKING and hold(session):
@@ -125,7 +129,32 @@ class Router:
         """Routes a request that was held, if its client still waits for it."""
         if session.request.state is State.SCHEDULED and session.request.sequence == sequence:
             session.request.take_back()
-            self._route(session, session.request.least)
+            is_current = session.request.authority == self.authority.valid
+            (self._route if is_current else self._begin)(session, session.request.least)
+
+    def _withhold(self, session: Session, again: Callable[[], None]) -> None:
+        """Holds or refuses a request of which nothing has run, and which has not passed its check (`rechecks`)."""
+        request = session.request
+        if self.authority.is_behind():
+            self.retry_later(session, again)
+        elif request.then is None and len(request.routes) > 0:  # the dispatcher decides for each command
+            session.hand_back(0, is_lasting=False)
+            request.clear()
+            session.release_pushes()
+            self.clients.release(session)
+        elif (refusal := self.requests.rechecks.refusal(session)) is not None:
+            self.requests.refuse(session, refusal)
+        else:
+            session.wait.restart()  # a pause has no deadline
+            self.retry_later(session, again)
+
+    def _repeat_operation(self, session: Session, again: Callable[[], None]) -> None:
+        """Starts over with operations that a shard has refused for their authority version."""
+        self.requests.begin(session)
+        if self.requests.rechecks.renew(session):
+            again()
+        else:
+            self._withhold(session, partial(self._repeat_operation, session, again))
 
     def _route(self, session: Session, least: int) -> None:
         """Cuts a request until one path takes all of it, and sends it there."""
@@ -416,7 +445,7 @@ class Router:
             if session is None:
                 self.requests.fences.note_response(ticket, is_answered=False)
             elif session.request.state is not State.QUEUED:
-                self.requests.stall(session)
+                self.requests.turned_away(session)
 
     def _take(self, result: Reply | Finished) -> None:
         """A request that was a transaction of its own, or an operation, is over."""
@@ -454,11 +483,25 @@ class Router:
         if verdict is Verdict.MOVED:
             self._send_on(session, results)
             return
+        if verdict is Verdict.OUTDATED:
+            self._renew(session)
+            return
         leaderless = [str(shard) for shard in self.slots.shards if not self.shards.leaders.of(shard)[0]]
         reason = f"no leader was elected in time for shard {', '.join(leaderless)}"
         reason = reason if leaderless else "the shards' leaders did not agree in time"
         not_done = Error(f"CLUSTERDOWN {reason}; the command was not executed".encode())
         self.requests.fail(session, UNKNOWN_OUTCOME if verdict is Verdict.UNKNOWN else not_done)
+
+    def _renew(self, session: Session) -> None:
+        """Repeats a transaction that was below a shard's floor: at once if this node has a newer version by now."""
+        errand = session.request.take_back()
+        again: Callable[[], None] = partial(self._start_again, session)
+        if errand is not None:
+            again = partial(self._repeat_operation, session, errand.again)
+        if session.request.authority < self.authority.valid:
+            again()
+        else:
+            self.retry_later(session, again)
 
     def _send_on(self, session: Session, results: Mapping[int, bytes]) -> None:
         """Some keys are in another shard, and nothing was done."""

@@ -87,6 +87,8 @@ class ClientRequest(Request):
         self.session: Session | None = None
         """None once the session is closed, so that no reference cycle keeps it."""
         self.state = State.IDLE
+        self.authority = 0
+        """Its commands were last checked under this version (`txn.authority`)."""
         self.shard = 0
         self.leader = self.term = 0
         """The leadership that has the present attempt."""
@@ -98,6 +100,8 @@ class ClientRequest(Request):
         self.then: Callable[[], None] | None = None
         """Takes the result in place of the client: that of a blocking command, or of the EXEC of a queued block."""
         self.errand: Errand | None = None
+        self.origin: tuple[Route, list[bytes]] | None = None
+        """A request that consists of operations works for this command."""
         self.result_ts = 0
         """The request's WATCH commands ran at this timestamp. It is 0 if that is not known, and then EXEC fails."""
         self.redirections = 0
@@ -131,6 +135,14 @@ class ClientRequest(Request):
             event = next(name for name, each in TRANSITIONS.items() if each is row)
             raise Fatal(f"the request of client {self.id} cannot {event} while it is {self.state.name}")
         self.state, self.batch = state, None
+
+    def admit(self, authority: int) -> None:
+        """Notes the version under which the node checks its commands."""
+        self.authority = authority
+
+    def work_for(self, route: Route, argv: list[bytes]) -> None:
+        """Notes the command that has begun the request, for a later check of its rights."""
+        self.origin = route, argv
 
     def begin(self) -> None:
         """Gives it the next number, under which no attempt has been made."""

@@ -3,6 +3,7 @@
 * After a start, that is nearly every command: a password may have been set while the node was down. Exempt is what
   shows no data and helps to find out why there is no leader.
 * A command that changes a user or a shared parameter is always held, so a node without a quorum refuses it unchanged.
+* A node that is behind the authority floor holds the same commands as after a start, until it has that version.
 """
 
 from makoredis.base.config import SECRET_PARAMETERS
@@ -29,11 +30,13 @@ _WITH_PASSWORD = ("CONFIG|", "CLIENT|KILL", "ACL|", "LATENCY|", "SLOWLOG|", "SHU
 """Prefixes of the commands on the node itself. The last known password is enough for them."""
 _TUNED = frozenset((b"request-timeout-ms", b"loglevel"))
 """A client on this machine may set these without a password, and stop the node."""
-_CHANGES_USERS = ("ACL|SETUSER", "ACL|DELUSER", "ACL|LOAD")
+_CHANGES = ("ACL|SETUSER", "ACL|DELUSER", "ACL|LOAD", "MAKO|STANDBY", "CLIENT|PAUSE", "CLIENT|UNPAUSE")
+_KILLS = ("SCRIPT|KILL", "FUNCTION|KILL")
+"""A node learns nothing while a script runs, so these commands cannot wait for that."""
 
 
 class _Held(Job):
-    """A command, and the number of the request to the leader that it waits for."""
+    """A command, and the number of the request to the leader that it waits for; 0 if it waits for the floor."""
 
     def __init__(self, route: Route, argv: list[bytes], number: int) -> None:
         self.route = route
@@ -49,6 +52,7 @@ class Admission:
         self._clients = clients
         self._acl = acl
         self._settings = settings
+        self.authority = node.shards.authority
         self.is_confirmed = not node.is_replicated
         """Whether the users here are as of this process's start or later."""
         acl.early_logins = None if self.is_confirmed else {}
@@ -57,7 +61,8 @@ class Admission:
 
     def holds(self, session: Session, route: Route, argv: list[bytes]) -> bool:
         """Whether a command has to wait."""
-        if not self.is_confirmed and not session.is_internal and not self._is_exempt(session, route, argv):
+        is_outdated = not self.is_confirmed or (self.authority.is_behind() and route.name not in _KILLS)
+        if is_outdated and not session.is_internal and not self._is_exempt(session, route, argv):
             return True
         if route.is_data or not self._node.is_replicated or self._cleared.get(session.id) is argv:
             return False
@@ -67,7 +72,7 @@ class Admission:
     def _is_change(self, route: Route, argv: list[bytes]) -> bool:
         if route.name == "CONFIG|SET":
             return bool(self._settings.local.parameters(name.decode("latin-1") for name in argv[2::2]))
-        return route.name in _CHANGES_USERS or route.name == "MAKO|STANDBY"
+        return route.name in _CHANGES
 
     def _is_exempt(self, session: Session, route: Route, argv: list[bytes]) -> bool:
         if route.name in ("AUTH", "HELLO"):
@@ -108,10 +113,11 @@ class Admission:
         """Keeps a command, and with it all of the session's that follow."""
         self._clients.waits.enter(session, Wait.SETTINGS)
         session.connection.backlog.appendleft(argv)
-        session.wait.set_job(_Held(route, argv, self._settings.ask()))
+        awaits_floor = self.is_confirmed and self.authority.is_behind()
+        session.wait.set_job(_Held(route, argv, 0 if awaits_floor else self._settings.ask()))
 
     def tick(self) -> None:
-        """Resumes the sessions that the leader has answered."""
+        """Resumes the sessions that the leader has answered, or whose node has caught up."""
         answered = self._settings.answered
         if answered and not self.is_confirmed:
             self.is_confirmed = True
@@ -120,7 +126,10 @@ class Admission:
             held = session.wait.job
             if not isinstance(held, _Held):
                 continue
-            if held.number <= answered:
+            if not held.number:
+                if not self.authority.is_behind() or not self.holds(session, held.route, held.argv):
+                    self._clients.release(session)
+            elif held.number <= answered:
                 self._cleared[session.id] = held.argv
                 self._clients.release(session)
             elif not self.is_confirmed and not self.holds(session, held.route, held.argv):

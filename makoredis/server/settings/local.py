@@ -25,6 +25,7 @@ from makoredis.server.settings.model import (
     CREATED,
     DEFAULT_USER,
     ENCODING_LIMITS,
+    PAUSE,
     REQUIREPASS,
     SHARED_PARAMETERS,
     SHOWS_CLUSTER,
@@ -187,7 +188,7 @@ class LocalSettings:
             if key.startswith(USER) and key != DEFAULT_USER:
                 self._acl.put_user(key.removeprefix(USER), None)
         mark, self._in_force = self.standby_mark(), entries
-        if self._config.adopt(parameters) or self.standby_mark() != mark:
+        if self._config.adopt(parameters) or self.standby_mark() != mark or self.pause() != before.get(PAUSE):
             self._on_change()
 
     def _delete_replaced_users(self, settings: Settings) -> None:
@@ -201,6 +202,9 @@ class LocalSettings:
 
     def standby_mark(self) -> bytes:
         return b"".join(self._in_force.get(STANDBY) or ())
+
+    def pause(self) -> Value:
+        return self._in_force.get(PAUSE)
 
     def takeovers(self) -> bytes:
         """Returns the encoded records of `state.takeovers`; empty if there are none."""
@@ -268,7 +272,7 @@ class LocalSettings:
 
     def for_backup(self) -> Entries:
         """The cluster's entries. `requirepass` is in them only as the default user's hash."""
-        return {key: value for key, value in self._in_force.items() if key not in (REQUIREPASS, STANDBY)}
+        return {key: value for key, value in self._in_force.items() if key not in (REQUIREPASS, STANDBY, PAUSE)}
 
     # -- the file
 

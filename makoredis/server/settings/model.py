@@ -26,6 +26,8 @@ USER = b"user "
 """Begins a user's key. A parameter's key is its name."""
 DEFAULT_USER = USER + DEFAULT
 REQUIREPASS = b"requirepass"
+PAUSE = b"pause"
+"""Its value is `Pause.shared_value`. From feature level 10 on."""
 CREATED = b"created "
 """With a user's key behind it, this key of `Settings.saved` identifies the edit that created the user (docs/adr/0211).
 All releases pass such a key on unchanged, so it needs no feature level."""
@@ -93,6 +95,11 @@ class Settings(Wire):
 
 decode_settings: Callable[[bytes], Settings] = wire_decoder(Settings)
 decode_edits: Callable[[bytes], list[Edit]] = wire_decoder(list[Edit])
+
+
+def decides_rights(key: bytes) -> bool:
+    """Returns whether an entry decides what clients may do. A parameter that only tunes the cluster does not."""
+    return key == REQUIREPASS or key.decode("latin-1") not in SHARED_PARAMETERS
 
 
 def digest(value: Value) -> bytes:

@@ -1,78 +1,156 @@
-"""Brings the metadata group's state to all nodes: definitions (functions, indexes) and settings (docs/adr/0069).
+"""Brings the metadata group's state to this node, and holds the reply to a change until the leaders enforce it.
 
-Each node uses its own copy, so a change is answered when every connected node has confirmed it. The leader sends each
-peer what its log does not give it: the settings to all, and the definitions to a witness or a node that is no member.
-Either is sent whole.
+That state is the definitions (functions, indexes) and the settings. A node takes both from its own replica. The leader
+sends the settings to all peers, and the definitions to a witness or a node that is no member. A node that is behind the
+authority floor fetches both from any peer. Either is sent whole (docs/adr/0278).
 """
 
 from collections.abc import Callable
+from dataclasses import dataclass
 
-from makoredis.base.ids import NodeId
+from makoredis.base.ids import NodeId, ShardId
+from makoredis.base.levels import AUTHORITY
 from makoredis.base.record import wire_encode
+from makoredis.cluster.directory.shard_set import METADATA
 from makoredis.cluster.net.feed_messages import Definitions
-from makoredis.cluster.net.messages import AwaitMetadata, HasMetadata, SettingsNews
+from makoredis.cluster.net.messages import FetchMetadata, HasMetadata, SettingsNews
 from makoredis.cluster.node import Node
+from makoredis.server.config.config import Config
+from makoredis.server.settings.floors import Floors
+from makoredis.server.settings.level9 import Confirmations
 from makoredis.server.settings.local import LocalSettings
 from makoredis.server.turn.agenda import SETTINGS, Agenda
+from resp.replies import Error
 
-PATIENCE_SECONDS = 1.0
-"""How long another node is waited for. After that it is not waited for again until it has responded."""
-WAIT_SECONDS_MAX = 5.0
-"""How long a reply waits for this node's own replica."""
-_NOTHING = HasMetadata(0, 0)
+NOT_ENFORCED = Error(
+    b"UNKNOWN the change is committed, but some shard may not enforce it yet, because its leader did not answer in "
+    b"time; see `makoctl status`"
+)
 
 
-def _covers(has: HasMetadata, wanted: AwaitMetadata) -> bool:
-    return has.ts >= wanted.ts and has.version >= wanted.version
+@dataclass(slots=True)
+class _Change:
+    """A committed change whose reply waits."""
+
+    ts: int
+    """This is its authority version. For settings it is 0 until this node has a version that includes them."""
+    settings_version: int
+    needs_all: bool
+    """Whether it also waits for a group whose leader is silent."""
+    has_floor: bool
+    """Whether it was made at a feature level with floors."""
+    deadline: float
+    then: Callable[[Error | None], None]
 
 
 class Propagation:
-    """Holds replies until all nodes have a change, and sends the leader's copies."""
+    """Keeps this node's authority version, and answers its clients' changes."""
 
-    def __init__(self, node: Node, agenda: Agenda, local: LocalSettings) -> None:
+    def __init__(
+        self, node: Node, config: Config, agenda: Agenda, local: LocalSettings, adopt_logged: Callable[[], int | None]
+    ) -> None:
+        """
+        Args:
+            adopt_logged: puts the settings of this node's replica into force. It returns their version, or None if
+                the replica cannot be relied on.
+        """
         self._agenda = agenda
         self._node = node
+        self._config = config
         self._local = local
-        self.waiting: list[tuple[AwaitMetadata, float, Callable[[], None]]] = []
-        """The change, the deadline in monotonic seconds, and what follows."""
-        self._wanted = AwaitMetadata(0, 0)
-        self._confirmed: dict[NodeId, HasMetadata] = {}
-        self._awaited_since: dict[NodeId, float] = {}
-        """The nodes that owe a response."""
-        self._requests: dict[NodeId, AwaitMetadata] = {}
-        """The nodes that wait for this one."""
+        self._adopt_logged = adopt_logged
+        self._authority = node.shards.authority
+        self.floors = Floors(node)
+        self.level9 = Confirmations(node)
+        self.waiting: list[_Change] = []
+        self._ts = self._settings_version = 0
+        """This node has the metadata group's state as of this timestamp, at which the settings had this version."""
+        self._copy = (0, 0)
+        """The same two numbers of the last `Definitions`. They count once those settings have arrived."""
         self._copied: dict[NodeId, int] = {}
-        """At the leader: the timestamp of the definitions that each peer was sent."""
+        """The timestamp of the definitions that each peer was sent."""
+        self._sent_settings: dict[NodeId, int] = {}
+        """The version of the settings that each peer has fetched."""
+        self._fetched_floor = 0
 
     # -- the client's node
 
-    def wait(self, then: Callable[[], None], *, ts: int = 0, version: int = 0) -> None:
-        """Calls `then` at the end of a turn, once all nodes have the definitions of `ts` and settings of `version`."""
-        self.waiting.append((AwaitMetadata(ts, version), self._node.now() + WAIT_SECONDS_MAX, then))
+    def wait(
+        self, then: Callable[[Error | None], None], *, ts: int = 0, version: int = 0, needs_all: bool = True
+    ) -> None:
+        """Calls `then` once this node has the definitions of `ts` or the settings of `version`, and all leaders
+        enforce them. After the request timeout, `then` gets an error.
+
+        Args:
+            needs_all: False for a change that decides no client's rights. It waits only for leaders that answer.
+        """
+        node = self._node
+        has_floor = node.is_replicated and node.levels.active >= AUTHORITY
+        deadline = node.now() + self._config.request_timeout_seconds
+        self.waiting.append(_Change(ts, version, needs_all, has_floor, deadline, then))
         self._agenda.announce(SETTINGS)
-        if version > self._wanted.version:
-            self.send_settings()  # a peer may not reach the leader
-        self._wanted = AwaitMetadata(max(self._wanted.ts, ts), max(self._wanted.version, version))
-        for peer in self._peers():
-            self._request(peer)
+        if not has_floor:
+            if version:
+                self.send_settings()  # a peer may not reach the leader
+            self.level9.demand(ts, version)
+        elif ts:
+            self.floors.demand(ts)
+
+    def _is_enforced(self, change: _Change) -> bool:
+        if not change.has_floor:
+            is_here = self._node.definitions_ts() >= change.ts
+            return is_here and self.level9.is_everywhere(change.ts, change.settings_version)
+        if self._ts < change.ts or self._settings_version < change.settings_version:
+            return False
+        if not change.ts:
+            change.ts = self._ts
+            self.floors.demand(change.ts)
+        lacking, leaders = self.floors.lacking(change.ts), self._node.shards.leaders
+        return not any(change.needs_all or leaders.answers(ShardId(group)) for group in lacking)
+
+    def _answer(self) -> None:
+        now = self._node.now()
+        waiting, self.waiting = self.waiting, []
+        for change in waiting:
+            if self._is_enforced(change):
+                change.then(None)
+            elif now >= change.deadline:
+                change.then(NOT_ENFORCED if change.needs_all else None)
+            else:
+                self.waiting.append(change)
+
+    # -- this node's version
+
+    def _learn(self) -> None:
+        """Advances the version as far as this node's replica, or a copy, goes."""
+        node = self._node
+        own_ts = node.shards.definitions.ts
+        if own_ts > self._ts and (version := self._adopt_logged()) is not None:
+            self._ts, self._settings_version = own_ts, version
+        if self._copy[0] > self._ts and self._local.committed.version >= self._copy[1]:
+            self._ts, self._settings_version = self._copy
+        if node.levels.active >= AUTHORITY:
+            self._authority.learn(self._ts)
+
+    def _fetch(self, peers: list[NodeId]) -> None:
+        for peer in peers:
+            self._node.outbox.send(peer, FetchMetadata(self._ts, self._local.committed.version))
+
+    def _catch_up(self) -> None:
+        """Asks the metadata leader for a floor's version. That leader lacks it only if a recovery has lost entries."""
+        node, floor = self._node, self._authority.floor
+        participant = node.metadata.participant
+        if participant is not None:
+            participant.want(floor)
+            node.metadata.announce()
+        elif floor > self._fetched_floor:
+            self._fetched_floor = floor
+            self._fetch([NodeId(node.shards.leaders.of(METADATA)[0])])
+
+    # -- copies for peers
 
     def _peers(self) -> list[NodeId]:
         return [peer for peer in self._node.shards.peers() if self._node.is_connected(peer)]
-
-    def _request(self, peer: NodeId) -> None:
-        self._awaited_since.setdefault(peer, self._node.now())
-        self._node.outbox.send(peer, self._wanted)
-
-    def _here(self) -> HasMetadata:
-        return HasMetadata(self._node.definitions_ts(), self._local.committed.version)
-
-    def _is_everywhere(self, change: AwaitMetadata, now: float) -> bool:
-        return _covers(self._here(), change) and all(
-            _covers(self._confirmed.get(peer, _NOTHING), change) or now - since >= PATIENCE_SECONDS
-            for peer, since in self._awaited_since.items()
-        )
-
-    # -- the leader
 
     def send_settings(self) -> None:
         """Sends all peers the committed version."""
@@ -80,49 +158,60 @@ class Propagation:
         for peer in self._peers():
             self._node.outbox.send(peer, news)
 
-    def _send_definitions(self) -> None:
-        node, ts = self._node, self._node.shards.definitions.ts
-        configuration = node.metadata.core.state.configuration
+    def _send_to_nodes_without_log(self) -> None:
+        configuration = self._node.metadata.core.state.configuration
         have_log = configuration.members() - set(configuration.witnesses)
         for peer in self._peers():
-            if peer not in have_log and self._copied.get(peer, 0) < ts:
-                self._copied[peer], space = ts, node.definitions()
-                node.outbox.send(peer, Definitions(ts, space.libraries, space.catalog))
+            if peer not in have_log:
+                self._send_definitions(peer)
+
+    def _send_definitions(self, peer: NodeId) -> None:
+        """Sends a peer each version at most once on a connection."""
+        if self._copied.get(peer, 0) < self._ts == self._node.definitions_ts():
+            self._copied[peer], space = self._ts, self._node.definitions()
+            self._node.outbox.send(peer, Definitions(self._ts, space.libraries, space.catalog, self._settings_version))
 
     # -- the turn
 
     def is_waiting(self) -> bool:
-        return bool(self._requests or self.waiting)
+        is_following = self._authority.is_behind() or self.floors.is_raising()
+        return is_following or bool(self.waiting or self.level9.requests)
 
-    def end_turn(self) -> None:
-        """Sends copies, responds to other nodes, and releases replies."""
+    def tick(self) -> None:
+        """Repeats the requests that may have been lost, or have gone to a node that could not answer them."""
+        changes = [change for change in self.waiting if change.has_floor]
+        if self._authority.is_behind() or any(not change.ts for change in changes):
+            self._fetch(self._peers())
+        if floor := max((change.ts for change in changes), default=0):
+            self.floors.demand(floor)
+
+    def end_turn(self) -> bool:
+        """Follows the metadata group, and releases replies. Returns whether a leader here has something to propose."""
+        self._learn()
+        if self._authority.is_behind():
+            self._catch_up()
         if self._node.metadata.is_settled():
-            self._send_definitions()
-        here = self._here()
-        for peer in [peer for peer, wanted in self._requests.items() if _covers(here, wanted)]:
-            del self._requests[peer]
-            self._node.outbox.send(peer, here)
-        now = self._node.now()
-        waiting, self.waiting = self.waiting, []
-        for change, deadline, then in waiting:
-            if now >= deadline or self._is_everywhere(change, now):
-                then()
-            else:
-                self.waiting.append((change, deadline, then))
+            self._send_to_nodes_without_log()
+        if self.level9.requests:
+            self.level9.respond(HasMetadata(self._node.definitions_ts(), self._local.committed.version))
+        has_entry = self.floors.end_turn()
+        self._answer()
+        return has_entry
 
-    def peer_message(self, peer: NodeId, message: AwaitMetadata | HasMetadata | Definitions) -> None:
+    def peer_message(self, peer: NodeId, message: FetchMetadata | Definitions) -> None:
         if isinstance(message, Definitions):
+            self._copy = max(self._copy, (message.ts, message.settings_version))
             if message.ts > self._node.definitions_ts():
                 self._node.adopt_definitions(message)
-        elif isinstance(message, AwaitMetadata):
-            self._requests.setdefault(peer, message)  # the sender asks again for more
-        elif self._awaited_since.pop(peer, None) is not None:
-            self._confirmed[peer] = message
-            if not _covers(message, self._wanted):
-                self._request(peer)
+        elif message.ts < self._ts:
+            if max(message.settings_version, self._sent_settings.get(peer, 0)) < self._settings_version:
+                self._sent_settings[peer] = self._settings_version
+                self._node.outbox.send(peer, SettingsNews(wire_encode(self._local.committed)))
+            self._send_definitions(peer)
 
     def peer_connected(self, peer: NodeId) -> None:
         """Messages to or from a node may have been lost, and it may have restarted."""
         self._copied.pop(peer, None)
-        if peer in self._awaited_since:
-            self._request(peer)
+        self._sent_settings.pop(peer, None)
+        self.floors.peer_connected(peer)
+        self.level9.peer_connected(peer)

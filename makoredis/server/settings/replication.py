@@ -4,7 +4,7 @@ A node sends its edits to that group's leader, until the committed settings show
 version to all its peers, so a witness and a node that is no member get it too. A node also asks after its start, an
 election and a reconnection, because it may have missed a version.
 
-A client's reply waits until its edit is committed, and then for `propagation`.
+A client's reply waits until its edit is committed, and then until the leaders enforce it (`propagation`).
 """
 
 from collections.abc import Callable
@@ -32,6 +32,7 @@ from makoredis.server.settings.model import (
     Entries,
     Settings,
     Source,
+    decides_rights,
     decode_edits,
     decode_settings,
     digest,
@@ -44,7 +45,7 @@ from makoredis.server.state.outage import UNKNOWN_OUTCOME
 from makoredis.server.turn.agenda import SETTINGS, Agenda
 from makoredis.txn.shard.participant import Participant
 from resp.encode import encode
-from resp.replies import Reply
+from resp.replies import Error, Reply
 
 KEY = b"settings"
 """In database 0 of the metadata group."""
@@ -60,6 +61,8 @@ class _Held:
     number: int
     """Of its last edit."""
     deadline: float
+    needs_all: bool
+    """See `Propagation.wait`."""
 
 
 class SharedSettings:
@@ -79,7 +82,7 @@ class SharedSettings:
         self._agenda = agenda
         self._clients = clients
         self.local = local
-        self.propagation = Propagation(node, agenda, self.local)
+        self.propagation = Propagation(node, config, agenda, local, self._adopt_logged)
         self.on_answer = on_answer
         self.asked = 0
         self.answered = 0
@@ -118,7 +121,7 @@ class SharedSettings:
         return self.asked
 
     def is_waiting(self) -> bool:
-        return self.answered < self.asked or bool(self._held or self._inbox or self.propagation.waiting)
+        return self.answered < self.asked or bool(self._held or self._inbox) or self.propagation.is_waiting()
 
     # -- commands
 
@@ -161,7 +164,9 @@ class SharedSettings:
     def _hold(self, session: Session, data: bytes, number: int) -> None:
         self._agenda.announce(SETTINGS)
         deadline = self._node.now() + self._config.request_timeout_seconds
-        self._held.append(_Held(session, data, number, deadline))
+        pending = self.local.pending
+        needs_all = not pending or any(edit.key and decides_rights(edit.key) for edit in pending)
+        self._held.append(_Held(session, data, number, deadline, needs_all))
         self._clients.waits.hold(session)
 
     # -- the turn
@@ -171,6 +176,7 @@ class SharedSettings:
         if self.local.failure:
             self.local.save()
         self._has_two_versions()
+        self.propagation.tick()
         is_answered = self._node.is_replicated and self.answered == self.asked
         if self.answered == self.asked and not self._is_starting and not self.local.pending:
             self.local.share_cold_values()
@@ -186,7 +192,11 @@ class SharedSettings:
             self._lead()
         if self._held:
             self._held = [held for held in self._held if not self._release(held)]
-        self.propagation.end_turn()
+        valid = self._node.shards.authority.valid
+        if self.propagation.end_turn():
+            self._clients.defer(nothing)  # the next turn proposes a floor
+        if self._node.shards.authority.valid > valid:
+            self.on_answer()
 
     def _send_request(self) -> None:
         node, local = self._node, self.local
@@ -203,15 +213,15 @@ class SharedSettings:
         """Passes a reply on if its edit is committed or overdue. Returns whether it has."""
         committed = self.local.committed
         if committed.applied.get(self._node.settings.id, 0) >= held.number:
-            self.propagation.wait(partial(self._reply, held, held.data), version=committed.version)
+            self.propagation.wait(partial(self._reply, held), version=committed.version, needs_all=held.needs_all)
         elif self._node.now() >= held.deadline:
-            self._reply(held, encode(UNKNOWN_OUTCOME, held.session.protocol))
+            self._reply(held, UNKNOWN_OUTCOME)
         else:
             return False
         return True
 
-    def _reply(self, held: _Held, data: bytes) -> None:
-        self._clients.reply(held.session, data)
+    def _reply(self, held: _Held, error: Error | None) -> None:
+        self._clients.reply(held.session, held.data if error is None else encode(error, held.session.protocol))
 
     # -- messages
 
@@ -256,6 +266,24 @@ class SharedSettings:
             value = self._node.shards.definitions.local[METADATA].space.by_id[0].get(KEY)
             return self._decoded(value) if isinstance(value, bytes) else Settings()
         return Settings()
+
+    def _adopt_logged(self) -> int | None:
+        """Puts the committed settings of this node's replica into force. Returns their version; None if unknown."""
+        node, group = self._node, self._node.metadata
+        participant = group.participant
+        if group.is_witness() or (participant is not None and not participant.is_serving):
+            return None
+        is_sound = METADATA not in group.snapshot.outvoted
+        if participant is not None:  # while its own edit is pending, it has adopted the version before that
+            if is_sound and not participant.in_place.gate_of([(0, KEY)]) and self.local.adopt(self._logged()):
+                self.propagation.send_settings()
+            return self.local.committed.version
+        logged = self._logged()
+        is_stored = node.shards.definitions.local[METADATA].space.by_id[0].stored(KEY) is not None
+        if not is_sound or (is_stored and not logged.version):
+            return None
+        self.local.adopt(logged)
+        return logged.version
 
     def _has_two_versions(self) -> bool:
         """Returns whether this node's file and its replica differ in the same version of the settings.

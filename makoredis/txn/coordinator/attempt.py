@@ -32,6 +32,8 @@ class Verdict(IntEnum):
     """Nothing was done, because some keys are in other shards than was thought; the results say in which."""
     DECLINED = 5
     """Nothing was done: whoever combines the results has seen that nothing may be, or it was a tentative one."""
+    OUTDATED = 6
+    """Nothing was done, because a shard's authority floor is above the version of its requests."""
 
 
 class Finished:
@@ -89,6 +91,7 @@ class Plan:
         self.avoids_exposed = False
         self.author = 0
         self.set_version = 0
+        self.authority: int | None = None
         self.session = 0
         """See `Prepare`."""
         self.give_up_us = 0

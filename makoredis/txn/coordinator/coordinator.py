@@ -134,6 +134,7 @@ class Coordinator:
         wants_exposed: bool = False,
         avoids_exposed: bool = False,
         set_version: int | None = None,
+        authority: int | None = None,
     ) -> None:
         """Starts a transaction. `Finished` with this ticket follows, in bounded time.
 
@@ -152,10 +153,11 @@ class Coordinator:
             wants_exposed: see `Prepare`.
             avoids_exposed: whether it is declined if it has such keys: only some of its clients use them.
             set_version: that of the shard set from which the parts were chosen, if it may be outdated by now.
+            authority: see `Prepare`. None for the node's own work, whose attempts have the node's present version.
         """
         plan = Plan(ticket, parts, is_read_only, combine)
         plan.is_independent, plan.is_tentative, plan.is_mixed = is_independent, is_tentative, is_mixed
-        plan.uses_time, plan.author = uses_time, author
+        plan.uses_time, plan.author, plan.authority = uses_time, author, authority
         plan.set_version = self.knowledge.set_version if set_version is None else set_version
         plan.wants_exposed, plan.avoids_exposed = wants_exposed, avoids_exposed
         self.timeouts.set_limits(plan, since_us or self.now_us, result_bytes, combine_us)
@@ -392,6 +394,7 @@ class Coordinator:
             plan.session,
             True,
             plan.wants_exposed,
+            self.knowledge.authority.known if plan.authority is None else plan.authority,
         )
 
     def _send_locks(self, attempt: Attempt) -> None:
@@ -458,6 +461,8 @@ class Coordinator:
         elif refusal.reason == Refusal.MOVED:
             attempt.results = {refusal.shard: refusal.moved}
             self._finish(attempt, Verdict.MOVED)
+        elif refusal.reason == Refusal.OUTDATED and attempt.plan.authority is not None:
+            self._finish(attempt, Verdict.OUTDATED)
         elif refusal.reason == Refusal.CONFLICT:
             self._on_conflict(attempt, refusal.shard)
         else:

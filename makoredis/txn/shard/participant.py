@@ -254,6 +254,11 @@ class Participant(ShardState):
         owners = self.locks.waiting() + [place.owner for place in self.order.places]
         return [owner for owner in owners if isinstance(owner, Submission)]
 
+    def unfinished(self) -> set[Hashable]:
+        """Returns the transactions that were admitted here, and wait for locks, a place or a decision."""
+        owners: set[Hashable] = {place.owner for place in self.order.places if place.owner is not None}
+        return owners.union(self.locks.waiting(), self.prepared.values())
+
     def owes_answers(self) -> bool:
         """Whether somebody waits here, for locks or for what is not final."""
         return bool(self.held.waiting) or len(self.locks) > 0 or len(self.order.places) > 0

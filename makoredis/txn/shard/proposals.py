@@ -27,7 +27,9 @@ class Proposed:
 class Proposals:
     """What one leadership has to say in its log."""
 
-    __slots__ = ("_entries", "_logged", "_taken", "closed_sessions", "epoch", "facts", "request_count", "turn", "votes")
+    __slots__ = (
+        "_entries", "_floor", "_logged", "_taken", "closed_sessions", "epoch", "facts", "request_count", "turn", "votes"
+    )  # fmt: skip
 
     def __init__(self, epoch: int) -> None:
         self.epoch = epoch
@@ -41,6 +43,8 @@ class Proposals:
         """Clients that are gone, for the next entry."""
         self.votes: list[TransactionId] = []
         """Synchronous execution: those that the next entry makes durable."""
+        self._floor = 0
+        """The next entry has this authority floor; 0: none."""
         self._logged: set[tuple[int, int]] = set()
         """Shard and first epoch of the facts that are in the log or in `facts`."""
         self._entries: deque[Proposed] = deque()
@@ -65,6 +69,10 @@ class Proposals:
         self.turn.append(item)
         self.request_count += item.request_count
 
+    def log_floor(self, version: int) -> None:
+        """Has an authority floor logged behind all that was executed so far."""
+        self._floor = version
+
     def drop_void(self) -> None:
         """Void transactions are not logged."""
         self.turn = [item for item in self.turn if not item.is_void]
@@ -72,7 +80,7 @@ class Proposals:
 
     def has_content(self) -> bool:
         """Whether the next entry has anything to say but its closed timestamp."""
-        return bool(self.turn or self.facts or self.closed_sessions or self.votes)
+        return bool(self.turn or self.facts or self.closed_sessions or self.votes) or self._floor > 0
 
     def has_entries(self) -> bool:
         """Whether an entry is still to be chosen."""
@@ -95,10 +103,12 @@ class Proposals:
     def take(self, closed_ts: int) -> EntryPayload:
         """The payload of the next entry; `proposed` has to follow."""
         records = [item.record for item in self.turn]
-        payload = EntryPayload(self.epoch, closed_ts, records, [], self.facts, self.votes, [], self.closed_sessions)
+        payload = EntryPayload(
+            self.epoch, closed_ts, records, [], self.facts, self.votes, [], self.closed_sessions, self._floor
+        )
         self._taken = Proposed(payload, self.turn)
         self.turn, self.facts, self.closed_sessions, self.votes = [], [], [], []
-        self.request_count = 0
+        self.request_count = self._floor = 0
         return payload
 
     def take_first(self, closed_ts: int) -> EntryPayload:

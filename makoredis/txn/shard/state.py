@@ -29,6 +29,7 @@ from makoredis.txn.messages import (
 )
 from makoredis.txn.shard.awaited import AwaitedKeys
 from makoredis.txn.shard.commit.undecided import Refusals, Results, Undecided
+from makoredis.txn.shard.floor import Floor
 from makoredis.txn.shard.held import Held
 from makoredis.txn.shard.history import History
 from makoredis.txn.shard.locks import LockTable, Name, elsewhere
@@ -121,6 +122,7 @@ class ShardState:
         self.history = History()
         self.awaited = AwaitedKeys()
         self.proposals = Proposals(epoch)
+        self.floor = Floor(knowledge.authority, self.proposals, replica.authority_floor)
         self.held = Held()
         self._wanted_ts = 0
         """Somebody waits for the watermark to get here."""

@@ -65,6 +65,8 @@ class ShardCheckpoint(Wire):
     """Then these and `known` decide all that the rows show."""
     stored_ids: dict[int, int] = field(default_factory=dict)
     """By database as of `ts`, the id in its rows, where that is another one. Empty below feature level 6."""
+    authority_floor: int = 0
+    """The last one in the log up to `index`; from feature level 10 on."""
 
 
 decode_checkpoint: Callable[[bytes], ShardCheckpoint] = wire_decoder(ShardCheckpoint)
@@ -104,6 +106,7 @@ def finish(saved: ShardCheckpoint, rows_ts: int, knowledge: Knowledge) -> ShardC
 def tell_known(saved: ShardCheckpoint, knowledge: Knowledge) -> None:
     """What a checkpoint proves about all shards: for the node that has loaded it."""
     knowledge.learn(saved.known)
+    knowledge.authority.raise_floor(saved.authority_floor)
     knowledge.prove(from_wire(saved.satisfied))
     knowledge.raise_global(saved.rows_ts if saved.global_ts is None else saved.global_ts)
 

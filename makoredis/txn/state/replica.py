@@ -59,6 +59,8 @@ class Replica:
         self.has_stragglers = False
         """Whether any of them is at or below `ts`."""
         self.facts: list[ClosedEpochs] = []
+        self.authority_floor = 0
+        """This is the last one that is committed in the log."""
         self.committed: OrderedDict[tuple[int, int], int] = OrderedDict()
         """Timestamps of what was committed over several shards, visible here and later than `committed_floor`. Not a
         plain dict: to find the first of one, Python goes over all that were removed before it."""
@@ -102,6 +104,9 @@ class Replica:
         self.clock_ts = max(self.clock_ts, self.closed_ts)
         for sessions in entry.closed_ranges:
             self.requests.close_range(*sessions)
+        if entry.authority_floor > self.authority_floor:
+            self.authority_floor = entry.authority_floor
+            knowledge.authority.note_logged(entry.authority_floor)
         if not entry.facts:
             return
         knowledge.learn(entry.facts)
@@ -279,6 +284,7 @@ class Replica:
             dict(self.space.catalog),
             len(self.space.by_id),
             stored_ids=dict(self.space.stored_ids.by_db),
+            authority_floor=self.authority_floor,
         )
 
     @classmethod
@@ -299,7 +305,7 @@ class Replica:
         space.catalog.update(saved.catalog)
         for index, record_ in saved.undecided:
             replica.defer(LoggedTransaction(index, record_))
-        replica.facts = list(saved.facts)
+        replica.facts, replica.authority_floor = list(saved.facts), saved.authority_floor
         replica.requests.load(saved.requests, saved.gone)
         replica.committed = OrderedDict([((incarnation, number), ts) for incarnation, number, ts in saved.committed])
         replica.committed_floor = saved.committed_floor

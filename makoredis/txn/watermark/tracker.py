@@ -14,6 +14,7 @@ from collections.abc import Iterable, Sequence
 from typing import Final
 
 from makoredis.base.errors import Fatal
+from makoredis.txn.authority import Authority
 from makoredis.txn.entries import ClosedEpochs
 from makoredis.txn.messages import Watermark
 from makoredis.txn.watermark.vectors import Vector, WireVector, join_into
@@ -28,8 +29,10 @@ _NO_FACTS: Final[list[ClosedEpochs]] = []
 class Knowledge:
     """The vector watermark and the closed epochs that a node has heard of."""
 
-    def __init__(self, shards: Sequence[int]) -> None:
+    def __init__(self, shards: Sequence[int], authority: Authority | None = None) -> None:
         self.shards = tuple(shards)
+        self.authority = Authority() if authority is None else authority
+        """It gets the floors of the logs. A node has one for all its groups."""
         self.watermarks: dict[int, tuple[int, int]] = {}
         """Shard → (epoch, ts)."""
         self.closed: dict[int, list[ClosedEpochs]] = {}

@@ -7,6 +7,7 @@ later epoch is dropped.
 from collections.abc import Callable
 from typing import Any, Final
 
+from makoredis.base.marks import rare_branch
 from makoredis.txn.messages import (
     Abort,
     Aborted,
@@ -104,6 +105,9 @@ class TwoPhaseCommit:
             state.refuse(message, Refusal.OVER)
         elif state.has_committed(id) or id in self.voting.long_reads:
             return  # a late copy: what is committed must not be prepared, and committed, once more
+        elif state.floor.refuses(message.authority):
+            rare_branch("authority: a prepare is outdated")
+            state.refuse(message, Refusal.OUTDATED)
         elif message.way != Way.READ or not self.voting.read(message):
             transaction = state.prepared[id] = Undecided(message, state.deadline_us(message))
             if message.way == Way.LEND:

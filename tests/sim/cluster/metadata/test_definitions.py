@@ -4,7 +4,6 @@ from typing import Any
 
 import pytest
 
-from makoredis.server.settings.propagation import PATIENCE_SECONDS
 from tests.sim.cluster.spread import SpreadWorld
 from tests.sim.cluster.world import Client, World, replies
 
@@ -50,12 +49,12 @@ def test_all_nodes_have_what_is_acknowledged(world: SpreadWorld, node: int) -> N
         assert before != defined(world, 1) == defined(world, 2) == defined(world, 3), requests
 
 
-def test_a_node_that_hangs_is_waited_for_once(world: SpreadWorld) -> None:
+def test_a_node_that_hangs_is_not_waited_for(world: SpreadWorld) -> None:
     leader = next(node for node in NODES if world.node(node).group(0).is_leader)
     other = leader % 3 + 1
     world.node(other).pause()
     waits = [milliseconds_for(world, leader, ["FUNCTION", "LOAD", "REPLACE", LIBRARY % each]) for each in range(2)]
-    assert 1000 * PATIENCE_SECONDS <= waits[0] < 1000 * PATIENCE_SECONDS + 200 and waits[1] < 200
+    assert waits[0] < 3000 and waits[1] < 200, "the first waits only for the election in that node's shard"
     world.node(other).resume()
     world.run(3000)
     milliseconds_for(world, leader, "FUNCTION FLUSH")
