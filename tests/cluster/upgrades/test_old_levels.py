@@ -8,11 +8,12 @@ import time
 import pytest
 
 from makoredis.admin.start.old_level import awaited_nodes
+from makoredis.base.config import PEER_PORT_OFFSET
 from makoredis.base.levels import LEVEL_MIN
 from makoredis.cluster.identity.driver import QUIET_SECONDS
 from makoredis.consensus.types import Configuration
 from makoredis.version import VERSION
-from tests.cluster.processes import ROOT, WAIT_SECONDS, Cluster, wait_for
+from tests.cluster.processes import ROOT, WAIT_SECONDS, Cluster, Commands, wait_for
 from tests.cluster.release import LAST_RELEASE, NINTH_RELEASE, UpgradableCluster, run_python
 from tests.cluster.upgrades.test_release import sources_of
 from tools.ports import free_ports
@@ -100,7 +101,11 @@ def test_new_nodes_leave_an_old_cluster_alone_until_all_are_new(old_cluster, tmp
 
 def test_a_node_that_has_missed_the_last_finalize_is_upgraded_without_a_stop(tmp_path, tmp_path_factory):
     old = sources_of(LAST_RELEASE, tmp_path_factory)
-    with UpgradableCluster(tmp_path, disk_ballast_bytes=0).use(old).start() as cluster:
+    with (
+        UpgradableCluster(tmp_path, disk_ballast_bytes=0, parameters={"masterauth": "secret"})
+        .use(old)
+        .start() as cluster
+    ):
         write(cluster[3], "before")
         cluster[3].kill()
         set_level(cluster[3], LEVEL_MIN - 1)
@@ -128,6 +133,26 @@ def test_a_witness_counts_and_an_empty_node_does_not(tmp_path):
         cluster[3].start()
         wait_for_line(cluster[3], f"feature level {LEVEL_MIN} is active")
         wait_for_line(cluster[1], "ready on")
+
+
+def test_nodes_without_a_file_meet_when_all_have_moved_and_a_survivor_needs_nobody(tmp_path):
+    with Commands(tmp_path) as commands:
+        (former, moved), first, second = free_ports(2), commands.new(), commands.new()
+        first.start("--peer-port", str(former)).ready()
+        second.start("--join", first.address)
+        wait_for(lambda: first.members() == [1, 2] and identity_of(second)["standing"] == 3, "both are members")
+        write(second, "key")
+        for node in commands.all:
+            node.kill()
+            set_level(node, LEVEL_MIN - 1)
+        first.start("--peer-port", str(first.port + PEER_PORT_OFFSET))
+        second.start("--peer-port", str(moved))
+        wait_for(lambda: second.client().get("key"), "they serve")
+
+        for node in commands.all:
+            node.kill()
+        set_level(first, LEVEL_MIN - 1)
+        assert first.start("--alone").ready().client().get("key") == b"key"
 
 
 @pytest.mark.parametrize(
