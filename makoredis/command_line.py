@@ -12,8 +12,8 @@ from pathlib import Path
 
 from makoredis.admin.damage import salvage
 from makoredis.admin.damage.self_repair import DAMAGE_VARIABLE, SelfRepair, restart
-from makoredis.admin.damage.waiting import Stopped
 from makoredis.admin.from_redis import follow, rdb_tool
+from makoredis.admin.peers.calls import Stopped
 from makoredis.admin.start import demo, examples, workers
 from makoredis.admin.start.check_config import describe
 from makoredis.admin.start.data_path import directory_in_use, expanded, own_directory, volume_or, within_redis_dir

@@ -26,7 +26,7 @@ OPENERS = {
     "makoredis/admin/start/workers.py": {"workers"},
     "makoredis/cluster/net/inbound.py": {"peers"},
     "makoredis/cluster/node.py": {"peers"},
-    "makoredis/admin/start/peer_calls.py": {"peers"},
+    "makoredis/admin.peers.calls.py": {"peers"},
     "makoredis/admin/web/listener.py": {"HTTP pages", "HTTP API"},
     "makoredis/admin/feed/replicas.py": {"Redis replicas"},
 }

@@ -6,8 +6,7 @@ The process shows the id of its directory, but the standing of an empty node. So
 from collections.abc import Callable, Collection, Mapping, Sequence
 from pathlib import Path
 
-from makoredis.admin.start.peer_calls import PeerCalls
-from makoredis.admin.start.peer_calls import Stopped as Stopped
+from makoredis.admin.peers.calls import PeerCalls
 from makoredis.base import console
 from makoredis.base.addresses import Address
 from makoredis.base.ids import NodeId

@@ -8,7 +8,6 @@
 * `first_start`: loads the files of a Redis that the node replaces
 * `joining`, `lookout`: a new node gets its id from a member; members look for missing ones
 * `repair`, `survivor`: a node that has lost its data, or all other nodes
-* `old_level`, `peer_calls`: a member waits for the others to be upgraded; its transport until then
 * `launcher`, `demo`: all nodes of a file, or a temporary cluster, on this machine
 * `workers`, `worker_setup`: several nodes as one server
 """

@@ -17,12 +17,12 @@ from typing import TYPE_CHECKING
 
 import trio
 
+from makoredis.admin.peers.calls import READ_BYTES, STDIN
+from makoredis.admin.peers.old_level import raise_old_level
 from makoredis.admin.ping import ADDRESS_FILE
 from makoredis.admin.start import collector, first_start
 from makoredis.admin.start.decision import settings_to_open
 from makoredis.admin.start.loading import Loading
-from makoredis.admin.start.old_level import raise_old_level
-from makoredis.admin.start.peer_calls import READ_BYTES, STDIN
 from makoredis.admin.start.process import begin_log, go_on_alone, pid_file, stay_on, tell_others, tell_systemd, to_null
 from makoredis.admin.start.stopping import Stopping
 from makoredis.admin.web.recorder import Recorder

@@ -27,6 +27,7 @@ from typing import NoReturn
 
 from makoredis.admin.common.wire import Refused, Wire
 from makoredis.admin.damage.self_repair import SelfRepair
+from makoredis.admin.peers.calls import READ_BYTES, STDIN, Stopped
 from makoredis.admin.ping import ADDRESS_FILE
 from makoredis.admin.start.launcher import STOP_SECONDS_MAX
 from makoredis.admin.start.member import (
@@ -40,7 +41,6 @@ from makoredis.admin.start.member import (
     read_member,
     record_founder,
 )
-from makoredis.admin.start.peer_calls import READ_BYTES, STDIN, Stopped
 from makoredis.admin.start.process import begin_log, go_on_alone, pid_file, tell_others, tell_systemd
 from makoredis.admin.start.serving import Supervision, serve
 from makoredis.admin.start.settings import configure

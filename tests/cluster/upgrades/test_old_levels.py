@@ -7,7 +7,7 @@ import time
 
 import pytest
 
-from makoredis.admin.start.old_level import awaited_nodes
+from makoredis.admin.peers.old_level import awaited_nodes
 from makoredis.base.config import PEER_PORT_OFFSET
 from makoredis.base.levels import LEVEL_MIN
 from makoredis.cluster.identity.driver import QUIET_SECONDS

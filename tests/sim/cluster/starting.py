@@ -20,7 +20,8 @@ from greenlet import getcurrent, greenlet
 from makoredis import command_line
 from makoredis.admin.common import wire
 from makoredis.admin.damage import self_repair
-from makoredis.admin.start import joining, member, peer_calls
+from makoredis.admin.peers import calls
+from makoredis.admin.start import joining, member
 from makoredis.base.config import ConfigError
 from makoredis.base.errors import Fatal
 from tests.sim.cluster.sockets import ClientSocket, Epoll, PeerSocket
@@ -106,7 +107,7 @@ class Start:
             (command_line, "serve", self._serve),
             (joining, "check_free", lambda *_: None),
             (self_repair, "begin_log", lambda _: None),
-            (peer_calls, "select", SimpleNamespace(poll=lambda: _Poll(self))),
+            (calls, "select", SimpleNamespace(poll=lambda: _Poll(self))),
             (wire.Address, "connect", lambda address, seconds: _Socket(self, address.port, seconds)),
         ]
 

@@ -12,8 +12,8 @@ from contextlib import closing
 from pathlib import Path
 from random import SystemRandom
 
+from makoredis.admin.peers.calls import TICK_SECONDS, PeerCalls
 from makoredis.admin.start.member import read_member
-from makoredis.admin.start.peer_calls import TICK_SECONDS, PeerCalls
 from makoredis.admin.start.survivor import stored_group
 from makoredis.base.config import PEER_PORT_OFFSET
 from makoredis.base.ids import NodeId
