@@ -14,6 +14,8 @@ from makoredis.admin.common.wire import Failed
 from makoredis.base.record import changed, record
 from makoredis.server.transfer.archives import STEP_US_MIN
 
+ABSENCE_US_MIN = 60_000_000
+"""A shorter time without an archiver is not recorded."""
 READINGS_MAX = 1000
 """A lead with more loses the reading whose neighbours are closest, but none of the newest tenth."""
 
@@ -61,7 +63,10 @@ def with_reading(manifest: Manifest, last: Reading | None, now: Reading) -> Mani
         has_jumped = True  # the clock may have been anywhere since the last reading
     end_ts = now.ts if has_jumped else 0 if readings else now.ahead_ts
     jumps = [(last_ts, end_ts)] if 0 < last_ts < end_ts else []
-    return changed(manifest, leads=leads, jumps=manifest.jumps + jumps)
+    absences = [(last_ts, now.ts)] if last is None and 0 < last_ts < now.ts - ABSENCE_US_MIN else []
+    if absences:  # a process that has ended before its first fetch has noted the same beginning
+        absences = [each for each in manifest.absences if each[0] < last_ts] + absences
+    return changed(manifest, leads=leads, jumps=manifest.jumps + jumps, absences=absences or manifest.absences)
 
 
 def _continued(readings: list[tuple[int, int]], now: Reading, *, is_ahead: bool) -> Lead:
@@ -132,3 +137,12 @@ def elapsed_us(manifest: Manifest, since_ts: int) -> int:
         offsets = [wall_us - ts for wall_us, ts in lead.readings if since_ts < ts <= newest_ts]
         elapsed += offsets[-1] - offsets[0] if offsets else 0
     return elapsed
+
+
+def watched_us(manifest: Manifest, since_ts: int) -> int:
+    """Returns `elapsed_us` without the archiver's absences, in which nothing shows whether time has really passed."""
+    spans, merged = sorted(manifest.jumps + manifest.absences), list[tuple[int, int]]()
+    for first, last in spans:
+        first = max(first, merged[-1][1]) if merged else first
+        merged += [(first, last)] * (first < last)
+    return elapsed_us(changed(manifest, jumps=merged), since_ts)

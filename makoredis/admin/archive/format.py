@@ -119,6 +119,8 @@ class Manifest(Wire):
     jumps: list[tuple[int, int]] = field(default_factory=list)
     """The timestamps before and after each step of the clock."""
     leads: list[Lead] = field(default_factory=list)
+    absences: list[tuple[int, int]] = field(default_factory=list)
+    """The timestamps around each time in which no archiver ran. A step of the clock may be part of it."""
 
     def has_open_lead(self) -> bool:
         return bool(self.leads) and self.leads[-1].is_open

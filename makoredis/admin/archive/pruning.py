@@ -6,7 +6,7 @@ from collections.abc import Iterator
 from itertools import chain, islice
 
 from makoredis.admin.archive.archive import Archive, Stopped, report
-from makoredis.admin.archive.clock import elapsed_us
+from makoredis.admin.archive.clock import watched_us
 from makoredis.admin.archive.format import FULL_FOLDER, LOG_FOLDER, Manifest
 from makoredis.admin.common.wire import Failed
 from makoredis.base.record import changed
@@ -26,7 +26,7 @@ def pruned(manifest: Manifest, keep_us: int) -> Manifest:
     newest_ts = manifest.restorable_ts()
     if not newest_ts:
         return manifest
-    oldest_ts = bisect_left(range(newest_ts), True, key=lambda ts: elapsed_us(manifest, ts) <= keep_us)
+    oldest_ts = bisect_left(range(newest_ts), True, key=lambda ts: watched_us(manifest, ts) <= keep_us)
     needed = manifest.backup_for(oldest_ts)
     backups = [each for each in manifest.backups if each == needed or each.ts > oldest_ts]
     if backups == manifest.backups:
@@ -40,6 +40,7 @@ def pruned(manifest: Manifest, keep_us: int) -> Manifest:
         runs=[run for run, end in zip(manifest.runs, ends) if end is None or end > first.first_segment],
         flushes=[each for each in manifest.flushes if each.ts > first.ts],
         jumps=[each for each in manifest.jumps if each[1] > first.ts],
+        absences=[each for each in manifest.absences if each[1] > first.ts],
         leads=[each for each in manifest.leads if each.is_open or each.readings[-1][1] >= first.ts],
     )
 
