@@ -53,7 +53,7 @@ def exec_(server: "Server", session: Session, *conditions: bytes) -> Reply:
         raise aborted("invalid check condition syntax")
     writing = [(route, argv) for route, argv in queued if route.is_write]
     refusals = (
-        server.conditions.standby_refusal(session, route) or server.conditions.write_refusal(route, argv)
+        server.conditions.role_refusal(session, route) or server.conditions.write_refusal(route, argv)
         for route, argv in writing
     )
     waived = server.conditions.out_of_memory_error if session.tool is Tool.OVERCOMMIT else None

@@ -148,7 +148,7 @@ class Cutter:
         """Whether the dispatcher may refuse a command for lack of memory, disk or replicas, or hold it."""
         if self.conditions.holds_writes and adds_data(route):
             return True
-        if self.conditions.standby_refusal(session, route) is not None:
+        if self.conditions.role_refusal(session, route) is not None:
             return True
         refusal = self.conditions.write_refusal(route, argv)
         if session.tool is Tool.OVERCOMMIT:

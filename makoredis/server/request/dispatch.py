@@ -204,7 +204,7 @@ class Dispatcher:
         if session.multi is not None and "no_multi" in route.row.flags:
             return ClientError("ERR Command not allowed inside a transaction")
         denied: ClientError | None = self.acl.refusal(session, route.row, argv)
-        denied = denied or self.conditions.standby_refusal(session, route)
+        denied = denied or self.conditions.role_refusal(session, route)
         if denied is not None:
             return denied
         if route.is_write or "denyoom" in route.row.flags:

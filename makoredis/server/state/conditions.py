@@ -104,7 +104,7 @@ class Conditions:
         """Returns whether jobs may evict and expire keys. That frees space, so a disk that is short allows it."""
         return self.node.full_disk.takes_deletions() and not self.is_paused() and not self.config.data.is_standby
 
-    def standby_refusal(self, session: Session, route: Route) -> ClientError | None:
+    def role_refusal(self, session: Session, route: Route) -> ClientError | None:
         """Why this node runs no such command: it lacks the data of the member in whose place it is, or is a standby."""
         lack = self.node.identity.refusal
         if lack is not None and route.row.group != "connection" and not route.name.startswith(_WITHOUT_DATA):

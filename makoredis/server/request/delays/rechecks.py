@@ -42,7 +42,7 @@ class Rechecks:
                 return ClientError("NOAUTH Authentication required.")
             if caller.is_restricted() and not self._acl.permits(caller.user, route.row, argv):
                 return ClientError(f"NOPERM ACL rules have changed, and no longer allow this '{route.name.lower()}'")
-            refusal = self._conditions.standby_refusal(session, route)
+            refusal = self._conditions.role_refusal(session, route)
             if refusal is not None:
                 return refusal
         return None
