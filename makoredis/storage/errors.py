@@ -7,7 +7,7 @@ from makoredis.base.errors import StorageError
 SALVAGE_ADVICE = "restore a backup into an empty directory, or keep the readable keys with `makoredis salvage DIR`"
 REPAIR_ADVICE = (
     "if there are other replicas, start this node with --repair unless it now repairs itself; otherwise try "
-    f"`makoredis export` while it still runs, or stop it, and {SALVAGE_ADVICE}"
+    f"`makoredis export --pause` while it still runs, or stop it, and {SALVAGE_ADVICE}"
 )
 
 

@@ -91,7 +91,7 @@ def export_file(address: Address, path: Path, *, pauses: bool, seconds: float = 
             definitions = Keyspace(1)
             definitions.libraries.update((b"%d" % number, each) for number, each in enumerate(libraries_of(wire)))
             definitions.catalog.update(catalog_of(wire))
-            text = _from_backup(wire, file, path.parent, seconds) or _key_by_key(wire, file, definitions)
+            text = _from_backup(wire, file, path.parent, seconds, pauses) or _key_by_key(wire, file, definitions)
             file.flush()
             os.fsync(file.fileno())
     finally:
@@ -99,7 +99,7 @@ def export_file(address: Address, path: Path, *, pauses: bool, seconds: float = 
     return f"{text} exported to {path} ({path.stat().st_size:,} bytes)"
 
 
-def _from_backup(wire: Wire, file: IO[bytes], folder: Path, seconds: float) -> str:
+def _from_backup(wire: Wire, file: IO[bytes], folder: Path, seconds: float, is_paused: bool) -> str:
     """Returns what was exported; empty if the user may not take a backup, or the node's disk is full or damaged."""
     progress = Progress(sys.stderr, 0)
 
@@ -115,6 +115,8 @@ def _from_backup(wire: Wire, file: IO[bytes], folder: Path, seconds: float) -> s
             if error.code not in ("NOPERM", "ERR", "MISCONF"):
                 raise
             if not is_unavailable(str(error)):
+                if not is_paused and error.code != "MISCONF":  # with that error, the node takes no writes anyway
+                    raise Failed(f"a backup failed: {error}; pass --pause to read key by key instead") from None
                 print(f"makoredis: warning: reading key by key, because a backup failed: {error}", file=sys.stderr)
             wire.set_timeout(max(seconds, PIECE_SECONDS_MIN))
             return ""

@@ -180,7 +180,7 @@ class Repairs:
         if self.damage is None or verdict.is_withdrawn:
             return
         if verdict.is_final and not self.damage.verdict.is_final:
-            advice = f"try `makoredis export` while it still runs; if that fails, stop it, and {SALVAGE_ADVICE}"
+            advice = f"try `makoredis export --pause` while it still runs; if that fails, stop it, and {SALVAGE_ADVICE}"
             console.log("error", f"this node cannot be repaired: {verdict.obstacle}; {advice}")
         self.damage.hear(verdict, self._now())
 

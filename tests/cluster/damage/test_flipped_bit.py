@@ -327,7 +327,8 @@ def test_an_export_saves_the_keys_that_are_intact_only_in_memory(new_server, tmp
     compact(server.data)
     flip(server.start().data, VALUES[b"key2"])
     words = [str(tmp_path / "keys.rdb"), "--port"]
-    assert rdb_tool.main(["export", *words, str(server.port)]) == 0
+    assert rdb_tool.main(["export", *words, str(server.port)]) == 1 and not (tmp_path / "keys.rdb").exists()
+    assert rdb_tool.main(["export", "--pause", *words, str(server.port)]) == 0
     server.kill()
     shutil.rmtree(server.data)
     assert rdb_tool.main(["import", *words, str(server.start().port)]) == 0
