@@ -229,6 +229,7 @@ def test_every_missing_right_is_found_first(node, file):
     back_up(node, file)
     client.set("since", 1)
     needed = "restore flushall function|flush function|load mako|define config|set acl|setuser multi exec select dbsize"
+    needed += " mako|restore"
     for rules in [*(["~*", "+@all", f"-{name}"] for name in needed.split()), ["~key:?", "~key:??", "~key:1*", "+@all"]]:
         error = refusal(node, file, "--replace", "--users", *user(client, *rules))
         assert "NOPERM" in error and "ACL SETUSER" in error, rules
