@@ -19,7 +19,7 @@ def add_parsers(add: Callable[[str, str], argparse.ArgumentParser]) -> None:
     switch.add_argument("--source-user", help=user)
     tls_options.add_options(switch, "source-")
     switch.add_argument("--users", action="store_true", help="copy the source's users first")
-    stopped = "nodes of the source that are certainly not running; all others have to respond"
+    stopped = "for a source at feature level 9: its nodes that are certainly not running; all others have to respond"
     switch.add_argument("--stopped", type=_ids, default=[], metavar="ID,ID", help=stopped)
     bound = "how much log each node keeps until the old source follows (default: 1gb)"
     switch.add_argument("--node-log-max", type=arguments.size, default=_NODE_LOG_MAX, metavar="BYTES", help=bound)

@@ -1,7 +1,7 @@
 """`makoctl switchover`: a standby and its source exchange their roles (docs/adr/0158).
 
 1. The standby catches up while the source still takes writes. That proves that both sides work.
-2. The source gets a mark, and every one of its nodes confirms that it refuses writes.
+2. The source gets a mark. When that is answered, its leaders refuse writes.
 3. The standby applies the rest.
 4. Both have the same data, so the present end of the standby's feed becomes the source's position.
 5. The standby is promoted.
@@ -35,6 +35,7 @@ from makoredis.admin.standby.connection import Fenced, Standby
 from makoredis.admin.standby.overview import user_lines
 from makoredis.admin.standby.users import Users
 from makoredis.admin.standby.writer import Writer
+from makoredis.base.levels import AUTHORITY
 from makoredis.base.record import changed, record
 from makoredis.base.uptime import monotonic
 from makoredis.server.transfer.standby import Mark, consumer_of
@@ -196,10 +197,12 @@ class Switchover:
     def _await_members(self, token: bytes | None, seconds: float) -> None:
         """Waits until each member of the source has responded, with a mark that has the token if one is given.
 
-        A node that is cut off would go on admitting writes, and forward them when it is back. One that restarts admits
-        nothing before it has the mark.
+        That is needed only at feature level 9, where a node that is cut off would go on admitting writes, and forward
+        them when it is back. One that restarts admits nothing before it has the mark.
         """
         old = self._old
+        if old.role.level >= AUTHORITY:
+            return
         members, confirmed = set(old.role.members), set(self._options.stopped)
         for _ in attempts(seconds):
             for role in old.member_roles(but=confirmed):

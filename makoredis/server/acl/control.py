@@ -27,6 +27,8 @@ from makoredis.server.stats.redaction import HIDDEN
 from makoredis.server.users.selector import BadRule, has_spaces
 from makoredis.server.users.user import DEFAULT, Denied, User, hash_of, join_selectors, password_rules, user_from
 
+_CERTIFICATE = b"certificate"
+"""This is `Client.credential` after a login by certificate."""
 REFUSALS = {
     Denied.COMMAND: "User {user} has no permissions to run the '{command}' command",
     Denied.KEY: "No permissions to access a key",
@@ -241,7 +243,7 @@ class AccessControl:
         if self.early_logins is not None:
             self.early_logins[session.id] = hash_of(password)
             self._early_certificates.pop(session.id, None)
-        self._become(session, user, "AUTH")
+        self._become(session, user, "AUTH", hash_of(password))
 
     def log_in_by_certificate(self, session: Session, name: bytes | None) -> None:
         """With `tls-auth-clients-user CN`, makes a new session the user that its verified certificate names.
@@ -254,13 +256,14 @@ class AccessControl:
             self._early_certificates[session.id] = name
         user = self.users.get(name)
         if user is not None and user.is_enabled:
-            self._become(session, user, "certificate")
+            self._become(session, user, "certificate", _CERTIFICATE)
         else:
             self.log.add(session, "tls-cert", "toplevel", b"", name)
             self.audit.login(session, name, "certificate", has_succeeded=False)
 
-    def _become(self, session: Client, user: User, command: str) -> None:
+    def _become(self, session: Client, user: User, command: str, credential: bytes) -> None:
         session.log_in(user, Login.DONE)
+        session.note_credential(credential, self.node.shards.wall_us)
         if self.is_audited and isinstance(session, Session):
             self.audit.login(session, user.name, command, has_succeeded=True)
 
@@ -271,6 +274,22 @@ class AccessControl:
         if self._early_certificates:
             self._early_certificates.pop(session.id, None)
         session.log_in(self.default, Login.DONE if self.is_open() else Login.NONE)
+        session.note_credential(b"", self.node.shards.wall_us)
+
+    def check_late_logins(self, name: bytes, changed_us: int) -> None:
+        """Closes the connections that have logged in as a user after a change that no longer admits them.
+
+        This node has admitted them because it learned of the change late. Earlier connections stay, as in Redis.
+        """
+        user = self.users.get(name)
+        if user is None or user.is_open() or self.early_logins is not None:
+            return
+        for session in self._sessions_of(user):
+            is_valid = user.is_enabled and (session.credential == _CERTIFICATE or session.credential in user.passwords)
+            is_late = session.login is Login.DONE and session.logged_in_us > changed_us and not session.is_internal
+            if is_late and not is_valid:
+                session.log_in(user, Login.NONE)
+                self.clients.close(session, "it has logged in with outdated credentials")
 
     def check_early_logins(self) -> None:
         """The users are current now. Logs out the sessions that only outdated ones have admitted."""
@@ -278,7 +297,7 @@ class AccessControl:
             named = self.users.get(self._early_certificates.get(session.id, b"\0"))
             if named is not None and named.is_enabled:
                 if named is not session.user or not session.authenticated:
-                    self._become(session, named, "certificate")
+                    self._become(session, named, "certificate", _CERTIFICATE)
             elif not session.user.is_open() and not self.has_early_password(session):
                 self.log_out(session)
         self.early_logins = None

@@ -37,6 +37,9 @@ class Client:
         self.caller = Caller(NO_RIGHTS, id, False)
         self.login = Login.NONE
         self.library_name = self.library_version = b""
+        self.credential = b""
+        """This is the hash of the password of its last login, a marker for a certificate, or empty."""
+        self.logged_in_us = 0
         self.last_command: list[bytes] = []
         self.seen_ts = 0
         """A snapshot read must not be older than this."""
@@ -146,6 +149,10 @@ class Client:
         """Takes a user, or notes that the rights of its user have changed."""
         user.was_used = True
         self.act_for(Caller(user, self.id, self.caller.no_touch), login)
+
+    def note_credential(self, credential: bytes, wall_us: int) -> None:
+        """Notes with what and when it has logged in (`AccessControl.check_late_logins`)."""
+        self.credential, self.logged_in_us = credential, wall_us
 
     def set_no_touch(self, no_touch: bool) -> None:
         self.act_for(Caller(self.caller.user, self.id, no_touch), self.login)

@@ -4,11 +4,18 @@
   shows no data and helps to find out why there is no leader.
 * A command that changes a user or a shared parameter is always held, so a node without a quorum refuses it unchanged.
 * A node that is behind the authority floor holds the same commands as after a start, until it has that version.
+* A refused login, an unknown index and a list of definitions come from this node's copy, and no leader checks them.
+  They are held while the metadata leader is heard, so that they show every change that has been answered.
 """
 
 from makoredis.base.config import SECRET_PARAMETERS
+from makoredis.cluster.directory.shard_set import METADATA
 from makoredis.cluster.node import Node
+from makoredis.commands.search.questions import QUESTIONS
+from makoredis.search.catalog import find_alias, index_entry
 from makoredis.server.acl.control import AccessControl
+from makoredis.server.lookup.keys import is_routed
+from makoredis.server.lookup.reach import Reach
 from makoredis.server.lookup.routes import Route
 from makoredis.server.sessions.clients import ClientTable
 from makoredis.server.sessions.connection import is_local
@@ -31,6 +38,7 @@ _WITH_PASSWORD = ("CONFIG|", "CLIENT|KILL", "ACL|", "LATENCY|", "SLOWLOG|", "SHU
 _TUNED = frozenset((b"request-timeout-ms", b"loglevel"))
 """A client on this machine may set these without a password, and stop the node."""
 _CHANGES = ("ACL|SETUSER", "ACL|DELUSER", "ACL|LOAD", "MAKO|STANDBY", "CLIENT|PAUSE", "CLIENT|UNPAUSE")
+_DROPS_INDEX = ("FT.DROPINDEX", "FT.DROP")
 _KILLS = ("SCRIPT|KILL", "FUNCTION|KILL")
 """A node learns nothing while a script runs, so these commands cannot wait for that."""
 
@@ -64,10 +72,29 @@ class Admission:
         is_outdated = not self.is_confirmed or (self.authority.is_behind() and route.name not in _KILLS)
         if is_outdated and not session.is_internal and not self._is_exempt(session, route, argv):
             return True
-        if route.is_data or not self._node.is_replicated or self._cleared.get(session.id) is argv:
+        if not self._node.is_replicated or self._cleared.get(session.id) is argv:
             return False
+        if route.is_data or route.name in ("AUTH", "HELLO"):
+            return self._shows_own_copy(session, route, argv) and self._may_confirm()
         commands = session.queued() if route.name == "EXEC" else [(route, argv)]
         return any(self._is_change(*command) for command in commands)
+
+    def _shows_own_copy(self, session: Session, route: Route, argv: list[bytes]) -> bool:
+        """Returns whether this node would answer a command from users or definitions that may be outdated."""
+        if not route.is_data:
+            return self._is_refused_login(argv)
+        if route.name in QUESTIONS or route.name in _DROPS_INDEX:
+            catalog = self._node.definitions().catalog
+            is_read_here = index_entry(argv[1]) not in catalog and find_alias(catalog, argv[1]) is None
+        else:
+            is_read_here = route.reach is Reach.DEFINITIONS and not is_routed(route, self._node)
+        return is_read_here and not session.reads_here
+
+    def _may_confirm(self) -> bool:
+        """Returns whether another node leads the metadata group, has a floor, and is likely to answer."""
+        if not self.is_confirmed or not self.authority.known or self._node.metadata.is_leader:
+            return False
+        return self._node.shards.leaders.answers(METADATA)
 
     def _is_change(self, route: Route, argv: list[bytes]) -> bool:
         if route.name == "CONFIG|SET":
@@ -132,7 +159,7 @@ class Admission:
             elif held.number <= answered:
                 self._cleared[session.id] = held.argv
                 self._clients.release(session)
-            elif not self.is_confirmed and not self.holds(session, held.route, held.argv):
+            elif not self.holds(session, held.route, held.argv):
                 self._clients.release(session)  # it has become exempt, for example because the leader is gone
 
     def forget(self, session: Session) -> None:

@@ -62,9 +62,10 @@ class Floors:
         if reached:
             self._node.outbox.send(peer, FloorsLogged(reached))
 
-    def peer_connected(self, peer: NodeId) -> None:
+    def send_floor(self, peer: NodeId) -> None:
         """Sends the floor to a node that may have missed it."""
-        if floor := self._authority.shared_floor():
+        floor = self._authority.shared_floor()
+        if floor and peer != self._shards.node:
             self._node.outbox.send(peer, RaiseFloor(floor))
 
     def _note(self, floors: dict[int, int]) -> None:

@@ -251,7 +251,7 @@ class LocalSettings:
             return False
         # The cluster has forgotten these deletions before it heard of this node's files.
         revived = sorted((self.committed.entries.keys() - settings.entries.keys()).intersection(self._file_users()))
-        self.committed = settings
+        before, self.committed = self.committed, settings
         if revived:
             listing = Edit(b"", self._file_users(), source=Source.FILE_USERS)
             self._enqueue([listing, *self.edits(dict.fromkeys(revived))])
@@ -260,7 +260,16 @@ class LocalSettings:
         self._refresh()
         if self._node.is_replicated:  # else the file has the same as edits
             self.save()
+            self._check_late_logins(before)
         return True
+
+    def _check_late_logins(self, before: Settings) -> None:
+        """Checks the logins since a change of users. After a gap in the versions, its time is unknown."""
+        settings = self.committed
+        changed_us = settings.changed_us if settings.version == before.version + 1 else 0
+        for key, _ in _differing(settings.entries, before.entries) if settings.changed_us else []:
+            if key.startswith(USER):
+                self._acl.check_late_logins(key.removeprefix(USER), changed_us)
 
     def repeated(self, request: bytes) -> int | None:
         """The result of the cluster's last change, once, if this request has just made it through another node."""

@@ -91,6 +91,8 @@ class Settings(Wire):
     """By node, the keys of the users in its files, if there are any."""
     compared_version: int = 0
     """The version that the last edit with a `seen_version` has made."""
+    changed_us: int = 0
+    """The leader has made this version at this time of its wall clock; from feature level 10 on."""
 
 
 decode_settings: Callable[[bytes], Settings] = wire_decoder(Settings)

@@ -213,5 +213,5 @@ class Propagation:
         """Messages to or from a node may have been lost, and it may have restarted."""
         self._copied.pop(peer, None)
         self._sent_settings.pop(peer, None)
-        self.floors.peer_connected(peer)
+        self.floors.send_floor(peer)
         self.level9.peer_connected(peer)

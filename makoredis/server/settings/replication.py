@@ -15,6 +15,7 @@ from math import inf
 
 from makoredis.base.errors import BadValue, ClientError
 from makoredis.base.ids import NodeId
+from makoredis.base.levels import AUTHORITY
 from makoredis.base.record import changed, wire_encode
 from makoredis.cluster.directory.shard_set import METADATA
 from makoredis.cluster.group.log_owner import nothing
@@ -324,6 +325,7 @@ class SharedSettings:
             if settings is local.committed:
                 del self._inbox[peer]
                 encoded = wire_encode(settings) if request.version < settings.version else b""
+                self.propagation.floors.send_floor(peer)
                 self._send(peer, SettingsNews(encoded, request.incarnation, request.number))
             elif self._node.full_disk.refusal is None:
                 self._proven[peer] = (request.incarnation, group.term)
@@ -333,6 +335,8 @@ class SharedSettings:
     def _write(self, participant: Participant, settings: Settings) -> None:
         access = participant.in_place.access
         access.is_replica = False
+        if self._node.levels.active >= AUTHORITY:
+            settings = changed(settings, changed_us=self._node.shards.wall_us)
         self._last_decoded = wire_encode(settings), settings
         access.apply(SetString(0, KEY, self._last_decoded[0]))
         participant.in_place.commit([(0, KEY)])

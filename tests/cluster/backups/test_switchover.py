@@ -461,19 +461,17 @@ def test_a_late_edit_does_not_change_a_role():
     assert settings.entries[STANDBY] == [b"second"] and settings.applied[2] == 1
 
 
-def test_a_node_that_is_cut_off_stops_the_switch(tmp_path, pair):
+def test_a_node_that_is_cut_off_does_not_stop_the_switch(tmp_path, pair):
     _, b = pair
     with Cluster(tmp_path / "a", proxied=True, **SMALL).start() as a:
         leader = a.leader()
         lonely = a.followers()[0]
         make_standby(tmp_path, leader, b)
         a.cut(lonely)
-        error = switch(leader, b, "--timeout", 2, status=1)["error"]
-        assert f"--stopped {lonely.id}" in error and "no role has changed" in error and takes_writes(leader)
-        lonely.kill()
+        switch(leader, b)
         a.heal()
-        switch(leader, b, "--stopped", lonely.id)
-        a.start(lonely)
+        with suppress(redis.ConnectionError):  # a write is in flight when the node learns of the mark
+            assert not takes_writes(lonely)
         assert not takes_writes(lonely)
         check_follows_back(tmp_path, b, lonely)
         with lonely.client().pubsub(ignore_subscribe_messages=True) as sentinel:

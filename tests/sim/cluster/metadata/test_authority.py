@@ -171,6 +171,48 @@ def test_parked_clients_keep_their_order_through_a_change():
     assert [replies(client)[-1][1] for client in clients] == ["1", "2", "3"]
 
 
+@pytest.mark.parametrize(
+    ("revocation", "login"),
+    [
+        ("ACL SETUSER w resetpass >new", "AUTH w old"),
+        ("ACL SETUSER w off", "AUTH w old"),
+        ("CONFIG SET requirepass new", "PING"),
+    ],
+)
+def test_only_a_login_before_the_change_outlasts_its_credentials(revocation, login):
+    world = led_by_one()
+    change(world, "ACL SETUSER w on >old ~* +@all", "SET a secret")
+    earlier = world.send(3, login)
+    world.run(1)
+    lag(world, 3)
+    change(world, revocation)
+    earlier.say(*requests("GET a"))
+    world.run(1)
+    later = world.send(3, login, "GET a")
+    world.run(4 * LAG_MS)
+    assert replies(earlier)[-1] == "secret" and b"secret" not in later.replies and later.session.closed_reason
+
+
+def test_a_node_that_lags_knows_a_new_user_library_and_index():
+    world = led_by_one()
+    world.slow[1, 3] = 200 * MS
+    world.run(1000)
+    change(world, "ACL SETUSER w on >new +@all ~*", "FT.CREATE i SCHEMA t TEXT", library(1))
+    clients = [world.send(3, line) for line in ("AUTH w new", "FT.SEARCH i *", "FT._LIST", "FUNCTION LIST", "AUTH w x")]
+    world.run(2000)
+    *found, libraries, refused = [replies(client)[0] for client in clients]
+    assert found[:2] == ["OK", [0]] and sorted(found[2]) == ["i", "kept"]
+    assert len(libraries) == 1 and str(refused).startswith("WRONGPASS")
+
+
+def test_a_node_without_a_leader_answers_from_its_own_copy():
+    world = led_by_one()
+    world.cut(*[(other, 3) for other in (1, 2)], is_noticed=False)
+    client = world.send(3, "FT._LIST", "AUTH w x")
+    world.run(1000)
+    assert replies(client)[0] == ["kept"] and str(replies(client)[1]).startswith("WRONGPASS")
+
+
 def test_the_next_leader_has_the_floor():
     world = led_by_one(size=5)
     client = log_in(world, 3)
