@@ -52,8 +52,8 @@ HOT = {
     "makoredis/commands/json": "arguments arrays changes documents path reads selectors",
     "makoredis/commands/lua": "crossing interpreter run engine scripts",
     "makoredis/storage": "layout log disk engine synced store wal",
-    "makoredis/txn": "gate encoding timing coordinator/* shard/* shard/commit/* -shard/recovery -shard/slot_migration "
-    "dedup/table dedup/sessions "
+    "makoredis/txn": "authority gate encoding timing coordinator/* shard/* shard/commit/* -shard/recovery "
+    "-shard/slot_migration dedup/table dedup/sessions "
     "state/follower state/journal state/replica watermark/tracker watermark/vectors",
     "makoredis/cluster": "node shards tickets full_disk directory/leaders directory/slot_migration directory/slots "
     "group/batched_disk group/commit_delay group/distance group/fast_path group/log_owner group/log_size group/replica "
