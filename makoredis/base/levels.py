@@ -21,6 +21,9 @@ AUTHORITY: Final = 10
 PEER_PROOF: Final = 10
 """Nodes prove their secret to each other, and no longer send it."""
 
+STOP_REPORTS: Final = 10
+"""A node reports to its peers how far its stop is."""
+
 LEVEL_MAX: Final = 10
 """CONTRIBUTING.md says how to add a level."""
 

@@ -32,7 +32,6 @@ from makoredis.admin.damage.self_repair import SelfRepair
 from makoredis.admin.start import member
 from makoredis.admin.start.data_path import directory_in_use, expanded
 from makoredis.admin.start.serving import start
-from makoredis.admin.start.stopping import Stopping
 from makoredis.admin.web.recorder import Recorder
 from makoredis.base.addresses import address_text
 from makoredis.base.config import ConfigError, FileConfig, NodeConfig, load_config
@@ -241,7 +240,7 @@ class Engine(CommandTransport):
         token, server = self._token, self._server
         if server is not None:
             with suppress(trio.RunFinishedError):
-                token.result().run_sync_soon(Stopping(server, server.stop_event.set).begin)
+                token.result().run_sync_soon(server.stop.begin)
         self._thread.join()
 
     def _descriptors(self) -> Iterator[int]:

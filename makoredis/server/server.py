@@ -81,6 +81,7 @@ from makoredis.server.net.hooks import make_hooks
 from makoredis.server.net.listeners import Listeners
 from makoredis.server.net.peer_guard import admits_without_secret
 from makoredis.server.net.reactor import Reactor, Stages
+from makoredis.server.net.stop.sequence import Stop
 from makoredis.server.notify.feed import Feed
 from makoredis.server.notify.interests import OWN_EVENTS
 from makoredis.server.notify.pubsub import PubSub
@@ -94,7 +95,6 @@ from makoredis.server.request.delays.long_requests import LongRequests
 from makoredis.server.request.delays.rechecks import Rechecks
 from makoredis.server.request.delays.recovery import Recovery
 from makoredis.server.request.dispatch import Dispatcher
-from makoredis.server.request.drain import Drain
 from makoredis.server.request.fast_path import FastPath
 from makoredis.server.request.in_flight import Requests
 from makoredis.server.request.long_replies import LongReplies
@@ -232,7 +232,6 @@ class Server(Stages):
         self.waiting = Waiting(clock, conditions, router)
         self.transactions = Transactions(acl, handlers, settings, self.waiting)
         self.client_info = ClientInfo(clock, routes, self.transactions)
-        self.drain = Drain(self.pause, self.waiting)
         self.waits = Waits(node, agenda, clock, stats, clients)
         self.long_requests = LongRequests(node, agenda, routes, clients)
         self.recovery = Recovery(node, clients)
@@ -244,6 +243,7 @@ class Server(Stages):
         self.reactor = Reactor(
             self, node, config, clock, timer, stats, clients, self.dispatcher, self.long_requests, self.waits
         )
+        self.stop = Stop(self.reactor, self.pause, self.waiting, self.polls, self.stop_event.set)
         self.listeners = Listeners(self.reactor.doors, config.table.integer("tcp-backlog"))
 
     def _build_background(self, config: Config, node: Node) -> None:
@@ -571,7 +571,7 @@ class Server(Stages):
 
     def _has_no_work(self) -> bool:
         waits = self.clients.waits
-        if waits.count(Wait.SAVE) or self.waits.queues or self.reclaimer.is_running:
+        if waits.count(Wait.SAVE) or self.waits.queues or self.reclaimer.is_running or self.stop.has_begun:
             return False
         if self.router.is_waiting() or self.settings.is_waiting() or self.node.jobs.ready:
             return False

@@ -22,7 +22,6 @@ from makoredis.admin.archive.stores import DirectoryStore
 from makoredis.admin.common import wire
 from makoredis.admin.ctl import makoctl, options
 from makoredis.admin.from_redis import follow, rdb_tool
-from makoredis.admin.start.stopping import Stopping
 from makoredis.admin.web.recorder import Recorder
 from makoredis.base.errors import Diverged
 from makoredis.base.levels import LEVEL_MAX, LEVEL_MIN
@@ -403,7 +402,8 @@ class Node:
         if self.is_up:
             server, stopped = self.process.server, Event()
             self.stopping = server
-            self.process.deliver(lambda: Stopping(server, stopped.set).begin())
+            server.stop.on_end = stopped.set
+            self.process.deliver(server.stop.begin)
             while self.is_up and self.process.server is server and not stopped.wait(0.05):
                 continue
             if self.is_up and self.process.server is server:

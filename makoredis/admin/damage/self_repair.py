@@ -17,7 +17,6 @@ from makoredis.admin.damage.waiting import NO_CALL, Waiting
 from makoredis.admin.start.member import note_peers, with_noted_peers
 from makoredis.admin.start.process import begin_log
 from makoredis.admin.start.serving import holding_ports
-from makoredis.admin.start.stopping import Stopping
 from makoredis.base import console
 from makoredis.base.addresses import Address
 from makoredis.base.errors import Fatal, StorageError
@@ -75,12 +74,12 @@ class SelfRepair:
 
         def poll() -> bool:
             damage = node.repairs.damage
-            if damage is None or node.transport is None or node.balancer.is_stopping:
+            if damage is None or node.transport is None or server.stop.has_begun:
                 return False
             self._note_peers({peer: link.address for peer, link in node.transport.links.items()})
             if node.repairs.is_removed:
                 self.damage = damage.reason
-                Stopping(server, server.stop_event.set).begin()
+                server.stop.begin()
             return node.repairs.is_removed
 
         server.polls.add(poll)

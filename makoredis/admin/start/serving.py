@@ -24,7 +24,6 @@ from makoredis.admin.start import collector, first_start
 from makoredis.admin.start.decision import settings_to_open
 from makoredis.admin.start.loading import Loading
 from makoredis.admin.start.process import begin_log, go_on_alone, pid_file, stay_on, tell_others, tell_systemd, to_null
-from makoredis.admin.start.stopping import Stopping
 from makoredis.admin.web.recorder import Recorder
 from makoredis.base import console
 from makoredis.base.addresses import address_text
@@ -37,7 +36,7 @@ from makoredis.cluster.net.names import wait_for_own_name
 from makoredis.cluster.node import Clients, Node, open_node
 from makoredis.cluster.settings import NodeSettings
 from makoredis.cluster.state.budget import budget_for
-from makoredis.server.commands.admin import save_and_stop
+from makoredis.server.commands.admin import save_at_stop
 from makoredis.server.config.config import Config
 from makoredis.server.config.places import Places
 from makoredis.server.memory.meter import release_free_pages, use_one_arena
@@ -256,7 +255,7 @@ def serve(
             if supervision.is_daemon:
                 to_null(1, 2)
             server.reactor.adopt(supervision.channel, 0)
-            server.drain.stop_siblings = supervision.stop_all
+            server.stop.stop_siblings = supervision.stop_all
         tell_systemd("READY=1")
         is_ready()
 
@@ -367,15 +366,12 @@ def _note_signal(server: Server, trio_handler: object, number: int, frame: objec
 
 async def _stop_on_signal(server: Server, signals: AsyncIterator[int], has_parent: bool) -> None:
     """A second signal stops at once, unless a parent may have passed on the first: systemd signals both processes."""
+    is_repeated = False
     async for number in signals:
         console.log("info", f"{signal.Signals(number).name}: stopping")
-        if server.node.balancer.is_stopping:
-            if not has_parent:
-                server.stop_event.set()
-        elif server.node.durability is Durability.MEMORY and not server.conditions.is_busy:
-            server.polls.add(partial(save_and_stop, server, None, []))
-        else:
-            Stopping(server, server.stop_event.set).begin()
+        save = save_at_stop(server, []) if server.node.durability is Durability.MEMORY else None
+        server.stop.begin(save, at_once=is_repeated and server.stop.has_begun and not has_parent)
+        is_repeated = True
 
 
 async def wait_for_end_of_stdin() -> None:
@@ -389,4 +385,4 @@ async def wait_for_end_of_stdin() -> None:
 
 async def _stop_with_stdin(server: Server) -> None:
     await wait_for_end_of_stdin()
-    Stopping(server, server.stop_event.set).begin()
+    server.stop.begin()

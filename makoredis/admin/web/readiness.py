@@ -7,7 +7,7 @@ lost its data is not ready until the cluster has the redundancy back, and anothe
 from makoredis.admin.web.overview import shard_names
 from makoredis.base.ids import ShardId
 from makoredis.cluster.directory.shard_set import METADATA
-from makoredis.cluster.membership.members import placement_of, wanted_group
+from makoredis.cluster.membership.members import notes_of, placement_of, wanted_group
 from makoredis.cluster.node import Node
 from makoredis.cluster.reports import group_name
 from makoredis.consensus.types import Configuration
@@ -35,6 +35,10 @@ class Readiness:
     def obstacle(self) -> str:
         """Why the node is not ready; empty if it is."""
         self.look()
+        if self._server.stop.has_begun:
+            return "this node is stopping"
+        if self._server.node.settings.id in notes_of(self._server.node.shards.cluster()).drained:
+            return f"this node is drained; `makoctl undrain {self._server.node.settings.id}` ends that"
         if problem := self._server.node.identity.problem():
             return problem
         node, unserved = self._server.node, unserved_groups(self._server)

@@ -29,7 +29,7 @@ from makoredis.cluster.group.replica import ShardReplica
 from makoredis.cluster.membership.driver import Membership, successors, try_transfer
 from makoredis.cluster.membership.members import wanted_voters
 from makoredis.cluster.membership.slowness import Slowness
-from makoredis.cluster.net.messages import Links, PeerMessage
+from makoredis.cluster.net.messages import Links, PeerMessage, StopState
 from makoredis.cluster.reports import group_name
 from makoredis.cluster.settings import NodeSettings
 from makoredis.consensus.quorum import has_quorum
@@ -85,6 +85,8 @@ class Connectivity:
         """Of the groups that this node is handing over."""
         self.shortage = 0
         """What this node reports of its disk's room."""
+        self.stop = StopState.NONE
+        """What this node reports of its stop."""
         self.slowness = Slowness()
         self.is_measuring = False
         """Whether any node lags, so that all need fresh measurements."""
@@ -158,6 +160,15 @@ class Connectivity:
         """Returns what each peer that is heard has reported of its disk's room."""
         return {NodeId(peer): self._reports[NodeId(peer)].shortage for peer in self._own.heard}
 
+    def can_lead(self, peer: NodeId) -> bool:
+        """Returns False if a peer has reported that it is stopping, full or damaged."""
+        return peer not in self._reports or self._reports[peer].can_lead
+
+    def stop_of(self, node: NodeId) -> StopState:
+        if node == self.node:
+            return self.stop
+        return self._reports[node].stop if node in self._reports else StopState.NONE
+
     def node_reports(self) -> dict[NodeId, NodeReport]:
         """This node's own, and at the metadata leader those of the members that it hears."""
         found = [self._own_report[1], *(self._reports[NodeId(peer)].report for peer in self._own.heard)]
@@ -192,7 +203,7 @@ class Connectivity:
         heard = sorted(peer for peer in self._peers if self._heard_at.get(peer, -inf) >= oldest)
         hearing = [peer for peer in heard if self.node in (*self._reports[peer].heard, *self._excused(peer, now))]
         linked = filter(self._is_connected, hearing)
-        return Links([*heard], [*linked], can_lead=can_lead, shortage=self.shortage)
+        return Links([*heard], [*linked], can_lead=can_lead, shortage=self.shortage, stop=self.stop)
 
     def _excused(self, peer: NodeId, now: float) -> list[NodeId]:
         """Returns this node if a linked peer's report may lack it only because of its recent stall."""

@@ -199,6 +199,15 @@ class Delay(Wire):
     is_hung: bool
 
 
+class StopState(IntEnum):
+    """Says how far a node's stop is."""
+
+    NONE = 0
+    FINISHING = 1
+    """Its clients have requests, for which it may need its peers' votes."""
+    FINISHED = 2
+
+
 class Links(Wire, tag=50):
     """The sender's report on its links with the other members (`connectivity`)."""
 
@@ -207,12 +216,13 @@ class Links(Wire, tag=50):
     linked: list[int]
     """Those of them that also hear the sender."""
     can_lead: bool
-    """False while the sender's disk is full."""
+    """False while the sender's disk is full, or it stops."""
     report: NodeReport | None = None
     """For the metadata leader only (`balancer`)."""
     delay: Delay | None = None
     shortage: int = 0
     """What the sender's disk refuses (`FullDisk.shortage`)."""
+    stop: StopState = StopState.NONE
 
 
 class DamageReport(Wire, tag=155):

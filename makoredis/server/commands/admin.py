@@ -14,6 +14,7 @@ from makoredis.server.info.sections import info_text
 from makoredis.server.lookup.routes import NO_REPLY, session_command
 from makoredis.server.memory.meter import resident_bytes
 from makoredis.server.memory.policy import STARTUP_BYTES
+from makoredis.server.net.stop.sequence import Save
 from makoredis.server.sessions.client import Client
 from makoredis.server.sessions.session import Session
 from makoredis.server.sessions.wait import Wait
@@ -74,7 +75,8 @@ def bgrewriteaof(server: "Server", session: Session) -> Reply:
 def shutdown(server: "Server", session: Session, *options: bytes) -> Reply:
     words = [word for word, _ in each_option(options, {b"NOSAVE": 0, b"SAVE": 0, b"NOW": 0, b"FORCE": 0, b"ABORT": 0})]
     if words == [b"ABORT"]:
-        raise ClientError("ERR No shutdown in progress.")
+        has_begun = server.stop.has_begun
+        raise ClientError("ERR The shutdown cannot be aborted." if has_begun else "ERR No shutdown in progress.")
     if b"ABORT" in words or (b"SAVE" in words and b"NOSAVE" in words):
         raise SYNTAX_ERROR
     if b"SAVE" in words:
@@ -84,10 +86,9 @@ def shutdown(server: "Server", session: Session, *options: bytes) -> Reply:
         server.stop_event.set()
         return NO_REPLY
     if not _must_save(server):  # nothing can refuse this stop
-        server.drain.stop_siblings()
+        server.stop.stop_siblings()
     server.clients.waits.enter(session, Wait.SHUTDOWN)
-    server.drain.begin()
-    server.polls.add(partial(save_and_stop, server, session, words))
+    server.stop.begin(save_at_stop(server, words), at_once=b"NOW" in words)
     return NO_REPLY
 
 
@@ -95,16 +96,13 @@ def _must_save(server: "Server") -> bool:
     return server.saves_at_stop and (server.saves.is_due_at_stop() or server.node.durability is Durability.MEMORY)
 
 
-def save_and_stop(server: "Server", session: Session | None, words: list[bytes]) -> bool:
-    """Drains the node, and saves if needed. As in Redis, a failure keeps the server running, unless FORCE is given."""
-    if server.stop_event.is_set():
-        return True
-    server.drain.begin()
-    if b"NOW" not in words and not server.drain.is_over():
-        return False
-    if not _must_save(server):
-        _stop(server, words)
-        return True
+def save_at_stop(server: "Server", words: list[bytes]) -> Save:
+    """Returns the save that SHUTDOWN needs with these options."""
+    return Save(partial(_must_save, server), partial(_save_or_refuse, server, words))
+
+
+def _save_or_refuse(server: "Server", words: list[bytes]) -> bool:
+    """Returns whether the stop may go on. As in Redis, a failure keeps the server running, unless FORCE is given."""
     try:
         if server.node.durability is Durability.MEMORY:
             server.node.checkpoint_and_wait()
@@ -112,26 +110,13 @@ def save_and_stop(server: "Server", session: Session | None, words: list[bytes])
     except StorageError as error:
         console.log("error", f"the stop cannot save: {error}; SHUTDOWN NOSAVE or FORCE stops without that")
         if b"FORCE" not in words:
-            server.drain.cancel()
-            if session is not None and session.closed_reason is None:
+            server.scripting.is_signalled = False
+            for session in server.clients.waits.row(Wait.SHUTDOWN):
                 session.answer_late(Error("ERR Errors trying to SHUTDOWN. Check logs."))
                 server.clients.release(session)
-            return True
+            return False
     server.saves_at_stop = False
-    _stop(server, words)
     return True
-
-
-def _stop(server: "Server", words: list[bytes]) -> None:
-    """Closes the clients, so that no later write is acknowledged, and stops when they have their replies."""
-
-    def stop_if_closed() -> bool:
-        if server.reactor.close_clients() or b"NOW" in words:
-            server.stop_event.set()
-        return server.stop_event.is_set()
-
-    if not stop_if_closed():
-        server.polls.add(stop_if_closed)
 
 
 @session_command("MONITOR", "Listens for all requests received by the server in real-time.")

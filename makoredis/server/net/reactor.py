@@ -148,6 +148,7 @@ class Reactor:
         self._watched: dict[int, Callable[[int], None]] = {}
         self._of_peers: set[int] = set()
         """These descriptors are known not to be listeners for clients."""
+        self._before_output: Callable[[Session], None] | None = None
         self.doors = Doors(self, config, stats, dispatcher.acl)
 
     def watch(self, fd: int, events: int, on_event: Callable[[int], None]) -> None:
@@ -163,6 +164,10 @@ class Reactor:
         self._of_peers.discard(fd)
         if self._watched.pop(fd, None) is not None:
             self.epoll.unregister(fd)
+
+    def watch_output(self, before_output: Callable[[Session], None]) -> None:
+        """Has a function called for each open session whose replies are about to be sent."""
+        self._before_output = before_output
 
     def descriptors(self) -> list[int]:
         """The epoll and all that it watches."""
@@ -493,6 +498,10 @@ class Reactor:
         while self.flush_queue:
             queue = self.flush_queue[:]
             self.flush_queue.clear()
+            if self._before_output is not None:
+                for connection in queue:
+                    if connection.phase is OPEN and len(connection.out) > 0:
+                        self._before_output(self.sessions[connection.fd])
             self._flush_connections(queue)
         if self.waits.queues:
             self.node.outbox.hurry()  # they count all replicas
@@ -649,14 +658,6 @@ class Reactor:
                 raise
         connection.sock.close()
         self.clients.remove(session, reason or "closed")
-
-    def close_clients(self) -> bool:
-        """Closes the listeners and all clients of a node that has drained. Returns whether all sockets are closed."""
-        self.doors.close()
-        for session in list(self.clients.by_id.values()):
-            self.clients.close_now(session, "shutdown")
-        self.flush()
-        return len(self.sessions) == 0
 
     def close_all(self) -> None:
         """Closes the listeners and all sockets at once, because the process ends."""

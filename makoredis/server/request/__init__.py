@@ -9,5 +9,4 @@
 * `all_keys` and `shares` (a cluster client's part) have the commands on all keys, and `metadata` those for the
   metadata group
 * `pause`, `waits` (WAIT) and `delays` hold clients; `deadlines` ends what waits too long
-* `drain` finishes the requests before a stop
 """

@@ -5,7 +5,7 @@ import socket
 from enum import Enum, IntEnum, auto
 from typing import Any, Final
 
-from makoredis.base.sockets import UNACKNOWLEDGED, UNSENT, bare_fd, is_tcp, queued_bytes, receive, send
+from makoredis.base.sockets import UNACKNOWLEDGED, UNREAD, UNSENT, bare_fd, is_tcp, queued_bytes, receive, send
 from makoredis.server.sessions.backlog import Backlog
 from makoredis.server.sessions.unsent import SEND_BYTES_MAX, Unsent
 from resp.parser import RequestLimits, RequestParser
@@ -142,6 +142,15 @@ class Connection:
     def pending_bytes(self) -> int:
         """Returns how much waits to be sent, this turn's replies included."""
         return self.unsent.size + sum(map(len, self.out))
+
+    def has_input(self) -> bool:
+        """Returns whether commands, or a part of one, have arrived and not begun."""
+        return bool(self.backlog) or not self.parser.at_boundary or queued_bytes(self.sock, UNREAD) > 0
+
+    def cork(self) -> None:
+        """Has the kernel keep the last reply back until the close, so that both arrive in one segment."""
+        if is_tcp(self.sock):
+            self.sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_CORK, 1)
 
     def has_output(self) -> bool:
         """Returns whether replies wait for the client to read, here or in the kernel."""

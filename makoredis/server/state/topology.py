@@ -188,7 +188,10 @@ def applied_index(node: Node, shard: ShardId) -> int:
 
 
 def alive_nodes(node: Node) -> set[NodeId]:
-    """The nodes that clients may be sent to. A leader misses a hung follower sooner than the transport does."""
+    """The nodes that clients may be sent to. A leader misses a hung follower sooner than the transport does.
+
+    A node that is stopping is left out as soon as it leads no shard.
+    """
     transport = node.transport
     if transport is None:
         return {node.settings.id}
@@ -196,7 +199,8 @@ def alive_nodes(node: Node) -> set[NodeId]:
     led = [replica for replica in node.shards.replicas.values() if replica.is_leader] or [node.metadata]
     followers = [each for group in led for each in group.core.status().peers.items()]
     missed = {peer for peer, _ in followers} - {peer for peer, status in followers if status.is_live}
-    return {node.settings.id, *(peer for peer in transport.links if transport.is_alive(peer) and peer not in missed)}
+    alive = {node.settings.id, *(peer for peer in transport.links if transport.is_alive(peer) and peer not in missed)}
+    return {each for each in alive if not node.connectivity.stop_of(each) or each in _leaders(node).values()}
 
 
 class ShownShard(NamedTuple):

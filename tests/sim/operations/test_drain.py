@@ -4,8 +4,9 @@ from random import Random
 
 import pytest
 
-from makoredis.admin.start.stopping import Stopping
-from makoredis.server.request.drain import Drain
+from makoredis.server.net.stop.departure import Departure
+from makoredis.server.net.stop.lingering import Lingering
+from makoredis.server.net.stop.sequence import Save
 from makoredis.server.request.waiting import Waiting
 from tests.sim.cluster.world import MS, Client, World, replies
 
@@ -31,7 +32,8 @@ def signal(process):
         process.server.reactor.close_all()
         process.world.clock.after(0, process.crash)
 
-    process.deliver(lambda: Stopping(process.server, end).begin())
+    process.server.stop.on_end = end
+    process.deliver(process.server.stop.begin)
 
 
 def lost_jobs(size, shards, stopped, seed=1):
@@ -72,40 +74,68 @@ def test_any_order_of_signals_loses_no_job(shards, seed):
 
 
 def test_jobs_are_lost_if_a_node_leaves_before_its_peers_have_finished(monkeypatch):
-    monkeypatch.setattr(Drain, "is_over", Drain.has_answered_clients)
+    monkeypatch.setattr(Lingering, "is_over", lambda lingering: True)
     assert any(lost_jobs(3, 1, [1, 2, 0], seed) for seed in range(10))
 
 
 def test_jobs_are_lost_if_parked_pops_are_left_behind(monkeypatch):
     monkeypatch.setattr(Waiting, "withdraw", lambda waiting, session: None)
-    monkeypatch.setattr(Drain, "has_answered_clients", lambda drain: True)
+    monkeypatch.setattr(Departure, "advance", lambda departure, **facts: None)
+    monkeypatch.setattr(Departure, "is_over", lambda departure: True)
     assert any(lost_jobs(3, 1, [1], seed) for seed in range(10))
 
 
-def test_a_refused_stop_lets_blocked_clients_wait_again():
+def begin_refused_stop(process, monkeypatch):
+    """Its clients stay paused until the returned function lets the save fail."""
+    is_waiting = [True]
+    monkeypatch.setattr(Departure, "has_requests", lambda departure: bool(is_waiting))
+    process.deliver(lambda: process.server.stop.begin(Save(lambda: True, lambda: False)))
+    return is_waiting.clear
+
+
+def test_a_refused_stop_lets_blocked_clients_wait_again(monkeypatch):
     world = World(size=1)
-    process, worker = world.node(1), world.send(1, "BLPOP q 0")
+    worker = world.send(1, "BLPOP q 0")
     world.run(10)
-    process.deliver(process.server.drain.begin)
+    refuse = begin_refused_stop(world.node(1), monkeypatch)
     world.run(10)
     late = world.send(1, "CLIENT UNPAUSE", "RPUSH q job")
     world.run(10)
     assert not late.replies
-    process.deliver(process.server.drain.cancel)
-    world.run(50)
-    assert replies(worker) == [["q", "job"]]
+    refuse()
+    world.run(150)
+    assert replies(worker) == [["q", "job"]] and not world.node(1).server.stop.has_begun
 
 
-def test_a_refused_stop_keeps_a_client_pause():
+def test_a_refused_stop_keeps_a_client_pause(monkeypatch):
     world = World(size=1)
-    process = world.node(1)
     world.send(1, "CLIENT PAUSE 2000 WRITE")
     world.run(10)
-    process.deliver(process.server.drain.begin)
+    refuse = begin_refused_stop(world.node(1), monkeypatch)
+    world.run(10)
     writer, reader = world.send(1, "INCR n"), world.send(1, "EXISTS n")
     world.run(10)
-    process.deliver(process.server.drain.cancel)
-    world.run(50)
+    refuse()
+    world.run(150)
     assert not writer.replies and replies(reader) == [0]
     world.run(2500)
     assert replies(writer) == [1]
+
+
+def test_followers_stay_while_a_stopping_leader_waits_for_its_commit():
+    world = World()
+    leader = world.leader()
+    world.ask(leader.id, "RPUSH q job")
+    followers = [each for each in world.up() if each is not leader]
+    for follower in followers:
+        signal(follower)
+    world.run(100)
+    waits = leader.server.clients.waits
+    worker = world.send(leader.id)
+    leader.deliver(lambda: waits.hold(worker.session))  # as if a stage took long to prepare its request
+    signal(leader)
+    world.run(3000)
+    assert all(each.is_up for each in followers)
+    leader.deliver(lambda: leader.server.clients.reply(worker.session, b"+OK\r\n"))
+    world.run(1000)
+    assert not world.up() and replies(worker) == ["OK"]
