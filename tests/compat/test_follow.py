@@ -27,7 +27,7 @@ __all__ = ["client"]
 
 @contextmanager
 def following(
-    source: redis.Redis, server: ServerProcess, log: Path, *options: str, port: int = 0
+    source: redis.Redis, server: ServerProcess, log: Path, *options: str, port: int = 0, keeps_others: bool = True
 ) -> Iterator[ForkedProcess]:
     """The tool, from when all keys are imported on.
 
@@ -36,6 +36,7 @@ def following(
     """
     place = f"127.0.0.1:{port or source.connection_pool.connection_kwargs['port']}"
     words = ["follow", place, "--port", str(server.port), "--folder", str(log.parent), *options]
+    words += ["--keep-others"] * keeps_others
     log.unlink(missing_ok=True)
     process = start_forked(words, log)
     try:

@@ -53,8 +53,8 @@ def address_of(server):
     return Address("127.0.0.1", server.port, "default", "")
 
 
-def follow_once(source, target, log, *options, port=0):
-    with following(source, target, log, *options, port=port) as process:
+def follow_once(source, target, log, *options, **settings):
+    with following(source, target, log, *options, **settings) as process:
         return stop(process, log)
 
 
@@ -233,11 +233,26 @@ def test_a_terminal_that_hangs_up(real, target, log):
         wait_for(lambda: b"bytes behind" in os.read(terminal, 1 << 16), "the tool shows its progress")
         os.close(terminal)
         process.send_signal(signal.SIGHUP)
-        assert process.wait(60) == 0
+        assert process.wait(60) == 1
     finally:
         process.kill()
         os.close(device)
-    assert target.client().pexpiretime("timed") == LATE
+    assert target.client().pexpiretime("timed") == LATE and "has failed" in reasons(target)[0]
+
+
+def test_sigterm_finishes_nothing(real, target, log):
+    with following(real, target, log) as process:
+        process.terminate()
+        assert process.wait(60) == 1 and "only Ctrl-C finishes" in log.read_text()
+    assert "has failed" in reasons(target)[0]
+
+
+def test_ctrl_c_finishes_nothing_beside_a_writer(real, target, log):
+    with following(real, target, log) as process:
+        process.send_signal(signal.SIGINT)
+        wait_for(lambda: real.incr("orders") and process.poll() is not None, "the tool has ended")
+        assert process.wait(60) == 1 and "still takes writes" in log.read_text()
+    assert "has failed" in reasons(target)[0]
 
 
 def test_a_source_whose_auth_takes_no_user(real, target, log, monkeypatch):

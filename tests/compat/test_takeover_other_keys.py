@@ -57,3 +57,20 @@ def test_a_killed_takeover_is_repeated_from_a_replica(real, target, log, tmp_pat
         status, text = test_takeover.follow_once(replica, target, log, "--replace", "--verify")
     assert (status, ours.keys()) == (0, [b"stays"]), text
     wait_for(lambda: not reasons(target), "the record is gone")
+
+
+def test_what_a_rehearsal_has_left_is_refused(real, target, log):
+    def follow(*options):
+        return test_takeover.follow_once(real, target, log, *options, keeps_others=False)
+
+    ours = target.client()
+    real.pipeline().mset({"token": 1, "account": 1}).function_load(LIBRARY).execute()
+    assert follow()[0] == 0
+    real.pipeline().delete("token").incr("account").function_flush().execute()
+    status, text = follow("--replace", "--verify")
+    assert status == 1 and "such as 'token'" in text and "FLUSHALL" in text and "--keep-others" in text
+    assert ours.mget("token", "account") == [b"1", b"1"] and not reasons(target)
+    ours.flushall()
+    assert "1 function libraries" in follow()[1]
+    ours.function_flush()
+    assert follow("--verify")[0] == 0 and ours.keys() == [b"account"]

@@ -1,7 +1,8 @@
 """`makoredis follow HOST:PORT`: takes over a running Redis while its clients go on.
 
 All keys are imported, then every write is repeated as the Redis sends it to its replicas, until the clients have moved.
-The exit status is 0 only if the Redis has confirmed how far it had written, and all of that was applied.
+The exit status is 0 only if the Redis has confirmed how far it had written, all of that was applied, and no client
+has written since. Only Ctrl-C finishes a takeover; a hang-up or SIGTERM leaves it unfinished.
 A source that is a makoredis is followed by `makoredis.admin.standby`.
 """
 
@@ -10,6 +11,7 @@ import os
 import signal
 import sys
 import tempfile
+import time
 from contextlib import closing, suppress
 from dataclasses import replace
 from pathlib import Path
@@ -30,6 +32,12 @@ from makoredis.admin.loader.load import ending_with
 from makoredis.admin.loader.target import Target
 from makoredis.admin.standby import following
 from makoredis.base.addresses import address_text
+from makoredis.base.uptime import monotonic
+
+QUIET_SECONDS = 1.0
+"""After Ctrl-C, the source is watched for at least this time, and must take no write."""
+_WITHOUT_WRITERS = frozenset(b"PING REPLCONF SELECT MULTI EXEC DEL UNLINK HDEL PUBLISH SPUBLISH SCRIPT".split())
+"""A Redis sends these commands although no client changes its data, because keys and fields expire."""
 
 
 def main(arguments: list[str]) -> int:
@@ -54,7 +62,9 @@ def main(arguments: list[str]) -> int:
                 if source.logs_in and not is_open(source) and is_open(target):
                     raise open_copy(target, offers_users=False)
                 follower = Follower(source, target, Path(folder), options.timeout or 0.0)
-                return follower.run(replaces=replaces, verifies=verifies)
+                return follower.run(replaces=replaces, verifies=verifies, keeps_others=options.keep_others)
+            if options.keep_others:
+                raise Failed("--keep-others needs a Redis as the source; a standby has only its source's data")
             tempfile.tempdir = options.folder
             copy = following.Following(source, target, Path(folder), options.node_log_max, copies_users=options.users)
             with closing(copy):
@@ -67,7 +77,7 @@ def _parser() -> argparse.ArgumentParser:
     parser = argparse.ArgumentParser(
         prog="makoredis follow",
         description="Copy all keys of a running Redis or makoredis, then replicate its writes until Ctrl-C. "
-        "The copy of a makoredis is a read-only standby until then, and resumes after any other stop.",
+        "The copy of a makoredis is a read-only standby, which resumes after any stop.",
     )
     parser.add_argument("source", metavar="HOST:PORT", type=_place, help="address of the source, or its socket's path")
     parser.add_argument("--source-user", default="default", help="ACL user on the source; password: $REDISCLI_AUTH")
@@ -83,6 +93,8 @@ def _parser() -> argparse.ArgumentParser:
     start.add_argument("--resume-only", action="store_true", help=resume)
     give_up = "end an unfinished takeover from this Redis: keep what was copied, and let it expire"
     start.add_argument("--abandon", action="store_true", help=give_up)
+    others = "keep the target's keys, functions and indexes that the Redis lacks, instead of refusing to begin"
+    parser.add_argument("--keep-others", action="store_true", help=others)
     users = "give the standby a makoredis source's users and passwords, and delete its others"
     parser.add_argument("--users", action="store_true", help=users)
     bound = "how much log each node of a makoredis source keeps for the standby (default: 1gb)"
@@ -119,15 +131,19 @@ class Follower:
         self._progress = Progress(sys.stderr, 0)
         self._is_following = False
         """While true, a signal asks for an orderly end; at any other time it interrupts."""
+        self._signal = 0
+        """This is the signal that has ended the following."""
+        self._has_writers = False
+        """A client of the source has written since this flag was cleared."""
 
-    def run(self, *, replaces: bool, verifies: bool) -> str:
+    def run(self, *, replaces: bool, verifies: bool, keeps_others: bool = False) -> str:
         """Returns what was done, when it was told to stop. Raises: Failed, Refused, OSError."""
         for number in (signal.SIGINT, signal.SIGTERM):
             signal.signal(number, self._on_signal)
         if signal.getsignal(signal.SIGHUP) is not signal.SIG_IGN:
             signal.signal(signal.SIGHUP, self._on_signal)
         try:
-            text = self._take_over(replaces=replaces, verifies=verifies)
+            text = self._take_over(replaces=replaces, verifies=verifies, keeps_others=keeps_others)
             self._replay.finish()
             self._claim.end(is_whole=True)
             return text
@@ -157,10 +173,10 @@ class Follower:
         signal.signal(signal.SIGHUP, signal.SIG_IGN)  # the shell and the kernel each send one
         if not self._is_following:
             raise KeyboardInterrupt
-        self._is_following = False
+        self._is_following, self._signal = False, number
 
-    def _take_over(self, *, replaces: bool, verifies: bool) -> str:
-        self._claim.prepare(replaces=replaces)
+    def _take_over(self, *, replaces: bool, verifies: bool, keeps_others: bool) -> str:
+        self._claim.prepare(replaces=replaces, keeps_others=keeps_others)
         self._feed.start(self._keys, self._progress)
         self._claim.note_history(self._feed.history)
         contents = self._replay.load(self._keys, replaces=replaces)
@@ -171,7 +187,10 @@ class Follower:
         write_quietly(sys.stdout, f"copied the keys of {self._name}; replicating its writes until Ctrl-C\n")
         while self._is_following:
             self._apply_some(READ_BYTES)
+        if self._signal != signal.SIGINT:
+            raise self._incomplete(f"stopped by {signal.Signals(self._signal).name}; only Ctrl-C finishes a takeover")
         self._catch_up()
+        self._has_writers, quiet_at = False, monotonic() + QUIET_SECONDS
         self._claim.check(at_once=True)
         if self._replay.has_dropped_items:
             cause = "a cuckoo filter had no room for an item; the target's cf-max-expansions may be too low"
@@ -183,6 +202,7 @@ class Follower:
             write_quietly(sys.stderr, "makoredis: verifying the copy, because another source may have the same keys\n")
             verifies = True
         verified = self._verify() if verifies else ""
+        self._check_quiet(quiet_at)
         self._claim.check_whole()
         self._replay.libraries.check(self._replay.target)
         if self._claim.may_share_indexes:
@@ -197,7 +217,9 @@ class Follower:
         feed = self._feed
         end = feed.end  # read first: what came before the end is still to be applied
         data = feed.take(bytes_max)
-        self._replay.apply(self._parser.parse(data))
+        requests = self._parser.parse(data)
+        self._has_writers = self._has_writers or any(each[0].upper() not in _WITHOUT_WRITERS for each in requests)
+        self._replay.apply(requests)
         feed.applied += len(data)
         self._progress.show(0, f"{self._replay.writes:,} writes, {feed.received - feed.applied:,} bytes behind")
         if self._parser.broken:
@@ -231,6 +253,14 @@ class Follower:
         self._apply_up_to(int(info["master_repl_offset"]))
         if info.get("master_link_status") == "down":
             raise self._incomplete(f"{self._name} is a replica that has lost its master")
+
+    def _check_quiet(self, until: float) -> None:
+        """Raises Failed if a client of the source writes before a moment of the monotonic clock."""
+        time.sleep(max(0.0, until - monotonic()))
+        self._catch_up()
+        if self._has_writers:
+            remedy = "stop them before Ctrl-C, for example with `CLIENT PAUSE 600000 WRITE` there"
+            raise Failed(f"{self._name} still takes writes, so the takeover is not finished; {remedy}")
 
     def _verify(self) -> str:
         """Fetches a second snapshot, applies the writes up to exactly its offset, and compares."""

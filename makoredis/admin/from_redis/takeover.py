@@ -55,7 +55,7 @@ class Claim:
         self._records = Records(target)
         self._own = Takeover(secrets.token_bytes(8), source.place, "", ALL_SLOTS, None)
         self._histories: set[str] = set()
-        self._is_cluster = self._has_migration = self._replaces = False
+        self._is_cluster = self._has_migration = self._replaces = self._keeps_others = False
         self._check_due, self._connections = 0.0, 0
 
     @property
@@ -80,9 +80,9 @@ class Claim:
 
     # -- the beginning
 
-    def prepare(self, *, replaces: bool) -> None:
+    def prepare(self, *, replaces: bool, keeps_others: bool = False) -> None:
         """Refuses what does not depend on the source's keys. It changes nothing."""
-        source, self._replaces = self._source, replaces
+        source, self._replaces, self._keeps_others = self._source, replaces, keeps_others
         info = when_ready(source.place, lambda: info_of(source))
         self._is_cluster = info.get("cluster_enabled") == "1"
         slots = when_ready(source.place, lambda: scope.slots_of_node(source)) if self._is_cluster else ALL_SLOTS
@@ -124,6 +124,8 @@ class Claim:
                 raise Failed(f"{key} exists already, and may be from {other.source}; two sources must not share a key")
             if other.has_failed and self._overlaps(other):  # in a Redis Cluster, a library may be another master's
                 self._check_no_stale_library(other, extra if self._own.slots else self.kept)
+        if not self._keeps_others and not any(map(self._overlaps, self._records.read())):
+            self._check_nothing_kept()
         is_listed = len(self.kept) <= KEPT_MAX and not self._own.is_shared
         self._own = changed(self._own, kept=sorted(map(scope.digest, self.kept)) if is_listed else None)
         self._records.update(self._with_own)
@@ -136,6 +138,17 @@ class Claim:
             self._target.ask_all([*map(scope.deletion, stale)])
         if keys := only_keys(self.kept):
             _warn(f"{self._described(keys)}; they stay")
+
+    def _check_nothing_kept(self) -> None:
+        """Refuses data that the source lacks, because an earlier copy may have left what the source has deleted."""
+        if keys := only_keys(self.kept):
+            found = self._described(keys)
+        elif self.kept and not self._is_cluster:  # a library may be another master's
+            found = f"the target has {len(self.kept):,} function libraries or indexes that {self._own.source} lacks"
+        else:
+            return
+        stale = "if an earlier copy has left them, run FLUSHALL and FUNCTION FLUSH on the target"
+        raise Failed(f"{found}; nothing was changed: {stale}, and if they are to stay, add --keep-others")
 
     def _check_no_stale_library(self, failed: Takeover, names: set[Name]) -> None:
         for name in sorted(each for each in names if each[0] == scope.LIBRARIES):
