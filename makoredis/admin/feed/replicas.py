@@ -2,10 +2,12 @@
 
 Each full resynchronization starts a *history*: a feed of its own, with a replication id and offsets from 0. The bytes
 that its replica has not acknowledged stay in memory. When the link breaks, the feed pauses and the nodes keep the log,
-so a partial resynchronization needs no backlog beyond that.
+so a partial resynchronization needs no backlog beyond that. A replication id names the cluster, so that a restarted
+command recognises a replica that has another cluster's data.
 """
 
 import argparse
+import hashlib
 import hmac
 import ipaddress
 import os
@@ -43,6 +45,8 @@ BACK_OFF_SECONDS_MAX = 300.0
 FAILURES_MAX = 1000
 """Replicas whose failed copies are remembered."""
 PIECE_BYTES = 1 << 20
+ID_MARK = "3a6b0ed1"
+"""A replication id begins with this mark and a digest of its cluster's id. The rest is random."""
 _BROKEN = (trio.BrokenResourceError, trio.ClosedResourceError, trio.TooSlowError, EOFError)
 
 
@@ -82,8 +86,8 @@ class _Link:
 
 
 class _History:
-    def __init__(self, feed: Feed, forms: ReplicaForms) -> None:
-        self.id = secrets.token_hex(20)
+    def __init__(self, feed: Feed, forms: ReplicaForms, id_prefix: str) -> None:
+        self.id = (id_prefix + secrets.token_hex(20))[:40]
         self.feed = feed
         self.forms = forms
         self.ts = 0
@@ -106,7 +110,10 @@ class _History:
 
 
 class _Master:
-    def __init__(self, address: Address, options: argparse.Namespace, scope: trio.CancelScope, first: Feed) -> None:
+    def __init__(
+        self, address: Address, options: argparse.Namespace, scope: trio.CancelScope, first: Feed, history: str
+    ) -> None:
+        self._id_prefix = ID_MARK + hashlib.sha256(history.rpartition("/")[2].encode()).hexdigest()[:12]
         self._last_feed = first
         """It tells a new feed which cluster to accept, and the members in case the first address has died."""
         self._place = address.place
@@ -140,9 +147,9 @@ class _Master:
         except* Unsupported as group:
             self.failure = Failed(_text(group))
             self.stop()
-        except* OtherCluster:  # after an exit, a supervisor would restart the command and so overwrite the replica
+        except* OtherCluster:  # the command goes on, because its own cluster may return
             reason = f"{self._place} now belongs to another cluster, and the replica may have the only copy"
-            remedy = "restart this command with a node of the cluster whose data is to replace that copy"
+            remedy = "restart this command with a node of the cluster that it is to serve"
             report("warning", f"replica {link.name} gets no data: {reason}; {remedy}")
             await trio.sleep(REFUSAL_SECONDS)
         except* (Failed, Refused, OSError) as group:
@@ -202,6 +209,8 @@ class _Master:
         return b":%d" % (history.acknowledged + len(history.backlog))
 
     async def _replicate(self, link: _Link, id: str, offset: int) -> None:
+        if id.startswith(ID_MARK) and not id.startswith(self._id_prefix):
+            return await self._refuse_other_copy(link)
         known = self._histories.get(id)
         if known is not None and await _takes_over(known):
             async with known.turn:
@@ -214,7 +223,7 @@ class _Master:
             if not self._unused():
                 return await link.send(b"-ERR this process serves %d replicas already\r\n" % HISTORIES_MAX)
             self._forget(min(self._unused(), key=lambda each: each.used_at))
-        history = _History(self._new_feed(), self._new_forms())
+        history = _History(self._new_feed(), self._new_forms(), self._id_prefix)
         self._histories[history.id] = history
         async with history.turn:
             try:
@@ -223,6 +232,14 @@ class _Master:
                 self._forget(history)
                 raise
             await self._stream(link, history)
+
+    async def _refuse_other_copy(self, link: _Link) -> None:
+        """After this error code a Redis keeps its replication id. After most others it would try SYNC."""
+        reason = f"it has a copy of another cluster than {self._place}, which may be the only one"
+        remedy = "REPLICAOF NO ONE there keeps that copy, and a new REPLICAOF after that replaces it"
+        report("warning", f"replica {link.name} gets no data: {reason}; {remedy}")
+        await trio.sleep(REFUSAL_SECONDS)
+        await link.send(f"-NOMASTERLINK the replica gets no data: {reason}; {remedy}\r\n".encode())
 
     async def _back_off(self, link: _Link) -> None:
         """Delays the full copy of a replica that has not loaded its last one."""
@@ -252,13 +269,15 @@ class _Master:
 
     async def _send_snapshot(self, link: _Link, history: _History) -> None:
         def write(file: IO[bytes]) -> None:
-            history.feed.fall_back_on(self._last_feed)
             history.feed.start(None)
             self._last_feed = history.feed
             with history.feed.snapshot() as snapshot:
                 history.forms.write_file(file, snapshot)
 
         report("info", f"replica {link.name}: full resynchronization")
+        history.feed.fall_back_on(self._last_feed)
+        # An older Redis forgets its replication id when it reads FULLRESYNC, so the cluster is checked before.
+        await _with_keepalives(link, history.feed, history.feed.check_cluster)
         await link.send(b"+FULLRESYNC %b 0\r\n" % history.id.encode())
         with TemporaryFile() as file:
             await _with_keepalives(link, history.feed, partial(write, file))
@@ -319,7 +338,7 @@ async def _takes_over(history: _History) -> bool:
     return True
 
 
-async def _with_keepalives(link: _Link, feed: Feed, work: Callable[[], None]) -> None:
+async def _with_keepalives(link: _Link, feed: Feed, work: Callable[[], object]) -> None:
     """Runs work on a feed in a thread. Line breaks tell the replica that its file is being made."""
     done = trio.Event()
 
@@ -369,15 +388,15 @@ def serve(address: Address, options: argparse.Namespace) -> None:
     """Returns at SIGINT or SIGTERM. Raises: Failed, Refused."""
     feed = Feed(address, Subscription(), options.timeout, report)
     try:
-        feed.check_cluster()
+        history = feed.check_cluster()
     finally:
         feed.close()
-    trio.run(_serve, address, options, feed)
+    trio.run(_serve, address, options, feed, history)
 
 
-async def _serve(address: Address, options: argparse.Namespace, first: Feed) -> None:
+async def _serve(address: Address, options: argparse.Namespace, first: Feed, history: str) -> None:
     place, scope = address_text(options.bind, options.listen_port), trio.CancelScope()
-    master = _Master(address, options, scope, first)
+    master = _Master(address, options, scope, first, history)
     try:
         listeners = await trio.open_tcp_listeners(options.listen_port, host=options.bind)
     except OSError as error:

@@ -383,6 +383,13 @@ def test_a_new_server_at_the_sources_address_does_not_overwrite_a_replica(tmp_pa
         assert master.output().count("full resynchronization") < 5
         with serving(tmp_path, empty) as restarted:
             replica.replicaof("127.0.0.1", restarted.port)
+            wait_for(lambda: restarted.output().count("gets no data") > 1 or not replica.dbsize(), "it has decided")
+            assert replica.exists("only") and "REPLICAOF NO ONE" in restarted.output()
+            replica.replicaof("NO", "ONE")
+            replica.replicaof("127.0.0.1", restarted.port)
+            check_equal(replica, empty)
+        with serving(tmp_path, empty) as restarted:
+            replica.replicaof("127.0.0.1", restarted.port)
             check_equal(replica, empty)
 
 
