@@ -16,9 +16,16 @@ from makoredis.admin.from_redis import follow, rdb_tool
 from makoredis.admin.peers.calls import Stopped
 from makoredis.admin.start import demo, examples, workers
 from makoredis.admin.start.check_config import describe
-from makoredis.admin.start.data_path import directory_in_use, expanded, own_directory, volume_or, within_redis_dir
+from makoredis.admin.start.data_path import (
+    directory_in_use,
+    expanded,
+    is_beside_redis_files,
+    own_directory,
+    volume_or,
+    within_redis_dir,
+)
 from makoredis.admin.start.decision import Content, Outcome, Peers, Refusal, Request, content_of, decide, withdrawal
-from makoredis.admin.start.first_start import names_files
+from makoredis.admin.start.first_start import mark_append_only_file, names_files
 from makoredis.admin.start.joining import NEEDS_FACTOR, Joiner, read_seeds
 from makoredis.admin.start.launcher import launch
 from makoredis.admin.start.lookout import Lookout
@@ -31,7 +38,6 @@ from makoredis.admin.start.worker_setup import WORKERS_MAX
 from makoredis.base import console
 from makoredis.base.addresses import Address
 from makoredis.base.config import (
-    DEFAULT_DIRECTORY,
     OWN_KEYS,
     ConfigError,
     FileConfig,
@@ -156,7 +162,7 @@ def _run_node(words: list[str], options: argparse.Namespace, file: FileConfig) -
             settings = replace(settings, first_labels=in_file, founds_with_majority=options.found_with_majority)
         # With more members the file has all addresses, and no node can found a cluster alone.
         seeds = read_seeds(options.join or ()) if len(settings.members) < 2 else None
-        before_clients = partial(_before_clients, seeds, first)
+        before_clients = partial(_before_clients, seeds, first, options.redis_conf)
         if count > 1 or worker_directories(directory):
             supervisor = workers.Workers(config, settings, count)
             return supervisor.run(before_clients, stops_with_stdin=options.stop_with_stdin)
@@ -254,7 +260,8 @@ def _stopped_by_sigterm() -> Iterator[None]:
         signal.signal(signal.SIGTERM, before)
 
 
-def _before_clients(seeds: list[Address] | None, first: Member | None, server: Server) -> None:
+def _before_clients(seeds: list[Address] | None, first: Member | None, conf: RedisConf, server: Server) -> None:
+    mark_append_only_file(server.config, conf)
     if seeds is not None:
         server.polls.add(Lookout(server.node, server.config, seeds).poll)
     if first is not None:
@@ -289,7 +296,7 @@ def _read(words: list[str]) -> tuple[argparse.Namespace, FileConfig]:
     for line in lines:
         redis_conf.take(line, "command line")
     options.redis_conf = redis_conf
-    options.names_data = Path(options.dir or "").name == DEFAULT_DIRECTORY
+    options.names_data = is_beside_redis_files(Path(options.dir or ""))
     for name, value in redis_conf.parameters.items():
         if name not in OWN_KEYS:
             file.parameters[name] = value
@@ -407,7 +414,7 @@ def _choose_own_directory(options: argparse.Namespace, file: FileConfig, node: N
     """Changes `dir` if it has the data of a server with another redis.conf. Raises: ConfigError, OSError."""
     if file.path is None and names_files(options.redis_conf):
         config = configure(options, file, node)
-        if (first := Path(config.directory)).name == DEFAULT_DIRECTORY:
+        if is_beside_redis_files(first := Path(config.directory)):
             own = own_directory(first, config.table, is_named=options.names_data, claims=claims)
             node.dir = node.dir if own == first else str(own)
 

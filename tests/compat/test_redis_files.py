@@ -4,6 +4,7 @@ import os
 import re
 import shlex
 import shutil
+import subprocess
 import time
 from collections.abc import Callable, Iterator
 from contextlib import suppress
@@ -18,7 +19,7 @@ from makoredis.admin.start.first_start import take_place_of_redis
 from makoredis.data.rdb.file import Entry, read_file
 from makoredis.server.config.config import Config
 from makoredis.server.config.redis_conf import RedisConf
-from makoredis.server.transfer.redis_files import fingerprint, is_known, write_known
+from makoredis.server.transfer.redis_files import OUTDATED, fingerprint, is_known, write_known
 from resp.encode import encode_command
 from tests.cluster.processes import ServerProcess, wait_for
 from tests.compat.test_follow_completeness import LATE, VALKEY
@@ -182,12 +183,68 @@ def test_what_cannot_be_loaded_stops_the_start(
     assert {name: (tmp_path / name).read_bytes() for name in files} == files
 
 
-def test_a_dump_that_came_later_is_reported_and_kept(configured: Configured, tmp_path: Path) -> None:
+def follow_advice(output, at):
+    """Runs one of the two commands in a refusal."""
+    subprocess.run(["sh", "-c", re.findall(r"`(mv .*?)`", output)[at]], check=True)
+
+
+@pytest.mark.parametrize(("appendonly", "choice"), [("no", 0), ("yes", 0), ("yes", 1)])
+def test_a_start_after_a_rehearsal_is_refused(configured, tmp_path, appendonly, choice):
+    with real_server(tmp_path, appendonly=appendonly, appendfsync="always") as real:
+        assert real.set("token", 1) and real.save()
+    server = configured(f"appendonly {appendonly}").start()
+    assert server.client().set("rehearsed", 1) and server.stop() == 0
+    if appendonly == "yes":
+        (tmp_path / MANIFEST).write_bytes((tmp_path / MANIFEST).read_bytes().removesuffix(OUTDATED))
+    with real_server(tmp_path, appendonly=appendonly, appendfsync="always") as real:
+        assert real.flushall() and real.set("order", 1) and (appendonly == "yes" or real.save())
+    follow_advice(server.start_refused(), choice)
+    assert set(server.start().client().keys()) == [{b"order"}, {b"token", b"rehearsed"}][choice]
+
+
+@pytest.mark.parametrize("before", ["nothing", "directory", "single file"])
+def test_redis_refuses_its_outdated_append_only_file(configured, tmp_path, before):
+    if before == "directory":
+        with real_server(tmp_path, appendonly="yes", appendfsync="always") as real:
+            real.set("old", 1)
+    elif before == "single file":
+        (tmp_path / "appendonly.aof").write_bytes(commands("SET old 1"))
+    server = configured("appendonly yes").start()
+    assert server.client().set("new", 1) and server.stop() == 0
+    assert server.start().stop() == 0 and "not loaded" not in server.output()
+    words = ["redis-server", tmp_path / "redis.conf", "--port", "0", "--unixsocket", tmp_path / "socket"]
+    done = subprocess.run(words, capture_output=True, timeout=30, check=False)
+    assert done.returncode == 1 and OUTDATED.strip() in done.stdout
+    shutil.rmtree(tmp_path / "makoredis-data")
+    if before != "nothing":
+        assert "is outdated" in server.start_refused()
+        (tmp_path / "dump.rdb").rename(tmp_path / "aside")
+        assert server.start().client().keys() == [b"old"]
+    else:
+        assert server.start().client().keys() == [b"new"]
+
+
+def test_a_copied_folder_and_an_interrupted_save_are_no_other_data(configured, tmp_path):
+    server, dump = configured().start(), tmp_path / "dump.rdb"
+    assert server.client().set("key", 1) and server.client().save()
+    previous = dump.read_bytes()
+    assert server.client().set("key", 2) and server.stop() == 0
+    dump.rename(tmp_path / "temp-1.rdb")
+    dump.write_bytes(previous)
+    assert server.start().client().get("key") == b"2"
+    server.kill()
+    shutil.copy(tmp_path / "temp-1.rdb", dump)
+    (tmp_path / "temp-1.rdb").unlink()
+    assert server.start().client().get("key") == b"2"
+
+
+def test_a_dump_that_came_later_is_kept(configured: Configured, tmp_path: Path) -> None:
     server = configured("save 1 1").start()
     server.kill()
     shutil.copy(SEARCH, tmp_path / "dump.rdb")
+    follow_advice(server.start_refused(), 1)
     client = server.start().client()
-    assert f"not loaded, because this is not the first start: {tmp_path}/dump.rdb" in server.output()
+    shutil.copy(SEARCH, tmp_path / "dump.rdb")
     client.execute_command("FT.CREATE", "index", "SCHEMA", "title", "TEXT")
     client.pipeline().hset("hash", "title", "v").hpexpireat("hash", LATE, "title").execute()
     wait_for(lambda: b"hash" in strings_in(tmp_path / "dump.rdb"), "the save point is reached")
@@ -198,9 +255,18 @@ def test_a_dump_that_came_later_is_reported_and_kept(configured: Configured, tmp
     assert client.hpexpiretime("hash", "title") == [LATE] and client.execute_command("FT._LIST") == [b"index"]
 
 
-@pytest.mark.parametrize("line", ["", 'save ""\nappendonly yes'], ids=["an earlier dump", "the last dump"])
-def test_a_dump_that_is_put_back_is_reported_and_kept(configured: Configured, tmp_path: Path, line: str) -> None:
-    server, dump = configured(line).start(), tmp_path / "dump.rdb"
+def test_an_earlier_dump_that_is_put_back_is_refused(configured, tmp_path):
+    server, dump = configured().start(), tmp_path / "dump.rdb"
+    assert server.client().set("key", 1) and server.client().save()
+    earlier = dump.read_bytes()
+    assert server.client().flushall() and server.stop() == 0
+    dump.write_bytes(earlier)
+    follow_advice(server.start_refused(), 0)
+    assert server.start().client().get("key") == b"1"
+
+
+def test_the_last_dump_that_is_put_back_is_reported_and_kept(configured: Configured, tmp_path: Path) -> None:
+    server, dump = configured('save ""\nappendonly yes').start(), tmp_path / "dump.rdb"
     assert server.client().set("key", 1) and server.client().save()
     copy = shutil.copy2(dump, tmp_path / "copy")
     assert server.client().flushall() and server.stop() == 0

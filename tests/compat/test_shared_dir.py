@@ -1,5 +1,7 @@
 """Servers whose redis.conf files share `dir` have their own keys, and `save` points warn if they can write no dump."""
 
+import re
+
 import pytest
 
 from makoredis.storage.directory import OWNER_FILE
@@ -43,7 +45,8 @@ def test_two_servers_that_start_together(server, tmp_path):
         assert key * 9 in (tmp_path / "dir" / f"{key.decode()}.rdb").read_bytes()
 
 
-def test_a_server_keeps_its_data_when_its_port_or_its_dump_changes(server):
+def test_a_server_keeps_its_data_when_its_port_or_its_dump_changes(server, tmp_path):
+    (tmp_path / "dir" / "makoredis-data-for-b.rdb").mkdir()
     for key, port in (("a", 0), ("b", 1)):
         with server(port, f"{key}.rdb") as each:
             each.client().set(key, 1)
@@ -51,12 +54,29 @@ def test_a_server_keeps_its_data_when_its_port_or_its_dump_changes(server):
     assert keys_of(server(0, "d.rdb")) == [b"a"]
 
 
+@pytest.mark.parametrize(("directory", "renames"), [("makoredis-data", False), ("makoredis-data-for-a.rdb", True)])
+def test_a_new_port_and_a_new_dump_together_are_refused(server, tmp_path, directory, renames):
+    folder = tmp_path / "dir"
+    (folder / directory).mkdir()
+    with server(0, "a.rdb", "--appendonly", "no" if renames else "yes") as each:
+        assert each.client().set("a", 1) and each.client().save()
+    if renames:
+        (folder / "a.rdb").rename(folder / "b.rdb")
+        server(2, "other.rdb").start()
+    before = sorted(folder.iterdir())
+    named = re.search(r"start it once with (--dir \S+)\. ", server(1, "b.rdb").start_refused())[1]
+    assert sorted(folder.iterdir()) == before
+    assert keys_of(server(1, "b.rdb", *named.split())) == keys_of(server(1, "b.rdb")) == [b"a"]
+
+
 def test_a_directory_of_an_earlier_release(server, tmp_path):
     first, data = server(0, "a.rdb").start(), tmp_path / "dir" / "makoredis-data"
     assert first.client().set("a", 1) and first.stop() == 0
     (data / OWNER_FILE).unlink()
     second = server(1, "b.rdb")
-    assert keys_of(second) == [] and f"start it once with --dir {data}" in second.output()
+    assert f"start it once with --dir {data}" in second.start_refused()
+    data.with_name("makoredis-data-for-b.rdb").mkdir()
+    assert keys_of(second) == []
     assert keys_of(first) == keys_of(server(2, "c.rdb", "--dir", str(data))) == keys_of(server(2, "c.rdb")) == [b"a"]
 
 

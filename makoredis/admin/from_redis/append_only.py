@@ -15,7 +15,7 @@ from makoredis.admin.from_redis.replay import Replay
 from makoredis.base import console
 from makoredis.commands.table import TABLE
 from makoredis.data.rdb.file import HEAD_BYTES, MAGICS
-from makoredis.server.transfer.redis_files import RedisFiles
+from makoredis.server.transfer.redis_files import OUTDATED, RedisFiles
 from resp.inline import split_words
 from resp.parser import Request
 
@@ -39,7 +39,7 @@ def parts_of(files: RedisFiles) -> list[Path]:
 def parts_in(manifest: Path) -> list[Path]:
     """Returns the files that a manifest names, in order. Raises: Failed, OSError."""
     parts: dict[bytes, list[Path]] = {_BASE: [], _INCREMENT: [], _HISTORY: []}
-    for number, line in enumerate(manifest.read_bytes().splitlines(), 1):
+    for number, line in enumerate(manifest.read_bytes().removesuffix(OUTDATED).splitlines(), 1):
         if not line.strip() or line.startswith(_COMMENT):
             continue
         words = split_words(line) or []

@@ -2,12 +2,13 @@
 
 Servers whose redis.conf files share `dir` get a directory each (docs/adr/0255). A directory records its server's file
 names and address, and a start belongs to it if either is the same. So a server keeps its data when its dump is renamed,
-or when it moves to another port.
+or when it moves to another port. If both change, it cannot be told from a new server, and the start is refused.
 """
 
 import fcntl
 import json
 import os
+import shlex
 from contextlib import suppress
 from itertools import count
 from pathlib import Path
@@ -19,7 +20,7 @@ from makoredis.base.files import replace_file
 from makoredis.base.ids import NodeId
 from makoredis.cluster.group.loader import stored_set, stored_shards
 from makoredis.server.config.parameters import ParameterTable
-from makoredis.server.transfer.redis_files import marks_of, read_known
+from makoredis.server.transfer.redis_files import RedisFiles, has_other_data, marks_of, read_known
 from makoredis.storage.directory import (
     DAMAGED_PREFIX,
     MEMBER_FILE,
@@ -122,8 +123,13 @@ def _may_be_own(file: FileConfig, node: NodeConfig) -> bool:
 # -- servers that share a Redis `dir`
 
 
+def is_beside_redis_files(directory: Path) -> bool:
+    """Returns whether a data directory has one of the names that servers get within a Redis `dir`."""
+    return directory.name == DEFAULT_DIRECTORY or directory.name.startswith(FURTHER_PREFIX)
+
+
 def own_directory(first: Path, table: ParameterTable, *, is_named: bool, claims: bool) -> Path:
-    """Returns `first`, or a directory beside it if that belongs to another server. Raises: OSError.
+    """Returns `first`, or a directory beside it if that belongs to another server. Raises: ConfigError, OSError.
 
     Args:
         is_named: whether the command line names `first` itself, which settles it.
@@ -139,8 +145,7 @@ def own_directory(first: Path, table: ParameterTable, *, is_named: bool, claims:
             fcntl.flock(lock, fcntl.LOCK_EX)
         chosen = first if is_named else _chosen(first, owner, table)
         if chosen != first and not chosen.exists():
-            text = f"{first} belongs to a server with other file names and another port, so this one uses {chosen}"
-            console.log("warning", f"{text}; if it is the same server, start it once with --dir {first}")
+            console.log("info", f"{first} belongs to another server, so this one uses {chosen}")
         if _owner_of(chosen) != owner and not is_in_use(chosen):  # a start that the lock refuses changes nothing
             create_directory(chosen)
             with suppress(OSError):  # a server must start on a full disk
@@ -162,7 +167,26 @@ def _chosen(first: Path, owner: Owner, table: ParameterTable) -> Path:
     if not owners[first] and not _has_other_files(first, table):
         return first
     names = (f"{FURTHER_PREFIX}{table['dbfilename']}{f'-{number}' * (number > 1)}" for number in count(1))
-    return next(path for name in names if not owners.get(path := first.parent / name))
+    new = next(path for name in names if not owners.get(path := first.parent / name))
+    for directory, other in () if new.exists() else owners.items():
+        if has_data(directory) and not is_in_use(directory) and _may_be_renamed(directory, other, table):
+            raise ConfigError(
+                f"{directory} has the data of a stopped server with another port and other file names. "
+                f"If this is that server, start it once with --dir {shlex.quote(str(directory))}. "
+                f"If it is a new one, run `mkdir {shlex.quote(str(new))}` and start again"
+            )
+    return new
+
+
+def _may_be_renamed(directory: Path, other: Owner, table: ParameterTable) -> bool:
+    """Returns False if this server has files of Redis that a directory's server never had."""
+    files = RedisFiles(directory.parent, table)
+    is_append_only = table["appendonly"] == "yes"
+    if is_append_only and other.get("files", [])[1:] == [table["appendfilename"], table["appenddirname"]]:
+        return True
+    if files.dump.is_file():
+        return not has_other_data(directory, files.dump)
+    return not (is_append_only and (files.manifest.exists() or files.single_append_file.exists()))
 
 
 def _owner_of(directory: Path) -> Owner:

@@ -2,15 +2,17 @@
 
 They are replayed on a private server in a subdirectory of the data directory. When that has saved everything, its files
 are moved up, and `identity.json` is written last. A directory without an identity is initialised again by the next
-start, so an interrupted load begins again and is never served. Redis's files are only read (docs/adr/0075).
+start, so an interrupted load begins again and is never served. Redis's data is only read (docs/adr/0075).
+A later start is refused if Redis's files have changed, because either they or the directory may be meant.
 """
 
 import os
+import shlex
 import shutil
 import signal
 import time
 from collections.abc import Callable
-from contextlib import AbstractContextManager, closing
+from contextlib import AbstractContextManager, closing, suppress
 from functools import partial
 from pathlib import Path
 
@@ -18,15 +20,24 @@ from makoredis.admin.common.wire import Address, Failed, Refused
 from makoredis.admin.from_redis.append_only import parts_of, replay_parts
 from makoredis.admin.from_redis.private_server import Start, free_stopped_servers, private_server
 from makoredis.admin.from_redis.rdb_import import Contents, import_contents
-from makoredis.admin.start.data_path import FURTHER_PREFIX
+from makoredis.admin.start.data_path import is_beside_redis_files
 from makoredis.base import console
 from makoredis.base.config import DEFAULT_DIRECTORY
 from makoredis.base.errors import Fatal
 from makoredis.cluster.settings import NodeSettings
 from makoredis.server.config.config import Config
 from makoredis.server.config.redis_conf import RedisConf
-from makoredis.server.transfer.redis_files import KNOWN_FILE, RedisFiles, is_known, load_advice, marks_of, write_known
-from makoredis.storage.directory import DataDirectory, Identity, has_data, worker_directories
+from makoredis.server.transfer.redis_files import (
+    KNOWN_FILE,
+    RedisFiles,
+    has_other_data,
+    is_known,
+    load_advice,
+    marks_of,
+    read_known,
+    write_known,
+)
+from makoredis.storage.directory import MEMBER_FILE, DataDirectory, Identity, has_data, worker_directories
 from makoredis.storage.layout import FORMAT_VERSION
 
 REDIS_SAVE_POINTS = "3600 1 300 100 60 10000"
@@ -65,7 +76,7 @@ def take_place_of_redis(config: Config, conf: RedisConf, workers: int | None = N
     elif os.path.isdir(conf.parameters.get("dir", "")):
         directory = Path(conf.parameters["dir"])
     else:
-        directory = data.parent if data.name == DEFAULT_DIRECTORY or data.name.startswith(FURTHER_PREFIX) else data
+        directory = data.parent if is_beside_redis_files(data) else data
     signal.signal(signal.SIGCHLD, signal.SIG_DFL)  # if it is ignored, the exit status of a dump is lost
     config.redis_directory = directory.absolute()
     config.table.set_at_start("dir", str(config.redis_directory))  # backup jobs ask for it, and add `dbfilename`
@@ -74,7 +85,7 @@ def take_place_of_redis(config: Config, conf: RedisConf, workers: int | None = N
 
 
 def load_redis_files(config: Config, settings: NodeSettings, progress: Callable[[str], None], start: Start) -> None:
-    """Fills a new data directory from Redis's files. Later starts only report files that were not loaded.
+    """Fills a new data directory from Redis's files. Later starts check that those have nothing new.
 
     Raises: Fatal, OSError.
     """
@@ -84,11 +95,18 @@ def load_redis_files(config: Config, settings: NodeSettings, progress: Callable[
     is_append_only = files.has_append_only() and (config.table["appendonly"] == "yes" or not files.dump.exists())
     if has_data(data):
         shutil.rmtree(data / STAGING, ignore_errors=True)
+        is_alone = len(settings.members) == 1 and not (data / MEMBER_FILE).exists()
+        _check_no_other_data(files, data, is_append_only=is_append_only, is_alone=is_alone)
         _report_unknown(files, data, is_append_only=is_append_only)
     elif files.exist():
         source = files.dump
         if is_append_only:
             source = files.append_directory if files.append_directory.is_dir() else files.single_append_file
+        if is_append_only and files.is_marked_outdated() and files.dump.exists():
+            raise NotLoaded(
+                f"{source} is outdated, and {files.dump} may be too. To load the dump, move {source} away. "
+                f"To load the append-only file, delete the last line of {files.manifest}"
+            )
         progress(f"loading {source}")
         try:
             paths = parts_of(files) if is_append_only else [source]
@@ -100,6 +118,41 @@ def load_redis_files(config: Config, settings: NodeSettings, progress: Callable[
             console.log("warning", f"{source} is no longer written; to go back to Redis, use {files.dump.name}")
         elif files.has_append_only():
             console.log("warning", f"the append-only file beside {source} is not loaded: appendonly is no")
+
+
+def mark_append_only_file(config: Config, conf: RedisConf) -> None:
+    """Keeps a Redis with the same configuration from starting on a file that this server does not write."""
+    if conf.parameters.get("appendonly", "").lower() == "yes" and config.redis_directory is not None:
+        files = RedisFiles(config.redis_directory, config.table)
+        try:
+            files.mark_outdated()
+        except OSError as error:
+            risk = "a Redis that starts here would serve old data"
+            console.log("warning", f"{files.manifest} cannot be marked as outdated, so {risk}: {error.strerror}")
+
+
+def _check_no_other_data(files: RedisFiles, data: Path, *, is_append_only: bool, is_alone: bool) -> None:
+    """Raises NotLoaded if Redis has run since, or a file was put in place. Raises: OSError too.
+
+    A member of a cluster has its data from the others, so only files that it has loaded or written count.
+    """
+    known, paths = read_known(data), list[Path]()
+    with suppress(Failed):  # `_report_unknown` names a manifest that cannot be read
+        paths += parts_of(files) if is_append_only else []
+    if not is_append_only or files.dump.name in known:
+        paths.append(files.dump)
+    counted = [path for path in paths if path.is_file() and (is_alone or path.name in known)]
+    others = [path for path in counted if has_other_data(data, path)]
+    if sources := sorted({path.parent if path.parent == files.append_directory else path for path in others}):
+        raise NotLoaded(
+            f"{data} has other data than {' and '.join(map(str, sources))}, and either may be meant. "
+            f"To load Redis's files, run `{_moving_away(data)}`. To keep the data of makoredis, run "
+            f"`{' && '.join(map(_moving_away, sources))}`. Then start again"
+        )
+
+
+def _moving_away(path: Path) -> str:
+    return shlex.join(["mv", str(path), str(path.with_name(f"unused-{int(time.time())}-{path.name}"))])
 
 
 def _report_unknown(files: RedisFiles, data: Path, *, is_append_only: bool) -> None:

@@ -3,6 +3,8 @@
 The data directory keeps a list of fingerprints: of the files that its first start loaded, and of the last dump that
 it wrote. Any other file may hold the only copy of something, so it is never overwritten. Nor is a dump that Redis
 wrote: it may be the only one that this Redis can read.
+
+The append-only file is not written, so its manifest gets a last line that Redis refuses to start with.
 """
 
 import hashlib
@@ -17,6 +19,8 @@ from makoredis.base.files import replace_file
 from makoredis.server.config.parameters import ParameterTable
 
 KNOWN_FILE = "redis-files.json"
+OUTDATED = b"makoredis has newer data than this append-only file; move the file away, and start Redis on its dump\n"
+"""Redis prints the line of a manifest that it cannot read."""
 _SAMPLE_BYTES = 1 << 16
 _OWN_MARK = b"\xfa\x0dmakoredis-ver"
 """The second auxiliary field of a dump that makoredis wrote."""
@@ -34,11 +38,34 @@ class RedisFiles:
         """That of Redis before 7.0."""
 
     def has_append_only(self) -> bool:
-        has_parts = self.append_directory.is_dir() and any(self.append_directory.iterdir())
-        return has_parts or self.single_append_file.exists()
+        parts = [*self.append_directory.iterdir()] if self.append_directory.is_dir() else []
+        return any(each.exists() and not _is_placeholder(each) for each in (*parts, self.single_append_file))
+
+    def is_marked_outdated(self) -> bool:
+        return self.manifest.exists() and self.manifest.read_bytes().endswith(OUTDATED)
+
+    def mark_outdated(self) -> None:
+        """Makes a Redis with `appendonly yes` refuse to start, instead of serving old data or none. Raises: OSError."""
+        single = self.single_append_file
+        has_single = single.exists() and not _is_placeholder(single)
+        if not self.is_marked_outdated():
+            self.append_directory.mkdir(exist_ok=True)
+            entries = self.manifest.read_bytes() if self.manifest.exists() else b""
+            if has_single and not entries:  # Redis 7 moves such a file in the same way
+                (self.append_directory / single.name).unlink(missing_ok=True)
+                os.link(single, self.append_directory / single.name)
+                entries = b'file "%b" seq 1 type b\n' % os.fsencode(single.name)
+            replace_file(self.manifest, entries.removesuffix(OUTDATED) + OUTDATED)
+        if has_single and (moved := self.append_directory / single.name).exists() and moved.samefile(single):
+            replace_file(single, OUTDATED)  # Redis 6 reads no manifest
 
     def exist(self) -> bool:
         return self.dump.exists() or self.has_append_only()
+
+
+def _is_placeholder(path: Path) -> bool:
+    """Returns whether a file has nothing but the line `OUTDATED`."""
+    return path.stat().st_size == len(OUTDATED) and path.read_bytes() == OUTDATED
 
 
 def fingerprint(path: Path) -> str:
@@ -82,6 +109,22 @@ def is_known(data_directory: Path, path: Path) -> bool:
     return known == marks or (known[:1] == marks[:1] and not known[-1].startswith("inode"))
 
 
+def has_other_data(data_directory: Path, path: Path) -> bool:
+    """Returns whether a file's content is none that this directory has loaded or written last. Raises: OSError."""
+    known = read_known(data_directory)
+    if any(fingerprint(path) in marks[:1] for marks in known.values()):
+        return False
+    # A crash in a save may have left the new dump under its temporary name, and the previous one in its place.
+    unnamed = any([fingerprint(each)] == known.get(path.name, [])[:1] for each in path.parent.glob("temp-*.rdb"))
+    return not (is_own_dump(path) and (unnamed or path.name not in known))
+
+
+def is_own_dump(path: Path) -> bool:
+    """Returns whether makoredis has written a file. Raises: OSError."""
+    with path.open("rb") as file:
+        return _OWN_MARK in file.read(_OWN_MARK_WITHIN_BYTES)
+
+
 def keep_unless_own(data_directory: Path, dump: Path) -> None:
     """Renames a dump that a new one must not replace. Raises: OSError."""
     now_ms = time.time_ns() // 1_000_000
@@ -89,8 +132,7 @@ def keep_unless_own(data_directory: Path, dump: Path) -> None:
         aside = dump.rename(dump.with_name(f"{dump.name}.not-loaded-{now_ms}"))
         console.log("warning", f"{dump} was never loaded here, so it is kept as {aside}; {load_advice(aside)}")
         return
-    with dump.open("rb") as file:
-        if _OWN_MARK in file.read(_OWN_MARK_WITHIN_BYTES):
-            return
+    if is_own_dump(dump):
+        return
     aside = dump.rename(dump.with_name(f"{dump.name}.original-{now_ms}"))
     console.log("info", f"the {dump.name} that was loaded is kept as {aside}; delete it when you need no way back")
