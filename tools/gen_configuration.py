@@ -99,7 +99,7 @@ MEANINGS = {
     "audit-log": "File that gets a JSON line for each login and administrative command ([audit log](security.md)).",
     "rdbcompression": "Whether `dump.rdb`, `SYNC` and `makoredis export` compress strings.",
     "aof-load-truncated": "Whether the first start accepts an append-only file whose last command is cut off.",
-    "appenddirname": "Where the first start looks for Redis's append-only files. They are never written.",
+    "appenddirname": "Where the first start looks for Redis's append-only files. No data is written there.",
     "appendfilename": "Base name of Redis's append-only files.",
     "appendfsync": "`always` sets the durability to `sync`; any other value restores the configured one. Single node "
     "only.",
