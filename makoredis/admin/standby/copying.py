@@ -24,10 +24,15 @@ from makoredis.server.transfer.standby import Mark
 from makoredis.server.transfer.standby_position import POSITION_KEY
 
 
-def copy(feed: Feed, standby: Standby, mark: Mark, users: Users, *, replaces: bool) -> int:
-    """Returns the number of keys. The target is unchanged unless it can take them. Raises: Failed, Refused, OSError."""
+def copy(feed: Feed, standby: Standby, mark: Mark, users: Users, *, refusal: str) -> int:
+    """Returns the number of keys. The target is unchanged unless it can take them.
+
+    Args:
+        refusal: the remedy with which a target that has data is refused; if it is empty, that data is deleted.
+    Raises: Failed, Refused, OSError.
+    """
     with closing(Target(standby.address, standby.patience_seconds)) as target:
-        _check_empty(target, replaces=replaces)
+        _check_empty(target, refusal)
         users.check_protection()
         feed.start(None)
         with feed.snapshot() as snapshot:
@@ -41,7 +46,7 @@ def copy(feed: Feed, standby: Standby, mark: Mark, users: Users, *, replaces: bo
             ]
             load.inspect(_items(snapshot))
             load.check([*commands, (b"SET", POSITION_KEY, b"")])
-            _check_empty(target, replaces=replaces)  # clients may have written during a long download
+            _check_empty(target, refusal)  # clients may have written during a long download
             standby.set_mark(changed(mark, is_copying=True))
             target.close()  # the next connection may write
             users.copy()  # before there is data to protect
@@ -56,14 +61,14 @@ def copy(feed: Feed, standby: Standby, mark: Mark, users: Users, *, replaces: bo
     return load.total
 
 
-def _check_empty(target: Target, *, replaces: bool) -> None:
-    if replaces:
+def _check_empty(target: Target, refusal: str) -> None:
+    if not refusal:
         return
     keys = sum(database_sizes(target.wire()).values())
     others = len(cast(list[object], target.ask(b"FUNCTION", b"LIST"))) + len(_definitions(target))
     if keys or others:
         has = f"{keys:,} keys, and {others:,} function libraries or indexes"
-        raise Failed(f"{target.address.place} has {has}; --replace deletes them and makes it a standby")
+        raise Failed(f"{target.address.place} has {has}; {refusal}")
 
 
 def _definitions(target: Target) -> list[bytes]:

@@ -1,6 +1,7 @@
 """`makoredis follow` with a makoredis as its source.
 
-All state is in the standby, so the process may end at any point. Only SIGINT promotes, once it has caught up.
+All state is in the standby, so the process may end at any point. SIGINT first catches up. No signal promotes,
+because the source would go on taking writes.
 """
 
 import re
@@ -23,7 +24,6 @@ from makoredis.admin.standby import copying
 from makoredis.admin.standby.catching_up import (
     apply_up_to,
     check_no_takeover,
-    commands_up_to,
     history_of,
     open_feed,
     places_of,
@@ -31,7 +31,6 @@ from makoredis.admin.standby.catching_up import (
 )
 from makoredis.admin.standby.connection import REPLY_SECONDS, Fenced, Standby, decode_role
 from makoredis.admin.standby.overview import user_lines
-from makoredis.admin.standby.promotion import promote
 from makoredis.admin.standby.users import Users
 from makoredis.admin.standby.writer import Writer
 from makoredis.base.uptime import monotonic
@@ -40,13 +39,11 @@ from makoredis.server.transfer.standby import Mark, Role, consumer_of
 from resp.replies import Error
 
 PATIENCE_SECONDS = 60.0
-"""For either cluster during the full copy and the promotion. In between there is no limit."""
+"""For either cluster during the full copy. Afterwards there is no limit."""
 CATCH_UP_SECONDS = 10.0
 """After Ctrl-C, the source may make no progress for so long."""
 WATCH_SECONDS = 1.0
-"""After the promotion, the source is watched that long for writes. It is also the pace of `--resume-only`."""
-_EXPIRIES = ("DEL", "HDEL", "SELECT")
-"""A source without clients still sends these."""
+"""`--resume-only` reads the target's role at this interval."""
 _OF_MAKOREDIS = re.compile(rb"LOADING|NOPERM.*'mako\|").match
 """A Redis says first that it does not know the command."""
 
@@ -92,7 +89,7 @@ class Following:
         self._feed = self._new_feed()
         self._progress = Progress(sys.stderr, 0)
         self._is_following = False
-        """While true, SIGINT asks for the promotion; at any other time it interrupts."""
+        """While true, SIGINT asks for an orderly end; at any other time it interrupts."""
 
     def _new_feed(self) -> Feed:
         return open_feed(self._source, self._consumer, self._log_bytes, PATIENCE_SECONDS, keeps_user=False)
@@ -126,14 +123,12 @@ class Following:
             raise
         finally:
             self._progress.end()
-        for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
-            signal.signal(number, signal.SIG_IGN)
-        ts = promote(self._standby)
-        self._warn_of_writers()
-        self._feed.retire()
-        copied = f"every write that was acknowledged before Ctrl-C was copied, up to {moment_text(ts)}{verified}"
-        text = f"{writer.writes:,} writes of {self._source.place} replicated; {copied}; the standby is promoted"
-        return "\n".join([text, *user_lines(self._users.differences)])
+        source, target = self._source.place, self._standby.seed.place
+        copied = f"every write that was acknowledged before Ctrl-C was copied, up to {moment_text(self._feed.ts)}"
+        lines = [f"{writer.writes:,} writes of {source} replicated; {copied}{verified}"]
+        print("\n".join([*lines, *user_lines(self._users.differences)]), flush=True)
+        remedy = f"`makoctl switchover --from {source}` at {target} promotes it, and the same command resumes"
+        raise Failed(f"the standby is not promoted, because {source} takes writes; {remedy}")
 
     def close(self) -> None:
         self._feed.close()
@@ -143,15 +138,6 @@ class Following:
         role = _role_of(self._standby.seed)
         if role is not None and role.mark is None:
             self._feed.retire()
-
-    def _warn_of_writers(self) -> None:
-        time.sleep(WATCH_SECONDS)
-        with suppress(Failed, Refused):
-            commands = commands_up_to(self._feed, self._feed.present_ts())
-            if count := sum(command[0] not in _EXPIRIES for command in commands):
-                lost = f"{count:,} writes since Ctrl-C were not copied, and both clusters take writes now"
-                remedy = "stop its clients; `makoctl switchover` would have made it refuse them"
-                report("warning", f"{self._source.place} is still written to: {lost}; {remedy}")
 
     def _on_signal(self, number: int, frame: FrameType | None) -> None:
         if number != signal.SIGINT:
@@ -256,7 +242,7 @@ class Following:
         self._users.update()
         self._users.refuse_exposure()
         self._is_following, self._feed.patience_seconds = True, inf
-        print(f"{text} until Ctrl-C, which promotes the standby", flush=True)
+        print(f"{text} until Ctrl-C", flush=True)
 
     def _new_writer(self) -> Writer:
         writer = Writer(self._standby, inf)
@@ -271,9 +257,15 @@ class Following:
             raise Failed(f"{name} and {standby.seed.place} are the same cluster")
         if of_source is not None and of_source["is_copying"]:
             raise Failed(f"{name} is a standby without a complete copy")
+        remedy = "--replace deletes them and makes it a standby"
+        if of_source is not None and standby.role.mark is None:
+            # The standby may know its source by the id of a node that is down or removed, so nothing rules this out.
+            swapped = f"if that is this cluster, exchange the two addresses, or run `makoctl promote-standby` at {name}"
+            other = "otherwise run FLUSHALL and FUNCTION FLUSH on the target"
+            replaces, remedy = False, f"{name} is a standby of {of_source['source']}: {swapped}; {other}"
         mark = Mark(b"", name, history, self._consumer, standby.role.databases - 1, True)
         try:
-            return copying.copy(feed, standby, mark, self._users, replaces=replaces)
+            return copying.copy(feed, standby, mark, self._users, refusal="" if replaces else remedy)
         except BaseException:
             if standby.role.mark is None or standby.role.mark.is_copying:
                 feed.retire()
@@ -295,7 +287,7 @@ class Following:
 
     def _catch_up(self, writer: Writer, *, verifies: bool) -> str:
         """Applies all that the source has acknowledged by now. Returns what was verified."""
-        report("info", "catching up; Ctrl-C again stops without promoting")
+        report("info", "catching up; Ctrl-C again stops at once")
         check_no_takeover(self._feed.members())
         self._feed.patience_seconds = CATCH_UP_SECONDS
         try:

@@ -1,4 +1,4 @@
-"""Makes a standby a cluster of its own: `makoctl promote-standby`, and the end of `follow`."""
+"""Makes a standby a cluster of its own: `makoctl promote-standby`, and the end of a switchover."""
 
 from contextlib import closing
 

@@ -71,7 +71,9 @@ def test_an_isolated_node_that_is_an_hour_ahead_delays_no_tool(tmp_path, monkeyp
             started.result()
             wrong.kill()
             assert feed.ts < now_ts() + MINUTE_US
-            assert follow.wait(WAIT_SECONDS) == 0 and standby.client().incr("key") == 2
+            assert follow.wait(WAIT_SECONDS) == 1 and "before Ctrl-C was copied" in follow.output()
+            ctl("-p", standby.port, "promote-standby")
+            assert standby.client().incr("key") == 2
             assert archiver.restore(standby, archiver.wait())["keys"] == 1
             assert archiver.status()["clock_steps"] == []
 

@@ -96,6 +96,12 @@ def stop(process, number):
     return process.wait(WAIT_SECONDS)
 
 
+def finish(process, standby):
+    """Lets `follow` catch up at Ctrl-C, and promotes the standby."""
+    assert stop(process, signal.SIGINT) == 1 and "before Ctrl-C was copied" in process.output()
+    return ctl("-p", standby.port, "promote-standby")
+
+
 def catch_up(source, standby):
     with source.client() as client, standby.client() as other:
         value = mark(client)
@@ -132,7 +138,7 @@ def test_a_switch_compares_the_keys_without_the_node_that_was_named(tmp_path, pa
         catch_up(source[2], pair[1])
         source[1].kill()
         catch_up(source[2], pair[1])
-        assert stop(process, signal.SIGINT) == 0 and "1 keys verified" in process.output()
+        assert finish(process, pair[1]) and "1 keys verified" in process.output()
 
 
 def test_a_transaction_on_a_series_and_its_compactions_keeps_its_order(tmp_path, pair):
@@ -166,10 +172,10 @@ def test_every_type_is_copied_and_followed(tmp_path, pair):
             check_equal(source, standby)
             assert other.ft("index").search("@n:[1 1]").total == 1
             client.set("last", 1)
-            assert stop(process, signal.SIGINT) == 0
+            assert stop(process, signal.SIGINT) == 1 and other.get("last") == b"1"
+        ctl("-p", standby.port, "promote-standby")
         assert "keys verified" in process.output() and other.get("last") == b"1" and other.fcall("twice", 0, 21) == 42
         assert other.info("keyspace").keys() == client.info("keyspace").keys() and other.set("own", 1)
-        assert not ctl("-p", source.port, "status")["consumers"]
 
 
 def test_a_standby_takes_no_writes_and_only_hides_expired_keys(tmp_path, clusters, pair):
@@ -282,7 +288,7 @@ def test_the_advice_on_a_standby_that_is_too_small_and_on_a_lost_source(tmp_path
             expected = everything(a[1].port)
             a[1].kill()
             process.send_signal(signal.SIGINT)
-            wait_for(lambda: "Ctrl-C again stops without promoting" in process.output(), "it tries to catch up")
+            wait_for(lambda: "Ctrl-C again stops at once" in process.output(), "it tries to catch up")
             assert stop(process, signal.SIGINT) == 1 and "the standby is not promoted" in process.output()
         b[1].client().execute_command("ACL", "SETUSER", "promote-standby", "on", ">word", *RULES["promote-standby"])
         text = ctl(*login(b[1], "promote-standby"), "promote-standby")["text"]
@@ -364,7 +370,8 @@ def test_the_page(tmp_path, monkeypatch):
         assert at_a.set("stray", 1) and at_b.set("after", 1)
         with running(tmp_path, way_back) as process:
             wait_for(lambda: "until Ctrl-C" in process.output(), "the copy is complete")
-            assert stop(process, signal.SIGINT) == 0
+            retire = re.search(r"run `makoctl (.*)` there", finish(process, a[1])["text"])[1].split()
+            ctl("-p", b[1].port, *retire)
         assert set(at_a.keys()) == set(at_b.keys()) and at_a.dbsize() == 3004
         assert not any(ctl("-p", node.port, "status")["consumers"] for node in nodes.values())
 
@@ -397,7 +404,7 @@ def test_tls_narrow_users_and_cold_values(tmp_path, authority):
                 values[key] += b"!"
             catch_up(a[1], b[1])
             assert other.info("memory")["values_on_disk"] > 30
-            assert stop(process, signal.SIGINT) == 0
+            finish(process, b[1])
         assert all(other.get(key) == value for key, value in values.items())
         assert not client.acl_log() and not other.acl_log()
 

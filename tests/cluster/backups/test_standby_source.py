@@ -12,7 +12,7 @@ from makoredis.admin.standby.connection import Standby
 from makoredis.base.record import changed
 from makoredis.server.transfer.archives import HoldRequest
 from tests.cluster.archiving import ctl
-from tests.cluster.backups.test_standby import catch_up, following, running, stop
+from tests.cluster.backups.test_standby import catch_up, finish, following, running
 from tests.cluster.processes import WAIT_SECONDS, Cluster, Commands, wait_for
 from tests.forked_process import pause
 from tools.ports import free_ports, free_series
@@ -65,7 +65,7 @@ def test_another_source_is_noticed_while_the_first_is_running(tmp_path, cluster,
         assert "resumed" not in follow.output() and follow.wait(WAIT_SECONDS) == 1
         assert "another cluster" in follow.output() and "app" in standby.client().acl_users()
     with following(tmp_path, second, standby, "--replace") as follow:
-        assert stop(follow, signal.SIGINT) == 0
+        finish(follow, standby)
     assert standby.client().keys() == [b"second"]
 
 
@@ -223,3 +223,16 @@ def test_a_grown_source_is_not_replaced_by_its_standby_while_its_first_node_is_d
         with following(tmp_path, standby, second, "--replace") as follow:
             assert "is a standby of" in follow.output()
         assert second.client().exists("later")
+
+
+def test_a_standby_replaces_no_cluster_that_takes_writes(tmp_path, new_server):
+    """The standby may know its source only by a node that is gone, so any such cluster may be that source."""
+    source, standby, other = (new_server().start() for _ in range(3))
+    other.client().set("newest", 1)
+    with following(tmp_path, source, standby):
+        with following(tmp_path, standby, other, "--replace") as follow:
+            assert "copied" not in follow.output() and follow.wait(WAIT_SECONDS) == 1
+            assert "exchange the two addresses" in follow.output()
+        assert other.client().delete("newest") == 1
+        with following(tmp_path, standby, other, "--replace"):
+            catch_up(source, other)

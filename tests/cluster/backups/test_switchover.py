@@ -302,16 +302,15 @@ def test_following_back_at_once_is_no_late_write(tmp_path, pair):
     check_follows_back(tmp_path, b, a)
 
 
-def test_ctrl_c_warns_of_a_source_that_is_still_written_to(tmp_path, pair):
+def test_ctrl_c_makes_no_second_master(tmp_path, pair):
     a, b = pair
-    with Writers([a]) as writers, following(tmp_path, a, b) as process:
-        writers.go_on()
-        assert stop(process, signal.SIGINT) == 0 and "is still written to" in process.output()
-    a.client().set("brief", 1, px=1000)
-    with following(tmp_path, a, b, "--replace", "--verify") as process:
-        assert stop(process, signal.SIGINT) == 0
-        (warning,) = (line for line in process.output().splitlines() if "warning" in line)
-        assert "looks like a cluster" in warning
+    with following(tmp_path, a, b) as process:
+        assert stop(process, signal.SIGINT) == 1 and f"switchover --from 127.0.0.1:{a.port}" in process.output()
+    assert a.client().set("lock", 1, nx=True)
+    with pytest.raises(redis.ReadOnlyError):
+        b.client().set("lock", 2, nx=True)
+    switch(a, b)
+    assert b.client().get("lock") == b"1"
 
 
 def test_users_follow_on_request(tmp_path, pair):
