@@ -24,6 +24,9 @@ PEER_PROOF: Final = 10
 STOP_REPORTS: Final = 10
 """A node reports to its peers how far its stop is."""
 
+ORDERED_TRIES: Final = 10
+"""A leader wakes several blocked clients of a key at once, and runs their tries in order."""
+
 LEVEL_MAX: Final = 10
 """CONTRIBUTING.md says how to add a level."""
 

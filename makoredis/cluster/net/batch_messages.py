@@ -185,6 +185,9 @@ class WakeWaiter(Wire, tag=31):
     session: int
     key: bytes | None = None
     """One that has an element for it. It is only a hint."""
+    is_behind: bool = False
+    """Whether earlier clients of that key still have to try. Then only that shard, as the home, may run the try, and
+    another message follows when the client is the first. From feature level 10 on."""
 
 
 class ForgetWaiter(Wire, tag=32):

@@ -6,6 +6,7 @@
 
 The home's keys are never locked (docs/protocol.md, "Home last"). A home has one loan in flight for each set of lenders,
 so loans grow with the load. It never waits while it has a loan: a guest that cannot run goes into a later one.
+The tries of blocked clients that a push has woken together are guests too. They run in the order of their queue.
 
 A guest is *declined* if it needs its client's node or has tried for too long. Its node then locks all its keys, which
 holds up the other guests, so that is the last resort.
@@ -20,9 +21,11 @@ from makoredis.base.marks import rare_branch
 from makoredis.cluster.net.batch_messages import Stop
 from makoredis.server.crossshard.fetching import Fetching
 from makoredis.server.crossshard.home_run import HomeRun
-from makoredis.server.crossshard.loan import NO_ID, Guest, Kind, Loan
+from makoredis.server.crossshard.loan import ANY_LENDERS, NO_ID, Guest, Kind, Loan
 from makoredis.server.crossshard.member import NAMES_MAX
 from makoredis.server.execute.leader import Leader
+from makoredis.server.execute.waiters import Try
+from makoredis.server.lookup.reach import BLOCKING
 from makoredis.server.sessions.request import NO_NANOS
 from makoredis.txn.coordinator.attempt import Finished, Verdict
 from makoredis.txn.messages import Commit, Prepared, TransactionId
@@ -63,7 +66,9 @@ class HomeLast:
         """Begins the loans that need not wait."""
         arrived, self.leader.guests = self.leader.guests, []
         for participant, batch in arrived:
-            self._queue(Guest(participant, batch))
+            waiters = self.leader.waiters.get(participant.shard)
+            tried = None if waiters is None else waiters.try_of((batch.incarnation, batch.requests[0].id))
+            self._queue(Guest(participant, batch, tried if batch.requests[0].kinds == BLOCKING else None))
         self._has_changed = False
         for kind in [each for each in self._waiting if each not in self._in_flight]:
             ready = self._ready_of(kind)
@@ -81,20 +86,24 @@ class HomeLast:
         """Takes the guests of the next loan from those that wait, and those that can wait no longer."""
         participant, ready, later = self.shards.leading(ShardId(kind[0])), list[Guest](), list[Guest]()
         is_possible = participant is not None and not self.leader.needs_checks(participant)
-        is_possible = is_possible and self.coordinator.liveness.hears(kind[1])
-        name_count = 0
-        for guest in self._waiting.pop(kind):
+        guests, name_count, tries = self._waiting.pop(kind), 0, set[Try]()
+        liveness = self.coordinator.liveness
+        if kind[1] == ANY_LENDERS:
+            guests.sort(key=_place_of)
+        for guest in guests:
             if guest.participant is not participant:
                 self.shards.turn_away(guest.batch.ticket(guest.request))
             elif not guest.is_wanted():
                 continue
-            elif not is_possible or _is_outdated(guest):
+            elif not (is_possible and liveness.hears(guest.lent)) or _is_outdated(guest) or guest.has_lost_place():
                 self._decline(guest)
-            elif name_count >= NAMES_MAX:
+            elif name_count >= NAMES_MAX or guest.is_behind(tries):
                 later.append(guest)
             elif guest.is_free():
                 ready.append(guest)
                 name_count += len(guest.names)
+                if guest.tried is not None:
+                    tries.add(guest.tried)
             elif self._is_overdue(guest):
                 self._decline(guest)
             else:
@@ -115,7 +124,7 @@ class HomeLast:
         for guest in loan.guests:
             guest.loan_count += 1
         participant = loan.participant
-        if not loan.kind[1]:  # a run finds out which keys it lacks
+        if len(loan.lenders) == 0:  # a run finds out which keys it lacks
             self._conclude(loan, NO_ID, self.coordinator.now_us, {})
             return
         self._in_flight[loan.kind] = loan
@@ -164,6 +173,10 @@ class HomeLast:
         """Nothing of it has run, or will: this was its latest attempt, or its node ignores the result."""
         guest.request.set_result(b"", 0, NO_NANOS, Stop.DECLINED)
         guest.batch.wait_at(None, 0)
+
+
+def _place_of(guest: Guest) -> int:
+    return 0 if guest.tried is None else guest.tried.number
 
 
 def _is_outdated(guest: Guest) -> bool:

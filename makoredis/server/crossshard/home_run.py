@@ -95,7 +95,7 @@ class HomeRun:
         for guest in guests:
             if not guest.is_wanted():
                 continue
-            if self.done and now() > latest:
+            if (self.done and now() > latest) or guest.is_behind(set()) or guest.has_lost_place():
                 guest.loan_count -= 1
                 self.later.append(guest)
             elif not guest.is_free():
@@ -132,7 +132,7 @@ class HomeRun:
         try:
             scratch.run(request, None)
             is_late = len(self.loan.lenders) > 0 and now() > latest  # they may have given up, as in every retry
-            is_void = bool(missing) or keys.is_crossed or not request.count or is_late
+            is_void = bool(missing) or keys.is_crossed or is_late or not (request.count or request.blocked_on)
         except Fatal:
             raise
         except Exception:  # noqa: BLE001 - a request ends here, and its node runs into the same
@@ -143,6 +143,8 @@ class HomeRun:
         if not is_void:
             self.done.append(guest)
             keys.used += guest.own
+            if guest.tried is not None:
+                guest.tried.is_over = True
             return
         # Names that are made of a counter change with each guest that commits. A group commit finds them all at once.
         has_rival = guest.has_lacked and not self._lacked.isdisjoint(missing.names)

@@ -7,14 +7,17 @@ from makoredis.data.slot_table import SlotTable
 from makoredis.server.crossshard.delta_fetch import Borrowing
 from makoredis.server.execute.leader import Batch
 from makoredis.server.execute.operations import Fetch
+from makoredis.server.execute.waiters import Try
 from makoredis.server.lookup.keys import Name, locks_on
-from makoredis.server.lookup.reach import SCRIPT
+from makoredis.server.lookup.reach import BLOCKING, SCRIPT
 from makoredis.txn.messages import Part
 from makoredis.txn.shard.order import Passes
 from makoredis.txn.shard.participant import Participant
 
 Kind = tuple[int, tuple[int, ...], bool, frozenset[int] | None]
 """What the guests of a loan have in common: the home, the lenders, whether they have scripts, and `Guest.further`."""
+ANY_LENDERS: Final = (0,)
+"""The tries of blocked clients share a loan whatever their lenders, because they have to run in order anyway."""
 NO_ID: Final = (0, 0)
 """Of a loan without lenders."""
 
@@ -22,8 +25,10 @@ NO_ID: Final = (0, 0)
 class Guest:
     """One attempt of a request, from its arrival at its home to its result."""
 
-    def __init__(self, participant: Participant, batch: Batch) -> None:
+    def __init__(self, participant: Participant, batch: Batch, tried: Try | None) -> None:
         self.participant = participant
+        self.tried = tried
+        """The try of a blocked client that the home has woken behind others has its place in their queue here."""
         self.batch = batch
         """Has the request alone."""
         self.request = batch.requests[0]
@@ -54,12 +59,23 @@ class Guest:
             else:
                 known = table.shard_of(name[1])
                 self.lent.setdefault(shard if known == home else known, []).append(name)
+        if self.tried is not None:
+            return home, ANY_LENDERS, True, self.further
         return home, tuple(sorted(self.lent)), self.request.kinds & SCRIPT != 0, self.further
 
     def is_wanted(self) -> bool:
         """Whether its client has neither left nor sent a later attempt."""
         request = self.request
         return self.participant.asked.is_last(self.batch.incarnation, request.id, request.sequence, request.attempt)
+
+    def is_behind(self, beside: set[Try]) -> bool:
+        """Returns whether it has to wait for another try, apart from these, which run before it in the same loan."""
+        ahead = None if self.tried is None else self.tried.waits_for()
+        return ahead is not None and ahead not in beside
+
+    def has_lost_place(self) -> bool:
+        """Returns whether it is a try that the home no longer waits for. Its client may be gone."""
+        return self.request.routes[0].kind == BLOCKING if self.tried is None else self.tried.is_over
 
     def is_free(self) -> bool:
         return self.participant.in_place.is_free(self.own, is_exclusive=True)
@@ -85,7 +101,7 @@ class Loan:
         parts: dict[int, Part] = {}
         may_borrow = all(guest.may_borrow for guest in self.guests)
         watches = [watch for guest in self.guests for watch in guest.request.watches]
-        for shard in self.kind[1]:
+        for shard in sorted(set(self.lenders.values())):
             names = [name for name, lender in self.lenders.items() if lender == shard]
             own = [watch for watch in watches if self.lenders.get((watch.db, watch.key)) == shard]
             known_ts = borrowing.known_ts(shard) if may_borrow else 0

@@ -504,7 +504,7 @@ class Leader:
         if waiters is None or waiters.participant is not participant:
             if waiters is not None:
                 waiters.close()
-            waiters = self.waiters[participant.shard] = Waiters(participant, self.leases, self._wake)
+            waiters = self.waiters[participant.shard] = Waiters(participant, self.leases, self.node.levels, self._wake)
         return waiters
 
     def _park(self, participant: Participant, batch: Batch, request: Request) -> None:
@@ -526,6 +526,8 @@ class Leader:
 
     def _await_tries(self, shard: int, ticket: Ticket, part: Part) -> None:
         waiters, answer = self.waiters.get(shard), EmptyReply(self.shards, ticket)
+        if waiters is not None:
+            waiters.note_run((ticket.incarnation, ticket.session))
         gates = [] if waiters is None else waiters.tries_on(part.names, part.after_ts)
         if gates:
             JointGate(gates).waiters.append(answer)

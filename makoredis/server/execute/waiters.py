@@ -3,10 +3,12 @@
 A waiter is one of two kinds:
 
 * *Parked*: all its keys are in this shard. The leader has its request and runs it right behind the change.
-* *Registered*: its command needs other shards, or its client's node. The leader wakes that node, keeps an element back
-  for it, and holds the waiters behind it until the node has tried the command. The pusher is answered meanwhile, and
-  its next command waits for that try, and for those of the further waiters that its change has something for. Waiters
-  for the same keys are woken together, one for each element, so that their tries share a transaction.
+* *Registered*: its command needs other shards, or its client's node. The leader wakes that node, and keeps an element
+  back for it. The pusher is answered meanwhile, and its next command waits for that try, and for those of the further
+  waiters that its change has something for.
+
+Waiters are woken together, one for each element. All but the first are *behind*: their tries come here as guests
+(`crossshard.home_last`), and share a transaction in the order of the queue. A parked waiter between them joins them.
 
 A parked request that takes something is run only within its timeout, and while its node's lease is fresh. Otherwise its
 client may be gone, so the waiter becomes a registered one, and keeps its place (docs/adr/0215). So does any
@@ -24,6 +26,8 @@ from typing import Final
 
 from makoredis.base.errors import Unreadable
 from makoredis.base.ids import NodeId
+from makoredis.base.levels import ORDERED_TRIES
+from makoredis.cluster.identity.levels import Levels
 from makoredis.cluster.net.batch_messages import Stop, WakeWaiter
 from makoredis.commands.table import CommandRow
 from makoredis.data.tables import delete
@@ -68,8 +72,20 @@ class Try(Gate):
         """Of the last waiter that was there at the change. Later ones could keep it closed for ever."""
         self.woken_ts = woken_ts
         self.woken_us = woken_us
-        self.lengths: dict[Name, int] = {}
-        """Of the keys that had something for it, when they first had."""
+        self.is_over = False
+        """Whether its command has run or it has ended, so that it holds up no other try."""
+        self.ahead: Try | None = None
+        """The try before it on the key that it was woken for."""
+        self.key: bytes | None = None
+        """That key, as long as its node knows the try to be behind."""
+
+    def waits_for(self) -> "Try | None":
+        """Returns the nearest try before it that is not over."""
+        ahead = self.ahead
+        while ahead is not None and ahead.is_over:
+            ahead = ahead.ahead
+        self.ahead = ahead
+        return ahead
 
     def release(self) -> None:
         self._due.append(self)  # opening it here would recurse along the whole chain
@@ -105,8 +121,9 @@ class Waiters:
     """The queues of one leadership."""
 
     def __init__(
-        self, participant: Participant, leases: PeerLeases, send: Callable[[NodeId, WakeWaiter], None]
+        self, participant: Participant, leases: PeerLeases, levels: Levels, send: Callable[[NodeId, WakeWaiter], None]
     ) -> None:
+        self.levels = levels
         self.participant = participant
         self.leases = leases
         self.send = send
@@ -218,6 +235,8 @@ class Waiters:
     def follow_ended(self, successors: list[Try]) -> None:
         """Opens the tries that are over, or has them wait for those to which they have passed on."""
         ended, self.ended = self.ended, []
+        if len(ended) > 0:
+            self._wake_firsts()
         for tried in ended:
             behind = [each for each in successors if each.number <= tried.last_number]
             for each in behind:
@@ -228,6 +247,26 @@ class Waiters:
                 tried.release()
         while len(self._due) > 0:
             self._due.pop().open()
+
+    def try_of(self, origin: Origin) -> Try | None:
+        """Returns the try of a client that is woken."""
+        waiter = self._woken.get(origin)
+        return None if waiter is None else waiter.tried
+
+    def note_run(self, origin: Origin) -> None:
+        """A woken client's move has run, and now waits for other tries. Those must not wait for it in turn."""
+        tried = self.try_of(origin)
+        if tried is not None and not tried.is_over:
+            tried.is_over = True
+            self._wake_firsts()
+
+    def _wake_firsts(self) -> None:
+        """Wakes the waiters again that are no longer behind, because a node may be unable to send a guest."""
+        for waiter in self._woken.values():
+            tried = waiter.tried
+            if tried is not None and tried.waits_for() is None and tried.key is not None and not tried.is_over:
+                self.send(waiter.node, WakeWaiter(self.participant.shard, *waiter.origin, tried.key))
+                tried.key, tried.woken_us = None, self.participant.now_us
 
     def tries_on(self, names: list[Name], since_ts: int) -> list[Gate]:
         """Returns gates for the waiters of these keys that are woken now, if that was not before a timestamp."""
@@ -247,24 +286,34 @@ class Waiters:
     ) -> None:
         served: list[Waiter] = []
         dismissed: list[Waiter] = []
-        kept_back = woken_count = 0
-        woken_names: set[Name] | None = None
+        held: list[Waiter] = []  # parked behind a woken waiter, whose try passes on to them
+        last: Try | None = None
+        kept_back = 0
         for waiter in queue.values():
-            is_alike = waiter.request is None and woken_names is not None and woken_names == set(waiter.names)
-            if not self._has_something(name, kind, woken_count if is_alike else kept_back):
+            tried = waiter.tried
+            if tried is not None and tried.is_over and is_exact(kind):
+                continue
+            if not self._has_something(name, kind, kept_back):
                 break
             if waiter.request is not None and kind != READERS and not kept_back and not self._has_lease(waiter):
                 waiter.request = None
             if self.participant.floor.refuses(waiter.authority):
                 waiter.request = None
             request, stop = waiter.request, Stop.BLOCKED
-            if request is None:
-                if waiter.tried is None or not is_exact(kind):
-                    tries.append(self._wake(waiter, name[1]))
-                kept_back = max(kept_back + 1, self._kept_for(waiter, name) if is_exact(kind) else 0)
-                woken_count, woken_names = woken_count + 1, woken_names or set(waiter.names)
-            elif kept_back and kind != READERS:
-                break  # it would take the first element, which is for a client ahead of it; that one's try passes on
+            if request is None and not is_exact(kind):
+                tries.append(self._wake(waiter, name[1]))
+            elif request is None and tried is not None:
+                last, kept_back = tried, kept_back + 1
+            elif last is not None and self.levels.active < ORDERED_TRIES:
+                break
+            elif request is None:
+                for each in [*held, waiter]:
+                    each.request, last = None, self._wake(each, name[1], last)
+                    tries.append(last)
+                held, kept_back = [], kept_back + 1
+            elif last is not None:
+                held.append(waiter)
+                kept_back += 1
             elif not self.participant.asked.is_last(*waiter.origin, waiter.sequence, request.attempt):
                 served.append(waiter)  # its node has sent a later attempt, or its client is gone
                 continue
@@ -280,12 +329,6 @@ class Waiters:
 
     def _has_lease(self, waiter: Waiter) -> bool:
         return self.leases.now() < waiter.deadline and self.leases.is_fresh(waiter.node)
-
-    def _kept_for(self, waiter: Waiter, name: Name) -> int:
-        """A woken client keeps all elements that it was woken for, or the next one's node could be quicker."""
-        value = self.participant.space.databases[name[0]].stored(name[1])
-        assert waiter.tried is not None
-        return waiter.tried.lengths.setdefault(name, len(value)) if isinstance(value, List | SortedSet) else 0
 
     def _has_something(self, name: Name, kind: str, kept_back: int) -> bool:
         """Whether a key may serve a queue. A consumer group also has to hear that its stream is gone."""
@@ -303,11 +346,12 @@ class Waiters:
         databases = self.participant.space.databases
         return [name for name in waiter.names if databases[name[0]].stored(name[1]) is not None]
 
-    def _wake(self, waiter: Waiter, key: bytes | None = None) -> Try:
-        self.send(waiter.node, WakeWaiter(self.participant.shard, *waiter.origin, key))
+    def _wake(self, waiter: Waiter, key: bytes | None = None, ahead: Try | None = None) -> Try:
+        self.send(waiter.node, WakeWaiter(self.participant.shard, *waiter.origin, key, ahead is not None))
         if waiter.tried is None:
             participant = self.participant
-            waiter.tried = Try(waiter.number, self._count, participant.clock.last, participant.now_us, self._due)
+            tried = Try(waiter.number, self._count, participant.clock.last, participant.now_us, self._due)
+            waiter.tried, tried.ahead, tried.key = tried, ahead, None if ahead is None else key
             self._woken[waiter.origin] = waiter
             for name in waiter.names:
                 self._tries.setdefault(name, {})[waiter.tried] = None
@@ -323,6 +367,7 @@ class Waiters:
         tried, waiter.tried = waiter.tried, None
         if tried is not None:
             del self._woken[waiter.origin]
+            tried.is_over = True
             self.ended.append(tried)
             for name in set(waiter.names):
                 del self._tries[name][tried]

@@ -58,9 +58,14 @@ class Homes:
         Args:
             is_bound: whether any key will do, hot or not.
         """
-        if not (session.request.kinds & SCRIPT or session.request.watches) or not self._may_leave(session):
+        request, job = session.request, session.wait.job
+        if is_bound and job is not None and (key := job.home_key()) is not None:
+            return self._shards.slots.table.shard_of(key) if self.may_leave(session) else 0
+        if not (request.kinds & SCRIPT or request.watches) or request.kinds & _NEVER or request.before is not None:
             return 0
-        table, names = self._shards.slots.table, session.request.names()
+        if not request.is_write or not self.may_leave(session):  # a read has no home, because a loan is logged
+            return 0
+        table, names = self._shards.slots.table, request.names()
         counts = self._counts_with(names)
         most = max(counts, default=-1)
         if most < (0 if is_bound else HOT_COUNT):
@@ -94,15 +99,8 @@ class Homes:
             home_last.rivals_until = now + RIVALS_SECONDS
         return home_last.rivals_until > 0
 
-    def _may_leave(self, session: Session) -> bool:
-        """Whether a request needs neither locks nor its client's name.
-
-        A read has no home, because a loan is logged.
-        """
-        if session.request.kinds & _NEVER or not session.request.is_write:
-            return False
-        if session.request.before is not None or session.caller.no_touch or len(session.unfenced) > 0:
-            return False
+    def may_leave(self, session: Session) -> bool:
+        """Returns whether a client's requests may run at a home."""
         if session.tracking is not None:  # a home's record does not name the client, and no reads are noted for it
             return False
-        return not self._node.settings.is_synchronous
+        return not (session.caller.no_touch or len(session.unfenced) > 0 or self._node.settings.is_synchronous)

@@ -7,6 +7,9 @@ polled.
 A try over several shards is a transaction in all their logs. So a worker that had to wait, and asks for the same keys
 again, only registers: the leaders wake it at once if they have something. It is tried before it may time out.
 
+A client that a leader wakes behind others has that leader run its try, as its home, so that they are served in turn.
+If it cannot have a home, it waits until it is woken as the first.
+
 A pop never looks behind its first key with an element. So a try leaves out the keys behind one that probably has some,
 which often leaves a single shard. If such a try finds nothing, the client registers for all its keys.
 
@@ -30,7 +33,7 @@ from makoredis.server.request.router import Router
 from makoredis.server.request.waits import UNBLOCKED
 from makoredis.server.sessions.client_request import State
 from makoredis.server.sessions.connection import SENDING, Input
-from makoredis.server.sessions.request import BATCH, SIGNED
+from makoredis.server.sessions.request import BATCH, HOME, SIGNED
 from makoredis.server.sessions.session import Session
 from makoredis.server.sessions.wait import Job, Wait
 from makoredis.server.state.conditions import Conditions
@@ -82,6 +85,8 @@ class BlockedClient(Job):
         self.is_woken = False
         self.woken_for: list[bytes] = []
         """The keys in which leaders have found an element since it registered."""
+        self.behind_on: bytes | None = None
+        """The key for which it was woken behind other clients."""
         self.is_shortened = False
         """Whether the last try has left out keys."""
         self.parked_attempt = 0
@@ -106,6 +111,9 @@ class BlockedClient(Job):
 
     def has_waited(self) -> bool:
         return len(self.known_by) > 0
+
+    def home_key(self) -> bytes | None:
+        return self.behind_on
 
     def has_alarm(self, when_ms: int) -> bool:
         return when_ms == self.deadline_ms or (self.blocked is not None and when_ms == self.blocked.again_ms)
@@ -210,9 +218,11 @@ class Waiting:
         if session.reads_here and blocking_seconds(waiter.route.row, argv) is not None:
             session.request.set_write(True)  # a snapshot may lack what its leader has woken it for
         session.request.continue_with(partial(self._on_result, waiter))
+        if waiter.behind_on is not None:  # two clients must not wait for each other in the queues of two shards
+            self._leave_queues(waiter, but=self.shards.slots.shard_of(waiter.behind_on))
         # A shortened try must not be parked, even if its slots move to one shard.
-        self.router.start(session, SIGNED if waiter.is_shortened else BATCH)
-        if waiter.known_by and session.request.state is State.SCHEDULED:
+        self.router.start(session, HOME if waiter.behind_on is not None else SIGNED if waiter.is_shortened else BATCH)
+        if waiter.known_by and (session.request.state is State.SCHEDULED or session.request.path == HOME):
             self._crossing[waiter] = None
             self._leave_queues_if_stalled(waiter)
 
@@ -223,10 +233,11 @@ class Waiting:
             del self._crossing[waiter]
             self._leave_queues(waiter)
 
-    def _leave_queues(self, waiter: BlockedClient) -> None:
+    def _leave_queues(self, waiter: BlockedClient, but: int = 0) -> None:
         for shard, asked in waiter.known_by.items():
-            if asked is not None:
+            if asked is not None and shard != but:
                 self.shards.tell(NodeId(asked[0]), self._farewell(waiter.session, shard))
+                waiter.known_by[shard] = None
 
     def _shortened(self, waiter: BlockedClient) -> list[bytes]:
         """A pop over several shards up to its first key that probably has an element; any other command as it is."""
@@ -298,7 +309,7 @@ class Waiting:
             self.waits.set_alarm(waiter.session, blocked.again_ms)
         self._blocked_count += waiter.blocked is None
         waiter.blocked, waiter.argv = blocked, blocked.words or waiter.argv
-        waiter.woken_for.clear()
+        waiter.woken_for, waiter.behind_on = [], None
         self.waits.enter(session, Wait.KEYS, waiter)
         if waiter.ends_with is not None:
             self.finish(session, waiter.ends_with)
@@ -335,10 +346,14 @@ class Waiting:
         if waiter is None:
             sequence = 1 << 62 if session is None else session.request.sequence
             self.shards.tell(sender, ForgetWaiter(message.shard, message.incarnation, message.session, sequence))
-        else:
+        elif not message.is_behind or self._may_be_guest(waiter.session):
             if message.key is not None:
                 waiter.woken_for.append(message.key)
+            waiter.behind_on = message.key if message.is_behind else None
             self._wake(waiter)
+
+    def _may_be_guest(self, session: Session) -> bool:
+        return self.router.homes.may_leave(session) and not self.conditions.notes_misses
 
     def _wake(self, waiter: BlockedClient) -> None:
         if not waiter.is_woken and not waiter.is_trying:

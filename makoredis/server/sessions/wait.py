@@ -97,6 +97,10 @@ class Job:
         """Returns whether it is a blocking command that leaders have had in their queues."""
         return False
 
+    def home_key(self) -> bytes | None:
+        """Returns the key whose leader has to run the present try of a blocking command, if any."""
+        return None
+
     def has_alarm(self, when_ms: int) -> bool:
         """Returns whether it still wants to be woken at a time that it has passed to `WaitTable.set_alarm`."""
         return False

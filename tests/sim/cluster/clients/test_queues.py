@@ -99,6 +99,30 @@ def test_each_element_is_popped_once(seed):
     Queues(seed).run()
 
 
+class Bursts(Queues):
+    """One push wakes many idle consumers, and a fault meets their tries."""
+
+    def run(self):
+        world, rng = self.world, self.rng
+        for _ in range(12):
+            self.consume(("0", "0", "0.06"))
+            world.run(50)
+            values = [f"job{len(self.pushed) + at}" for at in range(rng.randint(2, 4))]
+            self.pushed += values
+            self.pushers.append((world.send(rng.randint(1, 3), ["RPUSH", rng.choice(QUEUES), *values]), 1))
+            world.run_until(world.clock.now + rng.randrange(12 * world.message_us))
+            if rng.random() < 0.6:
+                self.disturb()
+        world.run(4000)
+        self.check()
+
+
+@pytest.mark.sample(1)
+@pytest.mark.parametrize("seed", few_of(300, 3))
+def test_each_element_of_a_burst_is_popped_once(seed):
+    Bursts(seed).run()
+
+
 def lose_the_end_of_a_wait():
     """The leader has had the retry that ends a parked pop, but never hears that its client waits no more."""
     queues = Queues(0)

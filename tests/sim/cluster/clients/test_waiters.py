@@ -1,10 +1,12 @@
 """Blocked clients are served at the push, in their order, and waiting costs nothing."""
 
+import re
 from typing import Any
 
 import pytest
 
 from makoredis.base import console
+from makoredis.base.levels import LEVEL_MIN
 from makoredis.data.markers import Marked
 from makoredis.server.request.waiting import Waiting
 from makoredis.txn.messages import KeyLock
@@ -36,6 +38,75 @@ def test_who_waits_is_not_overtaken(world: SpreadWorld, node: int, keys: str) ->
     world.ask(2, "RPUSH a 5")
     world.run(50)
     assert replies(last) == [5, ["a", "5"]]
+
+
+WORKERS = {
+    "the same keys": "BLPOP a b 0",
+    "the last key": "BLPOP c b a 0",
+    "own keys": "BLPOP worker@ a {b}low 0",
+    "own destinations": "BLMOVE a taken:worker@ LEFT LEFT 0",
+    "counts": "BLMPOP 0 2 c a LEFT COUNT 1",
+    "sorted sets": "BZPOPMIN worker@ a 0",
+}
+
+
+def push_to_workers(world, command, count, preparation=lambda number: "PING"):
+    """Lines up workers on all nodes, and pushes a job for each but the last. Returns the cross-shard attempts."""
+    workers, queues = [], world.node(3).server.router.leader.waiters
+    for number in range(count + 1):
+        workers.append(world.send(1 + number * 2 % 3, preparation(number), command.replace("@", str(number))))
+        world.until(lambda: 3 in queues and len(queues[3].by_origin) == len(workers))
+    world.run(100)
+    before = sum(world.info(node, "coordinated_attempts") for node in world.members)
+    jobs = [f"job{number:03}" for number in range(count)]
+    push = ["ZADD", "a", *[word for job in jobs for word in ("0", job)]] if "BZ" in command else ["RPUSH", "a", *jobs]
+    assert world.ask(2, push, "EXISTS a") == 0
+    world.run(50)
+    assert [re.findall(r"job\d+", each.replies.decode()) for each in workers] == [*([job] for job in jobs), []]
+    return sum(world.info(node, "coordinated_attempts") for node in world.members) - before
+
+
+@pytest.mark.parametrize("name", WORKERS)
+def test_workers_of_all_nodes_are_served_in_turn_by_a_few_transactions(world, name):
+    world.slow[3, 1] = 1000  # the first worker is the last to hear of the push
+    assert push_to_workers(world, WORKERS[name], 60) <= 5
+
+
+@pytest.mark.parametrize("mode", ["CLIENT TRACKING ON", "CLIENT NO-TOUCH ON", "READONLY", "old level"])
+@pytest.mark.parametrize("name", ["the same keys", "own destinations"])
+def test_workers_without_a_home_are_served_in_turn(name, mode):
+    world = SpreadWorld(level_max=LEVEL_MIN) if mode == "old level" else SpreadWorld()
+    push_to_workers(world, WORKERS[name], 12, lambda number: mode if number % 4 and mode != "old level" else "PING")
+
+
+def test_jobs_of_successive_pushes_are_served_in_turn(world):
+    workers = [line_up(world, node, "BLMOVE a c LEFT LEFT 0")[0] for node in (1, 3, 2, 3)]
+    world.slow[3, 1] = 5000
+    for number in range(4):
+        world.send(3, f"RPUSH a {number}")
+        world.run(4)
+    world.run(100)
+    assert last_replies(workers) == ["0", "1", "2", "3"]
+
+
+def test_workers_that_two_shards_have_in_opposite_order_do_not_wait_for_each_other(world):
+    world.slow[1, 3] = world.slow[3, 1] = 20_000
+    workers = [world.send(node, "BLPOP a b 0") for node in (1, 3)]
+    world.run(300)
+    world.heal()
+    world.ask(2, "MULTI", "RPUSH a 1 2", "RPUSH b 3 4", "EXEC")
+    world.run(20)
+    assert sorted(last_replies(workers)) == [["a", "1"], ["a", "2"]]
+
+
+def test_a_worker_that_leaves_while_it_is_behind_gets_no_job(world):
+    first, gone, last = [line_up(world, node, "BLPOP c a 0")[0] for node in (1, 3, 3)]
+    world.slow[3, 1] = 20_000
+    world.send(3, "RPUSH a 0 1")
+    world.run(5)
+    gone.close()
+    world.run(200)
+    assert last_replies([first, last]) == [["a", "0"], ["a", "1"]]
 
 
 @HERE_AND_ELSEWHERE
