@@ -24,6 +24,7 @@ _TEXTS_MAX: Final = 128
 _DIMENSION_MAX: Final = 2**32 - 1
 _FLAGS: Final = (b"NOOFFSETS", b"NOHL", b"NOFIELDS", b"NOFREQS", b"MAXTEXTFIELDS")
 SKIP_SCAN: Final = b"SKIPINITIALSCAN"
+TEMPORARY: Final = b"TEMPORARY"
 _WITHOUT_EFFECT: Final = (b"ASYNC", b"NOSCOREIDX")
 _LISTS: Final = {b"PREFIX": "prefixes", b"STOPWORDS": "stop_words"}
 _STRINGS: Final = {
@@ -36,7 +37,7 @@ _STRINGS: Final = {
     b"PAYLOAD_FIELD": "payload_field",
     b"INDEXALL": "options",
 }
-_OPTIONS_OF_INDEX: Final = frozenset((*_FLAGS, SKIP_SCAN, *_WITHOUT_EFFECT, *_LISTS, *_STRINGS, b"TEMPORARY"))
+_OPTIONS_OF_INDEX: Final = frozenset((*_FLAGS, SKIP_SCAN, *_WITHOUT_EFFECT, *_LISTS, *_STRINGS, TEMPORARY))
 _PHONETICS: Final = frozenset((b"dm:en", b"dm:fr", b"dm:pt", b"dm:es"))
 _BAD_PHONETIC = ClientError(
     "Matcher Format: <2 chars algorithm>:<2 chars language>. Support algorithms: double metaphone (dm). "
@@ -55,9 +56,9 @@ def parse_definition(name: bytes, arguments: Sequence[bytes]) -> Definition:
     return with_attributes(definition, words)
 
 
-def skips_scan(arguments: Sequence[bytes]) -> bool:
-    """Returns whether valid arguments of FT.CREATE have the option SKIPINITIALSCAN."""
-    return SKIP_SCAN in _take_options(Words(arguments))[1]
+def options_of(arguments: Sequence[bytes]) -> list[bytes]:
+    """Returns the flags among valid arguments of FT.CREATE, with SKIPINITIALSCAN and TEMPORARY."""
+    return _take_options(Words(arguments))[1]
 
 
 def _take_options(words: Words) -> tuple[dict[str, Any], list[bytes]]:
@@ -72,8 +73,9 @@ def _take_options(words: Words) -> tuple[dict[str, Any], list[bytes]]:
             given[_LISTS[option]] = words.counted(option.decode())
         elif option in _STRINGS:
             given[_STRINGS[option]] = words.word(option.decode())
-        elif option == b"TEMPORARY":
+        elif option == TEMPORARY:
             words.integer("TEMPORARY", INT64_MIN)
+            options.append(option)
     return given, options
 
 

@@ -12,7 +12,13 @@ from makoredis.commands.keys import del_
 from makoredis.commands.registry import command
 from makoredis.commands.search.catalog import definition_of, delete_definition, put_definition
 from makoredis.commands.search.cursors import forget_cursors
-from makoredis.commands.search.definition_arguments import SKIP_SCAN, parse_definition, skips_scan, with_attributes
+from makoredis.commands.search.definition_arguments import (
+    SKIP_SCAN,
+    TEMPORARY,
+    options_of,
+    parse_definition,
+    with_attributes,
+)
 from makoredis.commands.search.engine import engine_of, index_of
 from makoredis.commands.search.words import Words
 from makoredis.data.access import Access
@@ -28,27 +34,38 @@ _KEEP: Final = b"_FORCEKEEPDOCS"
 
 @command("FT.CREATE", "Creates an index over hashes or JSON documents.")
 def create(access: Access, name: bytes, *words: bytes) -> Simple:
+    definition, options = new_definition(access, name, words), options_of(words)
+    if TEMPORARY in options:
+        raise ClientError("TEMPORARY is refused, because indexes do not expire; leave it out, and use FT.DROPINDEX")
+    if SKIP_SCAN in options and _has_documents(access, definition):
+        raise ClientError(
+            "SKIPINITIALSCAN is refused, because the index would cover keys that exist; use another PREFIX, or leave "
+            "the option out"
+        )
+    return add_index(access, definition)
+
+
+def new_definition(access: Access, name: bytes, words: Sequence[bytes]) -> Definition:
+    """Returns the index that FT.CREATE asks for. Raises: ClientError."""
     if len(words) < 3:
         raise wrong_arity("FT.CREATE")
     if access.database.id != 0:
         raise ClientError("Cannot create index on db != 0")
     if is_index(access, name):
         raise ClientError("Index already exists")
-    definition = parse_definition(name, words)
-    if skips_scan(words) and _has_documents(access, definition):
-        raise ClientError(
-            "SKIPINITIALSCAN is refused, because the index would cover keys that exist; use another PREFIX, or leave "
-            "the option out"
-        )
+    return parse_definition(name, words)
+
+
+def add_index(access: Access, definition: Definition) -> Simple:
     put_definition(access, definition)
     engine_of(access.space).watch()
-    forget_cursors(access, name)
+    forget_cursors(access, definition.name)
     return OK
 
 
 def may_read_keys(name: str, argv: Sequence[bytes]) -> bool:
     """Returns whether a command on definitions may have to see the keys too."""
-    return name in ("FT.CREATE", "FT._CREATEIFNX") and SKIP_SCAN in [word.upper() for word in argv[2:]]
+    return name == "FT.CREATE" and SKIP_SCAN in [word.upper() for word in argv[2:]]
 
 
 def _has_documents(access: Access, definition: Definition) -> bool:

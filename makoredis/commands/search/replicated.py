@@ -18,7 +18,8 @@ def _is_index(access: Access, name: bytes) -> bool:
 
 @command("FT._CREATEIFNX", "Creates an index if there is none of that name.")
 def create(access: Access, name: bytes, *words: bytes) -> Simple:
-    return OK if usual.is_index(access, name) else usual.create(access, name, *words)
+    """Ignores SKIPINITIALSCAN and TEMPORARY, as an import does: the Redis has already accepted this index."""
+    return OK if usual.is_index(access, name) else usual.add_index(access, usual.new_definition(access, name, words))
 
 
 @command("FT._ALTERIFNX", "Adds attributes to an index if it has not the first of them.")

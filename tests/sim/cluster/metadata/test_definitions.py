@@ -175,12 +175,21 @@ def test_skipinitialscan_is_refused_if_it_would_skip_a_key(make):
         for options in ("", "PREFIX 2 x a", "ON JSON"):
             create = f"FT.CREATE i {options} skipinitialscan SCHEMA t TEXT"
             assert "is refused" in str(world.ask(node, create))
-            assert "is refused" in str(world.ask(node, "MULTI", create.replace("CREATE", "_CREATEIFNX"), "EXEC"))
+            assert "is refused" in str(world.ask(node, "MULTI", create, "EXEC"))
         assert world.ask(node, "FT._LIST") == []
         assert world.ask(node, "FT.CREATE i PREFIX 2 b c SKIPINITIALSCAN SCHEMA t TEXT") == "OK"
         assert world.ask(node, "HSET b1 t new", "FT.SEARCH i * NOCONTENT") == [1, "b1"]
         assert world.ask(node, "FT.DROPINDEX i DD", "DBSIZE") == 3
     assert world.ask(1, "FT.CREATE i SCHEMA SKIPINITIALSCAN TEXT") == "OK"
+
+
+@pytest.mark.parametrize("option", ["SKIPINITIALSCAN", "TEMPORARY 60"])
+def test_an_option_that_a_client_is_refused_does_not_stop_the_replay_of_a_redis(option):
+    world = World()
+    world.ask(1, "HSET a t old")
+    assert "is refused" in str(world.ask(1, f"FT.CREATE i {option} SCHEMA t TEXT"))
+    assert world.ask(1, f"FT._CREATEIFNX i {option} SCHEMA t TEXT") == "OK"
+    assert world.ask(1, "FT._LIST") == ["i"]
 
 
 def logs(world):
