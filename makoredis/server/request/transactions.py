@@ -50,15 +50,17 @@ _DROPS_INDEX: Final = frozenset(("FT.DROPINDEX", "FT.DROP", "FT._DROPINDEXIFX"))
 """They are on keys, but change a definition too, which is a second commit."""
 
 
-def _check_subscriptions(session: Session, queued: Queued) -> None:
+def _check_subscriptions(session: Session, queued: Queued, *, notifies: bool) -> None:
     """Raises: ClientError for a block that could publish to its own client, and then ends a subscription.
 
-    Messages leave when the block is final, so that client would no longer get them.
+    Messages leave when the block is final, so that client would no longer get them. With keyspace
+    notifications, any command on keys may publish.
     """
     listens, has_published = session.subscription_count() > 0, False
     for route, _ in queued:
         listens = listens or route.name in SUBSCRIBES
-        has_published = has_published or (listens and route.kind in (MESSAGE, SCRIPT))
+        may_publish = route.kind in (MESSAGE, SCRIPT) or (notifies and route.reach is not Reach.ELSEWHERE)
+        has_published = has_published or (listens and may_publish)
         if has_published and route.name.endswith("UNSUBSCRIBE"):
             raise aborted(f"'{route.name.lower()}' could lose a message of this transaction; send it after EXEC")
 
@@ -162,7 +164,7 @@ class Transactions:
         watches = watches_of(session)
         session.leave_transaction()
         self._check_guards(session, queued)
-        _check_subscriptions(session, queued)
+        _check_subscriptions(session, queued, notifies=self.handlers.conditions.config.notify_events != 0)
         if self.handlers.conditions.monitors.sessions:
             self._show(session, [*queued, (self.handlers.routes.by_name["EXEC"], session.last_command)])
         block = _Block(self, session, queued, conditions, is_watched=len(watches) > 0)

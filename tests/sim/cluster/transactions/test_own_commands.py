@@ -34,3 +34,13 @@ def test_clusterdown_means_that_none_of_them_has_run(write, error):
     world.run(6000)
     assert str(replies(client)[-1]).startswith(error)
     assert (world.node(1).server.config.table["slowlog-max-len"] == "7") == (error == "UNKNOWN")
+
+
+@pytest.mark.parametrize("command", ["SET k v", "GET k"])
+def test_a_block_that_would_lose_its_own_notification_is_refused(command):
+    world, block = World(), ("MULTI", "PSUBSCRIBE __key*", command, "PUNSUBSCRIBE", "EXEC")
+    assert "EXECABORT" not in str(world.ask(1, *block))
+    world.ask(1, "DEL k", "CONFIG SET notify-keyspace-events KAm")
+    client = world.send(1, *block)
+    world.run(100)
+    assert "send it after EXEC" in str(replies(client))
