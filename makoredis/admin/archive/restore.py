@@ -19,6 +19,7 @@ from makoredis.admin.archive.sealing import Damaged
 from makoredis.admin.common.progress import Progress
 from makoredis.admin.common.spool import Spool, temporary_file
 from makoredis.admin.common.wire import Address, Failed, Outcome, Words
+from makoredis.admin.loader.backup_file import BackupFile
 from makoredis.admin.loader.load import ending_with
 from makoredis.admin.loader.restore import NOTHING_RESTORED, Restore, Wanted, outcome_text, wanted_of
 from makoredis.base.record import wire_decoder, wire_encode
@@ -74,9 +75,11 @@ def restore(archive: Archive, address: Address, moment_us: int | None, wanted: W
                 at = moment_text(moment_us)
             restoring = stack.enter_context(closing(Restore(address, wanted)))
             spool = stack.enter_context(closing(Spool()))
-            backup = _prepare(archive, manifest, moment_us, ts, spool, restoring)
+            backup, replayed = _prepare(archive, manifest, moment_us, ts, spool, restoring)
         restoring.write(_spooled(spool))
-    counts = restoring.outcome()
+    if replayed.ts != ts:  # the log behind the full backup is damaged
+        ts, at = replayed.ts, moment_text(replayed.ts)
+    counts = restoring.outcome(replayed.damaged)
     text = f"{counts['keys']:,} keys, {counts['libraries']:,} function libraries, {counts['users']:,} users and "
     text += f"{counts['parameters']:,} parameters restored as of {at}"
     facts = {"archive": archive.location, "at": at, "ts": ts, "full_backup": moment_text(backup.ts)}
@@ -85,7 +88,7 @@ def restore(archive: Archive, address: Address, moment_us: int | None, wanted: W
 
 def _prepare(
     archive: Archive, manifest: Manifest, moment_us: int, ts: int, spool: Spool, restoring: Restore
-) -> FullBackup:
+) -> tuple[FullBackup, BackupFile]:
     """Spools the requests, and checks the target. Returns the full backup that was used. Raises: Failed, Refused."""
     phases, backup = _Phases(), manifest.backup_for(ts)
     assert backup is not None
@@ -112,7 +115,7 @@ def _prepare(
         file.close()
         log.close()
     restoring.check(*definitions)
-    return backup
+    return backup, replay.backup
 
 
 def _spooled(spool: Spool) -> Iterator[tuple[int, Words]]:

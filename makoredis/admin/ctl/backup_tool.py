@@ -18,7 +18,7 @@ from makoredis.admin.common.cluster import TRANSIENT, ClusterClient, retried
 from makoredis.admin.common.new_file import written_beside
 from makoredis.admin.common.progress import Progress
 from makoredis.admin.common.wire import Address, Failed, NoReply, Outcome, Refused, Wire, Words, is_disconnect, plain
-from makoredis.admin.loader.backup_file import BackupFile, NotABackup
+from makoredis.admin.loader.backup_file import BackupFile, NotABackup, damaged_texts, left_out_text
 from makoredis.admin.loader.load import ending_with
 from makoredis.admin.loader.restore import NOTHING_RESTORED, Restore, Wanted, outcome_text
 from makoredis.admin.loader.target import Request
@@ -151,8 +151,9 @@ def check(path: Path) -> Outcome:
     with path.open("rb") as file, _reading(path):
         backup = BackupFile(file)
         head, keys = backup.head, sum(space.key_count() for space in backup.pieces())
-    text = f"{path}: {_described(head)}, {keys:,} keys, is intact"
-    return {"file": str(path), "keys": keys, **_facts(head), "text": text}
+    left_out = damaged_texts(backup.damaged)
+    text = f"{path}: {_described(head)}, {keys:,} keys{left_out_text(left_out) or ', is intact'}"
+    return {"file": str(path), "keys": keys, "left_out": left_out, **_facts(head), "text": text}
 
 
 def restore(address: Address, path: Path, wanted: Wanted) -> Outcome:
@@ -165,7 +166,7 @@ def restore(address: Address, path: Path, wanted: Wanted) -> Outcome:
                 restoring.select(piece, _moment_ms(head), head.settings)
             restoring.check(backup.definitions(), head.settings, head.file_settings)
         restoring.write(_requests(path, backup, restoring))
-    counts = restoring.outcome()
+    counts = restoring.outcome(backup.damaged)
     text = f"{counts['keys']:,} keys and {counts['libraries']:,} function libraries restored: {_described(head)}"
     if head.settings or counts["users"] or counts["parameters"]:
         text += f", with {counts['users']:,} users and {counts['parameters']:,} parameters"

@@ -425,6 +425,7 @@ def main(arguments: list[str] | None = None) -> int:
         is_unhealthy = options.command == "health" and result["verdict"] != "healthy"
         is_unhealthy |= options.command == "archive-status" and bool(result.get("damage"))
         is_unhealthy |= options.command == "verify" and not result["is_settled"]
+        is_unhealthy |= options.command in ("restore", "check") and bool(result["left_out"])
         return _show(result, as_json=options.json) or int(is_unhealthy)
     except (Failure, Failed, Refused) as failure:
         return _fail(str(failure), failure.status if isinstance(failure, Failure) else 1, as_json=options.json)

@@ -30,7 +30,7 @@ from makoredis.admin.common.wire import (
 from makoredis.admin.ctl.backup_tool import PIECE_SECONDS_MIN, begin_backup, download
 from makoredis.admin.from_redis.definitions import catalog_of
 from makoredis.admin.from_redis.held_deadlines import field_deadlines
-from makoredis.admin.loader.backup_file import BackupFile, NotABackup
+from makoredis.admin.loader.backup_file import BackupFile, NotABackup, damaged_texts, left_out_text
 from makoredis.admin.loader.target import as_dict
 from makoredis.admin.loader.to_rdb import convert
 from makoredis.base.files import open_large
@@ -78,7 +78,7 @@ def export_file(address: Address, path: Path, *, pauses: bool, seconds: float = 
     Args:
         seconds: how long to wait until a backup can begin, and for each reply.
     Returns: what it did.
-    Raises: Failed, Refused, OSError.
+    Raises: Failed, also after a file without the damaged keys was written; Refused, OSError.
     """
     reply_seconds = max(seconds, PIECE_SECONDS_MIN)
     wire = Wire(address, reply_seconds)
@@ -91,16 +91,22 @@ def export_file(address: Address, path: Path, *, pauses: bool, seconds: float = 
             definitions = Keyspace(1)
             definitions.libraries.update((b"%d" % number, each) for number, each in enumerate(libraries_of(wire)))
             definitions.catalog.update(catalog_of(wire))
-            text = _from_backup(wire, file, path.parent, seconds, pauses) or _key_by_key(wire, file, definitions)
+            converted = _from_backup(wire, file, path.parent, seconds, pauses)
+            text, left_out = converted or (_key_by_key(wire, file, definitions), [])
             file.flush()
             os.fsync(file.fileno())
     finally:
         wire.close()
-    return f"{text} exported to {path} ({path.stat().st_size:,} bytes)"
+    text += f" exported to {path} ({path.stat().st_size:,} bytes)"
+    if left_out:
+        raise Failed(text + left_out_text(left_out))
+    return text
 
 
-def _from_backup(wire: Wire, file: IO[bytes], folder: Path, seconds: float, is_paused: bool) -> str:
-    """Returns what was exported; empty if the user may not take a backup, or the node's disk is full or damaged."""
+def _from_backup(
+    wire: Wire, file: IO[bytes], folder: Path, seconds: float, is_paused: bool
+) -> tuple[str, list[str]] | None:
+    """Returns what was exported and what was left out; None if the user may not take a backup, or the node cannot."""
     progress = Progress(sys.stderr, 0)
 
     def show(count: int) -> None:
@@ -119,7 +125,7 @@ def _from_backup(wire: Wire, file: IO[bytes], folder: Path, seconds: float, is_p
                     raise Failed(f"a backup failed: {error}; pass --pause to read key by key instead") from None
                 print(f"makoredis: warning: reading key by key, because a backup failed: {error}", file=sys.stderr)
             wire.set_timeout(max(seconds, PIECE_SECONDS_MIN))
-            return ""
+            return None
         try:
             backup = BackupFile(stored)
             count = convert(backup, file, REDIS_VERSION, show, compresses=compresses)
@@ -128,7 +134,7 @@ def _from_backup(wire: Wire, file: IO[bytes], folder: Path, seconds: float, is_p
         finally:
             progress.end()
         definitions = backup.definitions()
-    return counts_text(count, len(definitions.libraries), definitions.catalog)
+    return counts_text(count, len(definitions.libraries), definitions.catalog), damaged_texts(backup.damaged)
 
 
 def _key_by_key(wire: Wire, file: IO[bytes], definitions: Keyspace) -> str:

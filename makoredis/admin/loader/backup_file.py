@@ -13,6 +13,7 @@ from zlib import crc32
 import msgspec
 
 from makoredis.admin.common.spool import Spool
+from makoredis.admin.common.wire import shown
 from makoredis.admin.loader.bulk import Item
 from makoredis.admin.loader.replay import Group0Replay, Piece, Reading, ShardReplay
 from makoredis.base.levels import LEVEL_MAX
@@ -25,6 +26,7 @@ from makoredis.storage.state import decode_row
 from makoredis.txn.entries import ClosedEpochs, decode_payload
 from makoredis.txn.watermark.tracker import Knowledge
 
+LEFT_OUT_SHOWN = 10
 FRAME_BYTES_MAX = 3 << 30
 """A longer frame is damage: no row and no entry can be that large."""
 STEP_BYTES = 1 << 20
@@ -75,6 +77,8 @@ class BackupFile:
         self.knowledge = Knowledge([part.shard for part in self.head.shards])
         self.knowledge.learn(self.head.facts)
         self._later: Spool | None = None
+        self.damaged: set[tuple[int, bytes]] = set()
+        """These are the databases and names of the keys that `pieces` or `items` has left out."""
 
     def extend(self, later: Spool, facts: Iterable[ClosedEpochs], ts: int) -> None:
         """Moves the backup to a later moment, given the log entries behind it and the ends of epochs until then."""
@@ -112,6 +116,7 @@ class BackupFile:
                 replays[shard] = ShardReplay(shard, b"", head.databases, knowledge, self.ts, head.ts)
         for shard, replay in replays.items():
             yield from read(replay, map(decode_row, self._read(shard, FrameKind.ROW)), partial(self.log, shard))
+            self.damaged |= replay.damaged
 
     def log(self, shard: int) -> Iterator[bytes]:
         """Yields the payloads of a shard's entries: those in the file, and then the later ones."""
@@ -209,6 +214,17 @@ def read_backup(
             f"this one supports up to level {LEVEL_MAX}"
         )
     return head, frames
+
+
+def damaged_texts(keys: Iterable[tuple[int, bytes]]) -> list[str]:
+    """Names keys of `BackupFile.damaged` for a message."""
+    return [f"the damaged key {shown(key)} in db {number}" for number, key in sorted(keys)]
+
+
+def left_out_text(left_out: list[str]) -> str:
+    """Returns the end of a tool's summary, which is empty if the tool has left nothing out."""
+    more = f" and {len(left_out) - LEFT_OUT_SHOWN:,} more" * (len(left_out) > LEFT_OUT_SHOWN)
+    return f"; left out: {', '.join(left_out[:LEFT_OUT_SHOWN])}{more}" if left_out else ""
 
 
 def _damaged(file: IO[bytes], what: str) -> NotABackup:

@@ -82,6 +82,8 @@ class ShardReplay:
             self._blob = wire_encode(changed(saved, undecided=[], requests=[], committed=[], gone=[]))
         self._moved: dict[bytes, bytes] = {}
         """A union-find forest of the keys that moves connect."""
+        self.damaged: set[tuple[int, bytes]] = set()
+        """These are the databases and names of the keys that were left out so far."""
 
     def pieces(self, rows: Iterable[Row], payloads: Callable[[], Iterable[bytes]]) -> Iterator[Keyspace]:
         """Each key is in one of them. The log is read twice, before the rows.
@@ -209,9 +211,10 @@ class ShardReplay:
                     apply_unless_included(replica.space, effect, ts, replica.rows, replica.rows_ts, replica.blocks)
             except Exception as error:  # noqa: BLE001 - it costs the effect's key, or is raised again
                 mark_failed(effect, replica.space, error)
-        for database in replica.space.used():
+        for number, database in replica.space.used_by_number():
             for key, marker in list(database.marked.items()):
-                _warn_once(f"key {key!r} in db {database.id} is damaged ({marker.reason}), and is left out")
+                _warn_once(f"key {key!r} in db {number} is damaged ({marker.reason}), and is left out")
+                self.damaged.add((number, key))
                 database.remove(key)
         return replica.space
 

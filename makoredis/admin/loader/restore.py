@@ -18,6 +18,7 @@ from makoredis.admin.common import protection
 from makoredis.admin.common.wire import Address, Failed, Refused, Words, database_sizes, shown
 from makoredis.admin.from_redis.held_deadlines import field_deadlines
 from makoredis.admin.loader import settings
+from makoredis.admin.loader.backup_file import damaged_texts, left_out_text
 from makoredis.admin.loader.bulk import Bulk, Item
 from makoredis.admin.loader.load import Existing, Load, ending_with
 from makoredis.admin.loader.selection import Selection
@@ -79,6 +80,8 @@ class Restore:
         self._takeovers: Records | None = None
         """The target has these records, and a whole restore ends them."""
         self._warnings: list[str] = []
+        self._left_out: list[str] = []
+        """These definitions were asked for, and cannot be restored."""
         try:
             self._deleted = self._count_present()
         except BaseException:
@@ -179,7 +182,8 @@ class Restore:
         missing = {name: content for name, content in catalog.items() if name not in present}
         taken = {alias for each in indexes_of(present) for alias in (each.name, *each.aliases)}
         clashing = {index_entry(each.name) for each in indexes_of(missing) if taken & {each.name, *each.aliases}}
-        if wanted.patterns and b"*" not in wanted.patterns:
+        are_wanted = not wanted.patterns or b"*" in wanted.patterns
+        if not are_wanted:
             reason, left_out = "only --match '*' restores them", set(missing)
         elif not isinstance(words, list) or (missing and not self._may_send(b"MAKO", b"DEFINE", *min(missing.items()))):
             reason, left_out = "the user needs +mako|definitions +mako|define", set(missing)
@@ -188,6 +192,7 @@ class Restore:
         if left_out:
             names = ", ".join(shown(name[1:]) for name in sorted(left_out))
             self._warnings.append(f"the backup's search indexes or dictionaries {names} are left out: {reason}")
+            self._left_out += [f"the search indexes or dictionaries {names}"] * are_wanted
         return [(b"MAKO", b"DEFINE", name, content) for name, content in missing.items() if name not in left_out]
 
     def _may_send(self, *words: bytes) -> bool:
@@ -301,8 +306,8 @@ class Restore:
             self._warnings.append(text)
             print(f"makoctl: warning: {text}", file=sys.stderr, flush=True)
 
-    def outcome(self) -> dict[str, Any]:
-        """The counts for `--json`."""
+    def outcome(self, damaged: Iterable[tuple[int, bytes]]) -> dict[str, Any]:
+        """The counts for `--json`, given the backup's damaged keys. Anything in `left_out` makes the status 1."""
         load, wanted = self._load, self._wanted
         planned = load.total - (0 if wanted.replaces else load.present)
         keys = planned if wanted.is_dry_run else load.written
@@ -320,6 +325,7 @@ class Restore:
             "extended": self._selection.extended,
             "dry_run": wanted.is_dry_run,
             "warnings": self._warnings,
+            "left_out": self._left_out + damaged_texts(each for each in damaged if self._selection.includes(*each)),
         }
 
 
@@ -337,4 +343,5 @@ def outcome_text(counts: dict[str, Any], summary: str) -> str:
     text = "; ".join([summary, *(f"{counts[name]:,} {note}" for name, note in notes.items() if counts[name])])
     for name, value in counts["changed_parameters"].items():
         text += f"; {name} {'would be' if counts['dry_run'] else 'was'} set to {value!r}"
+    text += left_out_text(counts["left_out"])
     return f"dry run, nothing was changed: {text}" if counts["dry_run"] else text

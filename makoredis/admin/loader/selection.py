@@ -41,6 +41,10 @@ class Selection:
                     found += self._selected(each, moment_ms, self._now_ms)
         return found
 
+    def includes(self, db: int, key: bytes) -> bool:
+        """Returns whether the patterns and databases select a key."""
+        return (not self._databases or db in self._databases) and self._matches(key)
+
     def _matches(self, key: bytes) -> bool:
         return not self._matchers or any(matches(key) for matches in self._matchers)
 

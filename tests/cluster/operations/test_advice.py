@@ -80,9 +80,10 @@ def test_undoing_a_flush_restores_the_indexes_or_names_them(node, file):
 
     (warning,) = restore(node, file, "--match", "user:*")["warnings"]
     assert "'clashing', 'lost' are left out: only --match '*'" in warning and indexes() == [b"renewed"]
-    (warning,) = restore(node, file, "--match", "*", *user(client, "~*", "+@all", "-mako|define"))["warnings"]
+    words = ("-p", node.port, "restore", file, "--match", "*")
+    (warning,) = ctl(*words, *user(client, "~*", "+@all", "-mako|define"), status=1)["warnings"]
     rights = re.search(r"the user needs (.*)", warning)[1].split()
-    outcome = restore(node, file, "--match", "*", *user(client, "~*", "+@all", "-mako|define", *rights))
+    outcome = ctl(*words, *user(client, "~*", "+@all", "-mako|define", *rights), status=1)
     assert "'clashing' are left out: another index" in outcome["warnings"][0] and indexes() == [b"lost", b"renewed"]
     wait_for(lambda: client.execute_command("FT.SEARCH", "lost", "@name:{ann}")[0] == 1, "the index has the key")
     assert b"age" in str(client.execute_command("FT.INFO", "current")).encode()
