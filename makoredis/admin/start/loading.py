@@ -23,10 +23,11 @@ from makoredis.base.loop_clock import UptimeClock
 from makoredis.base.tls import HANDSHAKE_SECONDS, READABLE, RECORD_BYTES_MAX, TlsSocket
 from makoredis.commands.arguments import database_number, each_option
 from makoredis.commands.table import TABLE
-from makoredis.server.commands.connection import checked_name, greeting
+from makoredis.server.commands.connection import greeting
 from makoredis.server.config.config import Config
 from makoredis.server.net.acceptor import Doors, tune
 from makoredis.server.net.reactor import Reactor
+from makoredis.server.sessions.client import check_name
 from makoredis.server.sessions.session import Session
 from makoredis.server.settings.local import last_known_users
 from makoredis.server.state.outage import blocking_seconds
@@ -86,14 +87,14 @@ class Handshake:
                 self._log_in(*[DEFAULT, *argv[1:]][-2:])
             case [b"HELLO", b"3", *_] | [b"HELLO", b"2", _, *_]:  # by any other HELLO, tools wait for loading to end
                 options = dict(each_option(tuple(argv[2:]), {b"AUTH": 2, b"SETNAME": 1}))
-                checked_name(b"".join(options.get(b"SETNAME", ())))
+                check_name(b"".join(options.get(b"SETNAME", ())))
                 if b"AUTH" in options:
                     self._log_in(*options[b"AUTH"])
                 return encode(greeting(self._config, int(argv[1])), int(argv[1]))
             case [b"SELECT", number]:
                 database_number(number, self._config.databases)
             case [b"CLIENT", b"SETNAME", name] | [b"CLIENT", b"SETINFO", b"LIB-NAME" | b"LIB-VER", name]:
-                checked_name(name)
+                check_name(name)
             case _:
                 return None
         return OK.encoded

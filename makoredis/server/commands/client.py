@@ -8,7 +8,6 @@ from makoredis.base.errors import ClientError, printable
 from makoredis.base.levels import AUTHORITY
 from makoredis.commands.arguments import INT64_MAX, SYNTAX_ERROR, int64, ranged, timeout_in_ms
 from makoredis.server.acl.control import user_name
-from makoredis.server.commands.connection import checked_name
 from makoredis.server.info.client_info import client_type
 from makoredis.server.lookup.routes import NO_REPLY, session_command
 from makoredis.server.sessions.client_request import State
@@ -37,21 +36,13 @@ def client_getname(server: "Server", session: Session) -> Reply:
 
 @session_command("CLIENT|SETNAME", "Sets the connection name.")
 def client_setname(server: "Server", session: Session, name: bytes) -> Reply:
-    session.set_name(checked_name(name))
+    session.rename(name)
     return OK
 
 
 @session_command("CLIENT|SETINFO", "Sets information specific to the client or connection.")
 def client_setinfo(server: "Server", session: Session, attribute: bytes, value: bytes) -> Reply:
-    word = attribute.lower()
-    if word not in (b"lib-name", b"lib-ver"):
-        raise ClientError(f"ERR Unrecognized option '{printable(attribute)}'")
-    if any(byte < 33 or byte > 126 for byte in value):
-        raise ClientError(f"ERR {attribute.decode()} cannot contain spaces, newlines or special characters.")
-    if word == b"lib-name":
-        session.set_library(value, session.library_version)
-    else:
-        session.set_library(session.library_name, value)
+    session.describe_library(attribute, value)
     return OK
 
 

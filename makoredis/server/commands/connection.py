@@ -9,8 +9,7 @@ from makoredis.server.commands.modules import built_in
 from makoredis.server.config.config import Config
 from makoredis.server.info.cluster import is_slave
 from makoredis.server.lookup.routes import session_command
-from makoredis.server.sessions.client import Client
-from makoredis.server.sessions.modes import Tool
+from makoredis.server.sessions.client import Client, check_name
 from makoredis.server.sessions.session import Session
 from makoredis.server.state.topology import shows_cluster
 from makoredis.storage.disk import Durability
@@ -21,7 +20,6 @@ if TYPE_CHECKING:
     from makoredis.server.server import Server
 
 _BAD_PROTOCOL = ClientError("ERR Protocol version is not an integer or out of range")
-_BAD_CLIENT_NAME = ClientError("ERR Client names cannot contain spaces, newlines or special characters.")
 
 
 @session_command("SELECT", "Changes the selected database.")
@@ -54,7 +52,7 @@ def mako_restore(server: "Server", session: Session, *options: bytes) -> Reply:
     """For the tools that load data (docs/adr/0126). The user's rights still apply to every command."""
     if options and (len(options) > 1 or options[0].upper() != b"OVERCOMMIT"):
         raise SYNTAX_ERROR
-    session.set_tool(Tool.OVERCOMMIT if options else Tool.RESTORE)
+    session.begin_restore(may_overcommit=len(options) > 0)
     size_max = server.node.metadata.core.entry_bytes_max
     session.connection.parser.set_limits(RequestLimits(size_max, size_max))
     reserve = server.node.settings.disk_free_bytes_min
@@ -78,7 +76,7 @@ def hello(server: "Server", session: Client, *arguments: bytes) -> Reply:
         if option == b"AUTH":
             credentials = values
         else:
-            name = checked_name(values[0])
+            check_name(name := values[0])
     if credentials is not None:
         server.acl.log_in(session, *credentials)
     if not session.authenticated:
@@ -88,7 +86,7 @@ def hello(server: "Server", session: Client, *arguments: bytes) -> Reply:
             "same time"
         )
     if name is not None:
-        session.set_name(name)
+        session.rename(name)
     session.set_protocol(protocol)
     zone = server.node.zone_of(server.node.settings.id).encode()
     mode = b"cluster" if shows_cluster(server.node, server.config) else b"standalone"
@@ -116,13 +114,6 @@ def greeting(
 
 def _bad_hello_option(word: bytes) -> ClientError:
     return ClientError(f"ERR Syntax error in HELLO option '{printable(word)}'")
-
-
-def checked_name(name: bytes) -> bytes:
-    """A client name. Raises: ClientError when it has other than printable characters, or spaces."""
-    if any(byte < 33 or byte > 126 for byte in name):
-        raise _BAD_CLIENT_NAME
-    return name
 
 
 @session_command("AUTH", "Authenticates the connection.")

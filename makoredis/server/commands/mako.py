@@ -48,7 +48,6 @@ from makoredis.server.info.shards import member_status, shards_status
 from makoredis.server.info.versions import Versions
 from makoredis.server.lookup.routes import NO_REPLY, session_command
 from makoredis.server.sessions.client import Client
-from makoredis.server.sessions.modes import Tool
 from makoredis.server.sessions.session import Session
 from makoredis.server.state.takeovers import takeovers_of
 from makoredis.server.state.topology import shown_mode
@@ -570,7 +569,7 @@ def mako_backup(server: "Server", session: Session, action: bytes) -> Reply:
     holds from its own disk, so that a follower can spare the leader the work.
     """
     word = action.upper()
-    session.set_tool(max(session.tool, Tool.COPY))
+    session.begin_copy()
     if word == b"END":
         server.backups.end(session)
         return OK
@@ -590,7 +589,7 @@ def mako_backup(server: "Server", session: Session, action: bytes) -> Reply:
 
 @session_command("MAKO|ARCHIVE", "Keeps and returns this node's log for `makoctl archive`, or forgets an archive.")
 def mako_archive(server: "Server", session: Session, action: bytes, argument: bytes) -> Reply:
-    session.set_tool(max(session.tool, Tool.COPY))
+    session.begin_copy()
     return server.archives.command(session, action.upper(), argument)
 
 

@@ -124,9 +124,7 @@ class _Share:
     def add(self, route: Route, argv: list[bytes], database: int, protocol: int) -> None:
         if database != self.database or protocol != self.protocol:
             self.database, self.protocol = database, protocol
-            switches = self.request.switches or {}
-            self.request.set_switches(switches)
-            switches[len(self.routes)] = (database, protocol)
+            self.request.switch_at(len(self.routes), database, protocol)
         self.routes.append(route)
         self.commands.append(argv)
 

@@ -37,7 +37,7 @@ def message_of(
             commands = [_with_script(scripting, scripts, route, argv) for route, argv in zip(each.routes, commands)]
             has_functions = has_functions or calls_functions(each)
         has_rights = each.kinds & _CHECKED != 0 and each.part is None
-        has_rights = has_rights and (caller.is_restricted() or _must_state_rights(each))
+        has_rights = has_rights and (caller.is_restricted() or _must_state_rights(each.kinds, each.path))
         path = each.path if each.part is None and each.path != METADATA else BATCH  # an operation has no path
         has_options = path != BATCH or len(each.watches) > 0 or caller.no_touch or each.is_recorded
         if has_options or each.switches is not None or each.part is not None or has_rights:
@@ -77,11 +77,10 @@ def requests_in(scripting: Scripting, message: Submit) -> list[Request]:
         request.set_commands(routes, commands)
         if is_outdated and calls_functions(request):
             request.set_commands([], commands)
-        if request.kinds & _CHECKED:
-            request.set_caller(_UNRESTRICTED)
-        request.receive(sent, message, is_forwarded)
-        if options is not None:
-            _take_caller(request, options)
+        caller = _caller_of(request.kinds, options)
+        if caller is None:
+            request.set_commands([], commands)
+        request.receive(sent, message, is_forwarded, caller or ADMITTED)
         requests.append(request)
     return requests
 
@@ -90,24 +89,26 @@ def _permissions_of(caller: Caller) -> tuple[bytes, ...]:
     return caller.user.permissions() if caller.is_restricted() else _ALL_PERMISSIONS
 
 
-def _must_state_rights(request: Request) -> bool:
+def _must_state_rights(kinds: int, path: int) -> bool:
     """Returns whether a request's caller is unknown unless its permissions are stated.
 
     Otherwise they are left out only for a user that may do everything, or for commands that read no keys.
     """
-    if request.path == WHOLE:
-        return request.kinds & _CHECKED != 0
-    return request.path == ALONE and request.kinds & SCRIPT != 0
+    if path == WHOLE:
+        return kinds & _CHECKED != 0
+    return path == ALONE and kinds & SCRIPT != 0
 
 
-def _take_caller(request: Request, options: RequestOptions) -> None:
+def _caller_of(kinds: int, options: RequestOptions | None) -> Caller | None:
+    """Returns the caller of a request that has arrived; None if that is unknown."""
+    implied = _UNRESTRICTED if kinds & _CHECKED else ADMITTED
+    if options is None:
+        return implied
     if options.permissions:
-        request.set_caller(Caller(_user_with(options.permissions), 0, options.no_touch))
-    elif _must_state_rights(request):
-        request.set_caller(ADMITTED)
-        request.set_commands([], request.commands)
-    elif options.no_touch:
-        request.set_caller(Caller(request.caller.user, 0, True))
+        return Caller(_user_with(options.permissions), 0, options.no_touch)
+    if _must_state_rights(kinds, options.mode):
+        return None
+    return Caller(implied.user, 0, True) if options.no_touch else implied
 
 
 def _with_script(scripting: Scripting, texts: dict[bytes, bytes], route: Route, argv: list[bytes]) -> list[bytes]:

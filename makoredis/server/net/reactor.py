@@ -38,7 +38,7 @@ from makoredis.server.sessions.client import INTERNAL
 from makoredis.server.sessions.client_request import State
 from makoredis.server.sessions.clients import ClientTable
 from makoredis.server.sessions.connection import OPEN, READABLE, SENDING, WRITABLE, Connection, Input, Peer, Phase
-from makoredis.server.sessions.modes import Login, Tool
+from makoredis.server.sessions.modes import Login
 from makoredis.server.sessions.session import Session
 from makoredis.server.sessions.wait import RULES, Wait
 from makoredis.server.state.outage import timeout_error
@@ -634,7 +634,8 @@ class Reactor:
         sock.setblocking(False)
         session = self.stages.new_session(sock, INTERNAL, INTERNAL)
         session.log_in(ALL_RIGHTS, Login.DONE)
-        session.set_tool(Tool.OVERCOMMIT if ignores_maxmemory else Tool.NONE)
+        if ignores_maxmemory:
+            session.begin_restore(may_overcommit=True)
         session.select(database)
         self.begin(session)
 

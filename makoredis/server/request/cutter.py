@@ -185,7 +185,7 @@ def _set_aside(
     session: Session, asides: Asides, commands: list[list[bytes]], first: int, count: int
 ) -> tuple[list[list[bytes]], int]:
     """Gives a request its asides. Returns its other commands, and how many there are of both."""
-    session.request.set_asides({at: each for at, each in asides.items() if at < count})
+    session.request.set_aside(asides, count)
     taken, position = list[list[bytes]](), first
     for at in range(count):
         position += len(asides.get(at, []))
@@ -196,13 +196,9 @@ def _set_aside(
 
 def _note_context(session: Session) -> None:
     """Tells a request what its SELECTs select, and what its first EXEC depends on."""
-    if session.request.kinds & SELECT:
-        switches = {
-            at + 1: (_database_of(route, session.request.commands[at]), session.protocol)
-            for at, route in enumerate(session.request.routes)
-            if route.kind == SELECT
-        }
-        session.request.set_switches(switches)
+    for at, route in enumerate(session.request.routes) if session.request.kinds & SELECT else ():
+        if route.kind == SELECT:
+            session.request.switch_at(at + 1, _database_of(route, session.request.commands[at]), session.protocol)
     if session.request.kinds & EXEC and len(session.watch_marks) > 0:
         first = next(route for route in session.request.routes if route.kind & (EXEC | UNWATCH))
         if first.kind == EXEC:

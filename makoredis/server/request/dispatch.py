@@ -110,9 +110,7 @@ class Dispatcher:
     def process(self, session: Session, argv: list[bytes]) -> None:
         """Everything that a request can be refused for, in Redis's order, then `call`."""
         session.note_command(argv)
-        is_overdue = session.overdue > 0
-        if is_overdue:
-            session.set_overdue(session.overdue - 1)
+        is_overdue = session.take_overdue()
         try:
             route = self.routes.find(argv)
             refusal = self._refusal(session, route, argv)

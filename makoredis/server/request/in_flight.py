@@ -222,9 +222,7 @@ class Requests:
             return [request]
         elif request.part is None:
             request.send(leader, term)
-            inquiry = request.copy()
-            inquiry.set_part(changed(WAS_IT_EXECUTED, is_logged=request.is_recorded))
-            return [inquiry]
+            return [request.as_inquiry(changed(WAS_IT_EXECUTED, is_logged=request.is_recorded))]
         elif (refusal := self.rechecks.refusal(session)) is None:
             session.wait.restart()  # a pause has no deadline
             self.stall(session)
@@ -240,9 +238,7 @@ class Requests:
         request = session.request
         if request.part is not None or not needs_connection(self.leader.conditions, session, request.path):
             return request
-        inquiry = request.copy()
-        inquiry.set_part(WAS_IT_EXECUTED)
-        return inquiry
+        return request.as_inquiry(WAS_IT_EXECUTED)
 
     def _forward(self, leader: NodeId, shard: int, term: int, requests: list[Request], ts: int, now_ms: int) -> None:
         self.shards.send(leader, message_of(self.leader.handlers.scripting, requests, shard, term, ts, now_ms))
@@ -288,13 +284,11 @@ class Requests:
         is_on_keys = request.part is None or request.shard != METADATA
         needed = shards_for(self.shards.slots, request.names()) if is_on_keys else []
         session.note_timeout([shard for shard in needed if not self.shards.leaders.answers(shard)] or needed)
-        request.set_errand(None, None)
         request.fail(encode(error, session.protocol))
         self.end(session)
 
     def refuse(self, session: Session, refusal: ClientError) -> None:
         """Ends a request of which nothing has run with an error."""
-        session.request.set_errand(None, None)
         session.request.fail(encode(self.leader.handlers.stats.error_reply(refusal), session.protocol))
         self.end(session)
 
@@ -339,8 +333,8 @@ class Requests:
         is_asked = state is State.SENT or state is State.PARKED
         has_moved = is_asked and (request.leader, request.term) != self.shards.leaders.of(ShardId(request.shard))
         if (has_moved or state is State.UNSENT) and not self.drop_if_abandoned(session):
-            if session.closing_reason is not None and request.part is None:
-                request.set_part(WAS_IT_EXECUTED)  # its client may count on having been closed
+            if session.closing_reason is not None:
+                request.withdraw(WAS_IT_EXECUTED)  # its client may count on having been closed
             self.retry(session)
 
     def tick(self) -> list[Session]:

@@ -49,7 +49,6 @@ from resp.replies import Error
 
 REDIRECTIONS_MAX: Final = 3
 """So often in a row a request is sent on at once; then it waits for the next tick."""
-SEED_BITS: Final = 48
 
 _ON_CONNECTION: Final = SELECT | WATCH | UNWATCH
 
@@ -106,8 +105,7 @@ class Router:
 
     def start_command(self, session: Session, route: Route, argv: list[bytes]) -> None:
         """Starts one command as a request. MONITOR has been shown it."""
-        session.request.set_commands([route], [argv])
-        session.request.mark_shown()
+        session.request.take_shown(route, argv)
         self.start(session)
 
     def _begin(self, session: Session, least: int) -> None:
@@ -117,8 +115,8 @@ class Router:
         if request.authority != self.authority.valid and not self.requests.rechecks.renew(session):
             self._withhold(session, partial(self._begin, session, least))
             return
-        if request.kinds & SCRIPT and not request.seed and not self.slots.table.sole_shard:
-            request.set_seed(1 + self.node.rng.getrandbits(SEED_BITS))
+        if request.kinds & SCRIPT and not self.slots.table.sole_shard:
+            request.draw_seed(self.node.rng)
         if session.reads_here and hold is not None and not request.kinds & BLOCKING and hold(session):
             request.take_path(SNAPSHOT, least)
             request.schedule()
@@ -171,8 +169,7 @@ class Router:
         if path == REFUSAL:
             self._refuse(session)
             return
-        if session.tracking is not None and request.then is None and not request.is_noted:
-            request.mark_noted()
+        if session.tracking is not None and request.owes_reads():
             self.tracking.asks_request(session)
         if path == SNAPSHOT:
             self.snapshot.read(shard, request)
@@ -188,8 +185,7 @@ class Router:
         request = session.request
         error = self.facts.refusal(session, request.routes[0], request.commands[0])
         assert error is not None
-        request.refuse(encode(self.accounts.stats.error_reply(error), session.protocol))
-        self.requests.end(session)
+        self.requests.refuse(session, error)
 
     def coordinate(
         self,
@@ -218,10 +214,12 @@ class Router:
         request.finish(ts)
         is_void = not request.count and request.blocked_on is None and len(request.routes) > 0
         if is_void and request.part is None:
-            self._start_again(session)
+            if request.stop == Stop.INDEXING and session.closing_reason is None:
+                session.wait.restart()
+                self.retry_later(session, partial(self._start_again, session))
+            else:
+                self._start_again(session)
             return
-        if request.seed:  # the commands that are handed back keep their seeds
-            request.set_seed(request.seed + request.count)
         if request.notes is not None or request.then is not None:
             session.wait.restart()
         if len(request.replies) > KEPT_REPLY_BYTES_MAX and request.is_write and request.blocked_on is None:
@@ -233,13 +231,10 @@ class Router:
             request.observe(self.node.now() - session.wait.began)
         if request.notes is not None and (self.metadata.follows_up(session) or awaits_tries(self.requests, session)):
             return
-        then = request.then
-        if then is not None:
-            request.continue_with(None)
-            then()
+        if request.then is not None and request.hand_over():
             return
         replies, count = request.replies, request.count
-        if not request.is_refused:
+        if not request.is_refused():
             self.accounts.count_request(session, 0, count)
         if request.kinds & (_ON_CONNECTION | EXEC | SCRIPT) or len(self.conditions.monitors.sessions) > 0:
             self._follow(session)
@@ -276,8 +271,7 @@ class Router:
     def note_ts(self, session: Session, ts: int) -> None:
         """What a session is answered is as of this timestamp."""
         request = session.request
-        if ts > session.seen_ts:
-            session.see(ts)
+        session.see(ts)
         if session.tracking is not None:
             if request.attempt > 1 and request.is_write:  # a result from the deduplication table is older than `ts`
                 self.tracking.tell(session, session.tracking.reading)
@@ -313,11 +307,6 @@ class Router:
         if session.closing_reason is not None:
             self.clients.end(session, session.closing_reason)
             return
-        if request.stop == Stop.INDEXING:
-            request.stop_with(Stop.NONE)
-            session.wait.restart()
-            self.retry_later(session, partial(self._start_again, session))
-            return
         if request.routes[0].kind == WATCH and not self.slots.table.shard_of_all(request.commands[0][1:]):
             self._watch_again(session)
             return
@@ -327,12 +316,8 @@ class Router:
 
     def _watch_again(self, session: Session) -> None:
         """The keys of a WATCH have moved apart, so it has to ask shard by shard (`transactions`)."""
-        then = session.request.then
-        session.request.continue_with(None)
         session.request.set_replies(b"", 0)
-        if then is not None:
-            then()
-        else:
+        if not session.request.hand_over():
             session.hand_back(0)
             self.clients.reply(session, b"")
 

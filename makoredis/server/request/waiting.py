@@ -291,7 +291,7 @@ class Waiting:
                 if request.leader != self.shards.node:
                     self.requests.parked_elsewhere.add(session.id)
                 waiter.known_by[session.request.shard] = (session.request.leader, session.request.term)
-                session.request.set_part(WAS_IT_EXECUTED)
+                session.request.withdraw(WAS_IT_EXECUTED)
                 session.request.continue_with(partial(self._on_result, waiter))
             self._on_blocked(waiter, blocked)
         elif waiter.ends_with is not None and waiter.blocked is not None:

@@ -2,6 +2,7 @@
 
 from typing import Final
 
+from makoredis.base.errors import ClientError, printable
 from makoredis.server.sessions.caching import Tracking
 from makoredis.server.sessions.caller import NO_RIGHTS, SERVER, Caller
 from makoredis.server.sessions.modes import (
@@ -165,11 +166,22 @@ class Client:
         self.protocol = protocol
         self._changed()
 
-    def set_name(self, name: bytes) -> None:
+    def rename(self, name: bytes) -> None:
+        """Raises: ClientError for a name that would break a line of CLIENT LIST."""
+        check_name(name)
         self.name = name
 
-    def set_library(self, name: bytes, version: bytes) -> None:
-        self.library_name, self.library_version = name, version
+    def describe_library(self, attribute: bytes, value: bytes) -> None:
+        """Runs CLIENT SETINFO. No value can break a line of CLIENT LIST. Raises: ClientError."""
+        word = attribute.lower()
+        if word not in (b"lib-name", b"lib-ver"):
+            raise ClientError(f"ERR Unrecognized option '{printable(attribute)}'")
+        if not _is_one_word(value):
+            raise ClientError(f"ERR {attribute.decode()} cannot contain spaces, newlines or special characters.")
+        if word == b"lib-name":
+            self.library_name = value
+        else:
+            self.library_version = value
 
     def set_reply_mode(self, mode: ReplyMode) -> None:
         self.reply_mode = mode
@@ -189,8 +201,13 @@ class Client:
     def set_no_evict(self, no_evict: bool) -> None:
         self.no_evict = no_evict
 
-    def set_tool(self, tool: Tool) -> None:
-        self.tool = tool
+    def begin_copy(self) -> None:
+        """Exempts a client that copies data. One that restores keeps its wider exemptions."""
+        if self.tool is Tool.NONE:
+            self.tool = Tool.COPY
+
+    def begin_restore(self, *, may_overcommit: bool) -> None:
+        self.tool = Tool.OVERCOMMIT if may_overcommit else Tool.RESTORE
 
     def set_tracking(self, tracking: Tracking | None) -> None:
         self.tracking = tracking
@@ -243,3 +260,13 @@ class Client:
 
     def unwatch(self) -> None:
         self.watch_marks = NO_MARKS
+
+
+def check_name(name: bytes) -> None:
+    """Raises: ClientError when a client name has spaces, or other than printable characters."""
+    if not _is_one_word(name):
+        raise ClientError("ERR Client names cannot contain spaces, newlines or special characters.")
+
+
+def _is_one_word(text: bytes) -> bool:
+    return all(33 <= byte <= 126 for byte in text)

@@ -2,6 +2,7 @@
 
 from collections.abc import Callable
 from enum import IntEnum
+from random import Random
 from typing import TYPE_CHECKING, Any, Final
 
 from makoredis.base.errors import Fatal
@@ -10,12 +11,14 @@ from makoredis.fastpath.quorum import Tally
 from makoredis.server.lookup.reach import EXEC
 from makoredis.server.lookup.routes import Route
 from makoredis.server.sessions.caller import Caller
-from makoredis.server.sessions.request import BATCH, NO_STOP, PARKED, Request
+from makoredis.server.sessions.request import BATCH, NO_STOP, PARKED, REFUSAL, Request
 from makoredis.server.sessions.steps import NO_WATCHES
 from makoredis.txn.messages import Part
 
 if TYPE_CHECKING:
     from makoredis.server.sessions.session import Session
+
+SEED_BITS: Final = 48
 
 Asides = dict[int, list[tuple[Route, list[bytes]]]]
 
@@ -82,9 +85,9 @@ class ClientRequest(Request):
     Invariants: its session waits while the state is not IDLE. Only the result of the latest attempt counts.
     """
 
-    def __init__(self, id: int, caller: Caller) -> None:
+    def __init__(self, id: int, caller: Caller, session: "Session | None" = None) -> None:
         super().__init__(id, 0, 2, caller)
-        self.session: Session | None = None
+        self.session = session
         """None once the session is closed, so that no reference cycle keeps it."""
         self.state = State.IDLE
         self.authority = 0
@@ -120,11 +123,6 @@ class ClientRequest(Request):
         """Whether MONITOR has been shown its commands."""
         self.is_noted = False
         """Whether the tracking table has been told what it reads."""
-        self.is_refused = False
-        """Whether its command was refused on the way, and does not count as called."""
-
-    def belong_to(self, session: "Session | None") -> None:
-        self.session = session
 
     # -- transitions
 
@@ -153,6 +151,11 @@ class ClientRequest(Request):
         """Notes a new choice, of which the fast path's pools have no record."""
         self.path, self.least, self.is_recorded = path, least, False
 
+    def draw_seed(self, rng: Random) -> None:
+        """Gives its scripts their random numbers, unless they have some: a retry is the same request."""
+        if not self.seed:
+            self.seed = 1 + rng.getrandbits(SEED_BITS)
+
     def queue(self, shard: int) -> None:
         self.shard = shard
         self._step(_QUEUE)
@@ -173,6 +176,8 @@ class ClientRequest(Request):
     def finish(self, ts: int) -> None:
         """Takes it back with its result, which is as of a timestamp; 0: of none."""
         self._step(_PARK if self.stop == PARKED else _FINISH)
+        if self.seed:  # the commands that are handed back keep their seeds
+            self.seed += self.count
         if ts and self.count:  # a result that the deduplication table has kept comes with a later timestamp
             self.result_ts = 0 if self.attempt > 1 and self.is_write else ts
 
@@ -182,6 +187,11 @@ class ClientRequest(Request):
         errand, self.errand, self.part = self.errand, None, None
         return errand
 
+    def close(self) -> None:
+        """Takes it back for good, because its session has ended."""
+        self.take_back()
+        self.then = self.session = None
+
     # -- what the stages note
 
     def has_never_left(self) -> bool:
@@ -189,11 +199,18 @@ class ClientRequest(Request):
         is_here = self.state is State.QUEUED or self.state is State.UNSENT
         return is_here and self.attempt == 0 and self.errand is None
 
-    def set_errand(self, part: Part | None, errand: Errand | None) -> None:
+    def set_errand(self, part: Part | None, errand: Errand) -> None:
         self.part, self.errand = part, errand
 
-    def continue_with(self, then: Callable[[], None] | None) -> None:
+    def continue_with(self, then: Callable[[], None]) -> None:
         self.then = then
+
+    def hand_over(self) -> bool:
+        """Calls `then`, once. Returns False if there is none, so that the result is the client's."""
+        then, self.then = self.then, None
+        if then is not None:
+            then()
+        return then is not None
 
     def note_redirection(self) -> None:
         self.stop, self.redirections = NO_STOP, self.redirections + 1
@@ -205,8 +222,9 @@ class ClientRequest(Request):
     def time(self, observe: Callable[[float], None]) -> None:
         self.observe = observe
 
-    def set_asides(self, asides: Asides) -> None:
-        self.asides = asides
+    def set_aside(self, asides: Asides, count: int) -> None:
+        """Keeps the asides of its first `count` commands. Later ones belong to the next request."""
+        self.asides = {at: each for at, each in asides.items() if at < count}
 
     def note_script_call(self, script: list[bytes], line: bytes) -> None:
         if self.script_calls is None:
@@ -217,15 +235,25 @@ class ClientRequest(Request):
         """Gives a block its commands on the connection (`Request.before`). An interleaved one runs under its locks."""
         self.before, self.is_interleaved, self.is_write = before, is_interleaved, self.is_write or is_interleaved
 
-    def mark_shown(self) -> None:
+    def take_shown(self, route: Route, argv: list[bytes]) -> None:
+        """Makes it a request of one command, which MONITOR has been shown."""
+        self.set_commands([route], [argv])
         self.is_shown = True
 
-    def mark_noted(self) -> None:
-        self.is_noted = True
+    def owes_reads(self) -> bool:
+        """Returns whether the tracking table has to be told what it reads: once, and never if `then` does that."""
+        is_owed = self.then is None and not self.is_noted
+        self.is_noted = self.is_noted or is_owed
+        return is_owed
 
-    def refuse(self, error: bytes) -> None:
-        self.fail(error)
-        self.is_refused = True
+    def fail(self, error: bytes) -> None:
+        """Also drops its operation, and what was to follow that."""
+        self.part = self.errand = None
+        super().fail(error)
+
+    def is_refused(self) -> bool:
+        """Returns whether its command was refused on the way, and does not count as called."""
+        return self.path == REFUSAL
 
     def shorten(self, count: int) -> list[list[bytes]]:
         """Removes the commands from a position on. Returns them, with their asides, in the order of their arrival."""

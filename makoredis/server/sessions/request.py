@@ -94,17 +94,23 @@ class Request(Steps):
 
     # -- how it runs
 
-    def set_part(self, part: Part) -> None:
-        self.part = part
+    def withdraw(self, inquiry: Part) -> None:
+        """Has further attempts only ask whether its commands have run. An operation stays what it is."""
+        if self.part is None:
+            self.part = inquiry
 
-    def set_seed(self, seed: int) -> None:
-        self.seed = seed
+    def as_inquiry(self, inquiry: Part) -> "Request":
+        """Returns a copy for one attempt that only asks whether its commands have run."""
+        other = self.copy()
+        other.withdraw(inquiry)
+        return other
 
     def set_batch(self, batch: object) -> None:
         self.batch = batch
 
-    def receive(self, sent: BatchedRequest, message: Submit, is_forwarded: bool) -> None:
-        """Takes all but the commands and the caller from a message."""
+    def receive(self, sent: BatchedRequest, message: Submit, is_forwarded: bool, caller: Caller) -> None:
+        """Takes all but the commands from a message."""
+        self.caller = caller
         self.sequence, self.attempt, self.scripts, self.seed = sent.sequence, sent.attempt, message.scripts, sent.seed
         self.forwarded, self.incarnation = sent if is_forwarded else None, message.incarnation
         options = sent.options

@@ -26,7 +26,6 @@ class Session(Client):
     def __init__(self, id: int, connection: Connection, address: str, laddress: str, port: Port) -> None:
         super().__init__(id, address, laddress, port, isinstance(connection.sock, TlsSocket))
         self.connection = connection
-        self.request = ClientRequest(id, self.caller)
         self.wait = WaitEntry()
         self.unfenced: dict[int, bool] = {}
         """The shards at which a request that was given up may still run, and whether it may borrow keys of others."""
@@ -49,7 +48,7 @@ class Session(Client):
         """Why the server is closing it (`ClientTable.close`)."""
         self.closed_reason: str | None = None
         """Why it has ended. No stage knows it any more, though its connection may still send what is owed."""
-        self.request.belong_to(self)
+        self.request = ClientRequest(id, self.caller, self)
 
     def _changed(self) -> None:
         super()._changed()
@@ -98,9 +97,12 @@ class Session(Client):
         self.overdue += count
         self._changed()
 
-    def set_overdue(self, count: int) -> None:
-        self.overdue = count
-        self._changed()
+    def take_overdue(self) -> bool:
+        """Returns whether the next command is overdue, and counts it off."""
+        if self.overdue == 0:
+            return False
+        self.add_overdue(-1)
+        return True
 
     def awaits_fence(self, shards: Iterable[int]) -> bool:
         """Returns whether a request that was given up may still change one of these shards (`delays.fences`)."""
@@ -174,6 +176,4 @@ class Session(Client):
     def end(self, reason: str) -> None:
         self.closed_reason = self.closing_reason or reason
         self.after_reply = None
-        self.request.take_back()
-        self.request.continue_with(None)
-        self.request.belong_to(None)
+        self.request.close()

@@ -41,7 +41,7 @@ class Steps:
         self.watches = NO_WATCHES
         """Keys that must be unchanged for its first EXEC to run."""
         self.switches: dict[int, tuple[int, int]] | None = None
-        """By position, the database and protocol from there on. It must not change once `context_at` has seen it."""
+        """By position, the database and protocol from there on."""
         self._sorted_switches: tuple[dict[int, tuple[int, int]], list[int]] | None = None
         """This has the `switches` that `context_at` has last seen, and their positions."""
         self._names: list[Name] | None = None
@@ -56,14 +56,18 @@ class Steps:
     def set_context(self, database: int, protocol: int, caller: Caller) -> None:
         self.database, self.protocol, self.caller = database, protocol, caller
 
-    def set_caller(self, caller: Caller) -> None:
-        self.caller = caller
-
     def set_switches(self, switches: dict[int, tuple[int, int]], logins: dict[int, Caller] | None = None) -> None:
         self.switches, self.logins = switches, logins
 
+    def switch_at(self, position: int, database: int, protocol: int) -> None:
+        """Gives the commands from a position on another database and protocol."""
+        switches = self.switches or {}
+        switches[position] = (database, protocol)
+        self.switches, self._sorted_switches = switches, None
+
     def set_watches(self, watches: list[WatchedKey]) -> None:
-        self.watches = watches
+        """Makes its first EXEC depend on these keys, which count among its names from now on."""
+        self.watches, self._names = watches, None
 
     def set_write(self, is_write: bool) -> None:
         self.is_write = is_write

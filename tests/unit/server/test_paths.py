@@ -206,7 +206,7 @@ def test_what_follows_a_path_that_has_run_nothing(stop):
 def test_the_router_has_no_circle():
     [tree] = [each for each in ast.parse(Path(router.__file__).read_text()).body if isinstance(each, ast.ClassDef)]
     calls = {
-        method.name: {each.attr for each in ast.walk(method) if is_own(each)}
+        method.name: set(callees(method))
         for method in tree.body
         if isinstance(method, ast.FunctionDef)
     }
@@ -217,5 +217,10 @@ def test_the_router_has_no_circle():
         assert name not in reached and (name == "_route" or "_route" in reached)
 
 
-def is_own(node):
-    return isinstance(node, ast.Attribute) and ast.unparse(node.value) == "self"
+def callees(node):
+    """Yields the attributes of `self` that a method uses, except in a `partial`, which a later tick calls."""
+    if isinstance(node, ast.Attribute) and ast.unparse(node.value) == "self":
+        yield node.attr
+    elif not (isinstance(node, ast.Call) and ast.unparse(node.func) == "partial"):
+        for child in ast.iter_child_nodes(node):
+            yield from callees(child)
