@@ -13,7 +13,7 @@ from makoredis.base.levels import AUTHORITY
 from makoredis.base.record import wire_encode
 from makoredis.cluster.directory.shard_set import METADATA
 from makoredis.cluster.net.feed_messages import Definitions
-from makoredis.cluster.net.messages import FetchMetadata, HasMetadata, SettingsNews
+from makoredis.cluster.net.messages import FetchMetadata, HasMetadata, RaiseFloor, SettingsNews
 from makoredis.cluster.node import Node
 from makoredis.server.config.config import Config
 from makoredis.server.settings.floors import Floors
@@ -72,6 +72,7 @@ class Propagation:
         self._sent_settings: dict[NodeId, int] = {}
         """The version of the settings that each peer has fetched."""
         self._fetched_floor = 0
+        """The metadata leader has been asked for this floor since the last tick."""
 
     # -- the client's node
 
@@ -144,8 +145,9 @@ class Propagation:
             participant.want(floor)
             node.metadata.announce()
         elif floor > self._fetched_floor:
-            self._fetched_floor = floor
-            self._fetch([NodeId(node.shards.leaders.of(METADATA)[0])])
+            self._fetched_floor, leader = floor, NodeId(node.shards.leaders.of(METADATA)[0])
+            node.outbox.send(leader, RaiseFloor(floor))
+            self._fetch([leader])
 
     # -- copies for peers
 
@@ -179,7 +181,7 @@ class Propagation:
 
     def tick(self) -> None:
         """Repeats the requests that may have been lost, or have gone to a node that could not answer them."""
-        changes = [change for change in self.waiting if change.has_floor]
+        changes, self._fetched_floor = [change for change in self.waiting if change.has_floor], 0
         if self._authority.is_behind() or any(not change.ts for change in changes):
             self._fetch(self._peers())
         if floor := max((change.ts for change in changes), default=0):

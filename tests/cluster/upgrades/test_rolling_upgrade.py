@@ -139,6 +139,15 @@ def check_finalized(operator: Operator) -> None:
     assert "makoredis_finalize_pending 0" in fetch(operator.cluster[2], "/metrics")
 
 
+def check_changes(through: Node, other: Node, number: int) -> None:
+    """A library and a user that one node has confirmed are in force at another."""
+    library = f"#!lua name=upgrade\nredis.register_function('number', function() return {number} end)"
+    with through.client() as admin, other.client() as client:
+        admin.function_load(library, replace=True)
+        admin.execute_command("ACL", "SETUSER", "upgrade", "reset", "on", f">{number}", "+fcall")
+        assert client.auth(str(number), "upgrade") and client.fcall("number", 0) == number
+
+
 def check_refused(node: Node, old: Path) -> None:
     """The old program exits with one line."""
     known, node.release = len(node.output()), old
@@ -155,6 +164,7 @@ def test_a_cluster_is_upgraded_under_load_with_a_way_back(
     cluster = with_http(UpgradableCluster(tmp_path, **SETTINGS | SHORT_LOGS))
     with cluster.use(old).start().wait_spread():
         write_round(cluster[1], 0)
+        check_changes(cluster[1], cluster[3], 0)
         open_accounts(cluster)
         close_ring(cluster)
         with Bystanders(cluster) as work:
@@ -168,6 +178,8 @@ def test_a_cluster_is_upgraded_under_load_with_a_way_back(
             assert f"node 3 runs {PREVIOUS_VERSION}" in operator.makoctl("finalize", status=1)
             write_round(cluster[1], 1)  # every type of value, through both programs
             write_round(cluster[3], 2)
+            check_changes(cluster[1], cluster[3], 1)
+            check_changes(cluster[3], cluster[1], 2)
             for node in (cluster[1], cluster[3]):
                 with makoredis.connect(f"redis://{node.host}:{node.port}") as database:
                     database.put(b"library", node.name.encode())
@@ -183,6 +195,8 @@ def test_a_cluster_is_upgraded_under_load_with_a_way_back(
             assert f"from {LEVEL_MIN} to {LEVEL_MAX}" in operator.makoctl("finalize")
             assert f"feature level {LEVEL_MAX} is active" in operator.makoctl("finalize")
             check_finalized(operator)
+            check_changes(cluster[1], cluster[3], 3)
+            assert cluster[2].client().client_pause(50, all=False)
 
             with work.without(cluster[3], "a restart"):
                 assert cluster[3].stop() == 0

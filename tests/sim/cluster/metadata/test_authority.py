@@ -6,8 +6,9 @@ In most stories one node *lags*: what the others send it arrives 700 ms late, an
 import pytest
 
 from makoredis.base.record import changed, wire_encode
-from makoredis.cluster.net.messages import SettingsNews
+from makoredis.cluster.net.messages import RaiseFloor, SettingsNews
 from makoredis.server.execute.replayable import Replay
+from makoredis.server.request import homes
 from makoredis.server.settings.floors import Floors
 from makoredis.server.transfer.standby import Mark
 from makoredis.txn.authority import Authority
@@ -15,6 +16,7 @@ from makoredis.txn.shard.floor import Floor
 from makoredis.txn.shard.participant import Participant
 from tests.sim.cluster.fast_path import Story
 from tests.sim.cluster.spread import SpreadWorld
+from tests.sim.cluster.transactions.test_loans import HOME, LENDER, THIRD, HotWorld, script
 from tests.sim.cluster.world import MS, Client, World, replies, requests
 
 LAG_MS = 700
@@ -342,6 +344,20 @@ def test_a_pause_waits_for_an_undecided_transaction():
     pause_waits_for_an_undecided_transaction()
 
 
+def test_a_guest_that_waits_for_its_loan_does_not_run_during_a_pause(monkeypatch):
+    monkeypatch.setattr(homes, "RIVAL_SHARE_MAX", 2.0)
+    world = HotWorld()
+    world.slow[HOME, LENDER] = 150 * MS
+    writer = world.send(THIRD, script("b", "c"))
+    world.until(lambda: world.node(HOME).server.scheduler.home_last._in_flight)
+    change(world, "CLIENT PAUSE 60000 WRITE", node=THIRD)
+    world.run(2000)
+    assert world.ask(THIRD, "MGET b c") == [None, None] and not replies(writer)
+    change(world, "CLIENT UNPAUSE")
+    world.run(2000)
+    assert replies(writer) == [1] and world.ask(THIRD, "MGET b c") == ["1", "1"]
+
+
 def test_a_pause_is_refused_at_level_9():
     world = World(level_max=9)
     assert "makoctl finalize" in str(world.ask(1, "CLIENT PAUSE 1000 WRITE"))
@@ -367,6 +383,34 @@ def test_a_change_is_not_confirmed_while_a_shard_may_not_know_it():
     client = world.send(node, USER)
     world.until(lambda: replies(client), 40_000)
     assert str(replies(client)[0]).startswith("UNKNOWN the change is committed")
+
+
+def test_a_node_without_the_shard_hears_of_the_floor_before_a_later_message():
+    world = World(size=3, shards=1, replication_factor=2)
+    stranger = world.stranger()
+    if world.leader(0) is stranger:
+        world.transfer(world.leader(), 0)
+    world.run(300)
+    leader = world.leader().id
+    change(world, USER, node=leader)
+    client = log_in(world, stranger.id, "SUBSCRIBE channel")
+    change(world, "PUBLISH channel public", node=leader)
+    world.run(300)
+    for kind in (SettingsNews, RaiseFloor):
+        del stranger.node.inbox.receivers[kind]
+    stranger.group(0).is_silent = True
+    change(world, "ACL DELUSER u", "PUBLISH channel secret", node=leader)
+    world.run(500)
+    assert b"public" in client.replies and b"secret" not in client.replies
+
+
+def test_a_floor_above_the_metadata_log_does_not_stop_the_cluster():
+    """A recovery can lose the entry that a shard's floor names."""
+    world = led_by_one(3)
+    authority = world.node(3).node.shards.authority
+    world.node(3).deliver(lambda: authority.raise_floor(authority.known + 60_000 * MS))
+    world.run(10)
+    assert world.ask(3, "MSET a 1 b 1") == "OK"
 
 
 def outdated_record_is_in_the_pools():
