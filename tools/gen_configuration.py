@@ -147,6 +147,8 @@ MEANINGS = {
     "maxmemory-eviction-tenacity": "Time limit of one round of eviction: 10 is 0.5 ms per command, 100 is no limit.",
     "cold-values": "`yes`: near `maxmemory`, rarely used values [stay on disk only](tuning.md#more-data-than-memory). "
     "`always` drops every value as soon as it may, for tests.",
+    "unpacked-keys": "makoredis only: how many small keys stay [unpacked](tuning.md#packed-keys) on a node. A higher "
+    "number trades memory for CPU time; 0 packs every key at once, for tests.",
     "maxmemory-policy": "Which keys are evicted. The LFU policies also enable `OBJECT FREQ`.",
     "maxmemory-samples": "Number of keys sampled for each eviction.",
     "min-replicas-to-write": "With fewer live replicas a leader refuses writes; 0 = never.",

@@ -27,6 +27,9 @@ STOP_REPORTS: Final = 10
 ORDERED_TRIES: Final = 10
 """A leader wakes several blocked clients of a key at once, and runs their tries in order."""
 
+DICTIONARIES: Final = 10
+"""Values at rest are compressed in memory, and checkpoints keep the dictionaries for that."""
+
 LEVEL_MAX: Final = 10
 """CONTRIBUTING.md says how to add a level."""
 

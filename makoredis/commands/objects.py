@@ -11,7 +11,7 @@ from makoredis.commands.registry import command
 from makoredis.data.access import Access
 from makoredis.data.config import DataConfig
 from makoredis.data.keyspace import Cold
-from makoredis.data.values import Array, ModuleValue, Stream, Value
+from makoredis.data.values import Array, Hash, ModuleValue, Stream, Value
 from resp.numbers import parse_integer
 from resp.replies import Reply
 
@@ -69,6 +69,8 @@ def object_encoding(access: Access, key: bytes) -> bytes | None:
     if isinstance(content, Cold) and content.size > 2 * _EMBEDDED_STRING_MAX and content.kind in (bytes, bytearray):
         return b"raw"
     value = access.peek(key) if isinstance(content, Cold) else content
+    if isinstance(value, Hash) and not value.form:  # the answer is kept in the value, so that must not be a copy
+        value = access.database.get(key)
     return None if value is None else encoding_of(value, access.space.config)
 
 

@@ -109,7 +109,7 @@ class Access:
         self.in_script = False
         self.is_replica = False
         self.notes_absent = True
-        """Whether looking up a missing key counts as using it, because it may be about to be written."""
+        """Whether a key that is looked up may be written next. Then it wakes, and a missing one counts as used."""
         self.unnamed: set[tuple[int, bytes]] | None = None
         self.count_receivers: Callable[[bytes, bool], int] = _nobody
 
@@ -122,9 +122,11 @@ class Access:
     def get(self, key: bytes) -> Value | None:
         """The value of a key, None when missing or past its deadline (then its deletion becomes an effect)."""
         database = self.database
-        value = database.get(key)
-        if value is not None or self.notes_absent:
+        if self.notes_absent and not self.is_replica:
+            value = database.get(key)
             database.note_use_now(key, self.now_ms)
+        else:
+            value = database.read(key, self.now_ms)
         if value is not None:
             deadline_ms = database.deadline(key)  # what `_live` does, without the call
             if deadline_ms != 0 and deadline_ms <= self.now_ms and self._has_deadlines():
@@ -154,8 +156,8 @@ class Access:
         return self.database.use_count(key, self.now_ms)
 
     def peek(self, key: bytes) -> Value | None:
-        """The same as `get`, but doesn't count as using the key (TTL, TYPE, EXISTS, OBJECT)."""
-        value = self.database.get(key)
+        """The same as `get`, but doesn't count as using the key (TTL, TYPE, EXISTS, OBJECT), and may return a copy."""
+        value = self.database.peek(key)
         if value is not None:
             value = self._live(key, value)
         if value is None:

@@ -13,6 +13,7 @@ from zlib import crc32
 
 import msgspec
 
+from makoredis.data.config import DataConfig
 from makoredis.data.damage import marker_of
 from makoredis.data.effects import PutValue
 from makoredis.data.encoding import decode_apart, encode_packed
@@ -194,26 +195,24 @@ def block_of(keys: list[bytes], values: list[Any], deadlines: list[int]) -> Bloc
     return Block(keys, bytes(tags), bodies, deadlines)
 
 
-def load(database: Database, block: Block) -> None:
+def load(database: Database, block: Block, config: DataConfig) -> None:
     """Adds a block's keys to a database that has none of them. A value that cannot be decoded is marked."""
     keys, tags, bodies, deadlines = block.keys, block.tags, block.bodies, block.deadlines
     for at in range(len(keys)):
         key, tag, deadline_ms = keys[at], tags[at], deadlines[at]
-        if tag == _STRING:
-            database.put(key, bodies[at])
-        else:
-            _put_decoded(database, key, tag, bodies[at])
-        if deadline_ms != 0:
+        content = bodies[at] if tag == _STRING else _decoded(tag, bodies[at])
+        if isinstance(content, Cold):
+            database.put_cold(key, content)
             database.set_deadline(key, deadline_ms)
+        else:
+            database.load(key, content, deadline_ms, config)
 
 
-def _put_decoded(database: Database, key: bytes, tag: int, body: bytes) -> None:
+def _decoded(tag: int, body: bytes) -> Content:
     try:
-        value = decode_apart(tag, body)
+        return decode_apart(tag, body)
     except Exception as error:  # noqa: BLE001 - it costs this key, or is raised again
-        database.put_cold(key, marker_of(error, tag, body))
-    else:
-        database.put(key, value)
+        return marker_of(error, tag, body)
 
 
 def put_effects(db: int, block: Block) -> list[Any]:

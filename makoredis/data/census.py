@@ -11,6 +11,8 @@ class Census:
     def __init__(self) -> None:
         self.used: set[int] = set()
         """The ids of the databases with keys."""
+        self.packing: set[int] = set()
+        """The ids of the databases that pack keys."""
         self.uncounted: set[int] = set()
         """The ids of the databases whose counts may differ from those in the sums."""
         self.pinned_bytes = 0
@@ -19,6 +21,10 @@ class Census:
         self.due_ms = _NEVER
         self.due_id = -1
         """No database has anything due before `due_ms`, and this one had then; -1: nothing is scheduled."""
+
+    def note_use(self, id: int, has_keys: bool, packs: bool) -> None:
+        (self.used.add if has_keys else self.used.discard)(id)
+        (self.packing.add if packs else self.packing.discard)(id)
 
     def put_counts(self, id: int, pinned: int, droppable: int) -> None:
         before = self._counts.pop(id, (0, 0))

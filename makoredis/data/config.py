@@ -59,6 +59,10 @@ class DataConfig:
     """Whether values that a checkpoint holds may be dropped from memory, and are not loaded at a start."""
     drops_values: bool = False
     """Whether they are dropped now, so that they cost no key."""
+    unpacked_keys: int = 1 << 40
+    """How many small keys of a node stay awake (`makoredis.data.resting`)."""
+    compresses: bool = False
+    """Whether resting values are compressed. It implies the feature level `DICTIONARIES`."""
     maxmemory_bytes: int = 0
     """No command allocates a larger filter or sketch; 0: no limit."""
     value_bytes_max: int = 0

@@ -1,7 +1,8 @@
 """One database: 16384 slots of `dict`, with deadlines beside them. No other module sees either table.
 
 Invariants:
-* A key with a deadline is in `_expires`, which holds no key that is not in its slot.
+* A key is awake in its slot or rests in a page (`makoredis.data.resting`), never both. Every method sees both kinds.
+* An awake key with a deadline is in `_expires`, which holds no other key.
 * `size` is the number of keys over all slots.
 * A collection in a slot is never empty, unless it is a stream.
 * A hash with deadlines of fields is in `hash_deadlines`, not later than with its earliest one. Other keys may be in
@@ -10,19 +11,22 @@ Invariants:
 * Only effects change a database (`makoredis.data.effects`); `put` and `remove` are theirs.
 * A slot may have a `Cold` marker in place of a value. `get` is the way to the value, and `stored` shows either.
 * `counts` is the memory of all keys and values. A value is changed in place only after `edit` or `will_change`.
+* `get` and `edit` wake a key. `peek`, `read`, `stored` and `scan` return a copy of a resting value, which cannot be
+  changed. Keys come to rest only in `rest` and `load`, so a command may hold the values that it has got.
 
 A slot is a plain dict until it holds `SLOT_KEYS_MAX` keys, which takes 16 million keys or one well-used `{tag}`. Then
 it becomes a `ScanDict`, so that SCAN can return its keys a few at a time.
 """
 
 from collections.abc import Iterator
-from itertools import islice
+from itertools import chain
 from random import Random
 from typing import Any, Final
 
 from makoredis.base.errors import BadValue
 from makoredis.base.ids import SLOT_COUNT
 from makoredis.data.census import Census
+from makoredis.data.config import DataConfig
 from makoredis.data.deadline_schedule import DeadlineSchedule
 from makoredis.data.deadlines import Deadlines
 from makoredis.data.disposal import LENGTH_MIN, Disposal
@@ -30,12 +34,16 @@ from makoredis.data.key_deadlines import KeyDeadlines
 from makoredis.data.key_order import KeyOrder
 from makoredis.data.listing import Listing
 from makoredis.data.markers import Cold, ColdSource, Marked
+from makoredis.data.resting.keys import RestingKeys, may_rest, use_in, use_of, used_ms_of
+from makoredis.data.resting.page import NEVER, deadline_at
+from makoredis.data.resting.records import is_copy
 from makoredis.data.sampling import random_place
-from makoredis.data.slot_array import NO_KEYS, Content, Slot, SlotArray
+from makoredis.data.sizes import DEADLINE_BYTES, USE_BYTES
+from makoredis.data.slot_array import NO_KEYS, Content, Slot, SlotArray, put_in, value_in
 from makoredis.data.slots import slot_of, tag_start
 from makoredis.data.tables import NO_ENTRIES, shrink
-from makoredis.data.tally import DEADLINE_BYTES, USE_BYTES, Tally, database_bytes
-from makoredis.data.uses import UseCounts, long_idle
+from makoredis.data.tally import Tally, database_bytes
+from makoredis.data.uses import INITIAL, USE_COUNT_MAX, UseCounts, decayed, long_idle
 from makoredis.data.values import Hash, List, Stream, Value
 from makoredis.data.values.scan_dict import ScanDict
 
@@ -48,63 +56,17 @@ TOUCHED_SHARE: Final = 4
 """While keys are evicted by their last use, a generation holds one in so many keys if that is more: the last quarter to
 half of all keys in use are told from the others."""
 TOUCHED_COLD_MIN: Final = 4096
+WAKING_READS: Final = 16
+"""One in this many reads of resting keys wakes its key. So a hot key soon wakes, and a pass over all keys wakes few."""
 _NO_DEADLINES: Final = Deadlines()
 """The same as `NO_ENTRIES`."""
-
-
-def kind_of(content: Content) -> type:
-    """The type of a value, in memory or not."""
-    return content.kind if isinstance(content, Cold) else type(content)
-
-
 _DATABASE_SLOTS: Final = (
-    "_boxed_now",
-    "_census",
-    "_expires",
-    "_is_counted",
-    "_last_key",
-    "_last_value",
-    "_long_idle",
-    "_now_ms",
-    "_schedule",
-    "_size",
-    "_slots",
-    "_step_ms",
-    "_tag",
-    "_tag_slot",
-    "_touched_before",
-    "_touched_before_since_ms",
-    "_touched_since_ms",
-    "cold",
-    "cold_bytes",
-    "cold_count",
-    "cold_size_max",
-    "disposal",
-    "hash_deadlines",
-    "id",
-    "listing",
-    "marked",
-    "order",
-    "ranks_uses",
-    "tally",
-    "touched",
+    "_boxed_now", "_census", "_expires", "_is_counted", "_last_key", "_last_value", "_long_idle", "_now_ms", "_resting",
+    "_resting_reads", "_schedule", "_size", "_slots", "_step_ms", "_tag", "_tag_slot", "_touched_before",
+    "_touched_before_since_ms", "_touched_since_ms", "cold", "cold_bytes", "cold_count", "cold_size_max", "dictionary",
+    "disposal", "hash_deadlines", "id", "listing", "marked", "notes_uses", "order", "ranks_uses", "tally", "touched",
     "touched_max",
-)
-
-
-def value_in(slot: Slot, key: bytes) -> Content | None:
-    """`slot.get`. Compiled, each branch is a direct call; on the union it would look the method up by its name."""
-    if isinstance(slot, dict):
-        return slot.get(key)
-    return slot.get(key)
-
-
-def _put_in(slot: Slot, key: bytes, value: Content) -> None:
-    """The same for storing."""
-    if isinstance(slot, dict):
-        slot[key] = value
-        return
-    slot[key] = value
+)  # fmt: skip
 
 
 class Database:
@@ -119,6 +81,11 @@ class Database:
         """False while the census knows that its counts are outdated."""
         self._slots = SlotArray(id == 0)
         self._expires = KeyDeadlines()
+        self._resting: RestingKeys | None = None
+        """None until `begin_packing`, and again after the last key has gone."""
+        self._resting_reads = 0
+        self.dictionary = b""
+        """The one that a checkpoint has kept, for `begin_packing`."""
         self.hash_deadlines = _NO_DEADLINES
         self.order: KeyOrder | None = None
         """The keys in byte order; None until a range is read."""
@@ -137,6 +104,8 @@ class Database:
         """When keys were last used, Unix milliseconds less `_step_ms`; see `last_use`. Not replicated."""
         self.touched_max = TOUCHED_MIN
         """Entries of `touched` from which `forget_oldest_uses` is to be called."""
+        self.notes_uses = True
+        """False during a command of a client with NO-TOUCH."""
         self.ranks_uses = False
         """Whether keys are evicted by their last use, which is worth more memory."""
         self._touched_since_ms = self._step_ms = 0
@@ -149,7 +118,7 @@ class Database:
         """The same as one object, for all keys that are used in a millisecond."""
         self._last_key: bytes | None = None
         self._last_value: Any = None
-        """The latest result of `get`. Every change of a slot forgets it."""
+        """The latest result of `_awake`. Every change of a slot forgets it."""
         self._tag = b""
         self._tag_slot = 0
         """The `tag_start` of the latest key that `get` found in a large slot, and that slot."""
@@ -161,7 +130,7 @@ class Database:
         size."""
         self.size, other.size = other.size, self.size
         for name in _DATABASE_SLOTS:
-            if name not in ("id", "ranks_uses", "_size", "disposal", "_census", "_is_counted"):
+            if name not in ("id", "notes_uses", "ranks_uses", "_size", "disposal", "_census", "_is_counted"):
                 mine, theirs = getattr(self, name), getattr(other, name)
                 setattr(self, name, theirs)
                 setattr(other, name, mine)
@@ -173,11 +142,8 @@ class Database:
             each._report_due(each.next_due())
 
     def _report_use(self) -> None:
-        census = self._census
-        if census is not None and self._size > 0:
-            census.used.add(self.id)
-        elif census is not None:
-            census.used.discard(self.id)
+        if self._census is not None:
+            self._census.note_use(self.id, self._size > 0, self._resting is not None)
 
     def _report_change(self) -> None:
         if self._is_counted:
@@ -210,6 +176,32 @@ class Database:
 
         Raises: Unreadable.
         """
+        value = self._awake(key)
+        return value if value is not None or self._resting is None else self._wake(key, True)
+
+    def peek(self, key: bytes) -> Value | None:
+        """Does the same as `get`, but a resting key stays in its page, and its value is a copy."""
+        if self._resting is None:
+            return self.get(key)
+        value = self._awake(key)
+        return self._copy(key) if value is None else value
+
+    def read(self, key: bytes, now_ms: int) -> Value | None:
+        """Does the same as `peek`, and notes the use of a key that exists. Now and then that wakes it."""
+        resting = self._resting
+        value = self.get(key) if resting is None or isinstance(self.touched, UseCounts) else self._awake(key)
+        if value is None and resting is not None and len(record := self._record(key)) > 0:
+            self._resting_reads += 1
+            if self._resting_reads % WAKING_READS != 0:
+                if self.notes_uses:
+                    resting.table.set_use_of_found(use_of(now_ms - self._step_ms, INITIAL))
+                return resting.copy_of(record)
+            value = self.get(key)
+        if value is not None:
+            self.note_use_now(key, now_ms)
+        return value
+
+    def _awake(self, key: bytes) -> Value | None:
         last_key = self._last_key
         if last_key is not None and key == last_key:
             value: Value | None = self._last_value
@@ -227,18 +219,23 @@ class Database:
 
     def edit(self, key: bytes) -> Value | None:
         """Returns a key's value for an effect that is about to change it in place."""
-        value = self.get(key)
+        value = self.get(key) if self._resting is None else self._awake(key)
+        if value is None and self._resting is not None:
+            value = self._wake(key, False)
         if value is not None:
             self.will_change(value)
         return value
 
     def will_change(self, value: Value) -> None:
         """To be called before one of this database's values is changed in place."""
+        if self._resting is not None and is_copy(value):
+            raise TypeError("a copy of a resting value cannot be changed")
         self.tally.will_change(value)
         self._report_change()
 
     def will_page(self, key: bytes) -> None:
         """To be called before a list or stream gets its first page."""
+        self._wake_for_change(key)
         value = self.stored(key)
         if isinstance(value, (List, Stream)) and not value.is_paged:
             self.tally.remove(key, value)
@@ -247,13 +244,16 @@ class Database:
             self._report_change()
 
     def counts(self) -> tuple[int, int]:
-        """The memory of the keys with the values that have to stay, and of the values that `cold-values` may drop."""
+        """The memory of the keys with the values that have to stay, and of the values that `cold-values` may drop.
+
+        Every key counts as if it were awake, so this is a function of the data. See also `saved_bytes`.
+        """
         size = self._size
         pinned, droppable = self.tally.counts(size, self._slots.used_count)
         if size > 0 and self.id > 0:  # the tables of database 0 are part of every server
             pinned += database_bytes(self._slots.used_count)
         uses = min(size - self.cold_count, TOUCHED_MAX) + (2 * size if isinstance(self.touched, UseCounts) else 0)
-        return pinned + DEADLINE_BYTES * len(self._expires) + USE_BYTES * uses, droppable
+        return pinned + DEADLINE_BYTES * self.deadline_count + USE_BYTES * uses, droppable
 
     def _load(self, key: bytes, marker: Cold) -> Value:
         value = self._read(key, marker, is_kept=True)
@@ -276,20 +276,31 @@ class Database:
 
     def stored(self, key: bytes) -> Content | None:
         """The same without reading the disk."""
-        return value_in(self._slots[slot_of(key)], key) if self.cold_count else self.get(key)
+        if not self.cold_count:
+            return self.peek(key)
+        content = value_in(self._slots[slot_of(key)], key)
+        return self._copy(key) if content is None else content
 
     def deadline(self, key: bytes) -> int:
         """Returns when a key expires, in Unix milliseconds; 0 if it never does."""
-        return self._expires.get(key)
+        deadline_ms, resting = self._expires.get(key), self._resting
+        if deadline_ms != 0 or resting is None or resting.table.deadline_count == 0:
+            return deadline_ms
+        last_key = self._last_key
+        if last_key is not None and key == last_key and self._last_value is not None:
+            return 0
+        number = slot_of(key)
+        record = b"" if value_in(self._slots[number], key) is not None else resting.table.find(number, key)
+        return int(deadline_at(record, 0)) if len(record) > 0 else 0
 
     @property
     def deadline_count(self) -> int:
         """The number of keys that have a deadline."""
-        return len(self._expires)
+        return len(self._expires) + (0 if self._resting is None else self._resting.table.deadline_count)
 
     def deadlines(self) -> Iterator[tuple[bytes, int]]:
-        """Returns each key that has a deadline, with that deadline."""
-        return self._expires.items()
+        """Returns each key that has a deadline, with that deadline. No key may wake or change meanwhile."""
+        return chain(self._expires.items(), () if self._resting is None else self._resting.table.deadlines(NEVER))
 
     def is_expired(self, key: bytes, now_ms: int) -> bool:
         """Whether a key's deadline has passed."""
@@ -299,6 +310,8 @@ class Database:
         """Stores a value, leaving the deadline as it is. Returns what was there."""
         old = self._store(key, value)
         self.tally.add(key, value)
+        if self._resting is not None:
+            self._resting.offer(key)
         if type(value) is Hash and value.deadlines is not None:
             self.schedule_fields(key, value.deadlines.next() or 0)
         return old
@@ -309,6 +322,8 @@ class Database:
         self.cold_bytes += marker.size
         self.cold_size_max = max(self.cold_size_max, marker.size)
         old = self._store(key, marker)
+        if self._resting is not None:
+            self._resting.withdraw(key)
         if isinstance(marker, Marked):
             self.marked = self.marked or {}
             self.marked[key] = marker
@@ -316,44 +331,56 @@ class Database:
 
     def _store(self, key: bytes, value: Content) -> Content | None:
         number = slot_of(key)
-        self._last_key = self._last_value = None
-        self._report_change()
         slot = self._slots[number]
         if slot is NO_KEYS:
             slot = self._slots.open(number)
         old = value_in(slot, key)
-        _put_in(slot, key, value)
+        if old is None and self._resting is not None:
+            old = self._wake(key, False)
+            slot = self._slots[number]
+        self._report_change()
+        self._put_awake(number, slot, key, value)
         if old is None:
-            self._size += 1
-            self.tally.name_bytes += len(key)
-            self._slots.count_key(number, 1)
-            if self._size == 1:
-                self._report_use()
-            if isinstance(slot, dict) and len(slot) > SLOT_KEYS_MAX:
-                self._slots.replace(number, ScanDict(slot))
-            if self.order is not None:
-                self.order.add(key)
+            self._count_new(number, key)
         else:
             self._dispose(key, old)
         return old
 
+    def _put_awake(self, number: int, slot: Slot, key: bytes, value: Content) -> None:
+        self._last_key = self._last_value = None
+        put_in(slot, key, value)
+        if isinstance(slot, dict) and len(slot) > SLOT_KEYS_MAX:
+            self._slots.replace(number, ScanDict(slot))
+
+    def _count_new(self, number: int, key: bytes) -> None:
+        self._size += 1
+        self.tally.name_bytes += len(key)
+        self._slots.count_key(number, 1)
+        if self._size == 1:
+            self._report_use()
+        if self.order is not None:
+            self.order.add(key)
+
+    def _pop_awake(self, number: int, key: bytes) -> Content | None:
+        self._last_key = self._last_value = None
+        return self._slots.pop(number, key)
+
     def remove(self, key: bytes) -> tuple[Content, int] | None:
         """Removes a key and its deadline. Returns both (deadline 0 = none), None if there was no such key."""
+        resting = self._resting
+        if resting is not None and self._wake_for_change(key):
+            self.reset_use_count(key)
         number = slot_of(key)
-        slot = self._slots[number]
-        if slot is NO_KEYS:
-            return None
-        value = slot.pop(key, None)
+        value = self._pop_awake(number, key)
         if value is None:
             return None
-        self._last_key = self._last_value = None
         self._report_change()
         self._slots.count_key(number, -1)
-        if not slot:
-            self._slots.close(number)  # a dict does not shrink
+        if resting is not None:
+            resting.withdraw(key)
         self._size -= 1
         if self._size == 0:
-            self._report_use()
+            self.end_packing()
         self.tally.name_bytes -= len(key)
         if self.order is not None:
             self.order.discard(key)
@@ -378,6 +405,7 @@ class Database:
     def set_deadline(self, key: bytes, deadline_ms: int) -> int:
         """Sets (0: clears) the deadline of an existing key. Returns the one it had, 0 for none."""
         self._report_change()
+        self._wake_for_change(key)
         if deadline_ms == 0:
             return self._expires.pop(key)
         boxed: Any = deadline_ms
@@ -395,15 +423,23 @@ class Database:
     def take_due(self, now_ms: int, count_max: int) -> list[bytes]:
         """Up to `count_max` keys whose deadline has passed, earliest first. They stay in the database; a key is
         handed out once per deadline."""
+        resting, woken_count = self._resting, 0
+        while resting is not None and woken_count < count_max and resting.table.next_deadline() <= now_ms:
+            for key in resting.table.earliest_keys()[: count_max - woken_count]:
+                self._wake(key, True)
+                woken_count += 1
         return [] if self._schedule is None else self._schedule.take_due(now_ms, count_max)
 
     def next_deadline(self) -> int | None:
         """No key expires before this; None when nothing is scheduled."""
-        return None if self._schedule is None else self._schedule.next()
+        due, resting = None if self._schedule is None else self._schedule.next(), self._resting
+        if resting is None or resting.table.deadline_count == 0:
+            return due
+        return min(resting.table.next_deadline(), NEVER if due is None else due)
 
     def next_due(self) -> int | None:
         """Neither a key nor a field of a hash expires before this; None when nothing is scheduled."""
-        due = self.next_deadline() if self._expires else None
+        due = self.next_deadline() if self.deadline_count > 0 else None
         if self.hash_deadlines.by_name:
             of_fields = self.hash_deadlines.next()
             if due is None or (of_fields is not None and of_fields < due):
@@ -413,6 +449,8 @@ class Database:
     def due_keys(self, now_ms: int) -> list[bytes]:
         """The keys past their deadline, or that of a field, which stay scheduled."""
         due = self._schedule.due(now_ms) if self._schedule is not None and self._expires else []
+        if self._resting is not None:
+            due += [key for key, _ in self._resting.table.deadlines(now_ms)]
         of_fields = self.hash_deadlines
         return due + of_fields.due(now_ms, len(of_fields.by_name)) if of_fields.by_name else due
 
@@ -450,6 +488,8 @@ class Database:
         touched, now_ms = self.touched, now_ms - self._step_ms
         self._forget_absent_uses(now_ms)
         generation_max = max(TOUCHED_MAX, self._size // TOUCHED_SHARE if self.ranks_uses else 0)
+        if self._resting is not None:  # small keys take their uses into their pages before a generation is full
+            generation_max = max(generation_max, TOUCHED_SHARE * TOUCHED_MAX)
         if self.cold_count:  # the uses decide which values stay in memory, and take some of it
             generation_max = max(TOUCHED_COLD_MIN, (self._size - self.cold_count) // 2)
         if len(touched) > generation_max:
@@ -481,6 +521,8 @@ class Database:
         """Frees what the tables still hold for deleted keys, in steps between which the database may change."""
         self.forget_oldest_uses(now_ms)
         yield
+        if self._resting is not None:
+            self._resting.shrink()
         yield from self._expires.shrink()
         if self._schedule is not None:
             yield from self._schedule.compact()
@@ -500,6 +542,8 @@ class Database:
 
     def note_use_now(self, key: bytes, now_ms: int) -> None:
         """Notes that a key is used."""
+        if not self.notes_uses:
+            return
         if now_ms != self._now_ms:
             self._now_ms, self._boxed_now = now_ms, now_ms - self._step_ms
         touched = self.touched
@@ -510,6 +554,8 @@ class Database:
     def note_use(self, key: bytes, now_ms: int, idle_ms: int, count: int | None) -> None:
         """Notes that a key was last used so long ago, and how often, as whoever restores it says."""
         touched, now_ms = self.touched, now_ms - self._step_ms
+        if not self.notes_uses:
+            return
         if not isinstance(touched, UseCounts):
             touched[key] = now_ms - idle_ms
         elif count is not None:
@@ -524,19 +570,30 @@ class Database:
     def use_count(self, key: bytes, now_ms: int) -> int:
         """How often a key is used, from 0 to 255; 0 also if that is not known."""
         touched = self.touched
-        return touched.count(key, now_ms - self._step_ms) or 0 if isinstance(touched, UseCounts) else 0
+        if not isinstance(touched, UseCounts):
+            return 0
+        count, use = touched.count(key, now_ms - self._step_ms), use_in(self._record(key))
+        return decayed(use & USE_COUNT_MAX, used_ms_of(use), now_ms - self._step_ms) if count is None else count
 
     def last_use(self, key: bytes, now_ms: int) -> int:
-        """When a key was last used, Unix milliseconds: exact for the most recently used ones (`TOUCHED_MAX` to twice
-        as many) and for the longest idle ones, for all others the latest time that it can have been."""
-        used = self.touched.get(key) or self._touched_before.get(key, 0)
-        used = used or self._long_idle.get(key, self._touched_before_since_ms)
+        """When a key was last used, Unix milliseconds: exact for resting keys, for the most recently used ones
+        (`TOUCHED_MAX` to twice as many) and for the longest idle ones, for all others the latest time that it can have
+        been."""
+        if known_ms := self.known_use(key):
+            return known_ms
+        resting = self._resting
+        if resting is not None and len(self._record(key)) > 0:
+            return resting.since_ms or now_ms
+        used = self._long_idle.get(key, self._touched_before_since_ms)
         return (used or min(self.touched.values(), default=now_ms - self._step_ms)) + self._step_ms
 
     def known_use(self, key: bytes) -> int:
         """When a key was last used, Unix milliseconds; 0 if that was too long ago to be known."""
-        used = self.touched.get(key) or self._touched_before.get(key, 0)
+        used = max(self._noted_use(key), used_ms_of(use_in(self._record(key))))
         return used + self._step_ms if used else 0
+
+    def _noted_use(self, key: bytes) -> int:
+        return self.touched.get(key) or self._touched_before.get(key, 0)
 
     def shift_uses(self, step_ms: int) -> None:
         """Moves all past uses with a step of the wall clock, so that idle times stay as they are."""
@@ -561,9 +618,15 @@ class Database:
 
     def sample_volatile(self, rng: Random, count: int) -> list[bytes]:
         """Some keys with a deadline, at least one if there is any. The same one may be in it twice."""
-        if self._schedule is None or len(self._expires) <= count:
-            return list(self._expires)
-        found = self._schedule.sample(rng, count)
+        total, resting, found = self.deadline_count, self._resting, list[bytes]()
+        if total <= count:
+            return [key for key, _ in self.deadlines()]
+        if resting is not None and resting.table.deadline_count > 0:
+            for _ in range(count):
+                if random_place(rng, total) < resting.table.deadline_count:
+                    found.append(resting.table.random_volatile_key(rng))
+        if self._schedule is not None and len(found) < count:
+            found += self._schedule.sample(rng, count - len(found))
         self._report_due(self.next_due())  # a rebuild schedules again what was handed out
         return found
 
@@ -571,6 +634,9 @@ class Database:
         """The earliest deadline and its key; None if there is none."""
         first = None if self._schedule is None else self._schedule.earliest()
         self._report_due(self.next_due())
+        table = None if self._resting is None else self._resting.table
+        if table is not None and table.deadline_count > 0 and (first is None or table.next_deadline() < first[0]):
+            return table.next_deadline(), table.earliest_keys()[0]
         return first
 
     def first_slot_used(self, start: int) -> int:
@@ -595,7 +661,7 @@ class Database:
 
     def kinds(self, number: int) -> list[tuple[bytes, type]]:
         """Returns the keys of a slot with the types of their values."""
-        return [(key, kind_of(value)) for key, value in self._slots[number].items()]
+        return self._slots.kinds(number)
 
     def used_slots(self) -> Iterator[int]:
         """Returns the numbers of the slots that have keys. The database may change between two of them."""
@@ -605,22 +671,13 @@ class Database:
             number = self.first_slot_used(number + 1)
 
     @property
-    def slots(self) -> SlotArray:
-        return self._slots
-
-    @property
-    def expires(self) -> KeyDeadlines:
-        return self._expires
-
-    @property
     def identity(self) -> object:
         """An object that is replaced when all keys are, as by FLUSHDB, SWAPDB or a snapshot."""
         return self._slots
 
     def random_key(self, rng: Random) -> bytes:
         """Returns one of the keys, each with the same chance. The database must not be empty."""
-        slot, position = self._slots.locate(random_place(rng, self._size))
-        return next(islice(slot, position, None)) if isinstance(slot, dict) else slot.random_key(rng)
+        return self._slots.random_key(random_place(rng, self._size), rng)
 
     def keys(self) -> Iterator[bytes]:
         """All keys in slot order, including those past their deadline."""
@@ -631,3 +688,110 @@ class Database:
         """The same for a database that changes meanwhile, and perhaps newer keys. Set `listing` to None afterwards."""
         listing = self.listing = Listing(self._slots.keys_of)
         return listing.keys(self._slots.used_numbers())
+
+    # -- resting keys
+
+    @property
+    def resting(self) -> RestingKeys | None:
+        """The counts of resting and waiting keys, for the job that packs them; None if the database does not pack."""
+        return self._resting
+
+    def saved_bytes(self, with_droppable: bool) -> int:
+        """Returns by how much packing lowers `counts`, with or without the keys that `cold-values` may drop."""
+        resting = self._resting
+        counter_bytes = 2 * USE_BYTES if isinstance(self.touched, UseCounts) else 0
+        return 0 if resting is None else resting.saved_bytes(with_droppable, counter_bytes)
+
+    def begin_packing(self) -> RestingKeys:
+        """Has each key that is written wait to rest from now on. `offer_more` does that for the present ones."""
+        resting = self._resting
+        if resting is None:
+            resting = self._resting = self._slots.resting = RestingKeys(self.dictionary)
+            self._slots.offer_more(1)  # an empty database is listed at once
+            self._report_use()
+        return resting
+
+    def end_packing(self) -> None:
+        """Drops the dictionary and the samples of a database without keys."""
+        self._resting, self._slots.resting, self.dictionary = None, None, b""
+        self._report_use()
+
+    def offer_more(self, count: int) -> bool:
+        """Has about `count` more keys from before `begin_packing` wait to rest. Returns False if none was left."""
+        return self._slots.offer_more(count)
+
+    def rest(self, count: int, now_ms: int, is_fresh: bool, config: DataConfig) -> None:
+        """Packs up to `count` of the fresh or of the woken keys. No command may hold a value of this database.
+        `now_ms` stands for a use that was never noted, as on a follower; 0 leaves that unknown."""
+        resting = self._resting
+        if resting is None:
+            return
+        self.tally.settle()
+        for _ in range(min(count, resting.fresh_count if is_fresh else resting.woken_count)):
+            key = resting.next_key(is_fresh)
+            resting.withdraw(key)
+            number, deadline_ms = slot_of(key), self._expires.get(key)
+            value = value_in(self._slots[number], key)
+            if value is None or isinstance(value, Cold) or not may_rest(value, config):
+                continue
+            if resting.add(number, key, value, deadline_ms, self._use_to_keep(key, now_ms), config.compresses):
+                self._pop_awake(number, key)
+                self.forget_use(key)
+                if self._expires.pop(key) != 0:
+                    self._report_due(deadline_ms)  # `take_due` may have handed it out
+
+    def load(self, key: bytes, value: Value, deadline_ms: int, config: DataConfig) -> None:
+        """Stores a key of a checkpoint. If the database packs keys, a new one goes straight into its page."""
+        resting, number = self._resting, slot_of(key)
+        is_new = resting is not None and may_rest(value, config) and self.stored(key) is None
+        if resting is not None and is_new and resting.add(number, key, value, deadline_ms, 0, config.compresses):
+            if self._slots[number] is NO_KEYS:
+                self._slots.open(number)
+            self._count_new(number, key)
+            self.tally.add(key, value)
+            self._report_change()
+            self._report_due(deadline_ms or None)
+            return
+        self.put(key, value)
+        if deadline_ms != 0:
+            self.set_deadline(key, deadline_ms)
+
+    def _use_to_keep(self, key: bytes, now_ms: int) -> int:
+        touched = self.touched
+        if isinstance(touched, UseCounts) and (counted := touched.counts.get(key)):
+            return use_of(counted >> 8, counted & USE_COUNT_MAX)
+        used = self._noted_use(key) or self._long_idle.get(key, self._touched_before_since_ms)
+        return use_of(used or (now_ms and now_ms - self._step_ms), INITIAL)
+
+    def _record(self, key: bytes) -> bytes:
+        return b"" if self._resting is None else self._resting.table.find(slot_of(key), key)
+
+    def _copy(self, key: bytes) -> Value | None:
+        record = self._record(key)
+        return None if self._resting is None or len(record) == 0 else self._resting.copy_of(record)
+
+    def _wake_for_change(self, key: bytes) -> bool:
+        """Returns whether the key was resting."""
+        if self._resting is None or value_in(self._slots[slot_of(key)], key) is not None:
+            return False
+        return self._wake(key, False) is not None
+
+    def _wake(self, key: bytes, keeps_use: bool) -> Value | None:
+        """Moves a key from its page to its slot, if it rests. `keeps_use` is False for a change: that is a use, but a
+        follower notes none."""
+        resting, number = self._resting, slot_of(key)
+        if resting is None or len(record := resting.table.find(number, key)) == 0:
+            return None
+        value = resting.wake_found(key, record)
+        self._put_awake(number, self._slots[number], key, value)
+        deadline_ms: Any = int(deadline_at(record, 0))
+        if deadline_ms != 0:
+            self._expires.swap(key, deadline_ms)
+            self._add_to_schedule(deadline_ms, key)
+        use, noted_ms, touched = use_in(record), self._noted_use(key), self.touched
+        used_ms = used_ms_of(use)
+        if used_ms != 0 and isinstance(touched, UseCounts):
+            touched.put(key, max(used_ms, noted_ms), decayed(use & USE_COUNT_MAX, used_ms, noted_ms))
+        elif keeps_use and used_ms > noted_ms:
+            touched[key] = used_ms
+        return value

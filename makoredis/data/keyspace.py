@@ -10,20 +10,22 @@ from weakref import WeakSet
 from makoredis.data.census import Census
 from makoredis.data.changes import Changes
 from makoredis.data.config import DataConfig
-from makoredis.data.database import SLOT_KEYS_MAX as SLOT_KEYS_MAX
 from makoredis.data.database import Database as Database
-from makoredis.data.database import kind_of as kind_of
 from makoredis.data.frozen_buffers import Buffer, FrozenBuffer
 from makoredis.data.markers import Cold as Cold
 from makoredis.data.moves import Moves
+from makoredis.data.resting.keys import reserve_bytes
 from makoredis.data.slot_array import Content as Content
-from makoredis.data.slot_array import Slot as Slot
+from makoredis.data.slot_array import kind_of as kind_of
 from makoredis.data.slot_table import SLOT_TABLE_DB, SlotTable
 from makoredis.data.stored_ids import StoredIds
 from makoredis.data.uses import UseCounts
 from makoredis.data.values import Hash, Value
 
 DATABASE_COUNT_DEFAULT: Final = 16
+_OFFERED_KEYS: Final = 1024
+_SMALL_SHARE: Final = 64
+"""A database with at most 1/64 of `unpacked-keys` is not packed."""
 
 
 class Keyspace:
@@ -47,6 +49,7 @@ class Keyspace:
         "outgoing",
         "scripting",
         "search",
+        "shard_count",
         "slot_table",
         "staged",
         "stored_ids",
@@ -66,6 +69,8 @@ class Keyspace:
         self.databases: list[Database] = list(self.by_id)
         """By number, as clients say it."""
         self.config = DataConfig() if config is None else config
+        self.shard_count = 1
+        """How many shards shared the node when this one was loaded."""
         self.exchanged_count = 0
         """How often databases have exchanged their content, or taken that back; for who reads them bit by bit."""
         self.expired_count = self.expired_field_count = 0
@@ -100,7 +105,9 @@ class Keyspace:
         return min(len(self.databases), self.config.databases)
 
     def empty_like(self) -> "Keyspace":
-        return Keyspace(len(self.by_id), self.config, len(self.distinct()) > DATABASE_COUNT_DEFAULT)
+        empty = Keyspace(len(self.by_id), self.config, len(self.distinct()) > DATABASE_COUNT_DEFAULT)
+        empty.shard_count = self.shard_count
+        return empty
 
     def database(self, id: int) -> Database:
         """The one with this id, which may be that of the staged values."""
@@ -162,6 +169,53 @@ class Keyspace:
         if all(self.databases[database.id] is database for database in used):
             return [(database.id, database) for database in used]
         return [(number, database) for number, database in enumerate(self.databases) if database.size]
+
+    def packing(self) -> list[Database]:
+        """Returns the databases that pack keys."""
+        return [self.by_id[id] for id in sorted(self._census.packing)]
+
+    def saved_bytes(self) -> int:
+        """Returns by how much packing lowers the account of the keys."""
+        with_droppable = not self.config.drops_values
+        return sum([self.by_id[id].saved_bytes(with_droppable) for id in self._census.packing])
+
+    def begin_packing(self) -> None:
+        """Has all databases pack their keys, except those that are too small to gain."""
+        for id in self._census.used - self._census.packing:
+            if self.by_id[id].size > self.config.unpacked_keys // _SMALL_SHARE:
+                self.by_id[id].begin_packing()
+
+    def packed(self) -> dict[int, tuple[int, bytes]]:
+        """Returns, by stored id, the size and the dictionary of each database that packs keys, for a checkpoint."""
+        found = [(each, each.resting) for each in self.packing() if self.config.compresses]
+        return {
+            self.stored_ids.of(db.id): (db.size, each.compressor.dictionary) for db, each in found if each is not None
+        }
+
+    def expect(self, packed: dict[int, tuple[int, bytes]]) -> None:
+        """Prepares an empty keyspace for the keys of a checkpoint. Many keys go straight into pages."""
+        is_large = sum([size for size, _ in packed.values()]) * self.shard_count > self.config.unpacked_keys
+        for stored, (_, dictionary) in packed.items():
+            database = self.by_id[self.stored_ids.holder(stored)]
+            database.dictionary = dictionary
+            if is_large:
+                database.begin_packing()
+
+    def pack_loaded(self) -> bool:
+        """Packs keys where no job does: in a start, or a snapshot's installation. Returns whether more are left.
+
+        That begins when the shard has more than its share of `unpacked-keys`, or of `maxmemory`.
+        """
+        config, limit = self.config, self.config.maxmemory_bytes
+        is_full = limit > reserve_bytes(config.unpacked_keys) and sum(self.counts()) * self.shard_count > limit
+        if is_full or self.key_count() * self.shard_count > config.unpacked_keys:
+            self.begin_packing()
+        has_more = False
+        for database in self.packing():
+            has_more |= database.offer_more(_OFFERED_KEYS)
+            database.rest(database.size, 0, True, config)
+            database.rest(database.size, 0, False, config)
+        return has_more
 
     def key_count(self) -> int:
         return sum([self.by_id[id].size for id in self._census.used])

@@ -22,6 +22,10 @@ LARGE_BYTES = 256 << 10
 """A collection is large with so many elements, or so many bytes in them."""
 STRING_BYTES: Final = 40
 """The header of a byte string, and the allocator's rounding."""
+KEY_BYTES: Final = STRING_BYTES + 45
+DEADLINE_BYTES: Final = 130
+USE_BYTES: Final = 25
+"""The memory of an awake key beside its name, of its deadline, and of the time of its last use."""
 PACKED_BYTES: Final = 64 + STRING_BYTES
 """A packed collection beside its entries."""
 VALUE_BYTES_MIN: Final = 64

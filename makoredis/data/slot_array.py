@@ -2,9 +2,13 @@
 
 A list of all 16,384 slots takes 128 KiB. So a database with few keys has only its used slots, in order, and finds one
 by bisection. Database 0 always has the whole list, because it serves nearly all requests.
+
+A slot is used if it has keys, awake or resting. Its dict has only the awake ones, and may be empty.
 """
 
 from collections.abc import Iterator
+from itertools import chain, islice
+from random import Random
 from typing import Any, Final
 from zlib import crc32
 
@@ -12,7 +16,9 @@ from mypy_extensions import i64
 
 from makoredis.base.ids import SLOT_COUNT
 from makoredis.data.markers import Cold
-from makoredis.data.slot_table import HASH_MAX
+from makoredis.data.resting.keys import RestingKeys
+from makoredis.data.resting.page import names_of
+from makoredis.data.slot_table import HASH_BITS, HASH_MAX, POSITION_MAX
 from makoredis.data.values import Value
 from makoredis.data.values.scan_dict import ScanDict, scan_keys
 
@@ -33,6 +39,26 @@ _NOTHING: Final[list[Any]] = []
 """Every list of a database that has never had a key is this one. It stays empty."""
 
 
+def kind_of(content: Content) -> type:
+    """The type of a value, in memory or not."""
+    return content.kind if isinstance(content, Cold) else type(content)
+
+
+def value_in(slot: Slot, key: bytes) -> Content | None:
+    """`slot.get`. Compiled, each branch is a direct call; on the union it would look the method up by its name."""
+    if isinstance(slot, dict):
+        return slot.get(key)
+    return slot.get(key)
+
+
+def put_in(slot: Slot, key: bytes, value: Content) -> None:
+    """The same for storing."""
+    if isinstance(slot, dict):
+        slot[key] = value
+        return
+    slot[key] = value
+
+
 def _length(slot: Slot) -> int:
     return len(slot) if isinstance(slot, dict) else len(slot)  # noqa: RUF034 - compiled, each branch is a direct call
 
@@ -48,7 +74,9 @@ def _skip(sizes: list[int], at: i64, position: i64) -> tuple[i64, i64]:
 class SlotArray:
     """Maps a slot's number to its keys."""
 
-    __slots__ = ("_is_dense", "_numbers", "_region_sizes", "_run_sizes", "_slots", "_stays_dense", "used_count")
+    __slots__ = (
+        "_is_dense", "_numbers", "_region_sizes", "_run_sizes", "_slots", "_stays_dense", "resting", "used_count",
+    )  # fmt: skip
 
     def __init__(self, stays_dense: bool) -> None:
         self._slots: list[Slot] = _NOTHING
@@ -61,6 +89,7 @@ class SlotArray:
         self._is_dense = False
         self._stays_dense = stays_dense
         self.used_count = 0
+        self.resting: RestingKeys | None = None
 
     def __getitem__(self, number: int) -> Slot:
         if self._is_dense:
@@ -103,24 +132,55 @@ class SlotArray:
             return self._numbers.copy()
         return [number for number, slot in enumerate(self._slots) if slot is not NO_KEYS]
 
+    def _resting_count(self, number: int) -> int:
+        resting = self.resting
+        return 0 if resting is None else resting.table.size_of(number)
+
     def size_of(self, number: int) -> int:
-        return _length(self[number])
+        return _length(self[number]) + self._resting_count(number)
 
     def keys_of(self, number: int) -> Iterator[bytes]:
-        return iter(self[number])
+        """Returns a slot's keys. They may wake meanwhile."""
+        resting = self.resting
+        if resting is None or resting.table.size_of(number) == 0:
+            return iter(self[number])
+        return chain(list(self[number]), chain.from_iterable(map(names_of, resting.table.pages_of(number))))
+
+    def kinds(self, number: int) -> list[tuple[bytes, type]]:
+        awake, resting = [(key, kind_of(value)) for key, value in self[number].items()], self.resting
+        return awake if resting is None else awake + resting.kinds(number)
 
     def scan(self, number: int, start: int, count: int) -> tuple[int, list[bytes]]:
         """See `Database.scan_slot`."""
-        slot = self[number]
-        if not isinstance(slot, dict):
-            following, pairs = slot.scan(start, count)
-            return following, [key for key, _ in pairs]
-        if start == 0 and len(slot) <= count + _WHOLE_SLOT_MAX:
-            return 0, list(slot)
-        return scan_keys(list(slot), start, count)
+        slot, resting = self[number], self.resting
+        if resting is None or resting.table.size_of(number) == 0:
+            if not isinstance(slot, dict):
+                following, pairs = slot.scan(start, count)
+                return following, [key for key, _ in pairs]
+            return (0, list(slot)) if self._is_whole(number, start, count) else scan_keys(list(slot), start, count)
+        if self._is_whole(number, start, count):
+            return 0, list(self.keys_of(number))
+        page, _, page_high = resting.table.page_at(number, start)
+        awake, high = self._awake_at(number, start, page_high)
+        names = names_of(page) if high == page_high else [key for key in names_of(page) if _crc32(key) <= high]
+        following, keys = scan_keys([*awake, *names], start, count)
+        return following or (high + 1) & HASH_MAX, keys
+
+    def _is_whole(self, number: int, start: int, count: int) -> bool:
+        return start == 0 and self.size_of(number) <= count + _WHOLE_SLOT_MAX
 
     def table_at(self, number: int, low: int, high: int) -> tuple[dict[bytes, Content], int]:
         """See `Database.table_at`. The result must not be changed."""
+        resting = self.resting
+        if resting is None or resting.table.size_of(number) == 0:
+            return self._awake_at(number, low, high)
+        page, page_low, page_high = resting.table.page_at(number, low)
+        awake, high = self._awake_at(number, low, min(high, page_high))
+        table = resting.copies(page, low, high, low == page_low and high == page_high)
+        table.update(awake)
+        return table, high
+
+    def _awake_at(self, number: int, low: int, high: int) -> tuple[dict[bytes, Content], int]:
         slot = self[number]
         if isinstance(slot, dict):
             table, table_low, table_high = slot, 0, HASH_MAX
@@ -130,7 +190,15 @@ class SlotArray:
             table = {key: value for key, value in table.items() if low <= _crc32(key) <= high}
         return table, min(high, table_high)
 
-    def locate(self, position: int) -> tuple[Slot, int]:
+    def random_key(self, position: int, rng: Random) -> bytes:
+        """Returns one of all keys, given a random number below their count."""
+        number, rank = self.locate(position)
+        slot, resting = self[number], self.resting
+        if resting is not None and rank >= _length(slot):
+            return resting.table.random_key(number, rank - _length(slot), rng)
+        return next(islice(slot, rank, None)) if isinstance(slot, dict) else slot.random_key(rng)
+
+    def locate(self, position: int) -> tuple[int, int]:
         """Returns the slot of the key at a position among all keys, and the key's position within that slot."""
         at: i64 = 0
         rest: i64 = position
@@ -139,10 +207,13 @@ class SlotArray:
         if self._is_dense:
             at, rest = _skip(self._run_sizes, at * (_REGION_SLOTS // _RUN_SLOTS), rest)
         at = at * _RUN_SLOTS if self._is_dense else i64(self._place(at * _REGION_SLOTS))
-        while rest >= (size := i64(_length(self._slots[at]))):
+        while True:
+            number = int(at) if self._is_dense else self._numbers[at]
+            size = i64(_length(self._slots[at]) + self._resting_count(number))
+            if rest < size:
+                return number, int(rest)
             rest -= size
             at += 1
-        return self._slots[at], int(rest)
 
     # -- changes, by the database
 
@@ -168,7 +239,33 @@ class SlotArray:
         """Gives a used slot another mapping with the same keys."""
         self._slots[number if self._is_dense else self._place(number)] = slot
 
-    def close(self, number: int) -> None:
+    def pop(self, number: int, key: bytes) -> Content | None:
+        """Takes an awake key out of its slot, and frees the slot's dict with the last one: a dict does not shrink."""
+        slot = self[number]
+        value = slot.pop(key, None)
+        if value is not None and _length(slot) == 0:
+            if self._resting_count(number) == 0:
+                self._close(number)
+            else:
+                self.replace(number, {})
+        return value
+
+    def offer_more(self, count: int) -> bool:
+        """See `Database.offer_more`. It goes through the keys in the order of their positions."""
+        resting = self.resting
+        if resting is None or resting.listed_to > POSITION_MAX:
+            return False
+        while count > 0 and (number := self.first_used(resting.listed_to >> HASH_BITS)) < SLOT_COUNT:
+            following, keys = self.scan(number, max(resting.listed_to, number << HASH_BITS) & HASH_MAX, count)
+            for key in keys:
+                if value_in(self[number], key) is not None:
+                    resting.offer(key)
+            resting.listed_to, count = (number << HASH_BITS) + (following or HASH_MAX + 1), count - len(keys)
+        if count > 0:
+            resting.listed_to = POSITION_MAX + 1
+        return True
+
+    def _close(self, number: int) -> None:
         """Frees a slot that has lost its last key."""
         self.used_count -= 1
         if not self._is_dense:
@@ -192,7 +289,7 @@ class SlotArray:
     def _count_keys(self) -> None:
         self._region_sizes = [0] * (SLOT_COUNT // _REGION_SLOTS)
         for number, slot in zip(self._numbers, self._slots):
-            self.count_key(number, _length(slot))
+            self.count_key(number, _length(slot) + self._resting_count(number))
 
     def _make_dense(self) -> None:
         empty: Slot = NO_KEYS

@@ -6,15 +6,11 @@ report when it is done. Reads and checkpoints change which pages are in memory, 
 
 from typing import Final
 
-from makoredis.data.sizes import STRING_BYTES, can_be_cold, is_droppable, memory_bytes
+from makoredis.data.sizes import KEY_BYTES, STRING_BYTES, can_be_cold, is_droppable, memory_bytes
 from makoredis.data.slot_array import DENSE_FROM
 from makoredis.data.tables import NO_ENTRIES, delete
 from makoredis.data.values import Hash, List, Stream, TimeSeries, Value
 
-KEY_BYTES: Final = STRING_BYTES + 45
-DEADLINE_BYTES: Final = 130
-USE_BYTES: Final = 25
-"""The memory of a key beside its name, of a deadline, and of the time of a last use."""
 RESIDENT_BYTES_MIN: Final = 64 << 10
 """Less of a paged value is not worth a write."""
 

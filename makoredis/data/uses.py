@@ -40,6 +40,11 @@ def long_idle(
     return kept
 
 
+def decayed(count: int, used_ms: int, now_ms: int) -> int:
+    """Returns what a counter is now that had this value at its key's last use."""
+    return max(count - max(now_ms - used_ms, 0) // _DECAY_MS, 0)
+
+
 class UseCounts(dict[bytes, int]):
     """Key → when it was last used, as `Database.touched`, with a counter beside it.
 
@@ -89,7 +94,7 @@ class UseCounts(dict[bytes, int]):
             used, count = counted >> 8, counted & USE_COUNT_MAX
         else:
             used, count = self.get(key, -1 if self._before is None else self._before.get(key, -1)), INITIAL
-        return None if used < 0 else max(count - max(now_ms - used, 0) // _DECAY_MS, 0)
+        return None if used < 0 else decayed(count, used, now_ms)
 
     def renewed(self) -> "UseCounts":
         """An empty one for the next generation."""

@@ -417,6 +417,8 @@ class Server(Stages):
         if now >= self.node.shards.roster.tick_due:
             self.node.account_time()
         self.node.shards.set_time(self.clock.wall_us, now)
+        if self.config.data.unpacked_keys == 0:
+            self.eviction.packer.pack_all()
         if self.eviction.limit and self.eviction.run() and self.node.durability is Durability.MEMORY:
             self._announce_evictions()
         if self._has_cold:

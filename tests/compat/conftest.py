@@ -25,7 +25,7 @@ from hypothesis import HealthCheck, settings
 from tests.cluster.processes import ServerProcess
 from tests.compat.differences import reason_against
 from tests.compat.harness import Differential, InProcessSide, NetworkSide
-from tests.differential_cluster import NODES, PARAMETERS, SHARDS, follower_port
+from tests.differential_cluster import NODES, PACKS_KEYS, PARAMETERS, SHARDS, follower_port
 from tools.ports import free_ports
 from tools.server_command import server_command
 
@@ -129,6 +129,8 @@ def _makoredis(folder: Path) -> Iterator[RunningServer]:
         port, peer_port = free_ports(2)
         file.write_text(_CLUSTER.format(port=port, peer_port=peer_port, folder=folder / "n1", shards=SHARDS))
         options = ["--config", str(file), "--node", "n1"]
+    if PACKS_KEYS:
+        options += ["--unpacked-keys", "0"]
     if PARAMETERS:  # only a value in a checkpoint can be dropped
         options += ["--durability", "interval", "--cold-values", "always"]
     process = subprocess.Popen([*server_command(), *options], stdout=subprocess.PIPE)

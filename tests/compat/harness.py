@@ -47,6 +47,7 @@ from resp.encode import encode
 from resp.numbers import format_double
 from resp.replies import Error
 from tests.compat import versions
+from tests.differential_cluster import PACKS_KEYS
 from tests.recount import check_counts
 
 # -- requests -------------------------------------------------------------------------------------------------------
@@ -301,7 +302,9 @@ class EventListener:
 class InProcessSide:
     """Our commands on a keyspace of their own, without a server. Every request is a transaction."""
 
-    def __init__(self, seed: int = 1) -> None:
+    def __init__(self, seed: int = 1, packs: bool = PACKS_KEYS) -> None:
+        """With `packs`, all keys come to rest before each request."""
+        self._packs = packs
         self._commands: dict[str, Command] = load()
         self._seed = seed
         self.reset(2)
@@ -319,6 +322,10 @@ class InProcessSide:
             self.number = int(argv[1])
             return b"+OK\r\n"
         access = Access(self.space, self.rng, self.number, time.time_ns() // 1_000_000, self.protocol)
+        if self._packs:
+            self.space.config.unpacked_keys, self.space.config.compresses = 0, True
+            while self.space.pack_loaded():
+                continue
         try:
             reply = self._call(access, argv)
         except ClientError as error:
@@ -337,6 +344,7 @@ class InProcessSide:
         command = self._commands[name]
         if not command.row.accepts(len(argv)):
             raise wrong_arity(name)
+        access.notes_absent = not (self._packs and "readonly" in command.row.flags)
         return command.handler(access, *rest)
 
     def check(self) -> None:

@@ -265,6 +265,7 @@ def impossible(plan):
             "The last release misses rights, invalidations and vanished workers.",
             "crowd-rights crowd-caches queues",
         ),
+        (plan.driver == "chaos" and "old-release" in plan, "The last release lacks this setting.", "unpacked-keys"),
         (plan.driver == "chaos" and "alone" in plan, "A survivor admits new nodes only by --join.", "add replace"),
         (nodes == 1, "A standalone server raises its level when it starts.", "step-back finalize late-step-back"),
         ("durability" in plan, "This durability may lose acknowledged writes then, as `blackout` allows.", "power-cut"),

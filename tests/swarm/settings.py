@@ -62,6 +62,7 @@ EDITABLE = ("consensus", "fast_path", "execution", "reads", "quiesce_ms", "check
 MUTABLE = {
     "cold-values": (0.4, ("always", "always", "yes", "no")),
     "maxmemory": (0.2, tuple(STARTUP_BYTES + room for room in (30_000, 200_000, 2_000_000))),
+    "unpacked-keys": (0.3, (0, 0, 0, 10, 100_000)),
     "maxmemory-samples": (0.05, (1, 20)),
     "maxmemory-eviction-tenacity": (0.05, (0, 100)),
     "min-replicas-to-write": (0.03, (0, 1)),
@@ -102,6 +103,8 @@ LIMITS = PROTOCOL_LIMITS | {
     "checkpointer.RESTATED_FACTOR": (0,),
     "journal.BYTES_PER_EFFECT": (1,),
     "journal.EFFECTS_PER_PART_MIN": (1,),
+    "resting.table.PAGE_KEYS_MAX": (2, 5),
+    "compression.SAMPLE_COUNT": (10,),
     "database.SLOT_KEYS_MAX": (4,),
     "parts.PART_LENGTH": (4, 100),
     "sizes.LARGE_LENGTH": (3, 20),

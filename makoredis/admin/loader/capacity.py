@@ -10,6 +10,7 @@ from makoredis.admin.loader.sizes import Sizes
 from makoredis.admin.loader.target import Target, as_dict
 from makoredis.base.ids import SLOT_COUNT
 from makoredis.base.record import record
+from makoredis.data.resting.keys import reserve_bytes
 from makoredis.server.memory.policy import STARTUP_BYTES, value_bytes_max
 
 INFO_SECONDS = 3.0
@@ -108,6 +109,9 @@ class Capacity:
             if share := sum(sum(sizes.slot_bytes[run.start : run.stop]) for run in node.slots):
                 assumed = replace(node, info=node.info | parameters)
                 added = (sizes.key_bytes if assumed.info.get("cold_values") == "yes" else memory_bytes) * share // total
+                if assumed.info.get("cold_values") == "no" and "unpacked_keys_max" in node.info:
+                    reserve = reserve_bytes(node.number("unpacked_keys_max"))
+                    added -= max(0, sizes.saved_bytes * share // total - reserve)
                 lack = self._memory_shortage(assumed, added, sizes, flushes=flushes, may_evict=may_evict)
                 if lack := lack or self._disk_shortage(node, share):
                     return f"{node.name}{self._hint} {lack}"

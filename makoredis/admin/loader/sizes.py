@@ -5,12 +5,15 @@ from collections import Counter
 
 from makoredis.admin.loader.requests import content_bytes
 from makoredis.base.ids import SLOT_COUNT
-from makoredis.data.sizes import can_be_cold, memory_bytes, stored_bytes
-from makoredis.data.tally import DEADLINE_BYTES, USE_BYTES, keys_bytes
+from makoredis.data.resting.keys import RestingKeys
+from makoredis.data.sizes import DEADLINE_BYTES, USE_BYTES, can_be_cold, memory_bytes, stored_bytes
+from makoredis.data.tally import keys_bytes
 from makoredis.data.values import List, Stream, Value
 
 _FRAMING_BYTES = 32
 """The framing of a key in the log takes about this much."""
+_SAMPLED_EVERY = 13
+"""One in this many keys is packed, to estimate what that saves. A prime does not follow patterns in the data."""
 
 
 class Sizes:
@@ -23,10 +26,15 @@ class Sizes:
         self.unpaged_bytes_max = 0
         """The memory of the largest value that a node with cold values has to read whole."""
         self.has_deadlines = False
+        self.saved_bytes = 0
+        """About how much less they take when they are packed."""
+        self._sample = RestingKeys()
         self._count = self._name_bytes = self._value_bytes = 0
 
     def add(self, slot: int, key: bytes, value: Value, deadline_ms: int) -> None:
         self._count += 1
+        if self._count % _SAMPLED_EVERY == 0:
+            self.saved_bytes += _SAMPLED_EVERY * self._sample.estimate_saving(key, value, deadline_ms)
         self._name_bytes += USE_BYTES + len(key) + (DEADLINE_BYTES if deadline_ms else 0)
         size, memory = _FRAMING_BYTES + len(key) + content_bytes(value), memory_bytes(value)
         self.slot_bytes[slot] += size
@@ -39,6 +47,8 @@ class Sizes:
     def add_small(self, slots: list[int], keys: list[bytes], values: list[Value], deadlines: list[int]) -> None:
         """Adds many small keys at once. Each counts with their mean size in its slot."""
         name_bytes, deadline_count = sum(map(len, keys)), len(deadlines) - deadlines.count(0)
+        for at in range((-self._count - 1) % _SAMPLED_EVERY, len(keys), _SAMPLED_EVERY):
+            self.saved_bytes += _SAMPLED_EVERY * self._sample.estimate_saving(keys[at], values[at], deadlines[at])
         self._count += len(keys)
         self._name_bytes += USE_BYTES * len(keys) + name_bytes + DEADLINE_BYTES * deadline_count
         self._value_bytes += sum(map(memory_bytes, values))
@@ -54,5 +64,5 @@ class Sizes:
         return keys_bytes(self._count, SLOT_COUNT - self.slot_bytes.count(0)) + self._name_bytes
 
     def memory_bytes(self) -> int:
-        """What they count against `maxmemory` in all."""
+        """What they count against `maxmemory` in all while none is packed."""
         return self.key_bytes + self._value_bytes

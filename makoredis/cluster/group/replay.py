@@ -58,6 +58,9 @@ def replay(checkpointers: list[ShardCheckpointer], progress: Progress) -> None:
         if _is_behind(group) and state.waiting_count() > 2 * left[group.shard]:
             state.pass_to(state.closed_ts, group.snapshot.knowledge)
             left[group.shard] = state.waiting_count()
+        for each in checkpointers:
+            while each.state().space.pack_loaded():
+                continue
         data_bytes = sum(sum(each.state().space.counts()) for each in checkpointers)
         spare_bytes, has_cold = checkpointer.store.space.spare_share(), state.space.config.cold_values
         checkpointer.set_budget(budget_for(0, data_bytes, 1, spare_bytes, has_cold=has_cold))  # for the changed keys

@@ -90,7 +90,9 @@ class Capture:
         before = None if increment is None else increment.before
         self.voided_count = _voided_count(local)
         self.exchanged_count = local.space.exchanged_count
-        self.saved: ShardCheckpoint = changed(local.checkpoint(), stored_ids=_ids_behind(local).by_db)
+        self.saved: ShardCheckpoint = changed(
+            local.checkpoint(), stored_ids=_ids_behind(local).by_db, packed=local.space.packed()
+        )
         times = self._times = _Timestamps(local, max(self.saved.rows_ts, 0 if before is None else before.rows_ts))
         self.metadata = metadata
         self.writer = writer

@@ -27,6 +27,8 @@ PROGRESS_SECONDS: Final = 1.0
 """Between lines on how far a start is."""
 KEYS_BETWEEN_LOOKS = 4096
 
+PACKED_EVERY_KEYS = 1024
+
 Progress = Callable[[str], None]
 
 
@@ -51,6 +53,7 @@ class ShardLoader:
         for db, stored in self.saved.stored_ids.items():  # the empty databases take their cold rows along
             if (holder := space.stored_ids.holder(stored)) != db:
                 ExchangeDatabases(db, holder).apply(space)
+        space.expect(self.saved.packed)
         self.pages: PageStore | None = None
         """Has to be set if rows list pages."""
         self._newer: dict[tuple[int, bytes], int] = {}
@@ -58,6 +61,7 @@ class ShardLoader:
         self._with_blocks: set[int] = set()
         """The stored ids whose blocks have brought keys."""
         self._journals = Journals()
+        self._unpacked_count = 0
         self._decoded: tuple[Database, bytes] | None = None
         """The last key, if its value may be dropped once it has all its parts."""
 
@@ -67,6 +71,8 @@ class ShardLoader:
         db = self.space.stored_ids.holder(stored)
         if self._decoded is not None and tag != NEXT_PART:
             self._drop_decoded()
+        if tag != NEXT_PART:
+            self._note_loaded(1)
         if tag == BLOCK:
             if ts > self.saved.ts:
                 self.block_times.add(stored, *head_of(key)[:2], ts)
@@ -101,7 +107,14 @@ class ShardLoader:
         """Takes over a block's keys. The caller notes its timestamp in `block_times`."""
         if block.keys:
             self._with_blocks.add(stored)
-            blocks.load(self.space.by_id[self.space.stored_ids.holder(stored)], block)
+            blocks.load(self.space.by_id[self.space.stored_ids.holder(stored)], block, self.space.config)
+            self._note_loaded(len(block.keys))
+
+    def _note_loaded(self, count: int) -> None:
+        self._unpacked_count += count
+        if self._unpacked_count >= PACKED_EVERY_KEYS:
+            self._unpacked_count = 0
+            self.space.pack_loaded()
 
     def forget(self, db: int, key: bytes) -> None:
         """Removes a key that was loaded only to be looked at."""
@@ -160,6 +173,10 @@ class ShardLoader:
     def replica(self, knowledge: Knowledge) -> Replica:
         """What was loaded. The next checkpoint writes only what changes from here on."""
         self._drop_decoded()
+        for stored in self.saved.packed:
+            database = self.space.by_id[self.space.stored_ids.holder(stored)]
+            if database.size == 0:  # its dictionary must not outlast its keys
+                database.end_packing()
         tell_known(self.saved, knowledge)
         replica = Replica.load(self.shard, self.space, self.saved, self._newer)
         replica.blocks = self.block_times

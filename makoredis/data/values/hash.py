@@ -89,7 +89,7 @@ class Hash:
     Compiled, the object takes 64 bytes: it has no header for the garbage collector, and its numbers are short.
     """
 
-    __slots__ = ("_count", "_encoding", "_indexes", "_packed", "_payload", "_table", "deadlines")
+    __slots__ = ("_count", "_encoding", "_indexes", "_packed", "_payload", "_table", "deadlines", "is_copy")
 
     def __init__(self, fields: dict[bytes, bytes] | None = None) -> None:
         self._table: dict[bytes, bytes] | None = None
@@ -102,6 +102,8 @@ class Hash:
         self._payload: i32 = 0
         """The number of packed fields, and their `payload_bytes`."""
         self._encoding: i16 = _LISTPACK if fields is None else _UNKNOWN
+        self.is_copy = False
+        """Whether it is a copy of a resting value, which must not be changed."""
         if fields is not None:
             self.assign(fields)
 
@@ -119,6 +121,18 @@ class Hash:
         else:
             made.fill(words)
         made._encoding = _UNKNOWN
+        return made
+
+    def image(self) -> bytes:
+        """Returns the packed bytes with their index, or nothing if it is not packed."""
+        return self._packed
+
+    @staticmethod
+    def from_image(image: bytes, length: int, payload_bytes: int, form: int, is_copy: bool) -> "Hash":
+        """Returns the hash whose `image` this process has made. Nothing is validated."""
+        made = Hash()
+        made._packed, made._count, made._payload = image, length, payload_bytes
+        made._encoding, made.is_copy = form, is_copy
         return made
 
     def copy(self) -> "Hash":

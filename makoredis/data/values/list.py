@@ -64,13 +64,15 @@ _EXTENDED_BYTES_MAX: Final = 16 << 10
 class List:
     """A list. Indexes count from 0 and are in range; commands see to negative ones."""
 
-    __slots__ = ("_lengths", "_listpack_bytes", "blocks", "is_paged", "length", "resident_bytes")
+    __slots__ = ("_lengths", "_listpack_bytes", "blocks", "is_copy", "is_paged", "length", "resident_bytes")
 
     def __init__(self, elements: Iterable[bytes] = ()) -> None:
         flat = list(elements)
         self.blocks: list[Block] = blocks_of(flat).copy()  # without room to grow
         self.length = len(flat)
         self.resident_bytes = blocks_bytes(self.blocks)
+        self.is_copy = False
+        """Whether it is a copy of a resting value, which must not be changed."""
         self._lengths: BlockLengths | None = None
         if len(self.blocks) > _COUNTED_BLOCKS:
             self._counted()
@@ -87,6 +89,23 @@ class List:
         made = List()
         made.blocks, made.length, made.resident_bytes = [BYTE[len(elements)] + packed], len(elements), len(packed)
         made._listpack_bytes = _UNKNOWN
+        return made
+
+    def image(self) -> bytes:
+        """Returns its only block if that is packed and the list has never had a page, and otherwise nothing."""
+        block = self.blocks[0] if len(self.blocks) == 1 and not self.is_paged else b""
+        return block if isinstance(block, bytes) else b""
+
+    @staticmethod
+    def from_image(image: bytes, length: int, packed_bytes: int, form: int, is_copy: bool) -> "List":
+        """Returns the list whose `image` this process has made. Nothing is validated."""
+        made = List()
+        made.blocks, made.length, made.is_copy = [image], length, is_copy
+        made.resident_bytes = blocks_bytes(made.blocks)
+        if form == _FORM_LISTPACK:
+            made._listpack_bytes = packed_bytes
+        else:
+            made._listpack_bytes = _QUICKLIST if form == _FORM_QUICKLIST else _UNKNOWN
         return made
 
     @property

@@ -108,7 +108,7 @@ class _Table:
 class Set:
     """Removal moves the last member into the gap, in either form."""
 
-    __slots__ = ("_count", "_encoding", "_packed", "_table", "frozen", "payload_bytes")
+    __slots__ = ("_count", "_encoding", "_packed", "_table", "frozen", "is_copy", "payload_bytes")
 
     def __init__(self, members: Iterable[bytes] = ()) -> None:
         """The members are all different."""
@@ -120,6 +120,8 @@ class Set:
         self._count: i32 = 0
         """The number of packed members."""
         self._encoding: i32 = _UNKNOWN
+        self.is_copy = False
+        """Whether it is a copy of a resting value, which must not be changed."""
         if members:
             self._assign(list(members))
 
@@ -133,6 +135,18 @@ class Set:
             made._packed, made._count, made.payload_bytes = packed, len(members), payload
         else:
             made._assign(members)
+        return made
+
+    def image(self) -> bytes:
+        """Returns the packed bytes with their index, or nothing if it is not packed."""
+        return self._packed
+
+    @staticmethod
+    def from_image(image: bytes, length: int, payload_bytes: int, form: int, is_copy: bool) -> "Set":
+        """Returns the set whose `image` this process has made. Nothing is validated."""
+        made = Set()
+        made._packed, made._count, made.payload_bytes = image, length, payload_bytes
+        made._encoding, made.is_copy = form, is_copy
         return made
 
     def copy(self) -> "Set":

@@ -67,7 +67,7 @@ class SortedSet:
     a listpack, also when it shrinks again. None: not looked at since it was decoded.
     """
 
-    __slots__ = ("_by_member", "_count", "_form", "_packed", "_ranking", "payload_bytes")
+    __slots__ = ("_by_member", "_count", "_form", "_packed", "_ranking", "is_copy", "payload_bytes")
 
     def __init__(self, scores: dict[bytes, float] | None = None) -> None:
         self._packed = b""
@@ -78,6 +78,8 @@ class SortedSet:
         self._count: i32 = 0
         """The number of packed members."""
         self._form: i32 = _UNKNOWN
+        self.is_copy = False
+        """Whether it is a copy of a resting value, which must not be changed."""
         if scores:
             pairs = sorted([(score, member) for member, score in scores.items()])
             self._assign([member for _, member in pairs], [score for score, _ in pairs])
@@ -118,6 +120,18 @@ class SortedSet:
         made = SortedSet()
         if length > PACKED_MEMBERS_MAX:
             made._by_member, made._ranking = ScanDict(None, length), Ranking([], [])
+        return made
+
+    def image(self) -> bytes:
+        """Returns the packed bytes with their index, or nothing if it is not packed."""
+        return self._packed
+
+    @staticmethod
+    def from_image(image: bytes, length: int, payload_bytes: int, form: int, is_copy: bool) -> "SortedSet":
+        """Returns the sorted set whose `image` this process has made. Nothing is validated."""
+        made = SortedSet()
+        made._packed, made._count, made.payload_bytes = image, length, payload_bytes
+        made._form, made.is_copy = form, is_copy
         return made
 
     def copy(self) -> "SortedSet":

@@ -1,6 +1,6 @@
 """CLUSTER and READONLY: the topology for clients that want to go straight to the leader, or read from followers."""
 
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 from itertools import islice
 from typing import TYPE_CHECKING, NamedTuple
 
@@ -8,7 +8,6 @@ from makoredis.base.errors import ClientError, printable
 from makoredis.base.ids import SLOT_COUNT, NodeId, ShardId
 from makoredis.cluster.directory.slots import count_slots
 from makoredis.commands.arguments import int64
-from makoredis.data.slot_array import Slot
 from makoredis.data.slots import slot_of
 from makoredis.server.lookup.routes import NO_REPLY, session_command
 from makoredis.server.sessions.client import Client
@@ -64,14 +63,16 @@ def _forwards(server: "Server", session: Client, slot: int, *words: bytes) -> bo
     return True
 
 
-def _keys_of_slot(server: "Server", slot: int) -> Slot | dict[bytes, None]:
-    """The keys of a slot in database 0. While it moves they are in two shards, of which this node may see one at a
+def _keys_of_slot(server: "Server", slot: int) -> tuple[int, Iterator[bytes]]:
+    """Counts and lists a slot in database 0. While it moves it is in two shards, of which this node may see one at a
     later moment than the other, or hold only one."""
     shards = server.node.shards
     spaces = [local.space for shard, local in shards.snapshot.local.items() if shards.holds(shard)]
-    found = [space.databases[0].slots[slot] for space in spaces]
-    parts = [keys for keys in found if keys]
-    return parts[0] if len(parts) == 1 else dict.fromkeys(key for keys in parts for key in keys)
+    parts = [space.databases[0] for space in spaces if space.databases[0].slot_size(slot)]
+    if len(parts) == 1:
+        return parts[0].slot_size(slot), parts[0].slot_keys(slot)
+    keys = dict.fromkeys(key for database in parts for key in database.slot_keys(slot))
+    return len(keys), iter(keys)
 
 
 def _need_cluster(server: "Server") -> None:
@@ -185,7 +186,7 @@ def cluster_countkeysinslot(server: "Server", session: Client, slot: bytes) -> R
         return 0
     if _forwards(server, session, number, b"COUNTKEYSINSLOT", slot):
         return NO_REPLY
-    return len(_keys_of_slot(server, number))
+    return _keys_of_slot(server, number)[0]
 
 
 @session_command("CLUSTER|GETKEYSINSLOT", "Returns the key names in a hash slot.")
@@ -199,7 +200,7 @@ def cluster_getkeysinslot(server: "Server", session: Client, slot: bytes, count:
         return []
     if _forwards(server, session, number, b"GETKEYSINSLOT", slot, count):
         return NO_REPLY
-    return list(islice(_keys_of_slot(server, number), limit))
+    return list(islice(_keys_of_slot(server, number)[1], limit))
 
 
 def _slot(raw: bytes) -> int:

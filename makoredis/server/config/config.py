@@ -121,6 +121,7 @@ class Config:
         data.search_affix_min = table.integer("search-min-prefix")
         data.search_expansions_max = table.integer("search-max-prefix-expansions")
         data.cold_values = table["cold-values"] != "no"
+        data.unpacked_keys = table.integer("unpacked-keys")
         data.maxmemory_bytes = self.maxmemory_bytes
         data.counts_uses = table["maxmemory-policy"].endswith("-lfu")
         data.shares_integers = not self.maxmemory_bytes or not table["maxmemory-policy"].endswith(("-lru", "-lfu"))

@@ -109,13 +109,11 @@ class Handlers:
 
     def _run_without_trace(self, access: Access, route: Route, argv: list[bytes], caller: Caller) -> Any:
         database = access.database
-        touched, database.touched = database.touched, {}
-        access.leaves_no_trace = False
+        database.notes_uses = access.leaves_no_trace = False
         try:
             return self.run(access, route, argv, caller)
         finally:
-            database.touched = touched
-            access.leaves_no_trace = True
+            database.notes_uses = access.leaves_no_trace = True
 
 
 def as_sent(error: ClientError, argv: list[bytes]) -> ClientError:

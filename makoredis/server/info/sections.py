@@ -122,6 +122,8 @@ def _memory(server: "Server") -> Lines:
         **{f"mem_account_{name}": size for name, size in accounts.items()},
         "mem_unaccounted": server.census.unaccounted_bytes(accounts),
         "maxmemory_writes_refused": int(server.conditions.is_out_of_memory),
+        "unpacked_keys_max": server.config.data.unpacked_keys,
+        "packed_keys": server.eviction.packer.packed_count(),
         **_cold_values(server),
         "mem_fragmentation_ratio": f"{resident / used:.2f}",
         "mem_allocator": "python",

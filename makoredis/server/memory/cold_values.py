@@ -25,8 +25,8 @@ from makoredis.cluster.state.cold_rows import ColdRows
 from makoredis.data.cold import marker_for
 from makoredis.data.keyspace import Cold, Content, Database
 from makoredis.data.paging import Paged
-from makoredis.data.sizes import can_be_cold, is_droppable, memory_bytes
-from makoredis.data.tally import KEY_BYTES, RESIDENT_BYTES_MIN
+from makoredis.data.sizes import KEY_BYTES, can_be_cold, is_droppable, memory_bytes
+from makoredis.data.tally import RESIDENT_BYTES_MIN
 from makoredis.data.values import Value
 from makoredis.server.memory.policy import LITTLE_SHARE, Counts, value_bytes_max
 from makoredis.server.state.conditions import OUT_OF_MEMORY, Conditions

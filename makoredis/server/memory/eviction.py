@@ -14,7 +14,7 @@ from math import inf
 
 from makoredis.base.ids import NodeId, ShardId
 from makoredis.base.uptime import monotonic
-from makoredis.cluster.jobs import SLICE_SECONDS, repeat
+from makoredis.cluster.jobs import DEBT_MAX, SLICE_SECONDS, repeat
 from makoredis.cluster.net.messages import EvictRequest
 from makoredis.cluster.node import Node
 from makoredis.cluster.state.budget import BUFFER_SHARE, UNLIMITED
@@ -27,6 +27,7 @@ from makoredis.server.memory.clients import ClientLimit
 from makoredis.server.memory.cold_values import ColdValues
 from makoredis.server.memory.disk_budget import DiskBudget
 from makoredis.server.memory.meter import MemoryMeter
+from makoredis.server.memory.packing import Packer
 from makoredis.server.memory.policy import (
     LITTLE_SHARE,
     STARTUP_BYTES,
@@ -91,6 +92,7 @@ class Eviction:
         self.memory = memory
         self.pressure = Pressure(node, conditions)
         self.cold = ColdValues(node, conditions)
+        self.packer = Packer(node, config.data, clock, self.version)
         self.disk = DiskBudget(node, conditions)
         self.accounts = accounts
         self.client_limit = ClientLimit(clients, conditions.reply_limit, config)
@@ -169,7 +171,7 @@ class Eviction:
 
     def data_bytes(self) -> tuple[int, int]:
         """The accounts of the keys, and of the values that may be dropped."""
-        keys, values = STARTUP_BYTES, 0
+        keys, values = STARTUP_BYTES - self.packer.deducted_bytes(), 0
         for space in self.node.spaces():
             pinned, droppable = space.counts()
             keys, values = keys + pinned, values + droppable
@@ -180,6 +182,10 @@ class Eviction:
         if not self.limit:  # else each tick does it
             self._count_indexes()
         return sum(self.data_bytes())
+
+    def unpacked_bytes(self) -> int:
+        """Returns what the data would count if no key were packed. Its size on disk follows this figure."""
+        return self.counted_bytes() + self.packer.deducted_bytes()
 
     def _count_indexes(self) -> None:
         for space in self.node.spaces():
@@ -205,7 +211,10 @@ class Eviction:
         if self._goes_on and not (changes or is_job or self.config.data.drops_values):
             return False
         self._goes_on, self._debt = False, 0.0
+        seconds = SLICE_SECONDS if is_job else self._seconds_max * max(changes, 1)
         keys, values = self.data_bytes()
+        if keys > self.limit and (keys := self._pack(keys, seconds)) < 0:
+            return False
         added, self._keys_run = keys - self._keys_run, keys
         if added > 0:
             self._shares_until = 0.0
@@ -220,7 +229,6 @@ class Eviction:
         decision = decide(counts, self.limit, capacity, can_evict=bool(evictable))
         if drops_values:
             cold.relieve(decision.drop_bytes, holds_writes=decision.holds_writes)
-        seconds = SLICE_SECONDS if is_job else self._seconds_max * max(changes, 1)
         if decision.evict_bytes:
             least = added if decision.evict_bytes * BEHIND_SHARE > self.limit else 0
             self._divide(evictable, decision.evict_bytes, seconds, is_for_disk=False, least=least)
@@ -244,6 +252,16 @@ class Eviction:
         self._skips_until = now + SKIP_SECONDS if has_room else 0.0
         self._skips_below_bytes = moved_bytes + min(self.limit // LITTLE_SHARE, self.limit - keys)
         return self.evicted_count > count_before
+
+    def _pack(self, keys: int, seconds: float) -> int:
+        """Packs keys in place of evicting them. Returns the keys' account, or -1 if the job has to go on first."""
+        has_more = self.packer.relieve(keys - self.limit, max(seconds, SLICE_SECONDS))
+        keys = self.data_bytes()[0]
+        if not has_more or keys <= self.limit:
+            return keys
+        self._goes_on, self._debt, self._skips_until = True, DEBT_MAX, 0.0
+        self._job.wake()
+        return -1
 
     def _note_excess(self, is_exceeded: bool) -> None:
         if not is_exceeded:
@@ -293,7 +311,8 @@ class Eviction:
         # The followed shards do not show their leaders' latest evictions, so the led ones must not either.
         lagging = led if len(led) < len(shards) else {}
         ahead = {shard: each.freed_since(local[shard].ts, is_for_disk=is_for_disk) for shard, each in lagging.items()}
-        means = {shard: _mean_key_bytes(local[shard].space, is_for_disk) for shard in shards}
+        is_packed = self.packer.deducted_bytes() > 0
+        means = {shard: _mean_key_bytes(local[shard].space, is_for_disk, is_packed) for shard in shards}
         keys = {shard: (evictable[shard] + ahead.get(shard, 0) // mean, mean) for shard, mean in means.items()}
         chance = hash((local[shards[0]].ts, 0)) % 1000 / 1000  # the same while the same shares are asked for
         stamps = {shard: local[shard].ts for shard in shards}
@@ -326,6 +345,7 @@ class Eviction:
         """Returns how many keys have gone."""
         assert self._policy is not None
         now_ms, until = self.clock.now_ms, monotonic() + seconds
+        victims.counts_savings = self.packer.deducted_bytes() > 0
         count = victims.evict(
             self._policy, self._samples, now_ms, size, request.rank_max, until, is_for_disk=request.is_for_disk
         )
@@ -361,6 +381,7 @@ class Eviction:
         """Updates what changes slowly."""
         self._follow_leaderships()
         self._limit_commands()
+        self.packer.tick()
         if self.limit:
             self._count_indexes()
             self._rank_shards()
@@ -382,9 +403,10 @@ class Eviction:
             self.pressure.set_ranks(ranks)
 
 
-def _mean_key_bytes(space: Keyspace, is_for_disk: bool) -> int:
+def _mean_key_bytes(space: Keyspace, is_for_disk: bool, is_packed: bool) -> int:
     """About what evicting one key frees, and at least 1."""
     size, droppable = space.counts()
+    size -= space.saved_bytes() if is_packed and not is_for_disk else 0
     if is_for_disk or not space.config.drops_values:
         size += droppable + sum(each.cold_bytes for each in space.used() if is_for_disk)
     return max(1, size // max(1, space.key_count()))

@@ -263,7 +263,7 @@ class Reclaimer:
         self._is_garbage_due, self._states = not self._states <= states, states
 
     def _count(self) -> None:
-        self._data_bytes, self._cold_bytes = self.eviction.counted_bytes(), self.eviction.cold.counts()[2]
+        self._data_bytes, self._cold_bytes = self.eviction.unpacked_bytes(), self.eviction.cold.counts()[2]
 
     def _resident_bytes(self) -> int:
         return resident_bytes() - (mapped_bytes() if self._has_cold else 0)

@@ -24,6 +24,8 @@ class Victims:
 
     def __init__(self, participant: Participant) -> None:
         self.participant = participant
+        self.counts_savings = False
+        """Whether the node's count has a packed key at its packed size, so that evicting it frees only that."""
         self._chooser = Chooser(participant.space, participant.rng)
         self._recent = deque([(participant.clock.last, 0, 0)], maxlen=RECENT_MAX)
         """The timestamp of each eviction, with the total bytes freed until then in memory and on the disk."""
@@ -57,6 +59,7 @@ class Victims:
             if rank_max and rank_of(policy.order, database, key, now_ms) > rank_max:
                 break
             value, (pinned, droppable) = database.stored(key), database.counts()
+            saved = database.saved_bytes(not space.config.drops_values)
             access.select(numbers[id])
             access.apply(Delete(id, key))
             access.notify(events.EVICTED, b"evicted", key)
@@ -65,6 +68,7 @@ class Victims:
             left = database.counts()
             size = pinned + droppable - left[0] - left[1]
             freed += pinned - left[0] if space.config.drops_values else size
+            freed -= saved - database.saved_bytes(not space.config.drops_values) if self.counts_savings else 0
             stored += size + (value.size if isinstance(value, Cold) else 0)
             stored += paging.stored_bytes(value) if isinstance(value, (List, Stream)) and value.is_paged else 0
             if monotonic() > until:

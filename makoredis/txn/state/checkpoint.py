@@ -67,6 +67,8 @@ class ShardCheckpoint(Wire):
     """By database as of `ts`, the id in its rows, where that is another one. Empty below feature level 6."""
     authority_floor: int = 0
     """The last one in the log up to `index`; from feature level 10 on."""
+    packed: dict[int, tuple[int, bytes]] = field(default_factory=dict)
+    """`Keyspace.packed`; from feature level 10 on. No row depends on it."""
 
 
 decode_checkpoint: Callable[[bytes], ShardCheckpoint] = wire_decoder(ShardCheckpoint)

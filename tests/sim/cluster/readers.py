@@ -27,7 +27,7 @@ from tests.swarm.replies import Error, new_reader
 from tests.swarm.small_sizes import lower_sizes
 
 LOWERED = {
-    "keyspace.SLOT_KEYS_MAX": (4, 4, 1000),
+    "database.SLOT_KEYS_MAX": (4, 4, 1000),
     "all_keys.RUNS_MAX": (1, 8),
     "long_ranges.LONG_BYTES": (300,),
     "long_ranges.PIECE_BYTES": (100, 250),

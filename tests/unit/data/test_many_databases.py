@@ -82,7 +82,8 @@ def test_slots_answer_the_same_while_they_are_few_and_many():
             assert listed == list(dense.keys()) and len(listed) == sparse.size
             assert sparse._slots.used_numbers() == sorted(set(map(slot_of, listed)))
             assert sparse.first_slot_used(start) == dense.first_slot_used(start)
-            slot, position = sparse._slots.locate(start % len(listed))
+            number, position = sparse._slots.locate(start % len(listed))
+            slot = sparse.slot_keys(number)
             assert list(slot)[position] == listed[start % len(listed)]
     assert sparse.counts() == (0, 0) and sparse.first_slot_used(0) == SLOT_COUNT and not sparse._slots._slots
 

@@ -16,7 +16,7 @@ class Wasteful:
         server.rates.per_second = lambda: (self.commands, 0, 0)
         server.eviction.limit = 0
         server.eviction.disk.is_tight = False
-        server.eviction.version.return_value = server.eviction.counted_bytes.return_value = 0
+        server.eviction.version.return_value = server.eviction.unpacked_bytes.return_value = 0
         server.eviction.cold.is_on, server.eviction.cold.counts.return_value = False, (0, 0, 0)
         node = server.node
         node.now = lambda: self.now

@@ -1,0 +1,200 @@
+"""The resting keys of one database, the awake keys that wait to rest, and the memory that resting saves.
+
+`Database.counts` prices every key as if it were awake, and the savings here are deducted from that. A key that has
+woken keeps its saving until it rests again or is removed, so a read never raises the count. `woken_bytes` is the memory
+that this leaves uncounted, and the server keeps it within a reserve (`server.memory.packing`).
+"""
+
+from typing import Any, Final
+from zlib import crc32
+
+from makoredis.data.config import DataConfig
+from makoredis.data.resting import records
+from makoredis.data.resting.compression import Compressor
+from makoredis.data.resting.page import NEVER, bounds_of, deadline_at, fits, name_at, new_record, records_of, use_at
+from makoredis.data.resting.records import IS_COMPRESSED, NO_RECORD
+from makoredis.data.resting.table import PageTable
+from makoredis.data.sizes import DEADLINE_BYTES, KEY_BYTES, is_droppable, memory_bytes
+from makoredis.data.slot_table import POSITION_MAX
+from makoredis.data.tables import shrink
+from makoredis.data.values import Value
+
+_AWAKE_BYTES: Final = 256
+"""About what a key takes more while it is awake."""
+_USE_SHIFT: Final = 3
+"""A record's use has the time in steps of 8 ms, and the LFU counter in its low byte."""
+_USED_MS_MAX: Final = (1 << 40 + _USE_SHIFT) - 1
+_RECORD_OVERHEAD_BYTES: Final = 8
+_RECORD_OVERHEAD_SHARE: Final = 32
+"""A record's entry and its share of the page's overhead take 8 bytes and 1/32 of its size."""
+_IS_DROPPABLE: Final = 1
+_SAVING_SHIFT: Final = 1
+"""A *saving* is a number of bytes above this flag."""
+_crc32: Final[Any] = crc32
+
+
+def reserve_bytes(unpacked_keys: int) -> int:
+    """Returns the part of the savings that a node keeps for its awake keys."""
+    return _AWAKE_BYTES * unpacked_keys
+
+
+def may_rest(value: Value, config: DataConfig) -> bool:
+    """Returns False for a value that is better dropped from memory than packed."""
+    return not (config.cold_values and is_droppable(value, memory_bytes(value)))
+
+
+def use_of(used_ms: int, count: int) -> int:
+    """Returns the use field of a record."""
+    return min(max(used_ms, 0), _USED_MS_MAX) >> _USE_SHIFT << 8 | count
+
+
+def use_in(record: bytes) -> int:
+    """Returns the use field of a record; 0 for no record."""
+    return int(use_at(record, 0)) if len(record) > 0 else 0
+
+
+def used_ms_of(use: int) -> int:
+    return use >> 8 << _USE_SHIFT
+
+
+class _Queue:
+    """Awake keys with their savings, in the order of their arrival."""
+
+    def __init__(self) -> None:
+        self.savings: dict[bytes, int] = {}
+        self._next: list[bytes] = []
+        """The keys at some earlier moment, last first. A dict finds its first key only behind all removed ones."""
+
+    def first(self) -> bytes:
+        """Returns the next key, which the caller has to remove. The queue must not be empty."""
+        while True:
+            if len(self._next) == 0:
+                self._next = list(self.savings)
+                self._next.reverse()
+            key = self._next.pop()
+            if key in self.savings:
+                return key
+
+    def shrink(self) -> None:
+        self._next = []
+        shrink(self.savings)
+
+
+class RestingKeys:
+    """The part of a database that exists once it packs keys."""
+
+    def __init__(self, dictionary: bytes = b"") -> None:
+        self.table = PageTable()
+        self.compressor = Compressor(dictionary)
+        self._fresh = _Queue()
+        """The keys that have not rested since they were created."""
+        self._woken = _Queue()
+        self._saved_bytes = 0
+        self._saved_droppable_bytes = 0
+        """The savings of resting and woken keys, and the part of the keys whose values `cold-values` may drop."""
+        self.woken_bytes = 0
+        self.listed_to = 0
+        """Below this position, the keys that were there before packing began have been offered."""
+        self.since_ms = 0
+        """A time before which all keys without a known use were last used."""
+
+    @property
+    def fresh_count(self) -> int:
+        return len(self._fresh.savings)
+
+    @property
+    def woken_count(self) -> int:
+        return len(self._woken.savings)
+
+    def saved_bytes(self, with_droppable: bool, counter_bytes: int) -> int:
+        """See `Database.saved_bytes`. It takes what that counts for a key's LFU counter, which a record includes."""
+        if not with_droppable:
+            return self._saved_bytes - self._saved_droppable_bytes
+        return self._saved_bytes + counter_bytes * (self.table.count + self.woken_count)
+
+    def has_unpacked(self) -> bool:
+        """Returns whether there may be keys that can rest and have never done so."""
+        return self.fresh_count > 0 or self.listed_to <= POSITION_MAX
+
+    def offer(self, key: bytes) -> None:
+        """Has an awake key wait to rest."""
+        if key not in self._woken.savings:
+            self._fresh.savings[key] = 0
+
+    def next_key(self, is_fresh: bool) -> bytes:
+        """Returns the key that has waited longest in one of the queues. `withdraw` has to follow."""
+        return self._fresh.first() if is_fresh else self._woken.first()
+
+    def withdraw(self, key: bytes) -> None:
+        """Takes an awake key out of the queues, with its saving."""
+        saving = self._woken.savings.pop(key, None)
+        if saving is None:
+            self._fresh.savings.pop(key, None)
+        else:
+            self.woken_bytes -= saving >> _SAVING_SHIFT
+            self._count(saving, -1)
+
+    def add(self, number: int, key: bytes, value: Value, deadline_ms: int, use: int, compresses: bool) -> bool:
+        """Makes a record of a key that is in no page or queue. Returns False if it has to stay awake."""
+        record = self._record_of(key, value, deadline_ms, use, compresses)
+        if len(record) == 0 or not self.table.add(number, key, record):
+            return False
+        self._count(self._saving(key, value, record), 1)
+        return True
+
+    def estimate_saving(self, key: bytes, value: Value, deadline_ms: int) -> int:
+        """Returns how many bytes `add` would save, and stores nothing."""
+        record = self._record_of(key, value, deadline_ms, 0, True)
+        return self._saving(key, value, record) >> _SAVING_SHIFT if len(record) > 0 else 0
+
+    def _record_of(self, key: bytes, value: Value, deadline_ms: int, use: int, compresses: bool) -> bytes:
+        tag, body = records.encode(value)
+        if tag == NO_RECORD or not fits(key, len(body)) or not 0 <= deadline_ms < NEVER:
+            return b""
+        compressed = self.compressor.compress(body) if compresses else b""
+        if len(compressed) > 0:
+            tag, body = tag | IS_COMPRESSED, compressed
+        return new_record(tag, key, body, deadline_ms, use)
+
+    def wake_found(self, key: bytes, record: bytes) -> Value:
+        """Takes the record that the table has just found out of its page, and returns its value."""
+        value = records.decode(record, self.compressor, False)
+        saving = self._woken.savings[key] = self._saving(key, value, record)
+        self.woken_bytes += saving >> _SAVING_SHIFT
+        self.table.remove_found()
+        return value
+
+    def copy_of(self, record: bytes) -> Value:
+        return records.decode(record, self.compressor, True)
+
+    def _saving(self, key: bytes, value: Value, record: bytes) -> int:
+        size = memory_bytes(value)
+        awake = KEY_BYTES + len(key) + size + (DEADLINE_BYTES if deadline_at(record, 0) != 0 else 0)
+        resting = len(record) + len(record) // _RECORD_OVERHEAD_SHARE + _RECORD_OVERHEAD_BYTES
+        return max(0, awake - resting) << _SAVING_SHIFT | (_IS_DROPPABLE if is_droppable(value, size) else 0)
+
+    def _count(self, saving: int, sign: int) -> None:
+        size = sign * (saving >> _SAVING_SHIFT)
+        self._saved_bytes += size
+        if saving & _IS_DROPPABLE:
+            self._saved_droppable_bytes += size
+
+    def shrink(self) -> None:
+        self._fresh.shrink()
+        self._woken.shrink()
+
+    def copies(self, page: bytes, low: int, high: int, is_whole: bool) -> dict[bytes, Any]:
+        """Returns copies of a page's values within a range of CRC-32s, which may be known to cover the whole page."""
+        found: dict[bytes, Any] = {}
+        for record in records_of(page):
+            key = name_at(record, 0)
+            if is_whole or low <= _crc32(key) <= high:
+                found[key] = self.copy_of(record)
+        return found
+
+    def kinds(self, number: int) -> list[tuple[bytes, type]]:
+        return [
+            (name_at(page, start), records.kind_at(page, start))
+            for page in self.table.pages_of(number)
+            for start in bounds_of(page)[1:]
+        ]

@@ -1,0 +1,218 @@
+"""The pages of one database, by slot and by deadline.
+
+Each page of a slot has a range of CRC-32s, as a bucket of a `ScanDict` has. So SCAN's cursor, a position, stays valid
+while pages are split and joined.
+
+Invariants:
+* No page is empty, and no slot is without pages.
+* `_due` has exactly one number for each page with a deadline.
+"""
+
+from collections.abc import Iterator
+from random import Random
+from typing import Any, Final
+from zlib import crc32
+
+from mypy_extensions import i64
+from sortedcontainers import SortedList
+
+from makoredis.data.resting import page as pages
+from makoredis.data.resting.page import EMPTY, ENTRY_BYTES, HAS_DEADLINE, HEAD_BYTES, NEVER
+from makoredis.data.sampling import random_place
+from makoredis.data.slot_table import HASH_BITS, HASH_MAX, POSITION_MAX
+from makoredis.data.values.scan_dict import by_halving
+
+PAGE_KEYS_MAX = 64
+PAGE_BYTES_MAX = 3072
+PAGE_KEYS_MIN = 4
+"""A page is split at `PAGE_KEYS_MAX`, or at `PAGE_BYTES_MAX` if it has `PAGE_KEYS_MIN`. Each change copies a page."""
+COUNTED_PAGES_MAX = 32
+"""A random key of a slot with more pages is found by trials, not by counting."""
+_POSITION_BITS: Final = POSITION_MAX.bit_length()
+_START_BYTES: Final = 4
+_FIRST_START: Final = bytes(_START_BYTES)
+_crc32: Final[Any] = crc32
+
+
+class SlotPages:
+    """The pages of one slot. Page i has the keys whose CRC-32 is at least the i-th start and below the next one."""
+
+    def __init__(self) -> None:
+        self.starts = _FIRST_START
+        self.pages = [EMPTY]
+        self.count = 0
+        """The number of keys."""
+
+    def start(self, at: int) -> int:
+        if at == len(self.pages):
+            return HASH_MAX + 1
+        return int.from_bytes(self.starts[_START_BYTES * at : _START_BYTES * (at + 1)], "little")
+
+
+_NO_PAGES: Final = SlotPages()
+
+
+class PageTable:
+    """Maps names to records. `find` chooses the record that the methods named `…_found` work on."""
+
+    def __init__(self) -> None:
+        self.count = 0
+        self.deadline_count = 0
+        self._slots: dict[int, SlotPages] = {}
+        self._due: Any = SortedList()
+        """For each page with a deadline, the earliest one in the bits above the page's first position."""
+        self._number = 0
+        self._slot = _NO_PAGES
+        self._at = 0
+        self._entry = 0
+        self._start = 0
+
+    def find(self, number: int, key: bytes) -> bytes:
+        """Returns a key's record, or nothing."""
+        slot = self._slots.get(number)
+        if slot is None:
+            return b""
+        hashed: i64 = _crc32(key)
+        at = by_halving(slot.starts, hashed)
+        page = slot.pages[at]
+        entry = pages.find(page, key, hashed)
+        if entry == 0:
+            return b""
+        start = pages.start_of(page, entry)
+        self._number, self._slot, self._at, self._entry, self._start = number, slot, at, entry, start
+        return page[start : start + pages.length_at(page, entry)]
+
+    def set_use_of_found(self, use: int) -> None:
+        self._slot.pages[self._at] = pages.with_use(self._slot.pages[self._at], self._start, use)
+
+    def remove_found(self) -> None:
+        number, slot, at = self._number, self._slot, self._at
+        page = slot.pages[at]
+        self._put(number, slot, at, pages.without(page, self._entry, self._start))
+        self._count(slot, page[self._start], -1)
+        self._slot = _NO_PAGES
+        if slot.count == 0:
+            del self._slots[number]
+        elif at > 0 and _are_sparse(slot.pages[at], slot.pages[at - 1]):
+            self._join(number, slot, at - 1)
+        elif at + 1 < len(slot.pages) and _are_sparse(slot.pages[at], slot.pages[at + 1]):
+            self._join(number, slot, at)
+
+    def add(self, number: int, key: bytes, record: bytes) -> bool:
+        """Adds the record of a new key. Returns False if its page is full of names with one CRC-32."""
+        slot = self._slots.get(number)
+        if slot is None:
+            slot = self._slots[number] = SlotPages()
+        hashed: i64 = _crc32(key)
+        at = by_halving(slot.starts, hashed)
+        page = slot.pages[at]
+        if page[0] >= PAGE_KEYS_MAX or (page[0] >= PAGE_KEYS_MIN and len(page) + len(record) > PAGE_BYTES_MAX):
+            if not self._split(number, slot, at):
+                return False
+            at = by_halving(slot.starts, hashed)
+        self._put(number, slot, at, pages.with_record(slot.pages[at], hashed, record))
+        self._count(slot, record[0], 1)
+        return True
+
+    def _count(self, slot: SlotPages, tag: int, change: int) -> None:
+        slot.count += change
+        self.count += change
+        if tag & HAS_DEADLINE:
+            self.deadline_count += change
+
+    def _put(self, number: int, slot: SlotPages, at: int, page: bytes) -> None:
+        """Replaces a page, and its number in `_due`."""
+        old, new = int(pages.earliest_of(slot.pages[at])), int(pages.earliest_of(page))
+        slot.pages[at] = page
+        if old != new:
+            position = number << HASH_BITS | slot.start(at)
+            if old != NEVER:
+                self._due.remove(old << _POSITION_BITS | position)
+            if new != NEVER:
+                self._due.add(new << _POSITION_BITS | position)
+
+    def _split(self, number: int, slot: SlotPages, at: int) -> bool:
+        low, high, middle = pages.split(slot.pages[at])
+        if middle == 0:
+            return False
+        end = _START_BYTES * (at + 1)
+        slot.starts = slot.starts[:end] + middle.to_bytes(_START_BYTES, "little") + slot.starts[end:]
+        slot.pages.insert(at + 1, EMPTY)
+        self._put(number, slot, at, low)
+        self._put(number, slot, at + 1, high)
+        return True
+
+    def _join(self, number: int, slot: SlotPages, at: int) -> None:
+        """Joins a page with the next one."""
+        self._put(number, slot, at, pages.join(slot.pages[at], slot.pages[at + 1]))
+        self._put(number, slot, at + 1, EMPTY)
+        end = _START_BYTES * (at + 1)
+        slot.starts = slot.starts[:end] + slot.starts[end + _START_BYTES :]
+        del slot.pages[at + 1]
+
+    # -- by slot
+
+    def size_of(self, number: int) -> int:
+        return self._slots.get(number, _NO_PAGES).count
+
+    def pages_of(self, number: int) -> list[bytes]:
+        """Returns a slot's pages as they are now."""
+        return self._slots.get(number, _NO_PAGES).pages.copy()
+
+    def page_at(self, number: int, hashed: int) -> tuple[bytes, int, int]:
+        """Returns the page of a CRC-32, with its lowest and its highest one."""
+        slot = self._slots.get(number, _NO_PAGES)
+        at = int(by_halving(slot.starts, hashed))
+        return slot.pages[at], slot.start(at), slot.start(at + 1) - 1
+
+    def random_key(self, number: int, rank: int, rng: Random) -> bytes:
+        """Returns one of a slot's keys, given a random number below their count."""
+        all_pages, at = self._slots[number].pages, 0
+        if len(all_pages) <= COUNTED_PAGES_MAX:
+            while rank >= all_pages[at][0]:
+                rank -= all_pages[at][0]
+                at += 1
+        else:
+            rank = PAGE_KEYS_MAX
+            while rank >= all_pages[at][0]:
+                at, rank = random_place(rng, len(all_pages)), random_place(rng, PAGE_KEYS_MAX)
+        page = all_pages[at]
+        return pages.name_at(page, pages.start_of(page, HEAD_BYTES + ENTRY_BYTES * rank))
+
+    # -- by deadline
+
+    def _due_page(self, due: int) -> bytes:
+        slot = self._slots[(due & POSITION_MAX) >> HASH_BITS]
+        return slot.pages[by_halving(slot.starts, due & HASH_MAX)]
+
+    def next_deadline(self) -> int:
+        """Returns the earliest deadline, or `NEVER`."""
+        if self.deadline_count == 0:
+            return NEVER
+        first: int = self._due[0]
+        return first >> _POSITION_BITS
+
+    def earliest_keys(self) -> list[bytes]:
+        """Returns some keys with the earliest deadline. There must be one."""
+        page = self._due_page(self._due[0])
+        return [key for key, _ in pages.deadlines_of(page, pages.earliest_of(page))]
+
+    def deadlines(self, until_ms: int) -> Iterator[tuple[bytes, int]]:
+        """Returns the keys with a deadline up to a time, and their deadlines. No page may change meanwhile."""
+        until_ms = min(until_ms, NEVER)
+        for due in self._due:
+            if due >> _POSITION_BITS > until_ms:
+                return
+            yield from pages.deadlines_of(self._due_page(due), until_ms)
+
+    def random_volatile_key(self, rng: Random) -> bytes:
+        """Returns a key with a deadline from a random page that has one. There must be one."""
+        found = pages.deadlines_of(self._due_page(self._due[random_place(rng, len(self._due))]), NEVER)
+        return found[random_place(rng, len(found))][0]
+
+
+def _are_sparse(page: bytes, neighbour: bytes) -> bool:
+    """Returns whether a page that has lost a key is to be joined with a neighbour: together they are half full."""
+    if page[0] == 0:
+        return True
+    return 2 * (page[0] + neighbour[0]) <= PAGE_KEYS_MAX and 2 * (len(page) + len(neighbour)) <= PAGE_BYTES_MAX

@@ -1,0 +1,125 @@
+"""Decides when small keys come to rest in pages (`makoredis.data.resting`, docs/adr/0282).
+
+Nothing is packed until a node has more than `unpacked-keys` keys, or exceeds `maxmemory`. From then on a job packs the
+keys that have been awake longest, down to that number. With `unpacked-keys 0` each turn begins with all keys at rest.
+
+The count for `maxmemory` has a fixed *reserve* for awake keys, and falls only by what packing saves beyond it. The keys
+that reads wake have to fit into the reserve. Keys that have never rested are packed before any key is evicted or any
+write is refused. So it hardly matters to the count which keys are awake.
+"""
+
+from collections.abc import Callable
+
+from makoredis.base.levels import DICTIONARIES
+from makoredis.base.uptime import monotonic
+from makoredis.cluster.jobs import DEBT_MAX, SLICE_SECONDS_MAX, Job, Steps
+from makoredis.cluster.node import Node
+from makoredis.data.config import DataConfig
+from makoredis.data.keyspace import Database
+from makoredis.data.resting.keys import RestingKeys, reserve_bytes
+from makoredis.server.turn.clock import TurnClock
+from makoredis.storage.disk import Durability
+
+STEP_KEYS = 64
+DEBT_KEYS = 20_000
+"""The job has a debt of 1 when this many keys too many are awake, or when they exceed the reserve by an eighth."""
+
+
+class Packer:
+    """Packs the keys of all shards on one node, whether it leads them or not."""
+
+    def __init__(self, node: Node, config: DataConfig, clock: TurnClock, version: Callable[[], int]) -> None:
+        self._node = node
+        self._config = config
+        self._clock = clock
+        self._version = version
+        self._looked = (-1, -1)
+        """The data's version and the setting when the keys were last counted."""
+        self._job: Job | None = None
+        self._debt = 0.0
+
+    def _packing(self) -> list[tuple[Database, RestingKeys]]:
+        databases = [database for space in self._node.spaces() for database in space.packing()]
+        return [(database, resting) for database in databases if (resting := database.resting) is not None]
+
+    def _reserve_bytes(self) -> int:
+        return reserve_bytes(self._config.unpacked_keys)
+
+    def packed_count(self) -> int:
+        return sum([resting.table.count for _, resting in self._packing()])
+
+    def deducted_bytes(self) -> int:
+        """Returns by how much packing lowers the account of the keys."""
+        return max(0, sum([space.saved_bytes() for space in self._node.spaces()]) - self._reserve_bytes())
+
+    def tick(self) -> None:
+        """Begins to pack if the node has enough keys, and starts the job if any have to rest."""
+        spaces, looked = self._node.spaces(), (self._version(), self._config.unpacked_keys)
+        if looked != self._looked and sum([space.key_count() for space in spaces]) > self._config.unpacked_keys:
+            self._begin()
+        self._looked, self._config.compresses = looked, self._node.levels.active >= DICTIONARIES
+        for _, resting in self._packing():
+            resting.since_ms = resting.since_ms or self._clock.now_ms
+            if resting.compressor.is_new and self._config.maxmemory_bytes:
+                self._save_dictionary(resting)
+        if self._job is None and self._step():
+            self._job = self._node.jobs.start("packing", self._steps(), lambda: self._debt)
+
+    def _save_dictionary(self, resting: RestingKeys) -> None:
+        """Requests a checkpoint. With another dictionary, the keys might not fit into the limit after a start."""
+        resting.compressor.is_new = False
+        if self._node.durability is not Durability.MEMORY:
+            self._node.keepers.request()
+
+    def _begin(self) -> None:
+        for space in self._node.spaces():
+            space.begin_packing()
+
+    def pack_all(self) -> None:
+        """Packs every key that can rest, unless that would hold up the turn for long."""
+        self._begin()
+        until = monotonic() + SLICE_SECONDS_MAX
+        while self._step() and monotonic() < until:
+            continue
+
+    def _steps(self) -> Steps:
+        while self._step():
+            yield None
+        self._job = None
+
+    def _step(self) -> bool:
+        """Packs some keys if too many are awake. Returns whether there was work."""
+        packing, config = self._packing(), self._config
+        if not packing:
+            return False
+        excess = sum([each.fresh_count + each.woken_count for _, each in packing]) - config.unpacked_keys
+        excess_bytes = sum([each.woken_bytes for _, each in packing]) - self._reserve_bytes()
+        self._debt = min(DEBT_MAX, max(0, excess) / DEBT_KEYS)
+        if config.maxmemory_bytes and excess_bytes > 0:
+            self._debt = min(DEBT_MAX, max(self._debt, 8 * excess_bytes / max(1, self._reserve_bytes())))
+            self._rest(max(packing, key=lambda pair: pair[1].woken_bytes)[0], STEP_KEYS, is_fresh=False)
+            return True
+        if excess > 0:
+            database, resting = max(packing, key=lambda pair: pair[1].fresh_count + pair[1].woken_count)
+            self._rest(database, min(excess, STEP_KEYS), is_fresh=resting.fresh_count >= resting.woken_count)
+            return True
+        return any(database.offer_more(4 * STEP_KEYS) for database, _ in packing)
+
+    def _rest(self, database: Database, count: int, *, is_fresh: bool) -> None:
+        database.rest(count, self._clock.now_ms, is_fresh, self._config)
+
+    def relieve(self, excess_bytes: int, seconds: float) -> bool:
+        """Packs keys that have never rested, until the count has fallen by some bytes or the time is over.
+
+        Returns: whether more such keys are left.
+        """
+        if self._config.maxmemory_bytes <= self._reserve_bytes():
+            return False  # the data that fits saves less than the reserve
+        self._begin()
+        wanted, until, packing = self.deducted_bytes() + excess_bytes, monotonic() + seconds, self._packing()
+        for database, resting in packing:
+            while resting.fresh_count > 0 or database.offer_more(STEP_KEYS):
+                self._rest(database, STEP_KEYS, is_fresh=True)
+                if self.deducted_bytes() >= wanted or monotonic() > until:
+                    return any(each.has_unpacked() for _, each in packing)
+        return False

@@ -1,0 +1,102 @@
+"""A node with more small keys than `unpacked-keys` packs the others, within `maxmemory` and across a restart."""
+
+import time
+
+import pytest
+import redis
+
+from tests.cluster.archiving import ctl
+from tests.cluster.processes import wait_for
+from tests.network.test_eviction import counted
+from tests.unit.data.test_resting import session
+
+FEW = {"unpacked-keys": 500}
+LIMIT = 2_000_000
+
+
+def name(number):
+    """Few slots have the keys, because each used slot takes as much as several of them."""
+    return b"{%d}:%d" % (number % 40, number)
+
+
+def write(client, numbers):
+    for start in range(0, len(numbers), 200):
+        client.mset({name(number): session(number) for number in numbers[start : start + 200]})
+
+
+def read_all(client, count):
+    values = [each for start in range(0, count, 500) for each in client.mget(names(range(start, start + 500)))]
+    return [number for number, value in enumerate(values) if value is not None and value == session(number)]
+
+
+def names(numbers):
+    return [name(number) for number in numbers]
+
+
+def packed(client):
+    return client.info("memory")["packed_keys"]
+
+
+def test_keys_rest_down_to_the_setting_and_come_back_packed(new_server):
+    server = new_server(parameters=FEW).start()
+    client = server.client()
+    write(client, range(500))
+    unpacked_bytes = counted(client)
+    assert packed(client) == 0
+    write(client, range(500, 6000))
+    client.pexpire(name(5999), 300)
+    wait_for(lambda: packed(client) >= 5499 and client.dbsize() == 5999, "keys rest and expire")
+    assert counted(client) - unpacked_bytes < 5500 * 130, "an unpacked key takes 240 bytes"
+    assert len(set(client.scan_iter(count=1000))) == 5999 and packed(client) >= 5499
+    client.save()
+    server.kill()
+    client = server.start().client()
+    assert packed(client) > 5000 and read_all(client, 6000) == list(range(5999))
+
+
+def test_a_cache_holds_more_keys_and_no_read_evicts_one(new_server):
+    server = new_server(parameters=FEW | {"maxmemory": LIMIT, "maxmemory-policy": "allkeys-lru"}).start()
+    client = server.client()
+    write(client, range(16_000))
+    wait_for(lambda: counted(client) <= LIMIT, "the node is within its limit")
+    size, evicted = client.dbsize(), client.info("stats")["evicted_keys"]
+    assert 9000 < size == 16_000 - evicted < 16_000, "about 4,000 fit unpacked"
+    kept = read_all(client, 16_000)
+    assert len(kept) == size and sum(number >= 12_000 for number in kept) > 3900
+    assert read_all(client, 16_000) == kept and client.info("stats")["evicted_keys"] == evicted
+
+
+@pytest.mark.parametrize("saves", [False, True], ids=["mostly from the log", "from a checkpoint"])
+def test_a_full_node_starts_within_its_limit(new_server, saves):
+    server = new_server(parameters=FEW | {"maxmemory": LIMIT}).start()
+    client = server.client()
+    with pytest.raises(redis.OutOfMemoryError):
+        write(client, range(30_000))
+    client.delete(*names(range(300)))
+    wait_for(lambda: client.info("persistence")["rdb_saves"], "the dictionary is in a checkpoint")
+    size, before = client.dbsize(), counted(client)
+    assert size > 9000 and before <= LIMIT
+    client.config_set("maxmemory-policy", "allkeys-random")
+    if saves:
+        client.save()
+    server.kill()
+    client = server.start().client()
+    assert counted(client) <= before and client.set(name(300), session(300)) and client.dbsize() == size
+
+
+def test_a_backup_of_a_full_node_fits_into_the_same_limit(new_server, tmp_path):
+    parameters, file = FEW | {"maxmemory": 2 * LIMIT}, tmp_path / "backup"
+    source, target = (new_server(parameters=parameters).start() for _ in range(2))
+    write(source.client(), range(25_000))
+    ctl("-p", source.port, "backup", file)
+    ctl("-p", target.port, "restore", file)
+    assert target.client().dbsize() == 25_000
+
+
+def test_every_key_rests_at_once_and_keeps_its_idle_time(new_server):
+    client = new_server(parameters={"unpacked-keys": 0}).start().client()
+    client.hset("hash", "field", "value")
+    client.restore("old", 0, client.dump("hash"), idletime=1000)
+    began = time.monotonic()
+    assert packed(client) == 2 and client.hget("hash", "field") == b"value"
+    assert 1000 <= client.object("idletime", "old") <= 1001 + time.monotonic() - began
