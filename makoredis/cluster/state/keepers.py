@@ -8,7 +8,7 @@ from makoredis.base.ids import ShardId
 from makoredis.cluster.directory.shard_set import METADATA
 from makoredis.cluster.jobs import WAIT, Jobs, Steps
 from makoredis.cluster.reports import group_name
-from makoredis.cluster.state.budget import ALONE_LOG_BYTES, UNLIMITED, Budget, budget_for
+from makoredis.cluster.state.budget import ALONE_LOG_BYTES, UNLIMITED, Budget, budget_for, key_set_bytes
 from makoredis.cluster.state.checkpointer import ShardCheckpointer
 from makoredis.cluster.state.cold_rows import ColdReads
 from makoredis.cluster.state.job_writes import JobQueue
@@ -179,6 +179,20 @@ class Keepers:
             checkpointer.replica.core.keep_at_most(keep_bytes)
             checkpointer.state().written.shrink_to(keep_bytes)
         self.set_budget(self._budget)
+
+    def drop_write_history(self, bytes_min: int) -> bool:
+        """Forgets the times of past writes if they take this much memory, and returns whether it has.
+
+        The keys that a checkpoint has yet to write cannot be forgotten, so many of them get their checkpoint now.
+        """
+        histories = [(each, each.state().written) for each in self.checkpointers()]
+        if sum(written.memory_bytes() for _, written in histories) < bytes_min:
+            return False
+        for checkpointer, written in histories:
+            written.shrink_to(0)
+            if len(histories) * key_set_bytes(written.changed_keys()) > 2 * bytes_min:
+                checkpointer.request()
+        return True
 
     def is_clean(self) -> bool:
         """Whether all that has been replaced is freed in memory, and its deletions are handed to the disk."""

@@ -11,6 +11,8 @@ long log and a second state, whose ranges are compacted when a full checkpoint h
 Clients come first. While they keep the node busy, a reclaim neither begins nor goes on to its next stage, until it has
 been due for `HORIZON_SECONDS`.
 
+A node that has become idle drops its history of writes at once, if that takes more than `EXCESS_BYTES_MIN`.
+
 While writes are refused for lack of disk space, `EXCESS_BYTES_MIN` is enough. A reclaim needs space before it frees
 any, so it then begins only if that space is there, or the ballast provides it.
 """
@@ -231,6 +233,8 @@ class Reclaimer:
         self.eviction.accounts.release_arguments()
         if not self._may_use_store():
             return
+        if self._quiet_looks and not self._is_short() and node.keepers.drop_write_history(EXCESS_BYTES_MIN):
+            _start(node.store.engine.flush, release_free_pages)
         if self._quiet_looks == SETTLING_LOOKS:
             _start(release_free_pages)  # growing tables and buffers have left a tenth of the heap free
         self._count()

@@ -26,7 +26,7 @@ class Wasteful:
         node.store.disk_bytes.return_value = (100 << 20, 0)
         self.keepers = node.keepers
         self.keepers.is_busy.return_value = True  # a checkpoint that does not end
-        self.keepers.lacks_room.return_value = False
+        self.keepers.lacks_room.return_value = self.keepers.drop_write_history.return_value = False
         self.reclaimer = Reclaimer(node, server.clock, server.eviction, server.rates)
 
     def run(self, seconds):
