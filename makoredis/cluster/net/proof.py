@@ -20,6 +20,8 @@ PROOF_BYTES: Final = 32
 NO_PROOF: Final = bytes(PROOF_BYTES)
 CALLER: Final = b"caller"
 CALLED: Final = b"called"
+PROOF_REQUIRED: Final = "the cluster's feature level requires a proof of the secret, and the caller has sent none"
+"""The refusal of a node that has missed that level. Its next call has the proof."""
 
 
 def new_nonce() -> bytes:

@@ -43,7 +43,7 @@ from makoredis.cluster.net.messages import (
     encode_peer_message,
 )
 from makoredis.cluster.net.names import Lookup
-from makoredis.cluster.net.proof import Call
+from makoredis.cluster.net.proof import PROOF_REQUIRED, Call
 from makoredis.cluster.net.watcher import FIRST, NEXT
 from resp.encode import encode_command
 
@@ -599,7 +599,7 @@ class Transport:
         """Says hello. Where the last call was refused, the node hears of this one only when it has lasted."""
         link.up_at, link.response = self.now(), b""
         link.delay_seconds = self.delay_to(link.node)
-        if self.hello.secret and not self._needs_clear_secret(link.node):
+        if self.hello.secret and not self._needs_clear_secret(link):
             link.call = call = Call(self.hello.secret, self.hello.node, link.node)
             link.state, link.retry_at = "proving", self.now() + DIAL_SECONDS
             link.queue.append((0.0, encode_command([encode_peer_message(Challenge(call.nonce))])))
@@ -614,10 +614,12 @@ class Transport:
         elif link.state == "up":
             link.state, link.retry_at = "on trial", self.now() + DIAL_SECONDS
 
-    def _needs_clear_secret(self, node: NodeId) -> bool:
+    def _needs_clear_secret(self, link: _Link) -> bool:
         """Returns whether a peer may run the previous release. An empty node knows that only from that peer's call."""
-        level, hello = self.identity.credentials_for(node).level, self.callers.hellos.get(node)
-        return level == PEER_PROOF - 1 or (level < PEER_PROOF and hello is not None and hello.level_max < PEER_PROOF)
+        level = self.identity.credentials_for(link.node).level
+        if level >= PEER_PROOF or self._refusals.get(link.node, {}).get(link.address) == PROOF_REQUIRED:
+            return False
+        return PEER_PROOF - 1 in (level, self.callers.level_max.get(link.node))
 
     def _queue_hello(self, link: _Link, secret: bytes) -> None:
         link.credentials, clock_us = self.identity.credentials_for(link.node), self.clocks.wall_us()

@@ -115,6 +115,17 @@ def test_a_node_that_has_missed_the_last_finalize_is_upgraded_without_a_stop(tmp
         assert {identity_of(node)["level"] for node in cluster.nodes} == {LEVEL_MIN}
 
 
+def test_an_emptied_new_node_rejoins_old_nodes_that_have_a_secret(tmp_path, tmp_path_factory):
+    old, secret = sources_of(LAST_RELEASE, tmp_path_factory), {"masterauth": "secret"}
+    with UpgradableCluster(tmp_path, disk_ballast_bytes=0, parameters=secret).use(old).start() as cluster:
+        write(cluster[3], "before")
+        cluster[3].kill()
+        cluster[3].data.rename(tmp_path / "lost")
+        restart(cluster[3], None)
+        wait_for(lambda: identity_of(cluster[3])["standing"] == 3, "it is a member again", 20)
+        write(cluster[3], "after")
+
+
 def test_a_witness_counts_and_an_empty_node_does_not(tmp_path):
     with Cluster(tmp_path, labels=[{}, {}, {"witness": True}], disk_ballast_bytes=0).start() as cluster:
         write(cluster[1], "key")

@@ -111,8 +111,29 @@ def test_only_the_dialled_node_with_the_same_secret_is_a_peer(new, node, secret)
 def test_the_secret_is_sent_only_where_the_previous_release_may_run(stack, new, level, peer_level_max, is_clear):
     caller = new(1, level=level)
     if peer_level_max:
-        caller.transport.callers.hellos[2] = Hello(PROTOCOL_VERSION, "test", 2, 7, 0, level_max=peer_level_max)
+        caller.screen = lambda hello: Refusal("")  # an empty node takes no call before its own is taken
+        hello = Hello(PROTOCOL_VERSION, "test", 2, 7, 0, secret=SECRET, level_max=peer_level_max)
+        send(stack.enter_context(socket.create_connection(caller.address)), caller, hello)
     assert type(first_message(dialled(stack, caller))) is (Hello if is_clear else Challenge)
+
+
+def test_a_stranger_that_poses_as_the_previous_release_is_not_sent_the_secret(stack, new):
+    caller = new(1, level=1)
+    hello = Hello(PROTOCOL_VERSION, "test", 2, 7, 0, secret=b"guessed", level_max=PEER_PROOF - 1)
+    send(stack.enter_context(socket.create_connection(caller.address)), caller, hello)
+    assert type(first_message(dialled(stack, caller))) is Challenge
+
+
+def test_a_node_that_has_missed_the_new_level_is_taken_only_with_a_proof(new):
+    caller, called = new(1, level=PEER_PROOF - 1), new(2)
+    caller.transport.set_peers({2: called.address})
+    settle(caller, called)
+    assert not called.transport.callers.has(1)
+    for _ in range(2):
+        caller.now += DIAL_SECONDS
+        caller.transport.tick()
+        settle(caller, called)
+    assert called.transport.callers.has(1) and caller.transport.is_up(2)
 
 
 @pytest.mark.parametrize("answer", ["right", "none", "echo", "relayed"])
