@@ -1,12 +1,14 @@
 """A connection that the server ends counts until its socket is closed, and its client gets all that it is owed."""
 
 import socket
+import ssl
 import time
 from contextlib import ExitStack, suppress
 
 import pytest
 
 from tests.cluster.processes import wait_for
+from tests.network.test_tls import tls_server
 
 SIZE = 30_000_000
 
@@ -73,3 +75,23 @@ def test_a_worker_that_sends_while_it_reads_gets_all_of_its_job(new_server, endi
             worker.sendall(b"PING\r\n")
     assert data.endswith(job + b"\r\n")
     assert ending == "kill" or server.wait() == 0
+
+
+@pytest.mark.parametrize("has_tls", [False, True])
+def test_a_stop_answers_a_running_pipeline_and_then_ends_the_connection_cleanly(new_server, authority, has_tls):
+    server, port = tls_server(new_server, authority, **{"tls-auth-clients": "no"})
+    context = ssl.create_default_context(cafile=str(authority.certificate))
+    context.check_hostname = False
+    client = socket.create_connection(("127.0.0.1", port if has_tls else server.port), 60)
+    with context.wrap_socket(client, suppress_ragged_eofs=False) if has_tls else client as client:
+        client.sendall(b"PING\r\n")
+        assert client.recv(100) == b"+PONG\r\n"
+        client.sendall(b"SET key value\r\nSELECT 0\r\n" * 100 + b"ECHO last\r\n")
+        data = client.recv(100)
+        server.process.terminate()
+        while not data.endswith(b"last\r\n"):
+            piece = client.recv(1 << 16)
+            assert piece
+            data += piece
+        assert client.recv(100) == b""
+    assert data.count(b"+OK") == 200 and server.wait() == 0

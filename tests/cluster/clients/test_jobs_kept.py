@@ -98,3 +98,22 @@ def test_workers_leave_a_hung_node(tmp_path, is_quiesced):
         hung.resume()
         wait_for(lambda: hung.info("clients")["blocked_clients"] == 0, "the workers are closed")
         assert client.llen("q") == 5
+
+
+def test_all_nodes_stop_while_the_leader_runs_a_long_command(tmp_path):
+    with Cluster(tmp_path).start() as cluster, ThreadPoolExecutor(4) as pool:
+        leader, taken = cluster.leader(), []
+        client = leader.client()
+        client.zadd("z", {member: member for member in range(20_000)})
+        count, seconds = 5, 0
+        while seconds < 0.3:
+            count, began = 2 * count, time.monotonic()
+            client.zintercard(count, ["z"] * count)
+            seconds = time.monotonic() - began
+        count = int(1.8 * count / seconds)
+        with load([leader.client()], [leader.client() for _ in range(10)], taken):
+            long_command = pool.submit(client.zintercard, count, ["z"] * count)
+            time.sleep(0.2)
+            assert not any(pool.map(lambda node: node.stop(), cluster.nodes))
+        assert long_command.result() == 20_000
+        check(cluster.start()[1].client(), taken)
