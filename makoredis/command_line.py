@@ -295,6 +295,9 @@ def _read(words: list[str]) -> tuple[argparse.Namespace, FileConfig]:
             raise ConfigError(f"--{lines[0][0].decode()} is for one node; add --node NAME, or set it in {path}")
     for line in lines:
         redis_conf.take(line, "command line")
+    said = {"tls-port": "0", "unixsocket": "", **redis_conf.parameters}
+    if options.port is None and (said.get("port"), said["tls-port"], said["unixsocket"]) == ("0", "0", ""):
+        raise ConfigError(f"{path}: with port 0, this server listens nowhere; set a port, a tls-port or a unixsocket")
     options.redis_conf = redis_conf
     options.names_data = is_beside_redis_files(Path(options.dir or ""))
     for name, value in redis_conf.parameters.items():

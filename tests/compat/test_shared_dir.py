@@ -87,6 +87,6 @@ def test_a_start_warns_of_a_dump_that_it_cannot_write(server, new_server, tmp_pa
     assert "a.rdb: it is a directory" in each.start().output()
     with server(1, "b.rdb", "--dir", str(tmp_path / "data")) as each:
         each.kill()
-    (each.folder / "redis.conf").write_text("dir /proc\nport 0\n")
+    (each.folder / "redis.conf").write_text(f"dir /proc\nport {each.port}\n")
     assert "`save` cannot write /proc/dump.rdb" in each.start().output()
     assert "but no dump.rdb" in new_server(arguments=["--save", "60 1"]).start().output()

@@ -10,7 +10,7 @@ import redis
 
 from makoredis.base.process_list import without_secrets
 from tests.certificates import Authority
-from tests.cluster.processes import ROOT, wait_for
+from tests.cluster.processes import ROOT, Command, wait_for
 from tools.ports import free_ports
 
 
@@ -35,6 +35,21 @@ def test_port_0_closes_the_port_for_good(new_server, tmp_path):
         ("port", 0, []),
     ):
         assert client.config_set(name, value) and tcp_ports(server.pid) == ports, name
+
+
+def test_a_closed_port_that_was_saved_opens_no_other_one(tmp_path):
+    conf, server = tmp_path / "redis.conf", Command(tmp_path, "server")
+    conf.write_text(f"port {server.port}\ndir {tmp_path}\n")
+    try:
+        server.run(str(conf)).ready()
+        client = server.client(single_connection_client=True)
+        assert client.config_set("port", 0) and client.config_rewrite()
+        server.kill()
+        server.run(str(conf))
+        wait_for(server.output, "it has said something")
+        assert "listens nowhere" in server.output() and server.wait() == 1
+    finally:
+        server.kill()
 
 
 def test_a_server_with_only_a_socket_opens_the_port_that_is_set(new_server, tmp_path):
