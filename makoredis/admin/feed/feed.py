@@ -50,7 +50,7 @@ from makoredis.cluster.directory.shard_set import METADATA
 from makoredis.commands.glob import matcher
 from makoredis.data.effects import Effect
 from makoredis.data.keyspace import Keyspace
-from makoredis.server.settings.model import Entries, decode_settings
+from makoredis.server.settings.model import DEFAULT_USER, Entries, decode_settings
 from makoredis.server.settings.replication import KEY as SETTINGS_KEY
 from makoredis.server.state.takeovers import TAKEOVERS
 from makoredis.server.transfer.archives import OTHER_HISTORY, HoldRequest
@@ -154,6 +154,8 @@ class Feed:
         """Behind all that was returned."""
         self.takeovers: bytes | None = None
         """These are the source's encoded records of takeovers at `position`; None until the feed has met them."""
+        self.default_user: list[bytes] | None = None
+        """These are the rules of the source's default user at `position`; None until the feed has met them."""
         self._report = report
         self._subscription = subscription
         self._name = subscription.consumer or f"~{secrets.token_hex(4)}"
@@ -239,10 +241,11 @@ class Feed:
             if effect.key == SETTINGS_KEY:
                 effect.apply(space := Keyspace(1))
                 if isinstance(logged := space.by_id[0].get(SETTINGS_KEY), bytes):
-                    self._note_takeovers(decode_settings(logged).entries)
+                    self._note_settings(decode_settings(logged).entries)
         return self.takeovers != before
 
-    def _note_takeovers(self, settings: Entries) -> None:
+    def _note_settings(self, settings: Entries) -> None:
+        self.default_user = settings.get(DEFAULT_USER)
         before, self.takeovers = self.takeovers, b"".join(settings.get(TAKEOVERS) or ())
         if self.takeovers and not before:
             late = "until it ends, keys may be missing, and deadlines may be about 1,584 years late"
@@ -443,7 +446,7 @@ class Feed:
         with temporary_file() as file:
             backup = self._download(file)
             definitions = backup.definitions()
-            self._note_takeovers(backup.head.settings)
+            self._note_settings(backup.head.settings)
             self._skip_to(backup.ts, definitions)
             yield Snapshot(definitions, backup.pieces, backup.items)
 

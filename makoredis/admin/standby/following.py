@@ -281,6 +281,7 @@ class Following:
                 self._standby.cluster.find_members()
                 writer.places = places_of(self._feed)
             changes = self._feed.poll()
+            self._users.note_source_default(self._feed.default_user)
             self._users.refuse_exposure()
             writer.apply(changes)
             self._progress.show(0, f"{writer.writes:,} writes, complete up to {moment_text(self._feed.ts)}")

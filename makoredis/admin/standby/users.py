@@ -1,14 +1,13 @@
 """Compares a standby's users with its source's, and with `--users` makes them equal.
 
-Users are not in the change feed. Both metadata leaders are polled for them (MAKO STATUS USERS), with password hashes
-only for a login that may run ACL LIST. A login other than `default` at the standby is never changed, because the tool
-would lock itself out.
+Both metadata leaders are polled for them (MAKO STATUS USERS), with password hashes only for a login that may run ACL
+LIST. A login other than `default` at the standby is never changed, because the tool would lock itself out.
 """
 
 import os
 from collections.abc import Callable, Iterator
 from contextlib import closing, contextmanager, suppress
-from threading import Event, Thread
+from threading import Event, Lock, Thread
 from typing import Any, cast
 
 from makoredis.admin.archive.archive import report
@@ -67,6 +66,9 @@ class Users:
         self._failure = ""
         self._exposure: Failed | None = None
         """The error for a standby that the last comparison has found less protected than its source."""
+        self._logged_default: list[bytes] | None = None
+        self._standby_default = [b"off"]
+        self._comparing = Lock()
 
     def close(self) -> None:
         for side in self._sides:
@@ -90,7 +92,7 @@ class Users:
         """Proves that the standby is protected as its source is, or will be by `copy`. It changes nothing."""
         theirs, ours = retried(self._listings, self._standby.patience_seconds)
         if not self._follows or is_open(theirs.rules[DEFAULT]):
-            self._judge(theirs, ours)
+            self._judge(theirs.rules[DEFAULT], ours.rules[DEFAULT])
             self.refuse_exposure()
 
     def refuse_exposure(self) -> None:
@@ -98,8 +100,16 @@ class Users:
         if self._exposure is not None:
             raise self._exposure
 
-    def _judge(self, theirs: _Listing, ours: _Listing) -> None:
-        source, standby = (user_from(DEFAULT, each.rules[DEFAULT]) for each in (theirs, ours))
+    def note_source_default(self, rules: list[bytes] | None) -> None:
+        """Takes the default user from the source's log. An open standby is compared before it gets the later writes."""
+        before, self._logged_default = self._logged_default, rules
+        if rules is not None and rules != before and is_open(self._standby_default):
+            with self._comparing:
+                self._judge(rules, self._standby_default)  # this verdict stays if the comparison fails
+                self.update()
+
+    def _judge(self, theirs: list[bytes], ours: list[bytes]) -> None:
+        source, standby, self._standby_default = user_from(DEFAULT, theirs), user_from(DEFAULT, ours), ours
         is_covered = source.is_open() and (source.is_unrestricted or source.permissions() == standby.permissions())
         error = open_copy(self._standby.seed, offers_users=not source.is_open())
         self._exposure = error if standby.is_open() and not is_covered else None
@@ -134,7 +144,8 @@ class Users:
 
         def poll() -> None:
             while not is_over.wait(REFUSED_SECONDS if self._failure else POLL_SECONDS):
-                self.update()
+                with self._comparing:
+                    self.update()
 
         thread = Thread(target=poll, name="users", daemon=True)
         thread.start()
@@ -160,7 +171,7 @@ class Users:
                 with closing(Target(self._standby.address, REPLY_SECONDS, loads=False)) as target:
                     settings.apply(settings.commands_of(entries, target), target)
                 ours = _listing(self._sides[1])
-        self._judge(theirs, ours)
+        self._judge(theirs.rules[DEFAULT], ours.rules[DEFAULT])
         return _described(_differing(theirs, ours), theirs, ours)
 
 

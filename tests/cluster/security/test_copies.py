@@ -7,7 +7,8 @@ from makoredis.admin.common.wire import Failed
 from makoredis.admin.loader.load import Load
 from tests.cluster.backups.test_restore import ctl
 from tests.cluster.backups.test_standby import following, refusal
-from tests.cluster.processes import WAIT_SECONDS
+from tests.cluster.backups.test_switchover import make_standby, switch
+from tests.cluster.processes import WAIT_SECONDS, wait_for
 from tests.compat.test_rdb_tool import real_server
 from tools.ports import free_ports
 
@@ -36,13 +37,33 @@ def test_an_open_standby_gets_nothing_that_its_source_protects(tmp_path, pair, m
     source.client().execute_command("ACL", "SETUSER", "default", "+@all")
     with following(tmp_path, source, standby, "--replace", REDISCLI_AUTH="word") as process:
         source.client().config_set("requirepass", "word")
+        source.client(password="word").set("card", "newer")
         assert process.wait(WAIT_SECONDS) == 1 and OPEN in process.output()
-    source.client(password="word").set("card", "newer")
     monkeypatch.setenv("REDISCLI_AUTH", "word")
     assert OPEN in refusal(tmp_path, source, standby) and standby.client().get("card") == b"private"
     standby.client().config_set("requirepass", "own")
     with following(tmp_path, source, standby, "--password", "own") as process:
         assert "resumed" in process.output()
+
+
+def test_a_standby_gets_a_new_password_before_the_writes_behind_it(tmp_path, pair):
+    source, standby = pair
+    with following(tmp_path, source, standby, "--users", "--password", "word", REDISCLI_AUTH="word") as process:
+        source.client().config_set("requirepass", "word")
+        source.client(password="word").set("card", "newer")
+        client = standby.client(username="default", password="word")
+        wait_for(lambda: client.get("card") == b"newer", "the write has arrived")
+        assert "nopass" not in client.acl_list()[0] and process.poll() is None
+
+
+def test_a_switchover_to_an_open_standby_is_refused(tmp_path, pair, monkeypatch):
+    source, standby = pair
+    make_standby(tmp_path, source, standby)
+    source.client().config_set("requirepass", "word")
+    source.client(password="word").set("card", "newer")
+    monkeypatch.setenv("REDISCLI_AUTH", "word")
+    assert OPEN in switch(source, standby, status=1)["error"]
+    assert standby.client().get("card") == b"private" and source.client(password="word").set("card", "newest")
 
 
 def test_an_open_server_does_not_take_over_a_protected_redis(tmp_path, pair, monkeypatch):
