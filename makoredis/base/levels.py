@@ -30,6 +30,9 @@ ORDERED_TRIES: Final = 10
 DICTIONARIES: Final = 10
 """Values at rest are compressed in memory, and checkpoints keep the dictionaries for that."""
 
+COPY_MARKS: Final = 10
+"""Restores and imports are recorded in their target, a record may hide the keys, and a standby notes its recoveries."""
+
 LEVEL_MAX: Final = 10
 """CONTRIBUTING.md says how to add a level."""
 

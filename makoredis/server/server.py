@@ -344,6 +344,7 @@ class Server(Stages):
     def config_changed(self) -> None:
         """Has the stages take over the parameters."""
         self.standby.configure(self.settings.local.standby_mark())
+        self.conditions.note_copies(self.settings.local.takeovers())
         self.pause.follow(self.settings.local.pause())
         self.accounts.configure()
         self.requests.configure()

@@ -11,7 +11,7 @@ from contextlib import closing
 from makoredis.admin.archive.moments import moment_text, parse_moment
 from makoredis.admin.loader.backup_file import BackupFile
 from makoredis.data.rdb.file import Entry, read_file
-from tests.swarm.connection import Connection, ask, read_all
+from tests.swarm.connection import Connection, ask, read_all, try_to_ask
 from tests.swarm.contents import CATALOG, Contents, short
 from tests.swarm.events import Events, When
 from tests.swarm.model import Model
@@ -117,6 +117,8 @@ def _load(run, what, load, since, until, keeps=None):
     is_stepped = "was stepped" in tool.errors() and any("clock-step" in line for line in run.story[told:])
     if tool.status and not run.excuses.grant("moment in a clock step" if is_stepped else "refused load"):
         raise AssertionError(f"{what} fails: {tool.errors()}")
+    if tool.status and "faulty-loads" in run.plan:  # the first attempt may have left its mark
+        try_to_ask(run.any_node(run.plan.rng(f"{what} {since} abandoned")), "MAKO RESTORE ABANDON")
     contents = run.read_all()
     if tool.status == 0:
         run.history.check(what, contents, since, until, run.clients.families()[bool(keeps) :])

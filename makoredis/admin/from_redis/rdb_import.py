@@ -23,6 +23,7 @@ from makoredis.admin.common.wire import (
 )
 from makoredis.admin.from_redis.definitions import define, taken_entries, usable_entries
 from makoredis.admin.from_redis.export import libraries_of
+from makoredis.admin.loader.copy_mark import CopyMark, is_empty
 from makoredis.admin.loader.load import Existing, Load, ending_with
 from makoredis.admin.loader.target import Target, as_dict
 from makoredis.base.record import record
@@ -56,13 +57,23 @@ class CommandsFollow(Failed):
     """The file goes on behind its RDB part, as an append-only file does."""
 
 
-def import_contents(address: Address, path: Path, *, replaces: bool) -> Contents:
-    """Writes a file to a server, and returns what the file held. Raises: Failed, Refused, OSError."""
+def import_contents(address: Address, path: Path, *, replaces: bool, name: str = "", marks: bool = True) -> Contents:
+    """Writes a file to a server, and returns what the file held.
+
+    Args:
+        name: what the target's mark calls the file, if not by its own name.
+        marks: False for a private server, which has no clients.
+    Raises: Failed, Refused, OSError.
+    """
     with closing(Target(address)) as target:
         checked = Import(target, path, int(time.time() * 1000), replaces=replaces, is_whole=True)
         overwrites = "which also overwrites what clients have written to these keys since"
         with ending_with(f"the import is partial: run it again with --replace, {overwrites}"):
+            mark = CopyMark(target, "import", name or path.name)
+            if marks:
+                mark.set(hides_keys=is_empty(target))
             checked.write()
+            mark.clear()
     return checked.contents
 
 

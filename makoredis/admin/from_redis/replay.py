@@ -71,6 +71,8 @@ class Replay:
             self.libraries = SourceLibraries(checked.library_codes)
             self.indexes = SourceIndexes(checked.contents.catalog)
         checked.write(self._prepared)
+        if self.claim is not None:
+            self.claim.show_keys()
         return checked.contents
 
     def _prepared(self, entry: Entry) -> Entry:

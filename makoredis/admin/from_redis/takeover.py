@@ -20,12 +20,13 @@ from makoredis.admin.from_redis.held_deadlines import release_keys
 from makoredis.admin.from_redis.replica_feed import info_of, when_ready
 from makoredis.admin.from_redis.scope import ALL_SLOTS, Name, mask_of, only_keys
 from makoredis.admin.from_redis.source_keys import SourceKeys
+from makoredis.admin.loader.copy_mark import is_empty
 from makoredis.admin.loader.takeover_records import CHECK_SECONDS, Records
 from makoredis.admin.loader.target import Target, as_dict
 from makoredis.base.record import changed
 from makoredis.base.uptime import monotonic
 from makoredis.data.rdb.file import Entry
-from makoredis.server.state.takeovers import Takeover
+from makoredis.server.state.takeovers import Takeover, problem_of
 from resp.parser import Request
 
 KEPT_MAX = 1000
@@ -90,6 +91,8 @@ class Claim:
             raise Failed(f"{self._own.source} is migrating a slot; follow it when the resharding has ended")
         self._histories = {info[name] for name in ("master_replid", "master_replid2") if name in info}
         self._own = changed(self._own, slots=slots, is_shared=self._is_cluster and not slots)
+        if loads := self._records.loads():
+            raise Failed(f"at {self._target.address.place}, {problem_of(loads[0])}")
         for earlier in filter(self._is_earlier, self._records.read()):
             unfinished = f"{self._target.address.place} has keys of an unfinished takeover from {earlier.source}"
             if earlier.slots != slots and any(scope.keys_in(self._target, slots)):
@@ -128,6 +131,7 @@ class Claim:
             self._check_nothing_kept()
         is_listed = len(self.kept) <= KEPT_MAX and not self._own.is_shared
         self._own = changed(self._own, kept=sorted(map(scope.digest, self.kept)) if is_listed else None)
+        self._own = changed(self._own, hides_keys=self._has_no_other_keys())
         self._records.update(self._with_own)
         self.is_begun = True
         self.check()
@@ -138,6 +142,18 @@ class Claim:
             self._target.ask_all([*map(scope.deletion, stale)])
         if keys := only_keys(self.kept):
             _warn(f"{self._described(keys)}; they stay")
+
+    def _has_no_other_keys(self) -> bool:
+        """Returns whether the target is empty, or has only keys of copies that are not whole."""
+        if not self._target.facts.get("marks_copies") or only_keys(self.kept):
+            return False
+        return any(each.hides_keys or self._is_earlier(each) for each in self._records.read()) or is_empty(self._target)
+
+    def show_keys(self) -> None:
+        """Lets the target's clients use the keys, once all of the snapshot is there."""
+        if self._own.hides_keys:
+            token = self._own.token
+            self._records.update(lambda all: [changed(r, hides_keys=False) if r.token == token else r for r in all])
 
     def _check_nothing_kept(self) -> None:
         """Refuses data that the source lacks, because an earlier copy may have left what the source has deleted."""

@@ -7,6 +7,6 @@ A load reads its keys twice. The first pass proves that the target will take the
 * `sizes`, `capacity`: what the keys will take, and whether the nodes have it
 * `load`: the two passes
 * `backup_file`, `replay`: a backup's keys, a few at a time; `to_rdb` converts them for `export` and SYNC
-* `takeover_records`: the target's list of unfinished takeovers from Redis
+* `copy_mark`, `takeover_records`: the target's list of unfinished loads and takeovers from Redis
 * `selection`, `settings`, `restore`: what a restore adds to a load
 """

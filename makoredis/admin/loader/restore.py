@@ -12,6 +12,7 @@ from collections import Counter
 from collections.abc import Iterable, Iterator
 from copy import copy
 from dataclasses import replace
+from pathlib import PurePath
 from typing import Any
 
 from makoredis.admin.common import protection
@@ -20,6 +21,7 @@ from makoredis.admin.from_redis.held_deadlines import field_deadlines
 from makoredis.admin.loader import settings
 from makoredis.admin.loader.backup_file import damaged_texts, left_out_text
 from makoredis.admin.loader.bulk import Bulk, Item
+from makoredis.admin.loader.copy_mark import CopyMark, is_empty
 from makoredis.admin.loader.load import Existing, Load, ending_with
 from makoredis.admin.loader.selection import Selection
 from makoredis.admin.loader.takeover_records import Records
@@ -29,7 +31,7 @@ from makoredis.data.keyspace import Keyspace
 from makoredis.search.catalog import definitions as indexes_of
 from makoredis.search.catalog import index_entry
 from makoredis.server.settings.model import DEFAULT_USER, USER, Entries, is_open
-from makoredis.server.state.takeovers import TAKEOVERS, takeovers_of
+from makoredis.server.state.takeovers import TAKEOVERS, copies_of
 from makoredis.server.users.user import DEFAULT, user_from
 
 NOTHING_RESTORED = "nothing was restored"
@@ -49,12 +51,17 @@ class Wanted:
     extension_ms: int = 0
     is_dry_run: bool = False
     patience_seconds: float = 120.0
+    source: str = "a backup"
+    """The target's mark names the backup by this text."""
 
 
 def wanted_of(options: argparse.Namespace) -> Wanted:
     patterns, databases = tuple(options.match or ()), tuple(options.db or ())
     extension_ms = options.keep_expired // 1000
-    return Wanted(options.replace, options.users, patterns, databases, extension_ms, options.dry_run, options.timeout)
+    source = PurePath(str(options.file)).name
+    return Wanted(
+        options.replace, options.users, patterns, databases, extension_ms, options.dry_run, options.timeout, source
+    )
 
 
 class Restore:
@@ -79,6 +86,8 @@ class Restore:
         self._libraries = 0
         self._takeovers: Records | None = None
         """The target has these records, and a whole restore ends them."""
+        self._hides_keys = self._is_whole
+        """The target is empty or is replaced, so its clients get no key until the restore has ended."""
         self._warnings: list[str] = []
         self._left_out: list[str] = []
         """These definitions were asked for, and cannot be restored."""
@@ -141,8 +150,8 @@ class Restore:
             raise Failed(f"the backup has no key that --match and --db select{hint}")
         else:
             self._before = self._missing_definitions(definitions.catalog)
-        for each in takeovers_of(b"".join(entries.get(TAKEOVERS) or ())):
-            self._warnings.append(f"the backup is from an unfinished takeover, so it may lack keys of {each.source}")
+        for each in copies_of(b"".join(entries.get(TAKEOVERS) or ())):
+            self._warnings.append(f"the backup is from an unfinished {each.kind}, so it may lack keys of {each.source}")
         entries = {key: value for key, value in entries.items() if key != TAKEOVERS}
         own = self._own_parameters(entries, of_files) if self._is_whole else set()
         entries = self._settable({key: value for key, value in of_files.items() if key not in own}) | entries
@@ -256,9 +265,11 @@ class Restore:
         if self._wanted.is_dry_run:
             return
         target, load = self._target, self._load
+        mark, self._hides_keys = CopyMark(target, "restore", self._wanted.source), self._is_whole or is_empty(target)
         print(f"makoctl: writing {load.total:,} keys; if this is killed, {self._advice()}", file=sys.stderr, flush=True)
         limits = {key: value for key, value in self._settings.items() if settings.is_encoding_limit(key)}
         with ending_with(lambda: f"the restore is partial, and {self._advice()}"):
+            mark.set(hides_keys=self._hides_keys)
             if self._locks:
                 self._lock()
             if self._takeovers is not None:
@@ -271,6 +282,7 @@ class Restore:
             load.write(requests)
             if self._is_whole:
                 self._check_kept()
+            mark.clear(ends_others=self._is_whole)
         with ending_with("all keys were restored"):  # these may refuse writes, or end this connection
             others = {key: value for key, value in self._settings.items() if key not in limits}
             settings.apply(settings.commands_of(others, target), target)
@@ -288,10 +300,10 @@ class Restore:
 
     def _advice(self) -> str:
         """How to complete an interrupted restore. --replace would overwrite the keys that a partial one has kept."""
-        remedy = "run the restore again with --replace" if self._is_whole else "run the same command again"
+        remedy = "run the restore again with --replace" if self._hides_keys else "run the same command again"
         if self._locks:
             remedy += ", with --users and the backup's password (if it has none, restart a node with --requirepass NEW)"
-        if self._load.unfinished:
+        if self._load.unfinished and not self._hides_keys:
             remedy = f"delete the incomplete key {self._load.unfinished}, then {remedy}"
         return f"{self._target.address.place} may now have only part of the data: {remedy}"
 

@@ -9,7 +9,7 @@ from makoredis.commands.glob import matcher
 from makoredis.data.rdb.file import Entry
 from makoredis.data.values import Hash
 from makoredis.server.settings.model import Entries
-from makoredis.server.state.takeovers import TAKEOVERS, release
+from makoredis.server.state.takeovers import TAKEOVERS, release, takeovers_of
 
 
 class Selection:
@@ -35,7 +35,7 @@ class Selection:
         """Returns the selected keys among some as of a moment. Deadlines of fields are changed in place."""
         self._now_ms = self._now_ms or time.time_ns() // 1_000_000
         found: list[Item] = []
-        for item in map(_released, items) if settings.get(TAKEOVERS) else items:
+        for item in map(_released, items) if takeovers_of(b"".join(settings.get(TAKEOVERS) or ())) else items:
             if not self._databases or item.db in self._databases:
                 for each in _expired_apart(item, self._now_ms):
                     found += self._selected(each, moment_ms, self._now_ms)

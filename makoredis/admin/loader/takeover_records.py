@@ -8,7 +8,7 @@ from makoredis.admin.common.cluster import attempts
 from makoredis.admin.common.wire import Refused
 from makoredis.admin.loader.target import PATIENCE_SECONDS, Target
 from makoredis.base.record import changed, wire_encode
-from makoredis.server.state.takeovers import Takeover, takeovers_of
+from makoredis.server.state.takeovers import TAKEOVER, Takeover, copies_of, takeovers_of
 
 CHECK_SECONDS = 1.0
 """A process sends no write later than this after it has read its record."""
@@ -27,11 +27,15 @@ class Records:
     def read(self) -> list[Takeover]:
         return takeovers_of(self._ask(b"TAKEOVERS"))
 
+    def loads(self) -> list[Takeover]:
+        """Returns the records of restores and imports, which the other methods leave alone."""
+        return _loads_of(self._ask(b"TAKEOVERS"))
+
     def update(self, change: Callable[[list[Takeover]], list[Takeover]]) -> None:
         """Applies a change until the list has it. An attempt is dropped if it overlaps with another process's."""
         stored = self._ask(b"TAKEOVERS")
         for _ in attempts(PATIENCE_SECONDS):
-            new = change(takeovers_of(stored))
+            new = [*change(takeovers_of(stored)), *_loads_of(stored)]
             self._ask(b"SETTAKEOVERS", stored, wire_encode(new) if new else b"")
             stored = self._ask(b"TAKEOVERS")
             if change(takeovers_of(stored)) == takeovers_of(stored):
@@ -58,3 +62,7 @@ class Records:
 
     def _ask(self, *words: bytes) -> bytes:
         return cast(bytes, self._target.ask(b"MAKO", b"STANDBY", *words))
+
+
+def _loads_of(encoded: bytes) -> list[Takeover]:
+    return [each for each in copies_of(encoded) if each.kind != TAKEOVER]

@@ -11,7 +11,7 @@ from typing import IO
 
 from makoredis.admin.loader.backup_file import BackupFile, NotABackup
 from makoredis.data.values import Hash
-from makoredis.server.state.takeovers import TAKEOVERS, release
+from makoredis.server.state.takeovers import TAKEOVERS, release, takeovers_of
 from makoredis.server.transfer.rdb_file import Key, keys_in_memory, origin_of, write_file
 
 
@@ -30,7 +30,7 @@ def convert(
 def _live_keys(backup: BackupFile, show: Callable[[int], object]) -> Iterator[Key]:
     """Leaves out the keys and fields that have expired."""
     count, now_ms = 0, time.time_ns() // 1_000_000
-    is_held = bool(backup.head.settings.get(TAKEOVERS))
+    is_held = bool(takeovers_of(b"".join(backup.head.settings.get(TAKEOVERS) or ())))
     for space in backup.pieces():
         for number, key, value, stored_ms in keys_in_memory([space]):
             deadline_ms = release(value, stored_ms) if is_held else stored_ms

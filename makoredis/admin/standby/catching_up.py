@@ -33,13 +33,16 @@ def history_of(position: str) -> str:
 
 
 def check_no_takeover(members: list[Address], outcome: str = "the standby is not promoted") -> None:
-    """Raises Failed if the source may have held deadlines, and lack keys of a Redis."""
+    """Raises Failed if the source may have held deadlines, or lack keys of an unfinished copy."""
     for address in members:
         with suppress(Refused), closing(Wire(address, LIST_SECONDS)) as wire:
             wire.ask(b"HELLO", b"3")
-            if sources := plain(wire.ask(b"MAKO", b"STATUS", b"LOCAL")).get("takeovers"):
+            status = plain(wire.ask(b"MAKO", b"STATUS", b"LOCAL"))
+            if sources := status.get("takeovers"):
                 remedy = f"{outcome}, because its keys might never expire; end that takeover first"
                 raise Failed(f"{address.place} has an unfinished takeover from {sources[0]}; {remedy}")
+            if copies := status.get("unfinished_copies"):
+                raise Failed(f"{outcome}, because at {address.place} {copies[0]}")
             return
 
 

@@ -10,7 +10,7 @@ from typing import Any, cast
 from makoredis.admin.common.cluster import REFUSALS, AllRefused, ClusterClient, retried
 from makoredis.admin.common.wire import Address, Failed, Refused, Wire, Words
 from makoredis.base.record import changed, record, wire_decoder, wire_encode
-from makoredis.server.transfer.standby import FENCED, Mark, Role
+from makoredis.server.transfer.standby import FENCED, UNKNOWN, Mark, Role, is_recovered
 
 REPLY_SECONDS = 5.0
 """Then the next node is tried."""
@@ -67,6 +67,11 @@ class Standby:
         return self.role.mark
 
     @property
+    def is_recovered(self) -> bool:
+        """Returns whether `makoctl recover` has run since the copy began, so that the position does not count."""
+        return is_recovered(self.mark, self.role.recoveries)
+
+    @property
     def address(self) -> Address:
         """Its connections go to any node, and may write if the mark is this process's."""
         seed = self.seed
@@ -75,6 +80,8 @@ class Standby:
     def set_mark(self, mark: Mark | None) -> None:
         """With a new token, which fences all earlier connections."""
         old = b"" if self.role.mark is None else self.role.mark.token
+        if mark is not None and mark.recoveries == UNKNOWN:
+            mark = changed(mark, recoveries=self.role.recoveries)
         mark = None if mark is None else changed(mark, token=self._token_prefix + secrets.token_hex(8).encode())
         token, self._token = b"" if mark is None else mark.token, b""
         while True:  # it is dropped if it overlaps with another change; then the next attempt is fenced, or succeeds

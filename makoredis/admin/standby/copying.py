@@ -57,7 +57,7 @@ def copy(feed: Feed, standby: Standby, mark: Mark, users: Users, *, refusal: str
             load.write(load.requests(_items(snapshot)))
     with closing(Writer(standby, standby.patience_seconds)) as writer:
         writer.commit([], feed.position)
-    standby.set_mark(changed(mark, is_copying=False))
+    standby.set_mark(changed(standby.mark, is_copying=False))
     return load.total
 
 

@@ -55,7 +55,7 @@ def promote(standby: Standby) -> int:
 
 def stored_position(standby: Standby, database: int) -> str:
     """Returns an empty text if there is none. Raises: Failed, Refused."""
-    value = _checked(standby, _send(standby, database, b"GET"))
+    value = None if standby.is_recovered else _checked(standby, _send(standby, database, b"GET"))
     return value.decode("latin-1").partition(" ")[0] if isinstance(value, bytes) else ""
 
 

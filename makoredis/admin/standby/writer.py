@@ -59,6 +59,8 @@ class Writer:
     def take_over(self) -> None:
         """Reads the position, and writes it again: what an earlier process still has in flight then fails its watch."""
         self._repeat(self._try_take_over)
+        if self._standby.is_recovered:
+            self.position = ""
 
     def _try_take_over(self) -> bool:
         self._stored = self._watch()

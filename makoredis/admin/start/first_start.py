@@ -203,7 +203,7 @@ def _load(
                 if is_append_only:
                     text = _replay(config, address, paths)
                 else:
-                    text = _described(import_contents(address, paths[0], replaces=False))
+                    text = _described(import_contents(address, paths[0], replaces=False, marks=False))
             if known != {path.name: marks_of(path) for path in paths}:
                 raise Failed("it changed during the load; stop the Redis that writes it, or use makoredis follow")
             write_known(data, known)

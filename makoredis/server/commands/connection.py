@@ -3,9 +3,11 @@
 from typing import TYPE_CHECKING
 
 from makoredis.base.errors import ClientError, printable
+from makoredis.base.levels import COPY_MARKS
 from makoredis.commands.arguments import SYNTAX_ERROR, database_number, each_option, int64
 from makoredis.commands.table import TABLE
 from makoredis.server.commands.modules import built_in
+from makoredis.server.commands.replication import mark_load
 from makoredis.server.config.config import Config
 from makoredis.server.info.cluster import is_slave
 from makoredis.server.lookup.routes import session_command
@@ -51,7 +53,7 @@ def reset(server: "Server", session: Session) -> Reply:
 def mako_restore(server: "Server", session: Session, *options: bytes) -> Reply:
     """For the tools that load data (docs/adr/0126). The user's rights still apply to every command."""
     if options and (len(options) > 1 or options[0].upper() != b"OVERCOMMIT"):
-        raise SYNTAX_ERROR
+        return mark_load(server, session, *options)
     session.begin_restore(may_overcommit=len(options) > 0)
     size_max = server.node.metadata.core.entry_bytes_max
     session.connection.parser.set_limits(RequestLimits(size_max, size_max))
@@ -60,6 +62,8 @@ def mako_restore(server: "Server", session: Session, *options: bytes) -> Reply:
     facts = {b"is_restricted": session.is_restricted(), b"disk_free_bytes_min": reserve, b"may_get_parameters": may_get}
     route = server.routes.find_valid([b"MAKO.LOAD", b"NX", b"", b""])
     facts[b"takes_blocks"] = route is not None and server.acl.permits(session.user, route.row, [b"MAKO.LOAD"])
+    facts[b"may_count_keys"] = server.acl.permits(session.user, TABLE["DBSIZE"], [b"DBSIZE"])
+    facts[b"marks_copies"] = server.node.levels.active >= COPY_MARKS
     is_unsynced = server.node.durability is Durability.INTERVAL and not server.node.is_replicated
     process = server.node.incarnation if is_unsynced or server.node.durability is Durability.MEMORY else 0
     return Map([(name, int(value)) for name, value in (*facts.items(), (b"unlogged_process", process))])

@@ -205,6 +205,8 @@ _TEXTS = {
         "    `makoctl backup FILE` does that, and `makoctl restore FILE` writes one into an empty cluster.",
         "RESTORE [OVERCOMMIT]",
         "    Exempt this connection from redirects and request limits, and with OVERCOMMIT from maxmemory.",
+        "RESTORE BEGIN <kind> <source> <hides-keys> | END <kind> <source> | ABANDON",
+        "    Mark a restore or an import as unfinished, or remove its mark. ABANDON removes all, and keeps the keys.",
         "STANDBY GET | SET <token> <mark> | ATTACH <token> | FORGET <token>",
         "    Make this cluster a standby, or promote it; `makoredis follow` and `makoctl promote-standby` send it.",
         "STANDBY TAKEOVERS | SETTAKEOVERS <expected> <records>",

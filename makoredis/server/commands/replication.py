@@ -6,6 +6,7 @@ import msgspec
 
 from makoredis.base.errors import ClientError, printable
 from makoredis.base.ids import DATABASES_MAX, ShardId
+from makoredis.base.levels import COPY_MARKS
 from makoredis.base.record import changed, wire_encode
 from makoredis.cluster.net.verify_messages import Name
 from makoredis.cluster.verify.comparison import Difference
@@ -22,9 +23,9 @@ from makoredis.server.sessions.client import Client
 from makoredis.server.sessions.session import Session
 from makoredis.server.sessions.wait import Wait
 from makoredis.server.state.standby import NOT_PROMOTED, STANDBY
-from makoredis.server.state.takeovers import TAKEOVERS, takeovers_of
+from makoredis.server.state.takeovers import LOADS, LOADS_MAX, TAKEOVER, TAKEOVERS, Takeover, copies_of
 from makoredis.server.transfer.full_copy import COPIES_MAX, FullCopies, FullCopy
-from makoredis.server.transfer.standby import FENCED, Role, consumer_of, decode_mark
+from makoredis.server.transfer.standby import FENCED, UNKNOWN, Role, consumer_of, decode_mark
 from makoredis.storage.disk import Durability
 from resp.replies import OK, Map, Reply
 
@@ -140,7 +141,8 @@ def mako_standby(server: "Server", session: Session, action: bytes, *words: byte
         ids = [each for each in (node.identity.cluster_id, node.identity.directory_id) if each]
         members = sorted(map(int, node.metadata.core.status().configuration.members()))
         facts = min(server.usable_databases(), DATABASES_MAX), node.levels.active, node.settings.id, members
-        return wire_encode(Role(server.standby.mark, ids, *facts))
+        recoveries = server.standby.recoveries() if node.levels.active >= COPY_MARKS else UNKNOWN
+        return wire_encode(Role(server.standby.mark, ids, *facts, recoveries))
     if form == (b"ATTACH", 1):
         server.standby.attach(session, words[0])
         return OK
@@ -173,12 +175,35 @@ def _set_mark(server: "Server", session: Session, token: bytes, encoded: bytes) 
 def _set_takeovers(server: "Server", session: Session, expected: bytes, encoded: bytes) -> Reply:
     """Replaces the records of `follow` from a Redis, unless they have changed. The tool reads them back."""
     try:
-        encoded = encoded if takeovers_of(encoded) else b""
+        encoded = encoded if copies_of(encoded) else b""
     except (msgspec.DecodeError, UnicodeDecodeError):
         raise ClientError("ERR invalid takeover records") from None
     if expected != server.settings.local.takeovers():
         return None
     return _compare_and_set(server, session, TAKEOVERS, expected, encoded)
+
+
+def mark_load(server: "Server", session: Session, action: bytes, *words: bytes) -> Reply:
+    """MAKO RESTORE BEGIN, END and ABANDON change the records of loads. The reply is nil if nothing was to change."""
+    form = action.upper(), len(words)
+    name = tuple(" ".join(each.decode(errors="replace").split())[:255] for each in words[:2])
+    is_begin = form == (b"BEGIN", 3) and words[2] in (b"0", b"1")
+    if form != (b"ABANDON", 0) and not ((is_begin or form == (b"END", 2)) and name[0] in LOADS):
+        raise SYNTAX_ERROR
+    server.node.levels.require(COPY_MARKS, f"MAKO RESTORE {form[0].decode()}")
+    present = server.settings.local.takeovers()
+    records = copies_of(present)
+    meant = [each for each in records if each.kind != TAKEOVER and name in ((), (each.kind, each.source))]
+    new = [each for each in records if each not in meant]
+    if is_begin:
+        if len(new) >= LOADS_MAX:
+            raise ClientError("ERR there are too many unfinished copies; see `makoctl health`")
+        hides_keys = words[2] == b"1" or any(each.hides_keys for each in meant)
+        own = Takeover(b"", name[1], "", b"", None, kind=name[0], hides_keys=hides_keys)
+        new = records if own in records else [*new, own]
+    if new == records:
+        return None
+    return _compare_and_set(server, session, TAKEOVERS, present, wire_encode(new) if new else b"")
 
 
 def _compare_and_set(server: "Server", session: Session, key: bytes, present: bytes, encoded: bytes) -> Reply:

@@ -99,6 +99,8 @@ class Admission:
     def _is_change(self, route: Route, argv: list[bytes]) -> bool:
         if route.name == "CONFIG|SET":
             return bool(self._settings.local.parameters(name.decode("latin-1") for name in argv[2::2]))
+        if route.name == "MAKO|RESTORE":
+            return len(argv) > 2 and argv[2].upper() != b"OVERCOMMIT"
         return route.name in _CHANGES
 
     def _is_exempt(self, session: Session, route: Route, argv: list[bytes]) -> bool:

@@ -40,7 +40,7 @@ from makoredis.server.settings.model import (
     is_open,
 )
 from makoredis.server.state.standby import STANDBY
-from makoredis.server.state.takeovers import TAKEOVERS
+from makoredis.server.state.takeovers import TAKEOVERS, takeovers_of
 from makoredis.server.users.user import DEFAULT, User, user_from
 from makoredis.storage.bad_sectors import read_with_zeros
 from makoredis.storage.errors import Damaged
@@ -187,8 +187,9 @@ class LocalSettings:
         for key in before.keys() - entries.keys():
             if key.startswith(USER) and key != DEFAULT_USER:
                 self._acl.put_user(key.removeprefix(USER), None)
-        mark, self._in_force = self.standby_mark(), entries
-        if self._config.adopt(parameters) or self.standby_mark() != mark or self.pause() != before.get(PAUSE):
+        self._in_force = entries
+        has_new_state = any(entries.get(key) != before.get(key) for key in (STANDBY, TAKEOVERS, PAUSE))
+        if self._config.adopt(parameters) or has_new_state:
             self._on_change()
 
     def _delete_replaced_users(self, settings: Settings) -> None:
@@ -356,7 +357,7 @@ def stored_standby_mark(directory: Path) -> bytes:
 
 def has_stored_takeover(directory: Path) -> bool:
     """Returns whether a data directory's settings record a takeover from Redis."""
-    return bool(_stored_entries(directory).get(TAKEOVERS))
+    return bool(takeovers_of(b"".join(_stored_entries(directory).get(TAKEOVERS) or ())))
 
 
 def last_known_users(config: Config) -> dict[bytes, User]:

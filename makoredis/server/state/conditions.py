@@ -23,6 +23,7 @@ from makoredis.server.state.monitors import Monitors
 from makoredis.server.state.oversize import Oversize
 from makoredis.server.state.reply_limit import ReplyLimit
 from makoredis.server.state.standby import StandbyRole
+from makoredis.server.state.takeovers import copies_of, problem_of
 from makoredis.server.state.topology import live_peers
 from makoredis.server.turn.clock import TurnClock
 
@@ -34,6 +35,8 @@ _WITHOUT_DATA: Final = (
     *("MAKO|STATUS", "MAKO|HEALTH", "MAKO|JOIN", "MAKO|HELP"),
 )
 """Prefixes of the commands that a node answers while it lacks its cluster's data."""
+_SHOWING_NO_KEY: Final = ("DBSIZE", "FLUSHALL", "FLUSHDB")
+"""These commands run while an unfinished copy hides the keys."""
 
 
 class Conditions:
@@ -46,6 +49,8 @@ class Conditions:
         self.monitors = monitors
         self.oversize = Oversize(node)
         self.standby = StandbyRole()
+        self._copying: ClientError | None = None
+        """This is the reply to commands on keys while an unfinished copy hides them."""
         self.is_out_of_memory = False
         """Whether this node has reached `maxmemory`, and may evict nothing."""
         self.out_of_memory_error = OUT_OF_MEMORY
@@ -83,8 +88,14 @@ class Conditions:
             or self.notes_misses
             or self.is_busy
             or self.config.data.is_standby
+            or self._copying is not None
             or self.oversize.is_measured()
         )
+
+    def note_copies(self, encoded: bytes) -> None:
+        """Takes the records of unfinished copies from the shared settings. `refresh` has to follow."""
+        hiding = [each for each in copies_of(encoded) if each.hides_keys]
+        self._copying = ClientError(f"LOADING {problem_of(hiding[0])}") if len(hiding) > 0 else None
 
     def hold_writes(self, resource: str, is_held: bool) -> None:
         """Has writes wait, or no longer, for one resource. They go on when none is lacking."""
@@ -105,10 +116,13 @@ class Conditions:
         return self.node.full_disk.takes_deletions() and not self.is_paused() and not self.config.data.is_standby
 
     def role_refusal(self, session: Session, route: Route) -> ClientError | None:
-        """Why this node runs no such command: it lacks the data of the member in whose place it is, or is a standby."""
+        """Why this node runs no such command: it lacks its cluster's data or a whole copy, or is a standby."""
         lack = self.node.identity.refusal
         if lack is not None and route.row.group != "connection" and not route.name.startswith(_WITHOUT_DATA):
             return ClientError(lack)
+        is_hidden = self._copying is not None and session.tool < Tool.RESTORE and not session.is_internal
+        if is_hidden and route.is_on_keys() and route.name not in _SHOWING_NO_KEY:
+            return self._copying
         return self.standby.refusal(session, route) if self.config.data.is_standby else None
 
     def redirects(self, session: Client) -> bool:

@@ -1,7 +1,7 @@
-"""A cluster records each unfinished `makoredis follow` from a Redis in a shared setting (docs/adr/0220).
+"""A cluster records each unfinished restore, import and takeover from Redis in one shared setting (docs/adr/0286).
 
-While it has such a record, its copy may be incomplete, and deadlines may be *held*: moved ahead by `SHIFT_MS`, so that
-only the Redis decides what expires (docs/adr/0074).
+While it has such a record, its data may be incomplete, and health says so. During a takeover, deadlines may be *held*:
+moved ahead by `SHIFT_MS`, so that only the Redis decides what expires (docs/adr/0074).
 """
 
 from collections.abc import Callable
@@ -12,6 +12,11 @@ from makoredis.data.values import Hash, Value
 
 TAKEOVERS: Final = b"takeovers"
 """This is the setting's key. Its value is an encoded list of `Takeover`, or None."""
+TAKEOVER: Final = "takeover"
+LOADS: Final = ("restore", "import")
+"""These are the kinds of a record."""
+LOADS_MAX: Final = 1000
+"""A load is refused while there are this many other records."""
 SHIFT_MS: Final = 50_000_000_000_000
 """This is about 1,584 years. The result still fits a hash field's deadline."""
 HELD_BEFORE_MS: Final = 5_000_000_000_000
@@ -24,7 +29,7 @@ class Takeover(Wire):
     token: bytes
     """The token is that of the process that has last followed this source."""
     source: str
-    """This is the source's address."""
+    """This is the source's address, or the name of a load's file."""
     history: str
     """This is the source's replication id, which its replicas share."""
     slots: bytes
@@ -36,18 +41,29 @@ class Takeover(Wire):
     has_failed: bool = False
     is_probed: bool = False
     """Another process sets this flag, and the owner clears it to show that it still follows its source."""
+    kind: str = TAKEOVER
+    hides_keys: bool = False
+    """The target was empty or is being replaced, so clients get LOADING instead of a missing key."""
 
 
 decode_takeovers: Callable[[bytes], list[Takeover]] = wire_decoder(list[Takeover])
 
 
-def takeovers_of(encoded: bytes) -> list[Takeover]:
+def copies_of(encoded: bytes) -> list[Takeover]:
     """Returns the records in the setting's value. Raises: msgspec.DecodeError, UnicodeDecodeError."""
     return decode_takeovers(encoded) if encoded else []
 
 
+def takeovers_of(encoded: bytes) -> list[Takeover]:
+    """Returns only the records of takeovers, whose deadlines may be held."""
+    return [each for each in copies_of(encoded) if each.kind == TAKEOVER]
+
+
 def problem_of(takeover: Takeover) -> str:
     """Returns the reason that health gives."""
+    if takeover.kind != TAKEOVER:
+        remedy = "run it again, or keep what was copied with `makoctl each MAKO RESTORE ABANDON`"
+        return f"the {takeover.kind} of {takeover.source} is not finished; if it has stopped, {remedy}"
     state = "has failed:" if takeover.has_failed else "is not finished, and its keys do not expire; if it was killed,"
     remedy = f"run `makoredis follow {takeover.source}` again with --replace, or with --abandon to keep what was copied"
     return f"the takeover from {takeover.source} {state} {remedy}"

@@ -25,6 +25,8 @@ POLL_SECONDS = 0.5
 LAG_MS_MAX = 30_000
 """A standby that is further behind is degraded, and shows the link to its source as down."""
 FENCED = "ERR this cluster was promoted, or another process follows its source"
+UNKNOWN = -1
+"""This stands for the number of recoveries below feature level 10."""
 _READ_BYTES = 1 << 16
 
 
@@ -45,6 +47,8 @@ class Mark(Wire):
     """Whether it is the source of a switchover that has not given it a position yet."""
     user_differences: str = ""
     """From the source's users, when `follow` last compared them."""
+    recoveries: int = UNKNOWN
+    """The standby had been recovered this often when its copy began. A later recovery may have lost writes."""
 
 
 class Role(Wire):
@@ -57,9 +61,15 @@ class Role(Wire):
     level: int = 0
     node: int = 0
     members: list[int] = field(default_factory=list)
+    recoveries: int = UNKNOWN
 
 
 decode_mark: Callable[[bytes], Mark] = wire_decoder(Mark)
+
+
+def is_recovered(mark: Mark, recoveries: int) -> bool:
+    """Returns whether a standby may lack writes before its position, which therefore does not count."""
+    return UNKNOWN != mark.recoveries < recoveries and not mark.is_switching
 
 
 def consumer_of(history: str) -> str:
@@ -107,6 +117,10 @@ class Standby:
         if self.mark is None or self.mark.token != token:
             raise ClientError(FENCED)
         return self.mark
+
+    def recoveries(self) -> int:
+        """Returns how often the cluster has gone on without a majority."""
+        return max(self._node.identity.lost().values(), default=0)
 
     def problem(self) -> str:
         """Returns why a standby is degraded, or nothing."""
@@ -163,7 +177,7 @@ class Standby:
     def _position(self, mark: Mark) -> object:
         shards = self._node.shards
         shard = shards.slots.shard_of(POSITION_KEY)
-        if mark.is_copying or mark.is_switching:
+        if mark.is_copying or mark.is_switching or is_recovered(mark, self.recoveries()):
             return None
         if not shards.holds(shard):
             return self._polled

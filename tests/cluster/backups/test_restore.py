@@ -151,7 +151,7 @@ def test_a_key_that_vanishes_between_its_pieces_is_not_taken_for_restored(node, 
 
     def evict_once(loading, request, reply):
         replies.append(reply)
-        client.delete("k" if len(replies) == 3 else "nothing")
+        loading.target.ask(b"DEL", b"k" if len(replies) == 3 else b"nothing")
         check_reply(loading, request, reply)
 
     def with_warning(loading, commands):

@@ -52,7 +52,7 @@ def test_a_key_that_was_interrupted_between_its_pieces_is_named(node, file, monk
     client = node.client(db=2)
     client.rpush("list", *range(60))
     back_up(node, file)
-    client.flushall()
+    client.flushall() and client.set("live", 1)
     monkeypatch.setattr(load, "WHOLE_BYTES_MAX", 0)
     monkeypatch.setattr("makoredis.data.blocks.is_loadable", lambda value: False)
     monkeypatch.setattr(requests, "PIECE_BYTES", 50)

@@ -115,7 +115,7 @@ def test_backups_and_exports_are_private_and_a_backup_is_recorded(tmp_path: Path
             assert never not in _get(node.settings["http_port"], "/metrics")[1]
 
             write = Load.write
-            monkeypatch.setattr(Load, "write", lambda *args: write(*args) or node.client().delete("k1"))
+            monkeypatch.setattr(Load, "write", lambda *args: write(*args) or args[0].target.ask(b"DEL", b"k1"))
             status, _, errors = ctl(node, "restore", "--replace", backup)
             assert status == 1 and "1 restored keys are gone" in errors
     finally:

@@ -1,0 +1,115 @@
+"""The target of a copy is marked until that is whole, and an empty or replaced one serves no missing key."""
+
+import signal
+import socket
+from contextlib import closing
+from functools import partial
+
+import pytest
+import redis
+
+from makoredis.admin.common.wire import Address, Failed
+from makoredis.admin.from_redis import rdb_tool
+from makoredis.admin.from_redis.replay import Replay
+from makoredis.admin.from_redis.takeover import Claim, abandon
+from makoredis.admin.loader.load import Load
+from makoredis.admin.loader.target import Target
+from tests.cluster.archiving import ctl
+from tests.cluster.backups.test_restore import TWO_BLOCKS, default_signals, interrupt_after_a_batch, strings
+from tests.cluster.backups.test_standby import catch_up, following, refusal
+from tests.cluster.processes import Cluster, wait_for
+from tests.compat.test_follow_completeness import VALKEY, port_of
+from tests.compat.test_rdb_tool import real_server
+
+__all__ = ["default_signals"]
+pytestmark = pytest.mark.usefixtures("default_signals")
+interrupt = partial(signal.raise_signal, signal.SIGINT)
+
+
+def reasons(server):
+    with redis.Redis(port=server.port, protocol=3, decode_responses=True) as client:
+        return " ".join(client.execute_command("MAKO", "HEALTH")["reasons"])
+
+
+def check_hidden(port):
+    with socket.create_connection(("127.0.0.1", port), 30) as connection, connection.makefile("rb") as replies:
+        for line in ("GET key:0", "EXISTS a b c", "SETNX lock 1", "SCAN 0", "KEYS *", "EVAL return 0", "BLPOP a 1"):
+            connection.sendall(f"{line}\r\n".encode())
+            assert replies.readline().startswith(b"-LOADING"), line
+
+
+@pytest.mark.parametrize("options", [["--replace"], ["--match", "*"]])
+def test_an_interrupted_restore_serves_no_key_on_any_node(tmp_path, monkeypatch, options):
+    with Cluster(tmp_path, shards=2, disk_ballast_bytes=0).start() as cluster:
+        node, file = cluster[1], tmp_path / "monday.backup"
+        node.client().mset(TWO_BLOCKS)
+        ctl("-p", node.port, "backup", file)
+        node.client().flushall()
+        with monkeypatch.context() as patch:
+            interrupt_after_a_batch(patch, interrupt)
+            assert "--replace" in ctl("-p", node.port, "restore", *options, file, status=130)["error"]
+        for each in cluster.nodes:
+            check_hidden(each.port)
+        assert "restore of monday.backup" in reasons(node)
+        ctl("-p", cluster[2].port, "restore", *dict.fromkeys([*options, "--replace"]), file)
+        assert strings(cluster[3].client()) == TWO_BLOCKS and "restore" not in reasons(cluster[3])
+
+
+@pytest.mark.parametrize("is_empty", [True, False])
+def test_an_interrupted_import_is_marked_until_it_is_abandoned(tmp_path, new_server, monkeypatch, is_empty):
+    server, file = new_server().start(), str(tmp_path / "keys.rdb")
+    server.client().mset(TWO_BLOCKS)
+    assert rdb_tool.main(["export", file, "--port", str(server.port)]) == 0
+    assert server.client().flushall() and (is_empty or server.client(db=3).set("live", 1))
+    with monkeypatch.context() as patch:
+        interrupt_after_a_batch(patch, interrupt)
+        assert rdb_tool.main(["import", file, "--port", str(server.port)]) != 0
+    server.kill()
+    server.start()
+    assert rdb_tool.main(["import", str(VALKEY), "--port", str(server.port)]) == 0
+    assert "import of keys.rdb" in reasons(server) and VALKEY.name not in reasons(server)
+    if is_empty:
+        check_hidden(server.port)
+    else:
+        assert server.client(db=3).get("live") == b"1"
+    ctl("-p", server.port, "each", "MAKO", "RESTORE", "ABANDON")
+    assert server.client().exists("hash") and "import" not in reasons(server)
+    for words in ("BEGIN takeover a 1", "BEGIN import a 2", "END import", "ABANDON all", "OVERCOMMIT now"):
+        with pytest.raises(redis.ResponseError, match="syntax"):
+            server.client().execute_command("MAKO", "RESTORE", *words.split())
+
+
+def test_a_takeover_hides_the_keys_until_it_has_the_snapshot(tmp_path, new_server, monkeypatch):
+    server = new_server().start()
+    address = Address("127.0.0.1", server.port, "default", "")
+
+    def fail(*arguments):
+        raise Failed("the tool has died")
+
+    with real_server(tmp_path) as real:
+        source, replay = Address("127.0.0.1", port_of(real), "default", ""), Replay(address, "Redis")
+        replay.claim = Claim(replay.target, source, 0, lambda: True)
+        replay.claim.prepare(replaces=False)
+    monkeypatch.setattr(Load, "write", fail)
+    with closing(replay.target), pytest.raises(Failed, match="died"):
+        replay.load(VALKEY, replaces=False)
+    check_hidden(server.port)
+    with closing(Target(address)) as target:
+        abandon(target, source.place)
+    assert server.client().get("key:0") is None
+
+
+def test_a_recovered_standby_is_no_complete_copy(tmp_path, new_server):
+    source = new_server().start()
+    with Cluster(tmp_path / "standby", disk_ballast_bytes=0).start() as standby:
+        with following(tmp_path, source, standby[1]):
+            catch_up(source, standby[1])
+        for node in standby.nodes[1:]:
+            node.kill()
+        ctl("-p", standby[1].port, "recover", "--lost", "2,3", "--yes")
+        wait_for(lambda: "no complete copy" in reasons(standby[1]), "health knows of it")
+        assert "no complete copy" in ctl("-p", standby[1].port, "promote-standby", status=1)["error"]
+        assert "--replace" in refusal(tmp_path, source, standby[1])
+        with following(tmp_path, source, standby[1], "--replace"):
+            catch_up(source, standby[1])
+        assert "every transaction" in ctl("-p", standby[1].port, "promote-standby")["text"]
