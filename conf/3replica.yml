@@ -22,6 +22,9 @@ nodes:
     # Where a leader is also listed as a replica, for cluster clients that read in their own zone; 0: nowhere.
     cluster_replica_port: 0
     cluster_replica_tls_port: 0
+    # Where the node is a Sentinel and nothing else, without and with TLS; 0: nowhere.
+    sentinel_port: 0
+    sentinel_tls_port: 0
     # Port for the other nodes. Default: port + 10000.
     peer_port: 16380
     # Port for Prometheus metrics, health checks and the console; 0: none.
@@ -48,6 +51,8 @@ nodes:
     announce_cluster_client_tls_port: 0
     announce_cluster_replica_port: 0
     announce_cluster_replica_tls_port: 0
+    announce_sentinel_port: 0
+    announce_sentinel_tls_port: 0
     announce_peer_host: ""
     announce_peer_port: 0
   n2:

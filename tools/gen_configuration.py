@@ -67,6 +67,9 @@ NODE_KEYS = {
     "cluster_client_tls_port": "The same with TLS; 0: they use `tls_port`.",
     "cluster_replica_port": "Port at which a master is also listed as a replica; 0: none.",
     "cluster_replica_tls_port": "The same with TLS.",
+    "sentinel_port": "Port that is [a Sentinel and nothing else](connecting.md#sentinel-clients); 0: the value of "
+    "`sentinel-port`.",
+    "sentinel_tls_port": "The same with TLS.",
     "peer_port": "Port for the other nodes. Default: `port` + 10000.",
     "http_port": "Port for [metrics, health checks and the console](monitoring.md#metrics-and-health); 0: none.",
     "zone": "Where the node runs, such as a rack or an availability zone. A shard's replicas are spread over zones.",
@@ -85,6 +88,8 @@ NODE_KEYS = {
     "announce_cluster_client_tls_port": "The same with TLS. Default: `cluster_client_tls_port`.",
     "announce_cluster_replica_port": "Default: `cluster_replica_port`.",
     "announce_cluster_replica_tls_port": "Default: `cluster_replica_tls_port`.",
+    "announce_sentinel_port": "Default: `sentinel_port`.",
+    "announce_sentinel_tls_port": "Default: `sentinel_tls_port`.",
     "announce_peer_host": "The address that the other nodes dial. Default: `host`, or `announce_host` if that is "
     "`0.0.0.0` or `::`.",
     "announce_peer_port": "The port that the other nodes dial. Default: `peer_port`.",
@@ -166,6 +171,13 @@ MEANINGS = {
     "replica-announce-port": "Same as `cluster-announce-port`, which takes precedence.",
     "requirepass": "Password of the default user.",
     "save": "Save points: `BGSAVE` after so many seconds and writes. With a redis.conf the default is Redis's.",
+    "sentinel-master-name": "makoredis only: the master's name for [Sentinel clients](connecting.md#sentinel-clients); "
+    "empty: the cluster's name.",
+    "sentinel-pass": "makoredis only: password of the Sentinel ports; empty: none.",
+    "sentinel-port": "makoredis only: port that is a Sentinel and nothing else; 0: none. In a YAML file, set "
+    "`sentinel_port` for each node.",
+    "sentinel-tls-port": "makoredis only: the same with TLS.",
+    "sentinel-user": "makoredis only: the user name that goes with `sentinel-pass`.",
     "set-max-intset-entries": _ENCODING,
     "set-max-listpack-entries": _ENCODING,
     "set-max-listpack-value": _ENCODING,
@@ -253,7 +265,8 @@ Paths are `dir`, `previous_dir`, `logfile`, `pidfile`, `aclfile`, `audit-log`, `
 redis.conf and on the command line. A path is not expanded if the node's data, or the file, exists under its literal
 name.
 
-Secrets are `requirepass`, `masterauth`, `tls-key-file-pass` and `tls-client-key-file-pass`. An empty variable or file
+Secrets are `requirepass`, `masterauth`, `sentinel-pass`, `tls-key-file-pass` and `tls-client-key-file-pass`.
+An empty variable or file
 stops the start. `CONFIG REWRITE` keeps the reference for as long as it gives the secret that is in use.
 
 ## redis.conf

@@ -43,6 +43,9 @@ class NodeConfig:
     cluster_replica_port: int = 0
     cluster_replica_tls_port: int = 0
     """Where it lists a master as a replica too (docs/adr/0115); 0: nowhere."""
+    sentinel_port: int = 0
+    sentinel_tls_port: int = 0
+    """Where the node is a Sentinel and nothing else (docs/adr/0288); 0: nowhere."""
     peer_port: int = 0
     http_port: int = 0
     """For metrics, health and a page that shows the cluster; 0: nowhere."""
@@ -67,6 +70,8 @@ class NodeConfig:
     announce_cluster_client_tls_port: int = 0
     announce_cluster_replica_port: int = 0
     announce_cluster_replica_tls_port: int = 0
+    announce_sentinel_port: int = 0
+    announce_sentinel_tls_port: int = 0
     """What clients are told, where NAT or a container's port mapping makes it differ from what the node listens on."""
     announce_peer_host: str = ""
     announce_peer_port: int = 0
@@ -93,6 +98,15 @@ class NodeConfig:
         return (
             plain and (self.announce_cluster_replica_port or plain),
             with_tls and (self.announce_cluster_replica_tls_port or with_tls),
+        )
+
+    @property
+    def announced_sentinel_ports(self) -> tuple[int, int]:
+        """Returns the ports at which clients reach this node's Sentinel, without and with TLS; 0: nowhere."""
+        plain, with_tls = self.sentinel_port, self.sentinel_tls_port
+        return (
+            plain and (self.announce_sentinel_port or plain),
+            with_tls and (self.announce_sentinel_tls_port or with_tls),
         )
 
     @property
@@ -202,6 +216,8 @@ _RANGES = {
     "cluster_client_tls_port": (0, 65_535),
     "cluster_replica_port": (0, 65_535),
     "cluster_replica_tls_port": (0, 65_535),
+    "sentinel_port": (0, 65_535),
+    "sentinel_tls_port": (0, 65_535),
     "peer_port": (0, 65_535),
     "http_port": (0, 65_535),
     "announce_port": (0, 65_535),
@@ -210,14 +226,17 @@ _RANGES = {
     "announce_cluster_client_tls_port": (0, 65_535),
     "announce_cluster_replica_port": (0, 65_535),
     "announce_cluster_replica_tls_port": (0, 65_535),
+    "announce_sentinel_port": (0, 65_535),
+    "announce_sentinel_tls_port": (0, 65_535),
     "announce_peer_port": (0, 65_535),
 }
 _REPLICA_PORTS = {"cluster_replica_port": "cluster_client_port", "cluster_replica_tls_port": "cluster_client_tls_port"}
+_SENTINEL_PORTS = ("sentinel_port", "sentinel_tls_port")
 _BOOLEANS = ("prefer_spread_leaders", "shows_cluster", "http_api", "witness", "join", "observer")
 _LABELS = ("zone", "machine", "region", "leader_region")
 _OPTIONAL_TEXTS = (*_LABELS, "preferred_leader", "previous_dir", "announce_host", "announce_peer_host")
 _WILDCARDS = ("0.0.0.0", "::")
-SECRET_PARAMETERS = ("requirepass", "masterauth", "tls-key-file-pass", "tls-client-key-file-pass")
+SECRET_PARAMETERS = ("requirepass", "masterauth", "sentinel-pass", "tls-key-file-pass", "tls-client-key-file-pass")
 OWN_KEYS = {"bind": "nodes.NAME.host", "port": "nodes.NAME.port", "dir": "nodes.NAME.dir", "durability": "durability"}
 """Parameters that the file says elsewhere: under `parameters` they would have no effect."""
 _NAME = re.compile(r"[A-Za-z0-9_.-]{1,64}\Z")
@@ -487,7 +506,7 @@ def _check_ports(config: FileConfig) -> None:
         for name, needed in _REPLICA_PORTS.items():
             if getattr(node, name) and not getattr(node, needed):
                 raise ConfigError(f"{config.path}: nodes.{node.name}.{name}: takes a {needed} too")
-        for name in ("tls_port", "http_port", *_REPLICA_PORTS.values(), *_REPLICA_PORTS):
+        for name in ("tls_port", "http_port", *_REPLICA_PORTS.values(), *_REPLICA_PORTS, *_SENTINEL_PORTS):
             port = getattr(node, name)
             if port and port in ports:
                 raise ConfigError(f"{config.path}: nodes.{node.name}.{name}: {port} is used twice on this node")
@@ -506,7 +525,7 @@ def _check_announced(config: FileConfig) -> None:
         for port in filter(None, node.announced_cluster_replica_ports):
             if (node.client_address[1], *ports).count(port) > 1:
                 raise ConfigError(f"{config.path}: nodes.{node.name}: port {port} is announced twice")
-        for_clusters = [(node.client_address[0], port) for port in ports]
+        for_clusters = [(node.client_address[0], port) for port in (*ports, *node.announced_sentinel_ports)]
         for address in (node.client_address, node.peer_address, *for_clusters):
             if address[1] and announced.setdefault(address, node.name) != node.name:
                 text = f"{address_text(*address)} is announced by {announced[address]} too"

@@ -33,6 +33,9 @@ DICTIONARIES: Final = 10
 COPY_MARKS: Final = 10
 """Restores and imports are recorded in their target, a record may hide the keys, and a standby notes its recoveries."""
 
+SENTINEL_SETTINGS: Final = 10
+"""The master's name and the Sentinel port's login are shared parameters."""
+
 LEVEL_MAX: Final = 10
 """CONTRIBUTING.md says how to add a level."""
 

@@ -360,6 +360,12 @@ class Node(Host):
             for node, (host, port) in self.client_addresses(has_tls=has_tls).items()
         }
 
+    def sentinel_addresses(self, *, has_tls: bool) -> dict[NodeId, tuple[str, int]]:
+        """Returns where clients reach the Sentinel ports of the members that have one."""
+        heard = {node: hello.sentinel_ports for node, hello in self._hellos().items()}
+        ports = {node: both[int(has_tls)] for node, both in {**self.settings.sentinel_ports, **heard}.items()}
+        return {node: (at[0], ports[node]) for node, at in self.client_addresses().items() if ports.get(node)}
+
     def cluster_replica_port(self, node: NodeId, *, has_tls: bool) -> int:
         """As that node has announced it; 0: none. This node's file may name one that is not open yet."""
         if node == self.settings.id:
@@ -697,6 +703,7 @@ def hello_of(settings: NodeSettings, incarnation: int, clock_us: int) -> Hello:
         level_max=settings.level_max,
         software=VERSION,
         cluster_replica_ports=settings.cluster_replica_ports,
+        sentinel_ports=settings.sentinel_ports.get(settings.id, (0, 0)),
         promise_us=promise_us(settings.election_ticks, round(1e6 * settings.tick_seconds)),
     )
 

@@ -27,6 +27,7 @@ class Announced:
     host: str = ""
     port: int = 0
     tls_port: int = 0
+    sentinel_ports: tuple[int, int] = (0, 0)
 
 
 SharedKeys = dict[str, str | int | bool]
@@ -65,6 +66,8 @@ class NodeSettings:
     """The same for those who speak TLS."""
     cluster_client_ports: dict[NodeId, tuple[int, int]] = field(default_factory=dict)
     """The same for cluster clients, without and with TLS; 0: they use the ordinary port."""
+    sentinel_ports: dict[NodeId, tuple[int, int]] = field(default_factory=dict)
+    """Where clients reach each node's Sentinel, without and with TLS; 0: nowhere."""
     cluster_replica_ports: tuple[int, int] = (0, 0)
     """See `Hello`."""
     labels: dict[NodeId, Labels] = field(default_factory=dict)

@@ -101,6 +101,7 @@ from makoredis.server.request.long_replies import LongReplies
 from makoredis.server.request.metadata import Metadata
 from makoredis.server.request.pause import Pause
 from makoredis.server.request.router import Router
+from makoredis.server.request.sentinel_port import SentinelPort
 from makoredis.server.request.transactions import Transactions
 from makoredis.server.request.waiting import Waiting
 from makoredis.server.request.waits import Waits
@@ -108,7 +109,7 @@ from makoredis.server.scripts.scripting import Scripting
 from makoredis.server.sessions.client import Client
 from makoredis.server.sessions.clients import CLIENT_IDS_PER_NODE, ClientTable
 from makoredis.server.sessions.connection import OPEN, Connection, Phase
-from makoredis.server.sessions.modes import Login
+from makoredis.server.sessions.modes import Login, Port
 from makoredis.server.sessions.session import Session
 from makoredis.server.sessions.wait import Wait
 from makoredis.server.settings.admission import Admission
@@ -236,9 +237,11 @@ class Server(Stages):
         self.long_requests = LongRequests(node, agenda, routes, clients)
         self.recovery = Recovery(node, clients)
         self.deadlines = Deadlines(router)
+        self.sentinel = SentinelPort(config, stats, routes, admission)
         self.dispatcher = Dispatcher(
             node, config, stats, routes, acl, conditions, self.pause, feed, self.recovery, admission, handlers,
             Cutter(node, routes, acl, conditions), router, AllKeys(clock, handlers, router), self.waiting,
+            self.sentinel,
         )  # fmt: skip
         self.reactor = Reactor(
             self, node, config, clock, timer, stats, clients, self.dispatcher, self.long_requests, self.waits
@@ -249,7 +252,7 @@ class Server(Stages):
     def _build_background(self, config: Config, node: Node) -> None:
         clock, conditions, clients = self.clock, self.conditions, self.clients
         self.causes = Causes(node, self.latency, self.scheduler.contention, self.reactor.turns)
-        self.switches = Switches(node, self.pubsub)
+        self.switches = Switches(node, self.pubsub, self.sentinel.channels)
         self.expiry = ActiveExpiry(node, self.clock, self.stats, self.conditions)
         self.indexing = Indexing(node, self.clock, self.leader)
         self.saves = Saves(node, config, clock, self.routes, conditions, self.keys_loaded)
@@ -609,6 +612,8 @@ class Server(Stages):
     def open_session(self, session: Session) -> None:
         """Gives a connection that can take commands its first login."""
         self.stats.connections_received += 1
+        if session.port is Port.SENTINEL:
+            return
         self.acl.log_out(session)
         if isinstance(sock := session.connection.sock, TlsSocket):
             self.acl.log_in_by_certificate(session, common_name(sock.getpeercert()))
@@ -619,6 +624,7 @@ class Server(Stages):
         self.archives.forget_reader(session)
         self.waiting.forget(session)
         self.node.shards.sessions.close(session.id)
+        self.sentinel.forget(session)  # first, because `pubsub` does not know its subscriptions
         self.pubsub.forget(session)
         self.feed.forget(session)
         self.admission.forget(session)

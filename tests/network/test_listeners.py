@@ -22,11 +22,11 @@ LISTENS = re.compile(
     r"listen|open_listeners?|open_\w+_listeners?|serve_(ssl_over_)?tcp|(create|start)_\w*server|\w*(HTTP|TCP|UDP|Unix\w+)Server"
 )
 OPENERS = {
-    "makoredis/server/net/listeners.py": {"clients", "cluster clients", "Unix socket", "import"},
+    "makoredis/server/net/listeners.py": {"clients", "cluster clients", "Sentinel", "Unix socket", "import"},
     "makoredis/admin/start/workers.py": {"workers"},
     "makoredis/cluster/net/inbound.py": {"peers"},
     "makoredis/cluster/node.py": {"peers"},
-    "makoredis/admin.peers.calls.py": {"peers"},
+    "makoredis/admin/peers/calls.py": {"peers"},
     "makoredis/admin/web/listener.py": {"HTTP pages", "HTTP API"},
     "makoredis/admin/feed/replicas.py": {"Redis replicas"},
 }
@@ -59,6 +59,9 @@ def test_a_node_listens_only_where_it_is_told_to_and_needs_its_password_there(tm
         with socket.create_connection(("127.0.0.1", ports.pop("peer_port")), 60) as peer, suppress(ConnectionError):
             peer.sendall(b"*2\r\n$3\r\nGET\r\n$3\r\nkey\r\n")
             assert peer.recv(100) == b""
+        for key in ("sentinel_port", "sentinel_tls_port"):
+            with pytest.raises(redis.ResponseError, match="unknown command"):
+                redis.Redis(port=ports.pop(key), **(authority.client_options() if "tls" in key else {})).get("key")
         places = [{"port": port, **(authority.client_options() if "tls" in key else {})} for key, port in ports.items()]
         for place in [*places, {"unix_socket_path": path}]:
             with pytest.raises(redis.AuthenticationError):

@@ -143,12 +143,14 @@ NOT_DRAWN = {
     "The row `redis.conf` sets these to choose its durability.": "appendonly appendfsync",
     "The action `set` changes the placement in mid-run.": "preferred_leader leader_region region region_delay_ms",
     "The oracle's bounds on time assume the default.": "heartbeat_ms election_ms max_staleness_ms max_clock_offset_ms",
-    "It changes only what clients are told about the nodes.": "shows_cluster shows-cluster",
+    "It changes only what clients are told about the nodes.": "shows_cluster shows-cluster sentinel-master-name",
     "It closes or refuses connections, as the fault `disconnect` does.": """
         client-*-limit maxclients maxmemory-clients timeout tcp-* proto-max-bulk-len protected-mode
         busy-reply-threshold
     """,
-    "The model has no rights; tests/cluster/security has them.": "acl* requirepass audit-log enable-*",
+    "The model has no rights; tests/cluster/security has them.": """
+        acl* requirepass sentinel-user sentinel-pass audit-log enable-*
+    """,
     "It changes only reports, or how the process runs.": """
         latency-* slowlog-* loglevel redis-version daemonize server_cpulist http_api http-api aof-load-truncated
     """,

@@ -28,6 +28,8 @@ def describe(file: FileConfig, node: NodeConfig, config: Config) -> str:
         "port": table.integer("port"),
         "tls_port": table.integer("tls-port"),
         "http_port": table.integer("http-port"),
+        "sentinel_port": table.integer("sentinel-port"),
+        "sentinel_tls_port": table.integer("sentinel-tls-port"),
         "dir": config.directory,
     }
     names = sorted({ALIASES.get(name, name) for name in file.parameters} - set(OWN_KEYS))

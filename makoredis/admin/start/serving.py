@@ -173,9 +173,21 @@ def start(
                 before_clients(server)
         undo.pop_all()
     server.listeners.take_over(listeners)
+    _open_sentinel_ports(server)
     loading.hand_over(server.reactor.doors)
     assert isinstance(server.reporter, Recorder)
     return server, server.reporter, web
+
+
+def _open_sentinel_ports(server: Server) -> None:
+    """They open behind the load, so that clients ask the next Sentinel meanwhile. Raises: ConfigError."""
+    ports = server.config.table.integer("sentinel-port"), server.config.table.integer("sentinel-tls-port")
+    try:
+        server.listeners.move(replace(server.listeners.places, sentinel_port=ports[0], sentinel_tls_port=ports[1]))
+    except OSError as error:
+        server.close()
+        named = " and ".join(str(port) for port in ports if port)
+        raise ConfigError(f"cannot listen on the Sentinel port {named}: {error.strerror}") from None
 
 
 def _write_buffer_bytes(config: Config) -> int:

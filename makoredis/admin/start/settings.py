@@ -12,6 +12,7 @@ from makoredis.consensus.core import ElectionRule
 from makoredis.placement.model import Labels
 from makoredis.server.config.config import Config
 from makoredis.server.config.parameters import BadValue, ParameterTable
+from makoredis.server.config.sentinel import SENTINEL_CHECKS, check_sentinel_parameter
 
 
 def configure(options: argparse.Namespace, file: FileConfig, node: NodeConfig) -> Config:
@@ -31,6 +32,9 @@ def configure(options: argparse.Namespace, file: FileConfig, node: NodeConfig) -
     }
     if node.tls_port:
         settings["tls-port"] = str(node.tls_port)
+    for name, port in (("sentinel-port", node.sentinel_port), ("sentinel-tls-port", node.sentinel_tls_port)):
+        if port:
+            settings[name] = str(port)
     if node.http_port or options.http_port:
         settings["http-port"] = str(options.http_port or node.http_port)
     for name, value in settings.items():
@@ -49,6 +53,11 @@ def configure(options: argparse.Namespace, file: FileConfig, node: NodeConfig) -
         raise ConfigError("the HTTP API needs a port: set the node's http_port, or pass --http-port N")
     if file.redirect == "moved" and table["shows-cluster"] == "no":
         raise ConfigError(f"{file.path}: redirect: 'moved' excludes shows-cluster no")
+    for name in SENTINEL_CHECKS:
+        try:
+            check_sentinel_parameter(table, name, table[name])
+        except BadValue as error:
+            raise ConfigError(f"{file.path or 'command line'}: {name}: '{table[name]}': {error}") from None
     config.file = options.config
     config.cluster_client_ports = node.cluster_client_port, node.cluster_client_tls_port
     config.cluster_replica_ports = node.cluster_replica_port, node.cluster_replica_tls_port
@@ -70,7 +79,12 @@ def node_settings(file: FileConfig, node: NodeConfig, durability: str | None = N
         id=NodeId(node.id),
         cluster=file.cluster,
         members=(NodeId(node.id),),
-        announced=Announced(node.announce_host, node.announce_port, node.announce_tls_port),
+        announced=Announced(
+            node.announce_host,
+            node.announce_port,
+            node.announce_tls_port,
+            (node.announce_sentinel_port, node.announce_sentinel_tls_port),
+        ),
         labels={NodeId(node.id): labels_of(node)},
         replication_factor=file.replication_factor,
         max_staleness_seconds=file.max_staleness_ms / 1000,
@@ -100,6 +114,7 @@ def node_settings(file: FileConfig, node: NodeConfig, durability: str | None = N
         clients={NodeId(each.id): each.client_address for each in file.nodes},
         cluster_client_ports={NodeId(each.id): each.announced_cluster_client_ports for each in file.nodes},
         cluster_replica_ports=node.announced_cluster_replica_ports,
+        sentinel_ports={NodeId(each.id): each.announced_sentinel_ports for each in file.nodes},
         labels={NodeId(each.id): labels_of(each) for each in file.nodes},
         dead_after_seconds=file.dead_after_ms / 1000,
         leader_region=file.leader_region,

@@ -117,6 +117,8 @@ class Hello(Wire, tag=1):
     """The caller refuses to vote for so long after a heartbeat (`consensus.reads`)."""
     databases: int = 0
     """The number of the caller's databases."""
+    sentinel_ports: tuple[int, int] = (0, 0)
+    """Where clients reach its Sentinel, without and with TLS; 0: nowhere."""
 
 
 class Consensus(Wire, tag=2):

@@ -46,7 +46,9 @@ class OwnAddress:
         tls_port = int(self._table["tls-port"])
         tls_port = tls_port and (own.tls_port or tls_port)
         settings.clients[settings.id], settings.tls_ports[settings.id] = (host, port), tls_port
+        plain, with_tls = int(self._table["sentinel-port"]), int(self._table["sentinel-tls-port"])
+        outside = settings.announced.sentinel_ports
+        settings.sentinel_ports[settings.id] = (plain and (outside[0] or plain), with_tls and (outside[1] or with_tls))
         if transport is not None:
-            transport.change_hello(
-                changed(transport.hello, client_host=host, client_port=port, client_tls_port=tls_port)
-            )
+            hello = changed(transport.hello, client_host=host, client_port=port, client_tls_port=tls_port)
+            transport.change_hello(changed(hello, sentinel_ports=settings.sentinel_ports[settings.id]))

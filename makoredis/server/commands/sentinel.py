@@ -1,6 +1,6 @@
 """SENTINEL: for clients that ask a Redis Sentinel where the master is. Here every node can tell.
 
-The master is called as the cluster (`cluster` in the configuration file). Nodes that lead no shard are replicas,
+The master's name is `sentinel-master-name`, or else the cluster's. Nodes that lead no shard are replicas,
 and so are the replica ports of the others. All nodes are sentinels: they elect a leader among themselves, whatever
 their clients think of them. A standby has no master, so a client that lists the nodes of both clusters goes on to the
 source's.
@@ -16,14 +16,18 @@ from makoredis.cluster.membership.driver import successors
 from makoredis.cluster.membership.members import notes_of, wanted_group
 from makoredis.cluster.net.own_address import announced
 from makoredis.server.commands.mako import mako_transfer
-from makoredis.server.lookup.routes import NO_REPLY, session_command
+from makoredis.server.lookup.routes import NO_REPLY, session_command, unknown_command
+from makoredis.server.notify.sentinel_events import master_name
+from makoredis.server.sessions.modes import Port
 from makoredis.server.sessions.session import Session
 from makoredis.server.state.standby import NOT_PROMOTED
 from makoredis.server.state.topology import (
     alive_nodes,
+    applied_index,
     named_master,
     node_name,
     shown_replicas,
+    shown_shard,
     shows_cluster,
     summed_terms,
 )
@@ -34,6 +38,8 @@ if TYPE_CHECKING:
 
 Pairs = list[tuple[bytes, bytes]]
 _NO_MASTER = ClientError("ERR No such master with that name")
+_PROBING_CLIENT = b"redisinsight"
+"""RedisInsight's connection names begin so. It refuses a database that answers SENTINEL MASTERS."""
 
 
 @session_command("SENTINEL|GET-MASTER-ADDR-BY-NAME", "Returns the address of the leader of a cluster.")
@@ -47,6 +53,8 @@ def sentinel_get_master_addr_by_name(server: "Server", session: Session, name: b
 
 @session_command("SENTINEL|MASTERS", "Returns a list of monitored masters: the leader of this cluster.")
 def sentinel_masters(server: "Server", session: Session) -> Reply:
+    if session.port is not Port.SENTINEL and session.name.startswith(_PROBING_CLIENT):
+        raise ClientError(unknown_command([b"sentinel", b"masters"]))
     return [_master(server, session)]
 
 
@@ -66,10 +74,15 @@ def sentinel_replicas(server: "Server", session: Session, name: bytes) -> Reply:
     if server.standby.mark is not None:
         host, port, is_up = server.standby.link()
     link: Pairs = [
+        (b"master-link-down-time", b"%d" % (0 if is_up else server.switches.down_ms(None))),
         (b"master-link-status", b"ok" if is_up else b"err"),
         (b"master-host", host.encode()),
         (b"master-port", b"%d" % port),
         (b"slave-priority", b"100"),
+        (
+            b"slave-repl-offset",
+            b"%d" % applied_index(server.node, shown_shard(server.node, server.node.settings.id)[0]),
+        ),
         (b"replica-announced", b"1"),
     ]
     return [
@@ -81,10 +94,10 @@ def sentinel_replicas(server: "Server", session: Session, name: bytes) -> Reply:
 @session_command("SENTINEL|SENTINELS", "Returns a list of the other nodes, which also act as Sentinels.")
 def sentinel_sentinels(server: "Server", session: Session, name: bytes) -> Reply:
     _need_name(server, name)
+    votes = [(b"last-hello-message", b"0"), (b"voted-leader", b"?"), (b"voted-leader-epoch", b"0")]
     return [
-        Map(_state(server, node_name(server.node, node), node, address, b"sentinel"))
-        for node, address in _nodes(server, session)[1].items()
-        if node != server.node.settings.id
+        Map([*_state(server, node_name(server.node, node), node, address, b"sentinel"), *votes])
+        for node, address in _other_sentinels(server, session).items()
     ]
 
 
@@ -140,7 +153,7 @@ def sentinel_myid(server: "Server", session: Session) -> Reply:
 
 
 def _name(server: "Server") -> bytes:
-    return server.node.settings.cluster.encode()
+    return master_name(server.node, server.config).encode()
 
 
 def _need_name(server: "Server", name: bytes) -> None:
@@ -164,30 +177,48 @@ def _nodes(server: "Server", session: Session) -> tuple[NodeId | None, dict[Node
     return None if is_standby else me, {me: place}
 
 
+def _other_sentinels(server: "Server", session: Session) -> dict[NodeId, tuple[str, int]]:
+    """Returns the other nodes' ports of the kind that a client has asked."""
+    is_apart = session.port is Port.SENTINEL
+    addresses = server.node.sentinel_addresses(has_tls=session.has_tls) if is_apart else _nodes(server, session)[1]
+    return {node: address for node, address in addresses.items() if node != server.node.settings.id}
+
+
 def _master(server: "Server", session: Session) -> Map:
     leader, addresses = _nodes(server, session)
-    others = b"%d" % (len(addresses) - 1)
+    others = b"%d" % len(_other_sentinels(server, session))
     place = ("?", 0) if leader is None else addresses[leader]
     facts = [
         (b"config-epoch", b"%d" % summed_terms(server.node)),
         (b"num-slaves", b"%d" % len(_replicas(server, session, leader, addresses))),
         (b"num-other-sentinels", others),
         (b"quorum", b"%d" % (len(addresses) // 2 + 1)),
+        (b"failover-timeout", b"180000"),
+        (b"parallel-syncs", b"1"),
     ]
     return Map([*_state(server, _name(server), leader, place, b"master"), *facts])
 
 
 def _state(server: "Server", name: bytes, node: NodeId | None, address: tuple[str, int], kind: bytes) -> Pairs:
     """What a Sentinel says of anybody. `node`: None where there should be one."""
-    is_up = node in alive_nodes(server.node)
+    is_up, is_master = node in alive_nodes(server.node), kind == b"master"
+    down_ms = b"%d" % (0 if is_up else server.switches.down_ms(node))
+    down_times = [] if is_up else [(b"s-down-time", down_ms), *[(b"o-down-time", down_ms)] * is_master]
+    role = [(b"info-refresh", down_ms), (b"role-reported", kind), (b"role-reported-time", b"0")]
     return [
         (b"name", name),
         (b"ip", address[0].encode()),
         (b"port", b"%d" % address[1]),
         (b"runid", b"" if node is None else node_name(server.node, node)),
-        (b"flags", kind if is_up else b"s_down," + kind),
-        (b"last-ok-ping-reply", b"0"),
+        (b"flags", kind if is_up else b"s_down," + b"o_down," * is_master + kind + b",disconnected"),
+        (b"link-pending-commands", b"0"),
+        (b"link-refcount", b"1"),
+        (b"last-ping-sent", down_ms),
+        (b"last-ok-ping-reply", down_ms),
+        (b"last-ping-reply", down_ms),
+        *down_times,
         (b"down-after-milliseconds", b"30000"),
+        *role * (kind != b"sentinel"),
     ]
 
 

@@ -21,6 +21,8 @@ class Places:
     cluster_replica_port: int = 0
     cluster_replica_tls_port: int = 0
     """Each is open only while the ordinary port of its kind is. 0: none."""
+    sentinel_port: int = 0
+    sentinel_tls_port: int = 0
     workers: int = 0
     """How many processes share the ordinary ports; 0: this one has them to itself."""
     inherited: Mapping[tuple[str, int, bool], socket.socket] | None = None

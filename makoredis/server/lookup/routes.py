@@ -218,7 +218,7 @@ class Routes:
         if name in self.containers and (route is None or len(argv) > 1):
             route = self._subcommand(name, argv)
         if route is None:
-            raise ClientError(_unknown_command(argv))
+            raise ClientError(unknown_command(argv))
         return route
 
     def meant_name(self, word: bytes) -> str:
@@ -264,7 +264,7 @@ def _with_arity(route: Route, argv: Sequence[bytes]) -> Route:
     return route
 
 
-def _unknown_command(argv: Sequence[bytes]) -> str:
+def unknown_command(argv: Sequence[bytes]) -> str:
     arguments = b""
     for argument in argv[1:]:
         if len(arguments) >= 128:

@@ -5,6 +5,7 @@ from dataclasses import replace
 from functools import partial
 
 from makoredis.base import console
+from makoredis.base.levels import SENTINEL_SETTINGS, refusal_text
 from makoredis.base.tls import BadTls
 from makoredis.cluster.net.own_address import OwnAddress
 from makoredis.cluster.node import Node
@@ -12,12 +13,14 @@ from makoredis.server.config.config import Config, format_notify, parse_notify, 
 from makoredis.server.config.parameters import PARAMETERS, BadValue, Hooks
 from makoredis.server.config.persistence import Persistence
 from makoredis.server.config.places import Places
+from makoredis.server.config.sentinel import SENTINEL_PARAMETERS, check_sentinel_parameter
 from makoredis.server.net.admission import room_for_clients
 from makoredis.server.net.listeners import Listeners
 from makoredis.server.net.peer_guard import exposure
 
 HZ_MAX = 500
 """As Redis has it, whatever is asked for."""
+_ANNOUNCED_PORTS = ("port", "sentinel-port", "sentinel-tls-port")
 _BIND_REFUSED = "Failed to bind to specified addresses."
 _PORT_REFUSED = "Unable to listen on this port. Check server logs."
 
@@ -31,14 +34,26 @@ def make_hooks(config: Config, node: Node, listeners: Listeners, address: OwnAdd
     hooks["port"] = lambda value: _listen(listeners, replace(listeners.places, port=int(value), is_port_closed=True))
     hooks["maxclients"] = _check_room if config.is_embedded else _make_room
     hooks["shows-cluster"] = partial(_check_shown, node)
+    hooks.update((name, partial(_set_sentinel, config, node, listeners, name)) for name in SENTINEL_PARAMETERS)
     hooks["loglevel"] = set_log_level
     hooks["masterauth"] = partial(_set_secret, node, not config.table["masterauth"])
     hooks["hz"] = lambda value: str(min(max(int(value), 1), HZ_MAX))
     refresh_tls = partial(_refresh_tls, config, node, listeners, address)
     joint: dict[str, Callable[[], None]] = {name: refresh_tls for name in PARAMETERS if name.startswith("tls-")}
-    joint.update((name, address.refresh) for name in PARAMETERS if "-announce-" in name or name == "port")
+    joint.update((name, address.refresh) for name in PARAMETERS if "-announce-" in name or name in _ANNOUNCED_PORTS)
     joint["masterauth"] = partial(_check_peer_port, config, node)
     return Hooks(hooks, joint)
+
+
+def _set_sentinel(config: Config, node: Node, listeners: Listeners, name: str, value: str) -> None:
+    """Raises: BadValue."""
+    check_sentinel_parameter(config.table, name, value)
+    if name == "sentinel-port":
+        _listen(listeners, replace(listeners.places, sentinel_port=int(value)))
+    elif name == "sentinel-tls-port":
+        _listen(listeners, replace(listeners.places, sentinel_tls_port=int(value)))
+    elif node.levels.active < SENTINEL_SETTINGS:
+        raise BadValue(refusal_text(name, SENTINEL_SETTINGS, node.levels.active).removeprefix("ERR "))
 
 
 def _check_shown(node: Node, value: str) -> None:

@@ -50,7 +50,8 @@ class Listeners:
         Raises: OSError when an address is taken or not ours; then everything is as before.
         """
         ports = [port for port, _ in _ports(places)]
-        if (places.cluster_client_port or places.cluster_client_tls_port) and len(set(ports)) < len(ports):
+        special = (places.cluster_client_port, places.cluster_client_tls_port, *_sentinel_ports(places))
+        if any(special) and len(set(ports)) < len(ports):
             raise OSError(errno.EADDRINUSE, os.strerror(errno.EADDRINUSE))
         wanted: dict[Endpoint, bool] = {}
         for text in places.hosts:
@@ -123,7 +124,7 @@ class Listeners:
         return [(host, port, has_tls) for (host, _, has_tls), (_, port) in self._ordinary()]
 
     def _ordinary(self) -> list[tuple[Endpoint, tuple[str, int]]]:
-        return [each for each in self._addresses.items() if not self._is_cluster_port(each[0][1])]
+        return [each for each in self._addresses.items() if self._kind(each[0][1]) is Port.PLAIN]
 
     def _is_cluster_port(self, port: int) -> bool:
         for_masters = (self.places.cluster_client_port, self.places.cluster_client_tls_port)
@@ -135,7 +136,11 @@ class Listeners:
     def kind_of(self, local_address: str) -> Port:
         """Returns the kind of a local `host:port`."""
         text = local_address.rpartition(":")[2]
-        port = int(text) if text.isdigit() else 0
+        return self._kind(int(text) if text.isdigit() else 0)
+
+    def _kind(self, port: int) -> Port:
+        if port > 0 and port in _sentinel_ports(self.places):
+            return Port.SENTINEL
         if self._is_replica_port(port):
             return Port.REPLICA
         return Port.CLUSTER if self._is_cluster_port(port) else Port.PLAIN
@@ -171,7 +176,11 @@ def _ports(places: Places) -> list[tuple[int, bool]]:
     if places.tls_port:
         with_tls = (places.tls_port, places.cluster_client_tls_port, places.cluster_replica_tls_port)
         ports += [(port, True) for port in with_tls if port]
-    return ports
+    return ports + [(port, has_tls) for port, has_tls in zip(_sentinel_ports(places), (False, True)) if port]
+
+
+def _sentinel_ports(places: Places) -> tuple[int, int]:
+    return places.sentinel_port, places.sentinel_tls_port
 
 
 def _host(text: str) -> str:

@@ -38,6 +38,7 @@ from makoredis.server.notify.stream import Barrier, ChangeStream
 from makoredis.server.notify.tracking import TrackingTable
 from makoredis.server.sessions.clients import ClientTable
 from makoredis.server.sessions.connection import OPEN
+from makoredis.server.sessions.modes import Port
 from makoredis.server.sessions.session import Session
 from makoredis.server.sessions.wait import Wait
 from makoredis.server.state.outage import SUBSCRIBES
@@ -301,4 +302,4 @@ def _wants_of(route: Route, argv: list[bytes]) -> int:
 def _subscribes(session: Session) -> bool:
     """Whether a session listens to anything that comes from a log."""
     names = chain(*session.subscriptions.by_kind)
-    return not all(map(_SENTINEL_EVENT.fullmatch, names))
+    return session.port is not Port.SENTINEL and not all(map(_SENTINEL_EVENT.fullmatch, names))

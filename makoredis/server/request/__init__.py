@@ -9,4 +9,5 @@
 * `all_keys` and `shares` (a cluster client's part) have the commands on all keys, and `metadata` those for the
   metadata group
 * `pause`, `waits` (WAIT) and `delays` hold clients; `deadlines` ends what waits too long
+* `sentinel_port` takes all commands of the Sentinel port
 """

@@ -4,6 +4,7 @@
 """
 
 from functools import partial
+from typing import Final
 
 from makoredis.base import console
 from makoredis.base.errors import ClientError
@@ -22,10 +23,11 @@ from makoredis.server.request.cutter import Cutter
 from makoredis.server.request.delays.recovery import Recovery
 from makoredis.server.request.pause import Pause
 from makoredis.server.request.router import Router
+from makoredis.server.request.sentinel_port import SentinelPort
 from makoredis.server.request.transactions import look_for_record
 from makoredis.server.request.waiting import Waiting
 from makoredis.server.sessions.connection import OPEN, is_local
-from makoredis.server.sessions.modes import Tool
+from makoredis.server.sessions.modes import Port, Tool
 from makoredis.server.sessions.session import Session
 from makoredis.server.sessions.wait import REPLY
 from makoredis.server.settings.admission import Admission
@@ -38,6 +40,7 @@ from resp.replies import QUEUED
 _NOT_QUEUED = frozenset(("EXEC", "DISCARD", "MULTI", "WATCH", "QUIT", "RESET"))
 _LEAVE_SHARDS_ALONE = frozenset(("connection", "transactions", "pubsub"))
 """The groups of commands that give no consensus group anything to do. Behind any other all groups are looked at."""
+_SENTINEL_PORT: Final = Port.SENTINEL
 _BEFORE_AUTH = frozenset(("AUTH", "HELLO", "QUIT", "RESET"))
 
 
@@ -61,6 +64,7 @@ class Dispatcher:
         router: Router,
         all_keys: AllKeys,
         waiting: Waiting,
+        sentinel: SentinelPort,
     ) -> None:
         self.node = node
         self.config = config
@@ -77,6 +81,7 @@ class Dispatcher:
         self.router = router
         self.all_keys = all_keys
         self.waiting = waiting
+        self.sentinel = sentinel
         self._authority = node.shards.authority
         self._has_started = False
         """Whether the node has caught up with the metadata group since its start."""
@@ -91,7 +96,7 @@ class Dispatcher:
         while at < len(commands):
             is_checked = not self._has_started or (self.conditions.is_special and self._is_stepwise())
             is_checked = is_checked or self._authority.is_behind() or (session.is_special and session.is_occupied())
-            count = 0 if is_checked else self.cutter.cut(session, commands, at)
+            count = 0 if is_checked or session.port is _SENTINEL_PORT else self.cutter.cut(session, commands, at)
             if not count:
                 self.process(session, commands[at])
             at += count or 1
@@ -110,6 +115,9 @@ class Dispatcher:
     def process(self, session: Session, argv: list[bytes]) -> None:
         """Everything that a request can be refused for, in Redis's order, then `call`."""
         session.note_command(argv)
+        if session.port is _SENTINEL_PORT:
+            self._process_as_sentinel(session, argv)
+            return
         is_overdue = session.take_overdue()
         try:
             route = self.routes.find(argv)
@@ -162,6 +170,16 @@ class Dispatcher:
             session.request.work_for(route, argv)
         if session.on_reply is not None:
             self.acl.audit.settle(session)
+        _end_command(session, route)
+
+    def _process_as_sentinel(self, session: Session, argv: list[bytes]) -> None:
+        route = self.sentinel.take(session, argv)
+        if route is not None:
+            if self.acl.is_audited:
+                self.acl.audit.begin(session, route, argv)
+            self.call(session, route, argv)
+            if session.on_reply is not None:
+                self.acl.audit.settle(session)
         _end_command(session, route)
 
     def _may_be_repeat(self, session: Session, route: Route, argv: list[bytes], refusal: ClientError) -> bool:

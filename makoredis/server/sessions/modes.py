@@ -36,6 +36,8 @@ class Port(Enum):
     """The port for cluster clients."""
     REPLICA = auto()
     """The port for cluster clients at which this node is never a master."""
+    SENTINEL = auto()
+    """The port that is a Sentinel and nothing else."""
 
 
 class Tool(IntEnum):

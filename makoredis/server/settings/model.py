@@ -20,6 +20,7 @@ SHOWS_CLUSTER = b"shows-cluster"
 SHARED_PARAMETERS = frozenset((
     *("requirepass", "acl-pubsub-default", "maxmemory", "maxmemory-policy", "maxmemory-clients", "cold-values"),
     *("notify-keyspace-events", "min-replicas-to-write", "shows-cluster", *ENCODING_LIMITS),
+    *("sentinel-master-name", "sentinel-user", "sentinel-pass"),
 ))  # fmt: skip
 
 USER = b"user "
@@ -101,7 +102,7 @@ decode_edits: Callable[[bytes], list[Edit]] = wire_decoder(list[Edit])
 
 def decides_rights(key: bytes) -> bool:
     """Returns whether an entry decides what clients may do. A parameter that only tunes the cluster does not."""
-    return key == REQUIREPASS or key.decode("latin-1") not in SHARED_PARAMETERS
+    return key in (REQUIREPASS, b"sentinel-user", b"sentinel-pass") or key.decode("latin-1") not in SHARED_PARAMETERS
 
 
 def digest(value: Value) -> bytes:

@@ -121,7 +121,7 @@ def test_clients_are_told_before_they_are_closed():
     assert replies(listener)[-1][:2] == ["message", "+switch-master"] and not listener.session.closing_reason
     for asked in (leader, follower):
         shown = world.ask(asked.id, "SENTINEL REPLICAS makoredis")
-        assert sorted(each[each.index("flags") + 1] for each in shown) == ["s_down,slave", "slave"]
+        assert sorted(each[each.index("flags") + 1] for each in shown) == ["s_down,slave,disconnected", "slave"]
         assert len(world.ask(asked.id, "CLUSTER SLOTS")[0][2:]) == 2
     world.run(500)
     assert listener.session.closed_reason == "shutdown"
