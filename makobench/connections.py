@@ -20,7 +20,7 @@ from hiredis import ReplyError
 from redis.crc import REDIS_CLUSTER_HASH_SLOTS
 
 from makobench.request import Command, Request, prepare
-from makobench.target import Address, SlotRange, Target, parse_nodes
+from makobench.target import STATUS, Address, SlotRange, Target, may_hide_leaders, parse_slots
 
 RETRY_SECONDS = 0.02
 DOWN_SECONDS = 0.5
@@ -32,7 +32,8 @@ _MAYBE_EXECUTED = ("TRYAGAIN", "CLUSTERDOWN")
 _WOULD_BLOCK = (BlockingIOError, ssl.SSLWantReadError, ssl.SSLWantWriteError)
 _HOUSEKEEPING = -1
 """The client number of calls that the connections make for themselves."""
-_SLOTS = prepare("slots", "", ("CLUSTER", "NODES"))
+_SLOTS = prepare("slots", "", ("CLUSTER", "SLOTS"))
+_STATUS = prepare("slots", "", STATUS)
 
 
 class Call:
@@ -172,7 +173,11 @@ class Connections:
                 call.error = call.error or next((str(each) for each in reply if type(each) is ReplyError), "")
             if call.client == _HOUSEKEEPING:
                 if call.request is _SLOTS and not call.error:
-                    self._learn(parse_nodes(reply, link.address))
+                    self._learn(ranges := parse_slots(reply, link.address))
+                    if may_hide_leaders(ranges):
+                        self._queue(link, Call(_STATUS, _HOUSEKEEPING, 0.0))
+                elif call.request is _STATUS and not call.error:
+                    self._learn(self._target.parse_status(reply, link.address))
             elif not call.error or not self._retry_after_error(link, call):
                 finished.append(call)
 

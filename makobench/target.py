@@ -16,6 +16,7 @@ from makobench.request import Command
 
 CONNECT_SECONDS = 5.0
 REPLY_SECONDS = 60.0
+STATUS = ("MAKO", "STATUS", "LOCAL")
 
 Address = tuple[str, int]
 """Host and port; or the path of a Unix socket and 0."""
@@ -77,12 +78,25 @@ class Target:
     def slot_ranges(self) -> list[SlotRange]:
         """Nothing if the server is not a cluster."""
         with self.client() as client:
-            with suppress(redis.ResponseError):  # makoredis may show a client library one master in place of all
-                client.execute_command("CLIENT", "SETINFO", "LIB-NAME", "")
-            try:
-                return parse_nodes(client.execute_command("CLUSTER", "NODES"), self.addresses[0])
-            except redis.ResponseError:
+            ranges: list[SlotRange] = []
+            with suppress(redis.ResponseError):
+                ranges = parse_slots(client.execute_command("CLUSTER", "SLOTS"), self.addresses[0])
+                if may_hide_leaders(ranges):
+                    ranges = self.parse_status(client.execute_command(*STATUS), self.addresses[0]) or ranges
+            return ranges
+
+    def parse_status(self, reply: Any, asked: Address) -> list[SlotRange]:
+        """Reads the leaders from makoredis's reply to `STATUS`. Returns nothing while one of them is unknown."""
+        status, ranges = _fields(reply), list[SlotRange]()
+        nodes = {node[b"id"]: node for node in map(_fields, status[b"nodes"])}
+        for shard in map(_fields, status[b"shards"]):
+            node, bounds = nodes.get(shard[b"leader"], {}), shard[b"slots"]
+            address = (self.options.get("ssl") and node.get(b"client_tls_address")) or node.get(b"client_address")
+            if not address:
                 return []
+            host, _, port = address.decode().rpartition(":")
+            ranges += [(*run, (host.strip("[]") or asked[0], int(port))) for run in zip(bounds[::2], bounds[1::2])]
+        return sorted(ranges)
 
     def leaders(self) -> list[Address]:
         """The nodes that have to be asked to see all keys."""
@@ -90,14 +104,18 @@ class Target:
         return sorted({leader for _, _, leader in ranges}) or [self.addresses[0]]
 
 
-def parse_nodes(reply: bytes, asked: Address) -> list[SlotRange]:
-    """Reads a reply to CLUSTER NODES, in which an empty host stands for that of the node that was asked."""
-    ranges = []
-    for words in map(str.split, reply.decode().splitlines()):
-        host, _, port = words[1].partition("@")[0].rpartition(":")
-        for bounds in (run.split("-") for run in words[8:] if not run.startswith("[")):
-            ranges.append((int(bounds[0]), int(bounds[-1]), (host or asked[0], int(port))))
-    return sorted(ranges)
+def parse_slots(reply: Any, asked: Address) -> list[SlotRange]:
+    """Reads a reply to CLUSTER SLOTS, in which an empty host stands for that of the node that was asked."""
+    return [(first, last, ((leader[0] or b"").decode() or asked[0], leader[1])) for first, last, leader, *_ in reply]
+
+
+def may_hide_leaders(ranges: list[SlotRange]) -> bool:
+    """Returns whether several shards have one master, as makoredis shows them without a port for cluster clients."""
+    return len(ranges) > 1 and len({leader for _, _, leader in ranges}) == 1
+
+
+def _fields(reply: Any) -> dict[bytes, Any]:
+    return reply if isinstance(reply, dict) else dict(zip(reply[::2], reply[1::2]))
 
 
 def from_urls(urls: list[str], *, is_cluster: bool) -> Target:

@@ -126,7 +126,8 @@ class Node(Server):
             return try_to_ask(self, request)
 
     def leads(self):
-        return b"role:master" in (self._ask_briefly("INFO replication") or b"")
+        text = self._ask_briefly("INFO replication mako") or b""
+        return b"role:master" in text or b"role=leader" in text
 
     def begin_checkpoint(self):
         self._ask_briefly("BGREWRITEAOF")

@@ -15,7 +15,6 @@ from makoredis.server.sessions.session import Session
 from makoredis.server.state.topology import (
     alive_nodes,
     applied_index,
-    can_divide,
     covered_shards,
     node_name,
     shard_of_slot,
@@ -24,6 +23,7 @@ from makoredis.server.state.topology import (
     shown_shards,
     shows_cluster,
     slots_of,
+    sole_master,
     summed_terms,
 )
 from resp.replies import OK, Map, Reply, Verbatim
@@ -85,17 +85,18 @@ def _need_followers(server: "Server") -> None:
         raise _DISABLED
 
 
-def _view(server: "Server", session: Client, *, is_real: bool = False) -> tuple[dict[ShardId, NodeId], list[Listed]]:
+def _view(server: "Server", session: Client) -> tuple[dict[ShardId, NodeId], list[Listed]]:
     """Returns each shard's master, and the nodes for clients like this one: by id, and then the masters' replica ports.
 
     If a client's sum over the leaders would be wrong, one of them is the master of all shards (docs/adr/0280).
     A log witness is listed only by itself, because clients would subscribe there.
     """
     here, masters, has_tls = server.node, shown_masters(server.node), session.has_tls
-    is_divided = is_real or can_divide(here, masters.values(), has_tls=has_tls)
+    sole = sole_master(here, has_tls=has_tls)
+    is_divided = sole is None
     clients = here.cluster_client_addresses(has_tls=has_tls) if is_divided else here.client_addresses(has_tls=has_tls)
-    if not is_divided:
-        masters = dict.fromkeys(masters, min(masters.values()))
+    if sole is not None:
+        masters = dict.fromkeys(masters, sole)
     nodes = [
         Listed(node, node_name(here, node), *clients[node], node in masters.values())
         for node in sorted(clients)
@@ -106,11 +107,6 @@ def _view(server: "Server", session: Client, *, is_real: bool = False) -> tuple[
         for each in nodes
         if is_divided and each.is_master and (port := here.cluster_replica_port(each.node, has_tls=has_tls))
     ]
-
-
-def _view_of_nodes(server: "Server", session: Client) -> tuple[dict[ShardId, NodeId], list[Listed]]:
-    """Only a client library gets one master here. Operators want the leaders, and nchan compares them with ROLE."""
-    return _view(server, session, is_real=not session.library_name)
 
 
 def _own_name(server: "Server", session: Client) -> bytes:
@@ -221,7 +217,7 @@ def cluster_info(server: "Server", session: Client) -> Reply:
     _need_cluster(server)
     shards = shown_shards(server.node)
     slots_ok = count_slots(run for shard in shards if shard.leader is not None for run in shard.slots)
-    (masters, listed), epoch = _view_of_nodes(server, session), server.switches.epoch.current()
+    (masters, listed), epoch = _view(server, session), server.switches.epoch.current()
     lines = {
         "cluster_enabled": 1,
         "cluster_state": "ok" if slots_ok == SLOT_COUNT else "fail",
@@ -314,7 +310,7 @@ def _node_lines(server: "Server", session: Client) -> list[tuple[bytes, bytes, b
 
     A node that leads some shard is shown as a master (None) with its slots, any other as a slave (`shown_shard`).
     """
-    (masters, listed), me = _view_of_nodes(server, session), server.node.settings.id
+    (masters, listed), me = _view(server, session), server.node.settings.id
     shares, own_epoch, terms = _shares(masters), server.switches.epoch.current(), summed_terms(server.node)
     alive = alive_nodes(server.node)
     peer_addresses = server.node.membership.addresses(server.node.metadata.core.status().configuration)

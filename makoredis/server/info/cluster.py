@@ -16,10 +16,10 @@ from makoredis.server.sessions.client import Client
 from makoredis.server.state.topology import (
     alive_nodes,
     applied_index,
-    shown_leader,
     shown_mode,
     shown_shard,
     shows_cluster,
+    sole_master,
 )
 from makoredis.storage.layout import table_range
 from resp.replies import Reply
@@ -34,7 +34,7 @@ _LINK_STATES = {"probe": "wait_bgsave", "replicate": "online", "snapshot": "send
 def replication(server: "Server", session: Client | None = None) -> Lines:
     """Roles as Redis shows them; offsets are log indexes. Role and ports depend on who asks."""
     has_tls = session is not None and session.has_tls
-    shard, leader = shown_shard(server.node, server.node.settings.id)
+    shard, leader = _shard_and_master(server, session)
     offset = applied_index(server.node, shard)
     lines = _follower(server, session, offset, leader) if is_slave(server, session) else _leader(server, shard, has_tls)
     return {
@@ -51,11 +51,17 @@ def replication(server: "Server", session: Client | None = None) -> Lines:
     }
 
 
+def _shard_and_master(server: "Server", session: Client | None) -> tuple[ShardId, NodeId | None]:
+    """Returns the shard that this node's role is about, and the master that CLUSTER NODES names for this node."""
+    shard, leader = shown_shard(server.node, server.node.settings.id)
+    return shard, sole_master(server.node, has_tls=session is not None and session.has_tls) or leader
+
+
 def is_slave(server: "Server", session: Client | None) -> bool:
     """Whether this node calls itself one. At its replica port, a master is its own slave."""
     is_replica = session is not None and session.is_at_replica_port
-    node = server.node
-    is_follower = shows_cluster(node, server.config) and (is_replica or shown_leader(node) != node.settings.id)
+    node, me = server.node, server.node.settings.id
+    is_follower = shows_cluster(node, server.config) and (is_replica or _shard_and_master(server, session)[1] != me)
     return is_follower or _shows_source(server, session)
 
 
@@ -245,7 +251,7 @@ def _may_serve(core: Raft) -> bool:
 def role_reply(server: "Server", session: Client) -> Reply:
     """ROLE's reply."""
     has_tls = session.has_tls
-    shard, leader = shown_shard(server.node, server.node.settings.id)
+    shard, leader = _shard_and_master(server, session)
     offset = applied_index(server.node, shard)
     if is_slave(server, session):
         host, port, is_up = _link(server, session, leader)

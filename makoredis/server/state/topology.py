@@ -4,7 +4,7 @@ Cluster clients combine what the nodes report, so a node reports its *share* to 
 as the master. At its replica port, a node has no share.
 """
 
-from collections.abc import Collection, Container, Mapping
+from collections.abc import Container, Mapping
 from hashlib import sha1
 from typing import NamedTuple
 
@@ -86,12 +86,19 @@ def shown_masters(node: Node) -> dict[ShardId, NodeId]:
     return {shard: NodeId(leader) if leader in alive else stand_in for shard, leader in _leaders(node).items()}
 
 
-def can_divide(node: Node, masters: Collection[NodeId], *, has_tls: bool) -> bool:
-    """Returns whether the sum over these masters has each key once. At its ordinary port, a node reports all keys."""
-    if node.settings.redirects or len(set(masters)) < 2:
-        return True
+def sole_master(node: Node, *, has_tls: bool) -> NodeId | None:
+    """Returns the node that clients see as the master of all shards, or None if they see each leader (docs/adr/0280).
+
+    At its ordinary port a node reports all keys, so a sum over several such masters would be wrong.
+    """
+    if node.settings.redirects or len(node.shards.slots.shards) < 2:
+        return None
+    masters = set(shown_masters(node).values())
     own, ordinary = node.cluster_client_addresses(has_tls=has_tls), node.client_addresses(has_tls=has_tls)
-    return all(own.get(master) != ordinary.get(master) for master in masters)
+    if len(masters) < 2 or all(own.get(master) != ordinary.get(master) for master in masters):
+        return None
+    named = named_master(node)
+    return named if named in masters else min(masters)
 
 
 def is_cluster_client(node: Node, session: Client) -> bool:

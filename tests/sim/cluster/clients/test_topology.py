@@ -101,8 +101,23 @@ def test_clients_see_one_master_until_each_leader_can_tell_them_from_plain_ones(
     for node in world.members:
         assert {run[2][1] for run in world.ask(node, "CLUSTER SLOTS")} == expected
         assert {as_map(as_map(each)["nodes"][0])["port"] for each in world.ask(node, "CLUSTER SHARDS")} == expected
-        assert masters(world.ask(node, "CLIENT SETINFO LIB-NAME Lettuce", "CLUSTER NODES")) == expected
-        assert len(masters(world.ask(node, "CLUSTER NODES"))) == 3
+        assert masters(world.ask(node, "CLUSTER NODES")) == expected
+        role, replication = world.ask(node, "ROLE"), info(world, node, "replication")
+        if node == 1 or len(expected) == 3:
+            assert role[0] == replication["role"] == as_map(world.ask(node, "HELLO"))["role"] == "master"
+        else:
+            assert (role[0], role[2:4], replication["master_port"]) == ("slave", [1, "connected"], "1")
+
+
+def test_the_one_master_is_that_of_the_sentinels_also_during_a_failover() -> None:
+    world = SpreadWorld()
+    world.node(1).crash()
+    for _ in range(30):
+        world.run(100)
+        for node in (2, 3):
+            (master,) = {run[2][1] for run in world.ask(node, "CLUSTER SLOTS")}
+            assert str(master) == world.ask(node, "SENTINEL GET-MASTER-ADDR-BY-NAME makoredis")[1]
+    assert [world.ask(node, "ROLE")[0] for node in (2, 3)] == ["master", "slave"]
 
 
 def test_a_node_that_has_not_joined_shows_no_slots() -> None:
