@@ -277,6 +277,7 @@ class Saves:
             copy_access(dump, new)
         if dump.exists():
             keep_unless_own(data, dump)
+        sync_directory(dump.parent)  # after a power cut, a start tells this save from other data by the temporary file
         write_known(data, {**read_known(data), dump.name: marks_of(new)})
         new.replace(dump)
         sync_directory(dump.parent)
