@@ -52,7 +52,7 @@ from makoredis.data.effects import Effect
 from makoredis.data.keyspace import Keyspace
 from makoredis.server.settings.model import DEFAULT_USER, Entries, decode_settings
 from makoredis.server.settings.replication import KEY as SETTINGS_KEY
-from makoredis.server.state.takeovers import TAKEOVERS
+from makoredis.server.state.takeovers import TAKEOVERS, takeovers_of
 from makoredis.server.transfer.archives import OTHER_HISTORY, HoldRequest
 
 ROUND_SECONDS = 0.04
@@ -247,7 +247,9 @@ class Feed:
     def _note_settings(self, settings: Entries) -> None:
         self.default_user = settings.get(DEFAULT_USER)
         before, self.takeovers = self.takeovers, b"".join(settings.get(TAKEOVERS) or ())
-        if self.takeovers and not before:
+        if self.takeovers and not before and not takeovers_of(self.takeovers):
+            self._report("warning", "the source has an unfinished restore or import, so keys may be missing")
+        elif takeovers_of(self.takeovers) and not takeovers_of(before or b""):
             late = "until it ends, keys may be missing, and deadlines may be about 1,584 years late"
             self._report("warning", f"the source has an unfinished takeover from Redis; {late}")
 
