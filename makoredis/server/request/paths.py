@@ -139,7 +139,7 @@ def choose(session: Session, least: int, facts: Facts) -> tuple[int, int, int]:
                 return SNAPSHOT, 0, request.step_end(0)
             is_in_snapshot = facts.is_in_snapshot(session)
     shard = table.sole_shard or (0 if kinds & _ANYWHERE else request.shard_in(table))
-    is_local = facts.needs_connection(session, least)
+    is_local = kinds != 0 and facts.needs_connection(session, least)
     is_away = is_local and not ((table.sole_shard or not kinds & _UNNAMED) and facts.leads(shard))
     must_fetch = least == FETCH or is_in_snapshot or is_away  # 4
     if shard and not must_fetch and least != HOME:  # 5

@@ -122,7 +122,9 @@ class Case:
 
     def expected(self, steps, least):
         """Returns the path, the shard, and the steps that remain. A cut has no path."""
-        client, shards, is_local = self.client, self.shards_of(steps), self.needs_connection(None, least)
+        client, shards = self.client, self.shards_of(steps)
+        is_plain = all(step.startswith(("GET", "SET", "MGET", "SUNIONSTORE")) for step in steps)
+        is_local = not is_plain and self.needs_connection(None, least)
         if all(has([step], "definitions") for step in steps):
             return METADATA, 0, steps
         if "refused" in client:
