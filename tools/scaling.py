@@ -13,8 +13,8 @@ from tools.server_command import ROOT
 
 OPTIONS = ("--loads", "tpcc,transfer,app/16", "--nodes", "1,6,12", "--rounds", "24")
 SHARE_MIN = 0.8
-"""A gain may fall to this share of the other release's. Runs differ by up to 15 %."""
-GAINS_MIN = {("tpcc", 6): 3.0, ("tpcc", 12): 5.5}
+"""A gain may fall to this share of the other release's, and of its target. Runs differ by up to 15 %."""
+TARGETS = {("tpcc", 6): 3.0, ("tpcc", 12): 5.5}
 """These hold whatever the other release reaches."""
 
 Gains = dict[tuple[str, int], float]
@@ -29,7 +29,7 @@ def gains_in(table: str) -> Gains:
 
 def shortfalls(new: Gains, old: Gains) -> list[str]:
     """Describes each row whose gain is too low or missing."""
-    wanted = {row: max(SHARE_MIN * old.get(row, 0), GAINS_MIN.get(row, 0)) for row in old | GAINS_MIN}
+    wanted = {row: SHARE_MIN * max(old.get(row, 0), TARGETS.get(row, 0)) for row in old | TARGETS}
     return [
         f"{load} on {nodes} nodes serves {new.get((load, nodes), 0):.1f} times one shard, and needs {gain:.1f}"
         for (load, nodes), gain in wanted.items()

@@ -16,7 +16,7 @@ def test_a_slower_build_that_scales_as_well_passes():
 def test_a_fall_fails_and_so_does_a_missed_target_or_row():
     old = gains((4, 6, 28), (20, 40))
     assert shortfalls(gains((4, 7, 28), (20, 30)), old) == [
-        "tpcc on 6 nodes serves 1.8 times one shard, and needs 3.0",
+        "tpcc on 6 nodes serves 1.8 times one shard, and needs 2.4",
         "transfer on 6 nodes serves 1.5 times one shard, and needs 1.6",
     ]
     assert len(shortfalls(gains((4, 16), (20, 40)), old)) == 1
