@@ -5,6 +5,7 @@
 * `damage`: repairs or salvages a node whose tables are damaged
 * `ctl`: makoctl's commands
 * `from_redis`: `makoredis import`, `export` and `follow`
+* `cutover`: moves the clients of a Redis and its Sentinels at the end of `follow`
 * `web`: the HTTP API, the metrics and the console
 * `archive`, `feed`, `loader`: continuous backup, the change feed, and loading data into a running cluster
 * `standby`: a cluster that follows another one

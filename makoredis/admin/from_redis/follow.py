@@ -3,6 +3,7 @@
 All keys are imported, then every write is repeated as the Redis sends it to its replicas, until the clients have moved.
 The exit status is 0 only if the Redis has confirmed how far it had written, all of that was applied, and no client
 has written since. Only Ctrl-C finishes a takeover; a hang-up or SIGTERM leaves it unfinished.
+With `--cut-over` or `--master-name`, the tool itself stops the writes (`cutover`); otherwise the operator does.
 A source that is a makoredis is followed by `makoredis.admin.standby`.
 """
 
@@ -21,13 +22,17 @@ from makoredis.admin.common.arguments import directory, server, size
 from makoredis.admin.common.progress import Progress, write_quietly
 from makoredis.admin.common.protection import is_open, open_copy
 from makoredis.admin.common.tls_options import add_options, tls_of
-from makoredis.admin.common.wire import READ_BYTES, Address, Failed, Refused, Wire
+from makoredis.admin.common.wire import READ_BYTES, Address, Failed, Refused, Wire, plain
+from makoredis.admin.cutover.sentinels import HELLO_CHANNEL, Sentinels, refuse_if_watched, watched
+from makoredis.admin.cutover.steps import Cutover
+from makoredis.admin.cutover.users import user_commands
 from makoredis.admin.from_redis.key_tools import add_server_options, address_of, carry_out, compare_kinds
 from makoredis.admin.from_redis.replay import Replay, history_parser
 from makoredis.admin.from_redis.replica_feed import ReplicaFeed, ReplicaLink, info_of
 from makoredis.admin.from_redis.scope import only_keys
 from makoredis.admin.from_redis.takeover import Claim, Superseded, abandon
 from makoredis.admin.from_redis.verify import verify
+from makoredis.admin.loader import settings
 from makoredis.admin.loader.load import ending_with
 from makoredis.admin.loader.target import Target
 from makoredis.admin.standby import following
@@ -36,6 +41,12 @@ from makoredis.base.uptime import monotonic
 
 QUIET_SECONDS = 1.0
 """After Ctrl-C, the source is watched for at least this time, and must take no write."""
+LAG_SECONDS_MAX = 0.2
+"""A cut-over pauses the source only after a catch-up that took no longer than this."""
+HELD_KEYS_MAX = 2000
+"""A cut-over releases deadlines ahead of its pause, until no more are left, or a round no longer halves them."""
+HORIZON_SECONDS, HORIZON_READINGS = 20, 10
+"""A round of early releases leaves the cut-over so many seconds, and itself the time for so many readings."""
 _WITHOUT_WRITERS = frozenset(b"PING REPLCONF SELECT MULTI EXEC DEL UNLINK HDEL PUBLISH SPUBLISH SCRIPT".split())
 """A Redis sends these commands although no client changes its data, because keys and fields expire."""
 
@@ -48,6 +59,12 @@ def main(arguments: list[str]) -> int:
     def run() -> str:
         password, tls = os.environ.get("REDISCLI_AUTH", ""), tls_of(options, "source-")
         source, target = Address(host, port, options.source_user, password, tls), address_of(options)
+        sentinels = None
+        if options.master_name is not None:
+            word = os.environ.get("MAKOREDIS_SENTINEL_PASSWORD", "")
+            sentinels = Sentinels(Address(host, port, options.sentinel_user, word, tls), options.master_name)
+            source = sentinels.master(source)
+        cuts_over = options.cut_over or sentinels is not None
         if options.users and not target.logs_in and source.user == target.user:  # it is about to get that password
             target = replace(target, password=source.password)
         if options.abandon:
@@ -57,12 +74,13 @@ def main(arguments: list[str]) -> int:
         compare_kinds(source, target)
         with tempfile.TemporaryDirectory(prefix="makoredis-", dir=options.folder) as folder:
             if not (options.resume_only or following.is_meant(source, target)):
-                if options.users:
-                    raise Failed(f"--users needs a makoredis as the source, and {source.place} does not respond as one")
-                if source.logs_in and not is_open(source) and is_open(target):
-                    raise open_copy(target, offers_users=False)
+                if not options.users and source.logs_in and not is_open(source) and is_open(target):
+                    raise open_copy(target, offers_users=True)
                 follower = Follower(source, target, Path(folder), options.timeout or 0.0)
+                follower.plan(sentinels, cuts_over=cuts_over, copies_users=options.users)
                 return follower.run(replaces=replaces, verifies=verifies, keeps_others=options.keep_others)
+            if cuts_over:
+                raise Failed(f"{source.place} is no Redis to cut over from; for a makoredis, use `makoctl switchover`")
             if options.keep_others:
                 raise Failed("--keep-others needs a Redis as the source; a standby has only its source's data")
             tempfile.tempdir = options.folder
@@ -79,7 +97,13 @@ def _parser() -> argparse.ArgumentParser:
         description="Copy all keys of a running Redis or makoredis, then replicate its writes until Ctrl-C. "
         "The copy of a makoredis is a read-only standby, which resumes after any stop.",
     )
-    parser.add_argument("source", metavar="HOST:PORT", type=_place, help="address of the source, or its socket's path")
+    parser.add_argument("source", metavar="HOST:PORT", type=_place, help="the source, its socket, or a Sentinel")
+    name = "take over the master of this name from the Sentinel at HOST:PORT; it implies --cut-over"
+    parser.add_argument("--master-name", metavar="NAME", help=name)
+    login = "ACL user on the Sentinels; password: $MAKOREDIS_SENTINEL_PASSWORD"
+    parser.add_argument("--sentinel-user", default="default", help=login)
+    cut = "at Ctrl-C, stop the Redis's writes for good, and take the last ones"
+    parser.add_argument("--cut-over", action="store_true", help=cut)
     parser.add_argument("--source-user", default="default", help="ACL user on the source; password: $REDISCLI_AUTH")
     folder = "directory for the temporary copy of the data (default: the system's)"
     parser.add_argument("--folder", type=directory, help=folder)
@@ -95,7 +119,7 @@ def _parser() -> argparse.ArgumentParser:
     start.add_argument("--abandon", action="store_true", help=give_up)
     others = "keep the target's keys, functions and indexes that the Redis lacks, instead of refusing to begin"
     parser.add_argument("--keep-others", action="store_true", help=others)
-    users = "give the standby a makoredis source's users and passwords, and delete its others"
+    users = "give the target the source's users and passwords; a standby's other users are deleted"
     parser.add_argument("--users", action="store_true", help=users)
     bound = "how much log each node of a makoredis source keeps for the standby (default: 1gb)"
     parser.add_argument("--node-log-max", type=size, default="1gb", metavar="BYTES", help=bound)
@@ -135,6 +159,23 @@ class Follower:
         """This is the signal that has ended the following."""
         self._has_writers = False
         """A client of the source has written since this flag was cleared."""
+        self._sentinels: Sentinels | None = None
+        self._cutover: Cutover | None = None
+        self._copies_users = False
+
+    def plan(self, sentinels: Sentinels | None, *, cuts_over: bool, copies_users: bool) -> None:
+        """Chooses how the takeover ends, and proves that it can. It changes nothing. Raises: Failed, Refused."""
+        self._sentinels, self._copies_users = sentinels, copies_users
+        if sentinels is None:
+            refuse_if_watched(self._source)
+        if cuts_over:
+            self._cutover = Cutover(self._source, self._replay.target, sentinels)
+            self._cutover.check()
+            self._target_ms()
+        if copies_users:
+            user_commands(self._source, self._replay.target, sentinels)
+        elif self._cutover is not None:
+            self._cutover.check_login()
 
     def run(self, *, replaces: bool, verifies: bool, keeps_others: bool = False) -> str:
         """Returns what was done, when it was told to stop. Raises: Failed, Refused, OSError."""
@@ -146,18 +187,29 @@ class Follower:
             text = self._take_over(replaces=replaces, verifies=verifies, keeps_others=keeps_others)
             self._replay.finish()
             self._claim.end(is_whole=True)
-            return text
         except Superseded:
+            self._undo_cutover()
             raise
         except BaseException:
             if not self._claim.is_begun:
                 raise
-            consequence = self._give_up()
+            consequence = self._undo_cutover() + self._give_up()
             with ending_with(consequence):
                 raise
+        else:
+            return text if self._cutover is None else f"{text}; {self._cutover.finish()}"
         finally:
             self._progress.end()
             self._replay.target.close()
+
+    def _undo_cutover(self) -> str:
+        if self._cutover is None:
+            return ""
+        handlers = {number: signal.signal(number, signal.SIG_IGN) for number in (signal.SIGINT, signal.SIGTERM)}
+        state = self._cutover.undo()
+        for number, handler in handlers.items():
+            signal.signal(number, handler)
+        return f"{state}; "
 
     def _give_up(self) -> str:
         """Lets the copied keys expire, and records the failure. Returns what the operator has to know."""
@@ -179,12 +231,13 @@ class Follower:
         self._claim.prepare(replaces=replaces, keeps_others=keeps_others)
         self._feed.start(self._keys, self._progress)
         self._claim.note_history(self._feed.history)
-        contents = self._replay.load(self._keys, replaces=replaces)
+        contents = self._replay.load(self._keys, before_keys=self._copy_users, replaces=replaces)
         self._keys.unlink()
         # A replica passes its master's stream on as it is, so no SELECT comes first.
         self._replay.select(max(0, int(contents.facts.aux.get(b"repl-stream-db", b"0"))))
         self._is_following = True
-        write_quietly(sys.stdout, f"copied the keys of {self._name}; replicating its writes until Ctrl-C\n")
+        until = "Ctrl-C" if self._cutover is None else "Ctrl-C, which cuts over"
+        write_quietly(sys.stdout, f"copied the keys of {self._name}; replicating its writes until {until}\n")
         while self._is_following:
             self._apply_some(READ_BYTES)
         if self._signal != signal.SIGINT:
@@ -202,22 +255,85 @@ class Follower:
             write_quietly(sys.stderr, "makoredis: verifying the copy, because another source may have the same keys\n")
             verifies = True
         verified = self._verify() if verifies else ""
-        self._check_quiet(quiet_at)
+        if contents.left_out:
+            raise Failed(f"{contents.left_out:,} indexes or dictionaries of {self._name} were left out (see above)")
+        self._copy_users()
+        if self._cutover is None:
+            self._check_quiet(quiet_at)
+            self._check_copy()
+        else:
+            self._cut_over(self._cutover)
+        kept = f"; {count:,} other keys were kept" if (count := len(only_keys(self._claim.kept))) else ""
+        writes = self._replay.writes
+        return f"{writes:,} writes of {self._name} replicated; every acknowledged write was copied{verified}{kept}"
+
+    def _check_copy(self) -> None:
         self._claim.check_whole()
         self._replay.libraries.check(self._replay.target)
         if self._claim.may_share_indexes:
             self._replay.indexes.check(self._replay.target)
-        if contents.left_out:
-            raise Failed(f"{contents.left_out:,} indexes or dictionaries of {self._name} were left out (see above)")
-        kept = f"; {count:,} other keys were kept" if (count := len(only_keys(self._claim.kept))) else ""
-        writes = self._replay.writes
-        return f"{writes:,} writes of {self._name} replicated; every acknowledged write was copied{verified}{kept}"
+
+    def _copy_users(self) -> None:
+        target = self._replay.target
+        if self._copies_users:
+            settings.apply(user_commands(self._source, target, self._sentinels), target)
+            target.close()  # its login may have changed
+        if self._cutover is not None:
+            self._cutover.check_login()
+
+    def _cut_over(self, cutover: Cutover) -> None:
+        """Does all that takes long before the pause. Returns with a source that refuses writes, and a whole copy."""
+        held, had_dropped_items = self._replay.held, self._replay.has_dropped_items
+        self._close_in()
+        before = 2 * len(held)
+        while HELD_KEYS_MAX < len(held) <= before // 2:
+            before = len(held)
+            reading = held.reading_seconds(self._replay.target, self._apply_received)
+            seconds = HORIZON_SECONDS + round(HORIZON_READINGS * reading)
+            held.release_behind(self._replay.target, self._target_ms() + 1000 * seconds, self._apply_received)
+        cutover.check()
+        self._check_copy()
+        self._close_in()
+        cutover.pause()
+        self._catch_up()
+        self._has_writers = False
+        if self._target_ms() >= held.horizon_ms:
+            raise Failed("the target has slowed down during the cut-over, so keys may have expired there too early")
+        if self._replay.has_dropped_items != had_dropped_items:
+            raise Failed("a cuckoo filter had no room for an item; the target's cf-max-expansions may be too low")
+        self._check_copy()
+        held.release(self._replay.target, cutover.renew)
+        for number in (signal.SIGINT, signal.SIGTERM):  # the rest takes a moment, and must not end halfway
+            signal.signal(number, signal.SIG_IGN)
+        info = cutover.demote()
+        if info["master_replid"] == self._feed.history:
+            self._apply_up_to(int(info["master_repl_offset"]))
+        if self._has_writers or info["master_replid"] != self._feed.history:
+            raise Failed(f"{self._name} took writes during the cut-over, because its pause had ended")
+
+    def _close_in(self) -> None:
+        """Catches up again and again, until little is written meanwhile."""
+        began = -LAG_SECONDS_MAX
+        while monotonic() - began >= LAG_SECONDS_MAX:
+            began = monotonic()
+            self._catch_up()
+
+    def _apply_received(self) -> None:
+        self._apply_up_to(self._feed.received)
+
+    def _target_ms(self) -> int:
+        """Returns the time by the clock that expires the target's keys."""
+        return 1000 * (int(plain(self._replay.target.ask(b"TIME"))[0]) + 1)
 
     def _apply_some(self, bytes_max: int) -> None:
         feed = self._feed
         end = feed.end  # read first: what came before the end is still to be applied
         data = feed.take(bytes_max)
         requests = self._parser.parse(data)
+        if self._sentinels is None and any(
+            each[1:2] == [HELLO_CHANNEL] and each[0].upper() == b"PUBLISH" for each in requests
+        ):
+            raise watched(self._source)
         self._has_writers = self._has_writers or any(each[0].upper() not in _WITHOUT_WRITERS for each in requests)
         self._replay.apply(requests)
         feed.applied += len(data)

@@ -7,12 +7,13 @@ deadline is moved ahead by `SHIFT_MS` on its way to the server, and moved back a
 Invariants:
 * only deadlines between `SHIFT_MS` and `SHIFT_MS + HELD_BEFORE_MS` are held ones;
 * `_keys` contains every key that has a held deadline, and may contain others. The release touches no other key, so
-  several tools can write to one server.
+  several tools can write to one server;
+* a key's deadline that is released early lies behind `horizon_ms`, so the replay must be complete before that time.
 """
 
 import time
 from collections import defaultdict
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from dataclasses import replace
 from itertools import islice
 from math import inf
@@ -20,6 +21,7 @@ from operator import gt, lt
 
 from makoredis.admin.common.wire import BATCH_KEYS, Failed, Words, plain
 from makoredis.admin.loader.target import Target
+from makoredis.base.uptime import monotonic
 from makoredis.data.config import DataConfig
 from makoredis.data.rdb.errors import BadFormat
 from makoredis.data.rdb.file import Entry
@@ -30,6 +32,7 @@ from makoredis.server.state.takeovers import HELD_BEFORE_MS, SHIFT_MS, released
 from resp.parser import Request
 from resp.replies import Reply
 
+SAMPLE_KEYS = 4096
 _UNITS = {b"EX": (1000, True), b"PX": (1, True), b"EXAT": (1000, False), b"PXAT": (1, False)}
 """Milliseconds per unit, and whether the time is relative."""
 _EXPIRE = {b"EXPIRE": b"EX", b"PEXPIRE": b"PX", b"EXPIREAT": b"EXAT", b"PEXPIREAT": b"PXAT"}
@@ -46,6 +49,8 @@ class HeldDeadlines:
     def __init__(self) -> None:
         self._keys: defaultdict[int, dict[bytes, bool]] = defaultdict(dict)
         """By database and key: whether fields of it may have held deadlines."""
+        self.horizon_ms: float = inf
+        """Keys' deadlines behind this moment are not held."""
         self.are_exact = True
         """False once a deadline was relative (Redis before 7.0): it then counts from the replay, so it is later."""
         self.are_fields_in_order = True
@@ -82,9 +87,40 @@ class HeldDeadlines:
         self._track(db, request)
         return request
 
-    def release(self, target: Target) -> None:
+    def __len__(self) -> int:
+        """Returns how many keys may have held deadlines."""
+        return sum(map(len, self._keys.values()))
+
+    def reading_seconds(self, target: Target, between: Callable[[], None]) -> float:
+        """Estimates from a sample how long it takes to read all held deadlines, beside `between`. Raises: Refused."""
+        sample = list(islice(((db, key) for db, keys in self._keys.items() for key in keys), SAMPLE_KEYS))
+        began = monotonic()
+        for at in range(0, len(sample), BATCH_KEYS):
+            target.ask_all([(db, (b"PEXPIRETIME", key)) for db, key in sample[at : at + BATCH_KEYS]])
+            between()
+        return (monotonic() - began) * len(self) / max(1, len(sample))
+
+    def release_behind(self, target: Target, horizon_ms: int, between: Callable[[], None]) -> None:
+        """Releases the keys' deadlines behind a moment, while `between` goes on with the replay. Raises: Refused."""
+        self.horizon_ms = min(self.horizon_ms, horizon_ms)
+        names = iter([(db, key) for db, keys in self._keys.items() for key, of_fields in keys.items() if not of_fields])
+        while batch := list(islice(names, BATCH_KEYS)):
+            releases: list[tuple[int, Words]] = []
+            for (db, key), held_ms in zip(batch, target.ask_all([(db, (b"PEXPIRETIME", key)) for db, key in batch])):
+                assert isinstance(held_ms, int)
+                is_held = released(held_ms) != held_ms
+                if self._keys[db].get(key) is False and (not is_held or released(held_ms) > self.horizon_ms):
+                    del self._keys[db][key]
+                    releases += [(db, (b"PEXPIREAT", key, b"%d" % released(held_ms)))] * is_held
+            target.ask_all(releases)
+            between()
+
+    def release(self, target: Target, between: Callable[[], None] = lambda: None) -> None:
         """Gives all keys and fields their true deadlines. Those that have passed are deleted. Raises: Refused."""
-        release_keys(target, (((db, key), flag) for db, keys in self._keys.items() for key, flag in keys.items()))
+        names = (((db, key), flag) for db, keys in self._keys.items() for key, flag in keys.items())
+        while batch := list(islice(names, BATCH_KEYS)):
+            release_keys(target, iter(batch))
+            between()
         self._keys.clear()
 
     def _hold(self, db: int, keys: list[bytes], deadline_ms: int, *, of_fields: bool = False) -> int:
@@ -92,6 +128,8 @@ class HeldDeadlines:
             raise Failed(f"{keys[0]!r} expires between the years 3554 and 3712, which is not supported; change its TTL")
         if deadline_ms >= HELD_BEFORE_MS:
             self.are_fields_in_order &= not of_fields or deadline_ms > SHIFT_MS
+            return deadline_ms
+        if deadline_ms > self.horizon_ms and not of_fields:
             return deadline_ms
         for key in keys:
             self._note(db, key, of_fields=of_fields)

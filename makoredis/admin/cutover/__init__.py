@@ -1,0 +1,6 @@
+"""Moves a Redis's clients to the target of `makoredis follow`.
+
+* `steps`: stops the Redis's writes and sends its clients away, or lets it go on
+* `sentinels`: finds the master, holds failovers, and announces the target
+* `users`: copies the logins
+"""
