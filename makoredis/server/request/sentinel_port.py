@@ -94,9 +94,8 @@ class SentinelPort:
     # -- the login
 
     def _login(self) -> tuple[bytes, bytes]:
-        table = self._config.table
-        user, password = (table[name].encode("utf-8", "surrogateescape") for name in ("sentinel-user", "sentinel-pass"))
-        return user, password
+        user, password = self._config.table["sentinel-user"], self._config.table["sentinel-pass"]
+        return user.encode("utf-8", "surrogateescape"), password.encode("utf-8", "surrogateescape")
 
     def _need_login(self, session: Session) -> None:
         if self._login()[1] and self._logins.get(session.id) != self._login():
