@@ -20,7 +20,8 @@ from makoredis.data.encoding import decode_apart, encode_packed
 from makoredis.data.keyspace import Cold, Content, Database
 from makoredis.data.sizes import STRING_BYTES, memory_bytes
 from makoredis.data.slot_table import HASH_BITS, HASH_MAX, position_of
-from makoredis.data.values import Document, Hash, List, Set, SortedSet, Stream
+from makoredis.data.slots import slot_of
+from makoredis.data.values import Document, Hash, List, Set, SortedSet, Stream, Value
 
 BLOCK_KEYS = 512
 BLOCK_BYTES = 128 << 10
@@ -197,15 +198,26 @@ def block_of(keys: list[bytes], values: list[Any], deadlines: list[int]) -> Bloc
 
 def load(database: Database, block: Block, config: DataConfig) -> None:
     """Adds a block's keys to a database that has none of them. A value that cannot be decoded is marked."""
-    keys, tags, bodies, deadlines = block.keys, block.tags, block.bodies, block.deadlines
-    for at in range(len(keys)):
-        key, tag, deadline_ms = keys[at], tags[at], deadlines[at]
-        content = bodies[at] if tag == _STRING else _decoded(tag, bodies[at])
+    keys: list[bytes] = []
+    values: list[Value] = []
+    deadlines: list[int] = []
+    number = -1
+    for at in range(len(block.keys)):
+        key, tag, body = block.keys[at], block.tags[at], block.bodies[at]
+        content, before, number = body if tag == _STRING else _decoded(tag, body), number, slot_of(key)
+        if isinstance(content, Cold) or number != before:
+            if len(keys) > 0:
+                database.load(keys, values, deadlines, config)
+            keys, values, deadlines = [], [], []
         if isinstance(content, Cold):
             database.put_cold(key, content)
-            database.set_deadline(key, deadline_ms)
+            database.set_deadline(key, block.deadlines[at])
         else:
-            database.load(key, content, deadline_ms, config)
+            keys.append(key)
+            values.append(content)
+            deadlines.append(block.deadlines[at])
+    if len(keys) > 0:
+        database.load(keys, values, deadlines, config)
 
 
 def _decoded(tag: int, body: bytes) -> Content:

@@ -522,7 +522,7 @@ class Database:
         self.forget_oldest_uses(now_ms)
         yield
         if self._resting is not None:
-            self._resting.shrink()
+            self._resting.shrink([self.touched, self._touched_before])
         yield from self._expires.shrink()
         if self._schedule is not None:
             yield from self._schedule.compact()
@@ -740,21 +740,20 @@ class Database:
                 if self._expires.pop(key) != 0:
                     self._report_due(deadline_ms)  # `take_due` may have handed it out
 
-    def load(self, key: bytes, value: Value, deadline_ms: int, config: DataConfig) -> None:
-        """Stores a key of a checkpoint. If the database packs keys, a new one goes straight into its page."""
-        resting, number = self._resting, slot_of(key)
-        is_new = resting is not None and may_rest(value, config) and self.stored(key) is None
-        if resting is not None and is_new and resting.add(number, key, value, deadline_ms, 0, config.compresses):
-            if self._slots[number] is NO_KEYS:
-                self._slots.open(number)
-            self._count_new(number, key)
-            self.tally.add(key, value)
-            self._report_change()
-            self._report_due(deadline_ms or None)
-            return
-        self.put(key, value)
-        if deadline_ms != 0:
-            self.set_deadline(key, deadline_ms)
+    def load(self, keys: list[bytes], values: list[Value], deadlines: list[int], config: DataConfig) -> None:
+        """Stores keys of one slot from a checkpoint. If the database packs keys, new ones go straight into pages."""
+        number = slot_of(keys[0])
+        is_packed = self._slots.load(number, keys, values, deadlines, config)
+        for at in range(len(keys)):
+            if is_packed[at]:
+                self._count_new(number, keys[at])
+                self.tally.add(keys[at], values[at])
+                self._report_due(deadlines[at] or None)
+        self._report_change()
+        for at in [at for at in range(len(keys)) if not is_packed[at]]:
+            self.put(keys[at], values[at])
+            if deadlines[at] != 0:
+                self.set_deadline(keys[at], deadlines[at])
 
     def _use_to_keep(self, key: bytes, now_ms: int) -> int:
         touched = self.touched

@@ -15,6 +15,7 @@ from zlib import crc32
 from mypy_extensions import i64
 
 from makoredis.base.ids import SLOT_COUNT
+from makoredis.data.config import DataConfig
 from makoredis.data.markers import Cold
 from makoredis.data.resting.keys import RestingKeys
 from makoredis.data.resting.page import names_of
@@ -249,6 +250,17 @@ class SlotArray:
             else:
                 self.replace(number, {})
         return value
+
+    def load(
+        self, number: int, keys: list[bytes], values: list[Value], deadlines: list[int], config: DataConfig
+    ) -> list[bool]:
+        """Packs keys of a checkpoint, unless any of them is awake. Returns which ones, for the database to count."""
+        resting, slot = self.resting, self[number]
+        if resting is None or (_length(slot) > 0 and any(value_in(slot, key) is not None for key in keys)):
+            return [False] * len(keys)
+        if slot is NO_KEYS:
+            self.open(number)
+        return resting.load(number, keys, values, deadlines, config)
 
     def offer_more(self, count: int) -> bool:
         """See `Database.offer_more`. It goes through the keys in the order of their positions."""

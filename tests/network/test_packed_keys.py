@@ -45,7 +45,7 @@ def test_keys_rest_down_to_the_setting_and_come_back_packed(new_server):
     assert packed(client) == 0
     write(client, range(500, 6000))
     client.pexpire(name(5999), 300)
-    wait_for(lambda: packed(client) >= 5499 and client.dbsize() == 5999, "keys rest and expire")
+    wait_for(lambda: packed(client) >= 5990 and client.dbsize() == 5999, "keys rest and expire")
     assert counted(client) - unpacked_bytes < 5500 * 130, "an unpacked key takes 240 bytes"
     assert len(set(client.scan_iter(count=1000))) == 5999 and packed(client) >= 5499
     client.save()

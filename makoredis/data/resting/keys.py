@@ -142,6 +142,33 @@ class RestingKeys:
         self._count(self._saving(key, value, record), 1)
         return True
 
+    def load(
+        self, number: int, keys: list[bytes], values: list[Value], deadlines: list[int], config: DataConfig
+    ) -> list[bool]:
+        """Makes new pages of those keys of one slot that follow its resting keys. Returns which keys it has taken."""
+        count, lowest = len(keys), self.table.first_free(number)
+        is_taken, hashes, found = [False] * count, list[int](), list[bytes]()
+        places: list[int] = []
+        for at in range(count):
+            hashed: int = _crc32(keys[at])
+            places.append(hashed * count + at)
+        places.sort()
+        for place in places:
+            hashed, at = place // count, place % count
+            if hashed < lowest:
+                continue
+            lowest, key, value = hashed + 1, keys[at], values[at]
+            record = (
+                self._record_of(key, value, deadlines[at], 0, config.compresses) if may_rest(value, config) else b""
+            )
+            if len(record) > 0:
+                is_taken[at] = True
+                hashes.append(hashed)
+                found.append(record)
+                self._count(self._saving(key, value, record), 1)
+        self.table.extend(number, hashes, found)
+        return is_taken
+
     def estimate_saving(self, key: bytes, value: Value, deadline_ms: int) -> int:
         """Returns how many bytes `add` would save, and stores nothing."""
         record = self._record_of(key, value, deadline_ms, 0, True)
@@ -179,9 +206,12 @@ class RestingKeys:
         if saving & _IS_DROPPABLE:
             self._saved_droppable_bytes += size
 
-    def shrink(self) -> None:
+    def shrink(self, uses: list[dict[bytes, int]]) -> None:
+        """Frees the room that resting keys have left in the queues, and in these tables of uses."""
         self._fresh.shrink()
         self._woken.shrink()
+        for table in uses:
+            shrink(table)
 
     def copies(self, page: bytes, low: int, high: int, is_whole: bool) -> dict[bytes, Any]:
         """Returns copies of a page's values within a range of CRC-32s, which may be known to cover the whole page."""

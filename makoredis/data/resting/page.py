@@ -198,6 +198,15 @@ def _page_of(entries: list[bytes], records: list[bytes]) -> bytes:
     return _with_head(b"".join([BYTE[len(entries)], EMPTY[1:], *entries, *records]))
 
 
+def new_page(hashes: list[int], records: list[bytes]) -> bytes:
+    """Returns a page of some records, given the CRC-32s of their names. It takes over the list of records."""
+    entries: list[bytes] = []
+    for at in range(len(records)):
+        hashed, size = i64(hashes[at]), i64(len(records[at]))
+        entries.append(b"%b%b%b" % (BYTE[hashed & 255], BYTE[hashed >> 5 & 0xF8 | size >> 8], BYTE[size & 255]))
+    return _page_of(entries, records)
+
+
 def split(page: bytes) -> tuple[bytes, bytes, int]:
     """Returns the lower and the upper half of a page by CRC-32, and where the upper one begins; 0 if all are equal."""
     records = records_of(page)

@@ -106,13 +106,37 @@ class PageTable:
         hashed: i64 = _crc32(key)
         at = by_halving(slot.starts, hashed)
         page = slot.pages[at]
-        if page[0] >= PAGE_KEYS_MAX or (page[0] >= PAGE_KEYS_MIN and len(page) + len(record) > PAGE_BYTES_MAX):
+        if _is_full(page[0], len(page) + len(record)):
             if not self._split(number, slot, at):
                 return False
             at = by_halving(slot.starts, hashed)
         self._put(number, slot, at, pages.with_record(slot.pages[at], hashed, record))
         self._count(slot, record[0], 1)
         return True
+
+    def first_free(self, number: int) -> int:
+        """Returns a CRC-32 above those of all resting keys of a slot."""
+        slot = self._slots.get(number)
+        return 0 if slot is None else 1 + max([_crc32(key) for key in pages.names_of(slot.pages[-1])])
+
+    def extend(self, number: int, hashes: list[int], records: list[bytes]) -> None:
+        """Adds full pages of new records. Their CRC-32s must rise strictly, and begin at `first_free` or above."""
+        first = 0
+        while first < len(records):
+            end, size = first, HEAD_BYTES
+            while end < len(records) and not _is_full(end - first, size + len(records[end])):
+                size += ENTRY_BYTES + len(records[end])
+                end += 1
+            slot = self._slots.get(number)
+            if slot is None:
+                slot = self._slots[number] = SlotPages()
+            else:
+                slot.starts += hashes[first].to_bytes(_START_BYTES, "little")
+                slot.pages.append(EMPTY)
+            self._put(number, slot, len(slot.pages) - 1, pages.new_page(hashes[first:end], records[first:end]))
+            for at in range(first, end):
+                self._count(slot, records[at][0], 1)
+            first = end
 
     def _count(self, slot: SlotPages, tag: int, change: int) -> None:
         slot.count += change
@@ -209,6 +233,11 @@ class PageTable:
         """Returns a key with a deadline from a random page that has one. There must be one."""
         found = pages.deadlines_of(self._due_page(self._due[random_place(rng, len(self._due))]), NEVER)
         return found[random_place(rng, len(found))][0]
+
+
+def _is_full(count: int, size: int) -> bool:
+    """Returns whether a page with this many keys has no room for a record that would bring it to this size."""
+    return count >= PAGE_KEYS_MAX or (count >= PAGE_KEYS_MIN and size > PAGE_BYTES_MAX)
 
 
 def _are_sparse(page: bytes, neighbour: bytes) -> bool:

@@ -1,7 +1,8 @@
 """Decides when small keys come to rest in pages (`makoredis.data.resting`, docs/adr/0282).
 
 Nothing is packed until a node has more than `unpacked-keys` keys, or exceeds `maxmemory`. From then on a job packs the
-keys that have been awake longest, down to that number. With `unpacked-keys 0` each turn begins with all keys at rest.
+keys that have been awake longest, down to that number. An idle node also packs all keys that have never rested.
+With `unpacked-keys 0` each turn begins with all keys at rest.
 
 The count for `maxmemory` has a fixed *reserve* for awake keys, and falls only by what packing saves beyond it. The keys
 that reads wake have to fit into the reserve. Keys that have never rested are packed before any key is evicted or any
@@ -21,6 +22,10 @@ from makoredis.server.turn.clock import TurnClock
 from makoredis.storage.disk import Durability
 
 STEP_KEYS = 64
+IDLE_MS = 500
+"""A node is idle when it has had no write for this long."""
+SHRINK_KEYS = 10_000
+"""When an idle node has packed this many keys, it shrinks the tables that they have left."""
 DEBT_KEYS = 20_000
 """The job has a debt of 1 when this many keys too many are awake, or when they exceed the reserve by an eighth."""
 
@@ -35,7 +40,9 @@ class Packer:
         self._version = version
         self._looked = (-1, -1)
         """The data's version and the setting when the keys were last counted."""
+        self._changed_ms = 0
         self._job: Job | None = None
+        self._has_packed_fresh = False
         self._debt = 0.0
 
     def _packing(self) -> list[tuple[Database, RestingKeys]]:
@@ -57,6 +64,7 @@ class Packer:
         spaces, looked = self._node.spaces(), (self._version(), self._config.unpacked_keys)
         if looked != self._looked and sum([space.key_count() for space in spaces]) > self._config.unpacked_keys:
             self._begin()
+        self._changed_ms = self._changed_ms if looked == self._looked else self._clock.steady_ms
         self._looked, self._config.compresses = looked, self._node.levels.active >= DICTIONARIES
         for _, resting in self._packing():
             resting.since_ms = resting.since_ms or self._clock.now_ms
@@ -85,7 +93,12 @@ class Packer:
     def _steps(self) -> Steps:
         while self._step():
             yield None
-        self._job = None
+        for database, _ in self._packing() if self._has_packed_fresh else ():
+            yield from database.shrink(self._clock.now_ms)
+        self._job, self._has_packed_fresh = None, False
+
+    def _is_idle(self) -> bool:
+        return self._version() == self._looked[0] and self._clock.steady_ms >= self._changed_ms + IDLE_MS
 
     def _step(self) -> bool:
         """Packs some keys if too many are awake. Returns whether there was work."""
@@ -98,6 +111,11 @@ class Packer:
         if config.maxmemory_bytes and excess_bytes > 0:
             self._debt = min(DEBT_MAX, max(self._debt, 8 * excess_bytes / max(1, self._reserve_bytes())))
             self._rest(max(packing, key=lambda pair: pair[1].woken_bytes)[0], STEP_KEYS, is_fresh=False)
+            return True
+        database, resting = max(packing, key=lambda pair: pair[1].fresh_count)
+        if resting.fresh_count > 0 and self._is_idle():
+            self._has_packed_fresh |= resting.fresh_count > SHRINK_KEYS
+            self._rest(database, STEP_KEYS, is_fresh=True)
             return True
         if excess > 0:
             database, resting = max(packing, key=lambda pair: pair[1].fresh_count + pair[1].woken_count)

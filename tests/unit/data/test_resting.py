@@ -229,6 +229,27 @@ def test_the_encoding_of_a_loaded_hash_stays_once_it_was_asked_for():
     assert run(space, "OBJECT", "ENCODING", "key") == b"hashtable"
 
 
+@pytest.mark.parametrize("seed", range(6))
+def test_blocks_load_straight_into_pages_in_any_order(small_pages, seed):
+    rng, source, loaded, found, position = Random(seed), Keyspace(), Keyspace(), [], 0
+    for number in range(300):
+        key, deadline = b"%b%d" % (rng.choice([b"{a}", b"{b}", b""]), number), rng.choice([(), ("PX", number + 1)])
+        run(source, *rng.choice([("SET", key, rng.choice(WORDS), *deadline), ("SADD", key, 1), ("APPEND", key, 1)]))
+    while position <= POSITION_MAX:
+        cut = blocks.cut(source.by_id[0], position, POSITION_MAX, keys_max=20)
+        block = blocks.capture(source.by_id[0], cut, {})
+        found.append(block.select([*range(len(block.keys))] * (2 if seed % 3 == 2 else 1)))
+        position = cut.last + 1
+    database = loaded.by_id[0]
+    database.begin_packing()
+    for block in rng.sample(found * 2, 2 * len(found)) if seed % 3 == 1 else found:
+        blocks.load(database, block, CONFIG)
+    assert database.resting.table.count > (150 if seed % 3 == 0 else -1)
+    check_pages(database)
+    check_counts(loaded)
+    assert content(database) == content(source.by_id[0]) and loaded.next_due() == source.next_due()
+
+
 def test_looks_at_all_keys_wake_none():
     space, database = filled(300, lambda number: ("SET", b"key:%d" % number, session(number), "PX", 1000))
     for command in ("KEYS *", "SCAN 0 COUNT 999 TYPE string", "RANDOMKEY", "EXISTS key:1", "TTL key:2", "TYPE key:3"):
@@ -252,8 +273,9 @@ def test_the_count_of_packed_keys_is_close_to_their_memory():
     filled(compression.SAMPLE_COUNT + 1)  # loads zstd
     before, database = allocated_bytes(), Keyspace().by_id[1]
     for number in range(20_000):
-        database.load(b"{%d}:%d" % (number % 100, number), session(number), NOW_MS + number, CONFIG)
-        database.begin_packing()
+        database.put(key := b"{%d}:%d" % (number % 100, number), session(number))
+        database.set_deadline(key, NOW_MS + number)
+        rest(database)
     counted = sum(database.counts()) - database.saved_bytes(True) - databases.USE_BYTES * 20_000
     assert counted == pytest.approx(allocated_bytes() - before, rel=0.25) and counted < 20_000 * len(session(1))
 
