@@ -1,21 +1,19 @@
-"""MEMORY USAGE: what a key would take in Redis 7.
+"""MEMORY USAGE, which is the memory that deleting a key frees, and the balancer's estimate of a key's size.
 
-An estimate with the sizes of Redis's structures and of its allocator's size classes, so that tools which look for big
-keys rank them as they are used to. The process of makoredis takes more, about a third for small keys.
+That estimate has the sizes of Redis 7's structures and of its allocator's size classes.
 """
 
 from collections.abc import Callable, Iterable
 from itertools import islice
 
 from makoredis.commands.arguments import SYNTAX_ERROR, int64
-from makoredis.commands.objects import encoding_of
 from makoredis.commands.registry import command
 from makoredis.data import paging
 from makoredis.data.access import Access
 from makoredis.data.config import DataConfig
 from makoredis.data.keyspace import Cold, Content
 from makoredis.data.listpack import HEADER_BYTES, entries_bytes
-from makoredis.data.values import Array, Hash, List, ModuleValue, Set, SortedSet, Stream, Value
+from makoredis.data.values import Array, Hash, List, ModuleValue, Set, SortedSet, Stream
 from makoredis.data.values.document import Document
 from makoredis.data.values.packed import unpack
 
@@ -33,10 +31,6 @@ _SKIPLIST_NODE = 53
 _ARRAY = 80
 _ARRAY_SLICE = 64
 _STREAM = 600
-_STREAM_NODE = 100
-_PENDING_ENTRY = 100
-_CONSUMER = 160
-_GROUP = 400
 
 
 def allocated(size: int) -> int:
@@ -55,24 +49,20 @@ def string_bytes(length: int) -> int:
 
 @command("MEMORY|USAGE", "Estimates the memory usage of a key.")
 def memory_usage(access: Access, key: bytes, *options: bytes) -> int | None:
-    samples = _SAMPLES_DEFAULT
+    """Accepts SAMPLES, and needs none: every value knows its size."""
     at = 0
     while at < len(options):
         if options[at].upper() != b"SAMPLES" or at + 1 == len(options):
             raise SYNTAX_ERROR
-        samples = int64(options[at + 1])
-        if samples < 0:
+        if int64(options[at + 1]) < 0:
             raise SYNTAX_ERROR
         at += 2
     value = access.peek(key)
-    if value is None:
-        return None
-    size = _value_bytes(value, samples or len(value), access.space.config)
-    return string_bytes(len(key)) + _DICT_ENTRY + size
+    return None if value is None else access.database.key_bytes(key, value)
 
 
 def rough_bytes(key: bytes, value: Content, config: DataConfig) -> int:
-    """About the same figure, in a time that does not grow with a string, a document or a stream."""
+    """About what a key would take in Redis, in a time that does not grow with a string, a document or a stream."""
     if isinstance(value, Cold):
         size = _OBJECT + value.size
     elif isinstance(value, bytes | bytearray):
@@ -88,11 +78,7 @@ def rough_bytes(key: bytes, value: Content, config: DataConfig) -> int:
     return len(key) + _DICT_ENTRY + size
 
 
-def _value_bytes(value: Value, samples: int, config: DataConfig) -> int:
-    if isinstance(value, bytes | bytearray):
-        return _string_value_bytes(value, encoding_of(value, config))
-    if isinstance(value, Stream):
-        return _stream_bytes(value, samples)
+def _value_bytes(value: Array | Hash | List | ModuleValue | Set | SortedSet, samples: int, config: DataConfig) -> int:
     if isinstance(value, Array):
         return _OBJECT + _ARRAY + _ARRAY_SLICE * len(value.slices()) + 8 * len(value) + value.payload_bytes
     if isinstance(value, ModuleValue):
@@ -109,14 +95,6 @@ def _value_bytes(value: Value, samples: int, config: DataConfig) -> int:
     buckets = 8 * (1 << max(len(value) - 1, 3).bit_length())
     size = _OBJECT + _DICT + buckets + len(value) * _DICT_ENTRY + strings
     return size + _SORTED_SET + len(value) * _SKIPLIST_NODE if isinstance(value, SortedSet) else size
-
-
-def _string_value_bytes(value: bytes | bytearray, encoding: bytes) -> int:
-    if encoding == b"int":
-        return _OBJECT
-    if encoding == b"embstr":
-        return allocated(_OBJECT + 3 + len(value) + 1)
-    return _OBJECT + string_bytes(len(value))
 
 
 def _integer_width(value: Set) -> int:
@@ -157,14 +135,3 @@ def _extrapolated(
     """The size of all elements, judged by the first few."""
     sizes = [measure(strings) for strings in islice(parts, samples)]
     return sum(sizes) * length // len(sizes) if sizes else 0
-
-
-def _stream_bytes(value: Stream, samples: int) -> int:
-    """As in Redis, the first nodes stand for all but the last one, which is seldom full."""
-    nodes, sums = value.nodes, value.sums
-    size = _STREAM + _GROUP * len(value.groups) + _CONSUMER * sums.consumers + _PENDING_ENTRY * sums.pending
-    if len(nodes) == 0:
-        return size
-    sizes = [allocated(node.listpack_bytes()) for node in islice(nodes, min(samples, len(nodes) - 1))]
-    size += sum(sizes) * (len(nodes) - 1) // max(1, len(sizes)) + allocated(nodes[-1].listpack_bytes())
-    return size + _STREAM_NODE * len(nodes)

@@ -34,7 +34,7 @@ from makoredis.data.key_deadlines import KeyDeadlines
 from makoredis.data.key_order import KeyOrder
 from makoredis.data.listing import Listing
 from makoredis.data.markers import Cold, ColdSource, Marked
-from makoredis.data.resting.keys import RestingKeys, may_rest, use_in, use_of, used_ms_of
+from makoredis.data.resting.keys import RestingKeys, may_rest, usage_bytes, use_in, use_of, used_ms_of
 from makoredis.data.resting.page import NEVER, deadline_at
 from makoredis.data.resting.records import is_copy
 from makoredis.data.sampling import random_place
@@ -526,12 +526,10 @@ class Database:
         yield from self._expires.shrink()
         if self._schedule is not None:
             yield from self._schedule.compact()
-        number = 0
-        while (number := self.first_slot_used(number)) < SLOT_COUNT:
+        for number in self.used_slots():
             slot = self._slots[number]
             if isinstance(slot, dict):
                 shrink(slot)
-            number += 1
             yield
 
     def count_uses(self, rng: Random | None) -> None:
@@ -665,10 +663,9 @@ class Database:
 
     def used_slots(self) -> Iterator[int]:
         """Returns the numbers of the slots that have keys. The database may change between two of them."""
-        number = self.first_slot_used(0)
-        while number < SLOT_COUNT:
+        number = -1
+        while (number := self.first_slot_used(number + 1)) < SLOT_COUNT:
             yield number
-            number = self.first_slot_used(number + 1)
 
     @property
     def identity(self) -> object:
@@ -695,6 +692,10 @@ class Database:
     def resting(self) -> RestingKeys | None:
         """The counts of resting and waiting keys, for the job that packs them; None if the database does not pack."""
         return self._resting
+
+    def key_bytes(self, key: bytes, value: Value) -> int:
+        """Returns about the memory that deleting a key with this value frees."""
+        return usage_bytes(self._resting if len(self._record(key)) > 0 else None, key, value, self.deadline(key))
 
     def saved_bytes(self, with_droppable: bool) -> int:
         """Returns by how much packing lowers `counts`, with or without the keys that `cold-values` may drop."""

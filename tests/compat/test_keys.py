@@ -1,6 +1,5 @@
 """Commands on keys of any type, deadlines, databases, SORT and OBJECT against a real redis-server."""
 
-from itertools import chain
 from typing import Any
 
 import pytest
@@ -22,7 +21,6 @@ from tests.compat.harness import (
     unordered,
     values,
 )
-from tests.compat.versions import is_open
 
 CASES: dict[str, list[Any]] = {
     "wrong_types": [
@@ -130,11 +128,6 @@ CASES: dict[str, list[Any]] = {
         ["SADD", "s", "x" * 65, "1"], ["SREM", "s", "x" * 65], "RENAME s s2", "OBJECT ENCODING s2", "COPY s2 s3",
         "OBJECT ENCODING s3", "SADD i 1 2", "COPY i i2", "OBJECT ENCODING i2", "SADD i2 3", "OBJECT ENCODING i2",
     ],
-    "memory_of_strings": list(
-        chain.from_iterable(
-            (["SET", "key", "x" * size], "MEMORY USAGE key") for size in (0, 1, 10, 44, 45, 60, 100, 300, 1000, 5000)
-        )
-    ),
     "sort_out_of_range": ["RPUSH e 1e400", "SORT e"],
     "keys": [
         "MSET foo 1 foobar 2 bar 3 {t}a 4 {t}b 5", "KEYS *", "KEYS foo*", "KEYS f?o", "KEYS [fb]*", "KEYS {t}*",
@@ -215,24 +208,6 @@ EVENTS: dict[str, list[Any]] = {
 @pytest.mark.parametrize("name", EVENTS)
 def test_events(differential: Differential, name: str) -> None:
     differential.check_events(EVENTS[name])
-
-
-def test_memory_of_collections_is_near(differential: Differential) -> None:
-    """An estimate may differ by a quarter."""
-    if is_open([b"MEMORY", b"USAGE"]):
-        pytest.skip("the real server has another allocator")
-    differential.ours.reset(2)
-    differential.theirs.reset(2)
-    for size in (1, 20, 120, 1000):
-        for number in range(size):
-            for side in (differential.ours, differential.theirs):
-                side.execute([b"HSET", b"h%d" % size, b"field%d" % number, b"value%d" % number])
-                side.execute([b"ZADD", b"z%d" % size, b"%d" % number, b"member%d" % number])
-                side.execute([b"SADD", b"i%d" % size, b"%d" % number])
-        for kind in b"hzi":
-            request = [b"MEMORY", b"USAGE", b"%c%d" % (kind, size)]
-            ours, theirs = int(differential.ours.execute(request)[1:]), int(differential.theirs.execute(request)[1:])
-            assert abs(ours - theirs) < theirs / 4, (request, ours, theirs)
 
 
 _conditions = st.sampled_from([[], [b"NX"], [b"XX"], [b"GT"], [b"LT"], [b"XX", b"LT"]])

@@ -30,6 +30,7 @@ class Compressor:
         self.dictionary = b""
         self.is_new = False
         """Whether the dictionary was trained here, and no checkpoint has been requested for it."""
+        self._tried_bytes = self._kept_bytes = 1
         self._samples: list[bytes] = []
         self._compress: Any = None
         self._expand: Any = None
@@ -44,7 +45,14 @@ class Compressor:
             self._sample(body)
             return b""
         frame: bytes = self._compress(body)
-        return frame[len(_MAGIC) :] if 8 * (len(frame) - len(_MAGIC)) <= 7 * len(body) else b""
+        compressed = frame[len(_MAGIC) :] if 8 * (len(frame) - len(_MAGIC)) <= 7 * len(body) else b""
+        self._tried_bytes += len(body)
+        self._kept_bytes += len(compressed) or len(body)
+        return compressed
+
+    def mean_size(self, body_bytes: int) -> int:
+        """Returns what is left of a body of this size on average."""
+        return body_bytes if body_bytes < BODY_BYTES_MIN else body_bytes * self._kept_bytes // self._tried_bytes
 
     def expand(self, compressed: bytes) -> bytes:
         body: bytes = self._expand(_MAGIC + compressed)

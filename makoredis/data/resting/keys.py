@@ -57,6 +57,14 @@ def used_ms_of(use: int) -> int:
     return use >> 8 << _USE_SHIFT
 
 
+def _awake_bytes(key: bytes, value_bytes: int, has_deadline: bool) -> int:
+    return KEY_BYTES + len(key) + value_bytes + (DEADLINE_BYTES if has_deadline else 0)
+
+
+def _resting_bytes(record_bytes: int) -> int:
+    return record_bytes + record_bytes // _RECORD_OVERHEAD_SHARE + _RECORD_OVERHEAD_BYTES
+
+
 class _Queue:
     """Awake keys with their savings, in the order of their arrival."""
 
@@ -196,9 +204,8 @@ class RestingKeys:
 
     def _saving(self, key: bytes, value: Value, record: bytes) -> int:
         size = memory_bytes(value)
-        awake = KEY_BYTES + len(key) + size + (DEADLINE_BYTES if deadline_at(record, 0) != 0 else 0)
-        resting = len(record) + len(record) // _RECORD_OVERHEAD_SHARE + _RECORD_OVERHEAD_BYTES
-        return max(0, awake - resting) << _SAVING_SHIFT | (_IS_DROPPABLE if is_droppable(value, size) else 0)
+        saved = max(0, _awake_bytes(key, size, deadline_at(record, 0) != 0) - _resting_bytes(len(record)))
+        return saved << _SAVING_SHIFT | (_IS_DROPPABLE if is_droppable(value, size) else 0)
 
     def _count(self, saving: int, sign: int) -> None:
         size = sign * (saving >> _SAVING_SHIFT)
@@ -228,3 +235,14 @@ class RestingKeys:
             for page in self.table.pages_of(number)
             for start in bounds_of(page)[1:]
         ]
+
+
+def usage_bytes(resting: RestingKeys | None, key: bytes, value: Value, deadline_ms: int) -> int:
+    """Returns about the memory of a key, which is awake unless `resting` is given.
+
+    A resting value counts with its database's mean compression. Its own would let a client guess at the dictionary.
+    """
+    if resting is None:
+        return _awake_bytes(key, memory_bytes(value), deadline_ms != 0)
+    head, body = new_record(0, key, b"", deadline_ms, 0), records.encode(value)[1]
+    return _resting_bytes(len(head) + resting.compressor.mean_size(len(body)))

@@ -68,10 +68,9 @@ def test_a_page_of_an_unsorted_set_does_not_list_it(monkeypatch):
     assert client("SORT k BY nosort LIMIT 700 3") == whole[700:703]
 
 
-def test_the_memory_of_a_stream_is_estimated_from_a_few_nodes(monkeypatch, listpack_bytes=Node.listpack_bytes):
-    client, measured = Client(), []
+def test_the_memory_of_a_stream_is_known_without_a_look_at_its_nodes(monkeypatch):
+    client = Client()
     for number in range(1, 5050):
         client(f"XADD k {number} f 1")
-    exact = memory_usage(client.last, b"k", b"SAMPLES", b"0")
-    monkeypatch.setattr(Node, "listpack_bytes", lambda node: measured.append(node) or listpack_bytes(node))
-    assert memory_usage(client.last, b"k") == pytest.approx(exact, rel=0.05) and len(measured) == 6
+    monkeypatch.setattr(Node, "listpack_bytes", None)
+    assert memory_usage(client.last, b"k", b"SAMPLES", b"0") == memory_usage(client.last, b"k") > 5000

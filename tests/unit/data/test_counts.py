@@ -121,6 +121,9 @@ def test_the_count_is_within_a_fifth_of_real_memory(shape):
     print(f"{shape}: {sum(space.counts()) / real:.2f} of {real:,}")
     assert sum(space.counts()) == pytest.approx(real, rel=0.2)
     check_counts(space)
+    access, database = Access(space, RNG, 0, 1000), space.by_id[0]
+    usage = sum(COMMANDS["MEMORY|USAGE"].handler(access, key) for key in list(database.keys()))
+    assert 0 <= sum(space.counts()) - usage <= 25 * database.size + 184 * len(list(database.used_slots()))
 
 
 @pytest.mark.parametrize(

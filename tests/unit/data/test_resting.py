@@ -280,6 +280,17 @@ def test_the_count_of_packed_keys_is_close_to_their_memory():
     assert counted == pytest.approx(allocated_bytes() - before, rel=0.25) and counted < 20_000 * len(session(1))
 
 
+def test_memory_usage_is_near_what_deleting_frees_and_hides_how_one_value_compresses(small_pages):
+    space, database = filled(400)
+    run(space, "SET", "key:999", Random(1).randbytes(len(session(399))))
+    rest(database)
+    usage, before = run(space, "MEMORY", "USAGE", "key:399"), sum(database.counts()) - database.saved_bytes(True)
+    assert run(space, "MEMORY", "USAGE", "key:999") == usage
+    run(space, "DEL", "key:399")
+    freed = before - sum(database.counts()) + database.saved_bytes(True)
+    assert usage == pytest.approx(freed - databases.USE_BYTES - (224 - 45), rel=0.2), "a slot's dict goes too"
+
+
 def test_idle_times_outlast_resting_and_waking():
     space = Keyspace()
     database = space.by_id[0]
