@@ -107,6 +107,10 @@ class Clients(Protocol):
         """Whether the shard that is led here on a keyspace may refuse a write now."""
         ...
 
+    def admits_peer(self, sock: socket) -> bool:
+        """Returns whether a caller may use the peer port, if the nodes have no secret."""
+        ...
+
 
 class Node(Host):
     """The replicas that this process hosts."""
@@ -286,7 +290,7 @@ class Node(Host):
 
     # -- peers
 
-    def connect(self, poller: Poller, admits: Callable[[socket], bool]) -> None:
+    def connect(self, poller: Poller) -> None:
         """Listens for the peers, and dials them.
 
         Raises: OSError when the address is taken.
@@ -300,7 +304,8 @@ class Node(Host):
         hello = changed(hello, founding=founding, databases=self._databases)
         self.transport = self.outbox.transport = Transport(
             hello, poller, self.inbox, self.identity, self.now, self.clocks, settings.tls,
-            is_tls_optional=settings.is_tls_optional, delay_to=settings.delay_seconds_to, admits=admits,
+            is_tls_optional=settings.is_tls_optional, delay_to=settings.delay_seconds_to,
+            admits=self.clients.admits_peer,
         )  # fmt: skip
         self.identity.begin(self.transport)
         self.transport.callers.listen(*settings.listen)

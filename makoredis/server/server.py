@@ -337,7 +337,7 @@ class Server(Stages):
     def connect(self) -> None:
         """Listens for the peers, and dials them. Raises: OSError when the address is taken."""
         self._address.refresh()
-        self.node.connect(self.reactor, partial(admits_without_secret, self.config.table, self.acl))
+        self.node.connect(self.reactor)
 
     def set_parameters(self, pairs: list[tuple[str, str]]) -> None:
         """CONFIG SET on this node. Raises: ClientError."""
@@ -387,6 +387,9 @@ class Server(Stages):
 
     def run_part(self, access: Access, operation: bytes) -> bytes:
         return self.performer.run_part(access, operation)
+
+    def admits_peer(self, sock: socket.socket) -> bool:
+        return admits_without_secret(self.config.table, self.acl, sock)
 
     def refuses_writes(self, space: Keyspace) -> bool:
         return self.conditions.leader_refusal(space) is not None or self.conditions.oversize.is_measured()

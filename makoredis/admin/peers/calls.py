@@ -8,6 +8,7 @@ from random import SystemRandom
 from time import time_ns
 
 from makoredis.base import console
+from makoredis.base.addresses import is_loopback
 from makoredis.base.config import ConfigError
 from makoredis.base.ids import NodeId
 from makoredis.base.record import changed
@@ -18,6 +19,7 @@ from makoredis.cluster.net.messages import Credentials, Hello, PeerMessage, Quie
 from makoredis.cluster.net.transport import Transport
 from makoredis.cluster.node import hello_of
 from makoredis.cluster.settings import NodeSettings
+from makoredis.server.net.peer_guard import is_own_user
 
 STDIN = 0
 READ_BYTES = 4096
@@ -44,9 +46,12 @@ class PeerCalls:
         assert settings.listen is not None
         clocks = PeerClocks(settings.max_clock_offset_ms, lambda: time_ns() // 1000)
         hello = changed(hello_of(settings, SystemRandom().getrandbits(62), clocks.wall_us()), databases=databases)
+        # Beyond loopback, a node without a secret starts only if certificates guard the port.
+        is_local = is_loopback(settings.listen[0])
         transport = Transport(
-            hello, self, self, self, uptime_seconds, clocks, settings.tls, is_tls_optional=settings.is_tls_optional
-        )
+            hello, self, self, self, uptime_seconds, clocks, settings.tls,
+            is_tls_optional=settings.is_tls_optional, admits=lambda sock: not is_local or is_own_user(sock),
+        )  # fmt: skip
         if stops_with_stdin:
             self.watch(STDIN, READABLE, self._read_stdin)
         with closing(transport):

@@ -128,10 +128,6 @@ def _no_delay(node: NodeId) -> float:
     return 0.0
 
 
-def _admits_any(sock: socket.socket) -> bool:
-    return True
-
-
 def _refusal_on(link: _Link, sock: socket.socket) -> Refusal | None:
     """Why the peer has closed a connection, if it has said so. A write may have noticed the end first."""
     try:
@@ -160,7 +156,7 @@ class Transport:
         *,
         is_tls_optional: bool = False,
         delay_to: Callable[[NodeId], float] = _no_delay,
-        admits: Callable[[socket.socket], bool] = _admits_any,
+        admits: Callable[[socket.socket], bool],
     ) -> None:
         """
         Args:

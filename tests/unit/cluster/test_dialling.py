@@ -16,7 +16,7 @@ def test_a_peer_is_dialled_later_if_no_more_files_may_be_opened() -> None:
     peers: Any = Peers()
     now = [5.0]
     transport = Transport(
-        Hello(PROTOCOL_VERSION, "test", 1, 7, 0), peers, peers, peers, lambda: now[0], PeerClocks(250, int)
+        Hello(PROTOCOL_VERSION, "test", 1, 7, 0), peers, peers, peers, lambda: now[0], PeerClocks(250, int), admits=bool
     )
     with socket.create_server(("127.0.0.1", 0)) as listener:
         limits = resource.getrlimit(resource.RLIMIT_NOFILE)

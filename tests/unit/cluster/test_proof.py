@@ -34,6 +34,7 @@ class End(Peers):
         super().__init__()
         self.poll, self.level, self.refusals, self.now = select.poll(), level, [], 5.0
         hello = Hello(PROTOCOL_VERSION, "test", node, 7, 0, secret=secret, level_max=PEER_PROOF)
+        options.setdefault("admits", bool)
         self.transport = Transport(hello, self, self, self, lambda: self.now, PeerClocks(250, lambda: 0), **options)
         self.transport.callers.listen("127.0.0.1", 0)
         self.address = self.transport.callers._listener.getsockname()

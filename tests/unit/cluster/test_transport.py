@@ -113,7 +113,7 @@ def connected() -> Iterator[tuple[Transport, RequestParser, socket.socket]]:
     """A transport with a link to node 2, and the other end of that."""
     peers: Any = Peers()
     hello = Hello(PROTOCOL_VERSION, "test", 1, 7, 0)
-    transport = Transport(hello, peers, peers, peers, lambda: 5.0, PeerClocks(250, lambda: 0))
+    transport = Transport(hello, peers, peers, peers, lambda: 5.0, PeerClocks(250, lambda: 0), admits=bool)
     with socket.create_server(("127.0.0.1", 0)) as listener:
         transport.set_peers({NodeId(2): listener.getsockname()})
         other, _ = listener.accept()
@@ -175,7 +175,7 @@ def test_a_peer_of_another_version_is_refused_and_not_spoken_of_each_time_it_cal
     peers: Any = Peers()
     now = [100.0]
     hello = Hello(PROTOCOL_VERSION, "test", 1, 7, 0)
-    transport = Transport(hello, peers, peers, peers, lambda: now[0], PeerClocks(250, lambda: 0))
+    transport = Transport(hello, peers, peers, peers, lambda: now[0], PeerClocks(250, lambda: 0), admits=bool)
     transport.callers.listen("127.0.0.1", 0)
     assert transport.callers._listener is not None
     address = transport.callers._listener.getsockname()
@@ -208,7 +208,7 @@ def test_a_peer_that_hangs_up_at_once_is_called_less_often_and_spoken_of_now_and
     peers: Any = Peers()
     now = [100.0]
     hello = Hello(PROTOCOL_VERSION, "test", 1, 7, 0)
-    transport = Transport(hello, peers, peers, peers, lambda: now[0], PeerClocks(250, lambda: 0))
+    transport = Transport(hello, peers, peers, peers, lambda: now[0], PeerClocks(250, lambda: 0), admits=bool)
     calls = 0
     with socket.create_server(("127.0.0.1", 0)) as listener:
         transport.set_peers({NodeId(2): listener.getsockname()})
@@ -235,7 +235,7 @@ def test_a_call_that_nobody_takes_is_begun_anew() -> None:
     peers: Any = Peers()
     now = [100.0]
     hello = Hello(PROTOCOL_VERSION, "test", 1, 7, 0)
-    transport = Transport(hello, peers, peers, peers, lambda: now[0], PeerClocks(250, lambda: 0))
+    transport = Transport(hello, peers, peers, peers, lambda: now[0], PeerClocks(250, lambda: 0), admits=bool)
     with socket.create_server(("127.0.0.1", 0), backlog=0) as listener, contextlib.ExitStack() as stack:
         for _ in range(2):  # there is room for one; whoever else calls is not answered
             caller = stack.enter_context(socket.socket())
@@ -275,7 +275,7 @@ def test_who_is_not_found_does_not_end_the_node() -> None:
     """A name that is looked up in vain: the machine is gone, or MAKO ADD had a slip in it."""
     peers: Any = Peers()
     hello = Hello(PROTOCOL_VERSION, "test", 1, 7, 0)
-    transport = Transport(hello, peers, peers, peers, time.monotonic, PeerClocks(250, lambda: 0))
+    transport = Transport(hello, peers, peers, peers, time.monotonic, PeerClocks(250, lambda: 0), admits=bool)
     with socket.create_server(("127.0.0.1", 0)) as listener:
         port = listener.getsockname()[1]
         transport.set_peers({NodeId(2): ("no..name", port), NodeId(3): ("localhost", port)})
@@ -298,7 +298,7 @@ def called(*frames: bytes, callers: int = 1) -> Iterator[tuple[Transport, list[s
     """A transport that has heard what each of so many callers has said, and what came of it."""
     peers: Any = Peers()
     transport = Transport(
-        Hello(PROTOCOL_VERSION, "test", 1, 7, 0), peers, peers, peers, lambda: 5.0, PeerClocks(250, lambda: 0)
+        Hello(PROTOCOL_VERSION, "test", 1, 7, 0), peers, peers, peers, lambda: 5.0, PeerClocks(250, int), admits=bool
     )
     transport.callers.listen("127.0.0.1", 0)
     assert transport.callers._listener is not None
@@ -374,7 +374,7 @@ def test_callers_wait_for_the_next_tick_if_no_more_files_may_be_opened() -> None
     """The listener stays readable, and would keep the node's loop busy."""
     peers: Any = Peers()
     hello = Hello(PROTOCOL_VERSION, "test", 1, 7, 0)
-    transport = Transport(hello, peers, peers, peers, lambda: 5.0, PeerClocks(250, lambda: 0))
+    transport = Transport(hello, peers, peers, peers, lambda: 5.0, PeerClocks(250, lambda: 0), admits=bool)
     transport.callers.listen("127.0.0.1", 0)
     [(listener, on_event)] = peers.events.items()
     with socket.socket(fileno=os.dup(listener)) as same, socket.create_connection(same.getsockname()):
