@@ -28,6 +28,8 @@ class Submission:
         self.request = request
         """Without the answer."""
         self.attempt = 1
+        self.floor = 0
+        """The leader had this authority floor when it admitted the transaction."""
         self.place: Place | None = None
         """Its place in the shard's order, while it has one."""
         self.rerun_count = 0

@@ -112,7 +112,7 @@ class Participant(ShardState):
         if request is not None and not self.asked.note(request.incarnation, request.session, request.sequence, attempt):
             return False
         submission = Submission(ticket, part, request, program)
-        submission.attempt = attempt
+        submission.attempt, submission.floor = attempt, self.floor.version
         self._start(submission)
         return True
 
@@ -514,7 +514,10 @@ class Participant(ShardState):
 
     def _release_replies(self) -> None:
         for one in self.held.release(self.output.replies):
-            self._start(one.submission)
+            if one.submission.floor == self.floor.version:
+                self._start(one.submission)
+            else:  # it would run behind a floor that it may be below
+                self.output.replies.append(Turned(one.submission.ticket))
 
     def confirmed(self, round_: int) -> None:
         """A majority has confirmed this leadership since it was asked for this round (`held`)."""

@@ -7,7 +7,7 @@ from makoredis.data.effects import ListPush
 from makoredis.data.keyspace import Keyspace
 from makoredis.txn.entries import ClosedEpochs, CrossShard, EntryPayload, TransactionRecord, decode_payload
 from makoredis.txn.messages import KeyLock, Part
-from makoredis.txn.shard.output import Reply
+from makoredis.txn.shard.output import Reply, Turned
 from makoredis.txn.shard.participant import Participant
 from makoredis.txn.shard.recovery import recover
 from makoredis.txn.state.replica import Replica
@@ -66,6 +66,18 @@ def test_what_is_undecided_holds_back_reads_until_the_fact_arrives() -> None:
     knowledge.learn([LOST])
     participant.settle()
     assert [reply.results for reply in participant.take_output().replies if isinstance(reply, Reply)] == [b""]
+
+
+def test_what_has_seen_void_work_does_not_run_again_behind_an_authority_floor() -> None:
+    knowledge = Knowledge([0, 1])
+    participant = leader([EntryPayload(1, 60, [pushed(55, b"void", DEPENDENT)])], knowledge)
+    assert read(participant) == []
+    knowledge.authority.learn(7)
+    knowledge.authority.raise_floor(7)
+    assert participant.floor.advance(participant.unfinished())
+    knowledge.learn([LOST])
+    participant.settle()
+    assert [type(reply) for reply in participant.take_output().replies] == [Turned]
 
 
 def test_the_fact_that_voids_is_in_the_next_entry() -> None:
