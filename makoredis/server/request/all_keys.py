@@ -109,13 +109,13 @@ class AllKeys:
         except ClientError as error:
             self.answer(session, route, argv, error, 0)
             return
-        entry = index_entry(definition.name)
         if has_documents:
+            entry = index_entry(definition.name)
             clear, words = self.handlers.routes.by_name["MAKO|CLEAR"], [b"MAKO", b"CLEAR", wire_encode(definition)]
             self._change(session, route, argv, _request(session.caller, 0, clear, words), [entry], self._drop)
-        else:
-            answer = partial(self.answer, session, route, argv, OK, 0)
-            self.router.metadata.define(session, [DeleteDefinition(entry)], 0, {}, answer, follows_commit=False)
+        else:  # the leader looks up the name, which may stand for another index by then
+            session.request.take_shown(route, argv)
+            self.router.metadata.run(session)
 
     def _change(
         self, session: Session, route: Route, argv: list[bytes], each: Request, dropped: list[bytes], plan: _Plan

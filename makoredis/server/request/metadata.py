@@ -34,8 +34,11 @@ class Metadata:
         """Runs a request that is about nothing but definitions. It ends when all leaders enforce its changes."""
 
         def answered(reply: Reply) -> None:
-            session.request.take_encoded(reply.results)
-            self._await_propagation(session, partial(self.requests.end, session), reply)
+            request = session.request
+            request.take_encoded(reply.results)
+            is_refused = len(request.routes) == 1 and request.replies.startswith(b"-")
+            end = partial(self.requests.end, session)
+            self._await_propagation(session, end, reply, is_change=request.is_write and not is_refused)
 
         role = self.scripting.conditions.standby
         token = role.token if session.id in role.writers else b""
@@ -69,8 +72,6 @@ class Metadata:
         seen_ts: int,
         dictionaries: dict[bytes, bytes],
         then: Callable[[], None],
-        *,
-        follows_commit: bool = True,
     ) -> None:
         """Commits changes of definitions that a transaction on keys has made, if there are any, and goes on."""
         if not changes:
@@ -82,12 +83,12 @@ class Metadata:
                 session.request.fail(reply.results)
                 self.requests.end(session)
             else:
-                self._await_propagation(session, then, reply)
+                self._await_propagation(session, then, reply, is_change=True)
 
         part = Part(wire_encode(Log(changes, [], seen_ts, dictionaries)), lock_on_all(is_exclusive=True))
-        self.requests.ask(session, METADATA, part, logged, nothing, follows_commit=follows_commit)
+        self.requests.ask(session, METADATA, part, logged, nothing, follows_commit=True)
 
-    def _await_propagation(self, session: Session, then: Callable[[], None], reply: Reply) -> None:
+    def _await_propagation(self, session: Session, then: Callable[[], None], reply: Reply, *, is_change: bool) -> None:
         def enforced(error: Error | None) -> None:
             if session.closed_reason is not None:
                 return
@@ -97,7 +98,7 @@ class Metadata:
                 session.request.fail(encode(error, session.protocol))
                 self.requests.end(session)
 
-        self.propagation.wait(enforced, ts=reply.ts)
+        self.propagation.wait(enforced, ts=reply.ts, needs_all=is_change)
 
     def administer(
         self,

@@ -13,6 +13,7 @@ from makoredis.server.scripts.scripting import Scripting
 from makoredis.server.sessions.clients import ClientTable
 from makoredis.server.sessions.session import Session
 from makoredis.server.sessions.wait import Wait
+from makoredis.server.settings.model import NO_PAUSE
 from makoredis.server.state.conditions import Conditions
 from makoredis.server.turn.clock import TurnClock
 from makoredis.server.turn.timer import Timer
@@ -43,11 +44,13 @@ class Pause:
 
     def shared_value(self) -> list[bytes]:
         """Returns the present pause as a shared setting: its end by the wall clock, and its length."""
+        if not self.conditions.paused_until_ms:
+            return NO_PAUSE
         left_ms = max(0, self.conditions.paused_until_ms - self.clock.steady_ms)
         return [b"%d" % (self.clock.now_ms + left_ms), b"%d" % left_ms]
 
     def follow(self, shared: list[bytes] | None) -> None:
-        """Begins or ends the cluster's pause of writes. It ends early on no node whose clock is within the bound."""
+        """Takes over the cluster's pause of writes. It ends early on no node whose clock is within the bound."""
         if shared is None or shared == self._shared:
             return
         self._shared = shared
@@ -56,7 +59,7 @@ class Pause:
         if self.is_for_stop:
             self._before_stop = (self.clock.steady_ms + left_ms, True)
         elif left_ms > 0:
-            self.start(self.clock.steady_ms + left_ms, writes_only=True)
+            self._set(self.clock.steady_ms + left_ms, writes_only=self.writes_only or not self.conditions.is_paused())
         else:
             self.end()
 
@@ -65,6 +68,9 @@ class Pause:
         if self.conditions.is_paused():
             until_ms = max(until_ms, self.conditions.paused_until_ms)
             writes_only = writes_only and self.writes_only
+        self._set(until_ms, writes_only=writes_only)
+
+    def _set(self, until_ms: int, *, writes_only: bool) -> None:
         self.conditions.paused_until_ms, self.writes_only = until_ms, writes_only
         self.timer.wake_at(until_ms)
         self.conditions.refresh()
@@ -82,6 +88,10 @@ class Pause:
         self.end()
         if until_ms > self.clock.steady_ms:
             self.start(until_ms, writes_only=writes_only)
+
+    def is_asked_for(self) -> bool:
+        """Returns whether CLIENT PAUSE is in force, whether or not a stop has replaced it."""
+        return self._before_stop[0] > self.clock.steady_ms if self.is_for_stop else self.conditions.is_paused()
 
     def count(self) -> int:
         """How many clients wait for its end."""

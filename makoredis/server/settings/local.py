@@ -267,7 +267,10 @@ class LocalSettings:
     def _check_late_logins(self, before: Settings) -> None:
         """Checks the logins since a change of users. After a gap in the versions, its time is unknown."""
         settings = self.committed
-        changed_us = settings.changed_us if settings.version == before.version + 1 else 0
+        is_next = settings.version == before.version + 1
+        if is_next and settings.last_node == self._node.settings.id:  # it was in force here before its commit
+            return
+        changed_us = settings.changed_us if is_next else 0
         for key, _ in _differing(settings.entries, before.entries) if settings.changed_us else []:
             if key.startswith(USER):
                 self._acl.check_late_logins(key.removeprefix(USER), changed_us)

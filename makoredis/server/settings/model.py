@@ -29,6 +29,8 @@ DEFAULT_USER = USER + DEFAULT
 REQUIREPASS = b"requirepass"
 PAUSE = b"pause"
 """Its value is `Pause.shared_value`. From feature level 10 on."""
+NO_PAUSE = [b"0", b"0"]
+"""This value ends a pause. Any other one can only extend it."""
 CREATED = b"created "
 """With a user's key behind it, this key of `Settings.saved` identifies the edit that created the user (docs/adr/0211).
 All releases pass such a key on unchanged, so it needs no feature level."""
@@ -174,9 +176,16 @@ def _changes(entries: Entries, edit: Edit) -> Entries:
         assert edit.value is not None
         default = _with_rules(entries.get(DEFAULT_USER, edit.default_user), password_rules(edit.value[0]), False)
         return {REQUIREPASS: edit.value, DEFAULT_USER: default}
+    if edit.key == PAUSE and edit.value != NO_PAUSE:
+        return {PAUSE: _extended(entries.get(PAUSE) or NO_PAUSE, edit.value or NO_PAUSE)}
     if edit.rules is None:
         return {edit.key: edit.value}
     return {edit.key: _with_rules(entries.get(edit.key, edit.value), edit.rules, edit.allows_all_channels)}
+
+
+def _extended(old: list[bytes], new: list[bytes]) -> list[bytes]:
+    """Returns a pause that covers both. The new end stays in it, because nodes follow only a value that has changed."""
+    return new if int(new[0]) >= int(old[0]) else [old[0], max(old[1], new[1], key=int), new[0]]
 
 
 def _with_rules(value: Value, rules: list[bytes], allows_all_channels: bool) -> list[bytes]:

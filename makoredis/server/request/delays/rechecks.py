@@ -30,7 +30,7 @@ class Rechecks:
 
     def is_paused(self, session: Session) -> bool:
         """Returns whether a request has to wait for the end of CLIENT PAUSE."""
-        if not self._conditions.is_paused() or self._pause.is_for_stop:
+        if not self._pause.is_asked_for():
             return False
         return any(self._pause.may_write(route, argv) for _, route, argv in self._commands(session))
 

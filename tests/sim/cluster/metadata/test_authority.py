@@ -8,8 +8,10 @@ import pytest
 from makoredis.base.record import changed, wire_encode
 from makoredis.cluster.net.messages import RaiseFloor, SettingsNews
 from makoredis.server.execute.replayable import Replay
+from makoredis.server.net.stop.sequence import Save
 from makoredis.server.request import homes
 from makoredis.server.settings.floors import Floors
+from makoredis.server.settings.model import PAUSE
 from makoredis.server.transfer.standby import Mark
 from makoredis.txn.authority import Authority
 from makoredis.txn.shard.floor import Floor
@@ -195,6 +197,15 @@ def test_only_a_login_before_the_change_outlasts_its_credentials(revocation, log
     assert replies(earlier)[-1] == "secret" and b"secret" not in later.replies and later.session.closed_reason
 
 
+def test_a_new_password_keeps_its_own_connection_on_a_node_whose_clock_is_ahead():
+    world = led_by_one()
+    world.node(3).skew_us = 20 * MS
+    assert world.ask(3, "PING") == "PONG"
+    client = world.send(3, "CONFIG SET requirepass new", "PING")
+    world.run(300)
+    assert replies(client) == ["OK", "PONG"] and client.session.closed_reason is None
+
+
 def test_a_node_that_lags_knows_a_new_user_library_and_index():
     world = led_by_one()
     world.slow[1, 3] = 200 * MS
@@ -275,6 +286,17 @@ def test_a_follower_that_lags_uses_the_new_index(shards):
     assert [world.ask(1, "EXISTS doc:1"), world.ask(1, "EXISTS new:1")] == [0, 1]
 
 
+def test_a_follower_that_lags_drops_the_index_that_an_alias_names_now():
+    world = led_by_one()
+    change(world, "FT.CREATE other SCHEMA t TEXT", "FT.ALIASADD alias kept")
+    world.run(300)
+    lag(world, 3)
+    change(world, "FT.ALIASUPDATE alias other")
+    assert world.ask(3, "FT.DROPINDEX alias") == "OK" and world.ask(1, "FT._LIST") == ["kept"]
+    change(world, "FT.DROPINDEX kept")
+    assert isinstance(world.ask(3, "FT.DROPINDEX kept"), Exception)
+
+
 # -- a standby's mark
 
 
@@ -327,6 +349,52 @@ def test_a_pause_outlives_its_node_and_ends_by_itself():
     writer = world.send(2, "INCR a")
     world.until(lambda: replies(writer))
     assert replies(writer) == [1] and 4900 < writer.waited_ms() < 5200
+
+
+def test_a_shorter_pause_at_the_same_time_does_not_end_a_longer_one():
+    world = led_by_one()
+    world.slow[1, 3] = world.slow[3, 1] = 50 * MS
+    short = world.send(3, "CLIENT PAUSE 1000 WRITE")
+    world.until(lambda: world.node(3).server.settings.local.pending)
+    change(world, "CLIENT PAUSE 60000 WRITE")
+    world.run(2000)
+    writer = world.send(3, "INCR a")
+    world.run(1000)
+    assert replies(short) == ["OK"] and not replies(writer)
+
+
+def test_a_pause_holds_behind_one_from_a_clock_that_was_ahead():
+    world = led_by_one()
+    local = world.node(1).server.settings.local
+    world.node(1).deliver(lambda: local.submit(local.edits({PAUSE: [b"%d" % (1 << 50), b"10"]})))
+    world.run(1000)
+    change(world, "CLIENT PAUSE 1000 WRITE")
+    writer = world.send(3, "INCR a")
+    world.until(lambda: replies(writer))
+    assert 900 < writer.waited_ms() < 1200
+
+
+def test_a_node_that_missed_the_end_of_a_pause_follows_the_next_one():
+    world = led_by_one()
+    change(world, "CLIENT PAUSE 60000 WRITE")
+    world.isolate(world.node(3))
+    change(world, "CLIENT UNPAUSE", "CLIENT PAUSE 3000 WRITE")
+    world.heal()
+    writer = world.send(3, "INCR a")
+    world.run(4000)
+    assert replies(writer) == [1]
+
+
+def test_a_node_that_saves_at_its_stop_writes_nothing_during_a_pause():
+    world = led_by_one()
+    client = log_in(world, 3, "MULTI", "SET a 1")
+    world.slow[3, 1] = 50 * MS
+    client.say(*requests("EXEC"))
+    world.run(1)
+    change(world, "CLIENT PAUSE 60000 WRITE")
+    world.node(3).deliver(lambda: world.node(3).server.stop.begin(Save(lambda: True, lambda: True)))
+    world.run(2000)
+    assert world.ask(1, "EXISTS a") == 0
 
 
 def pause_waits_for_an_undecided_transaction():
@@ -383,6 +451,18 @@ def test_a_change_is_not_confirmed_while_a_shard_may_not_know_it():
     client = world.send(node, USER)
     world.until(lambda: replies(client), 40_000)
     assert str(replies(client)[0]).startswith("UNKNOWN the change is committed")
+
+
+def test_a_command_that_changes_no_definition_waits_for_no_shard():
+    world = World(size=4, witnesses=(4,), shards=3, replication_factor=1)
+    away = world.leader(next(shard for shard in (1, 2, 3) if world.leader(shard) is not world.leader(0)))
+    world.isolate(away)
+    create = "FT.CREATE i SCHEMA t TEXT"
+    world.send(4, create)
+    world.run(2000)
+    client = world.send(4, "FT._LIST", create)
+    world.run(1000)
+    assert [str(reply) for reply in replies(client)] == ["['i']", "Index already exists"]
 
 
 def test_a_node_without_the_shard_hears_of_the_floor_before_a_later_message():
