@@ -141,6 +141,8 @@ class Waiters:
         """Tries that are over. `follow_ended` opens them, once the waiters behind them have been looked at."""
         self._due: list[Try] = []
         """These tries are over, and so are all to which they have passed on."""
+        self._has_run = False
+        """Whether a try has run without ending since the last `follow_ended`."""
 
     def add(self, waiter: Waiter) -> None:
         """Queues a waiter. A client that is there already for the same keys keeps its place."""
@@ -209,7 +211,7 @@ class Waiters:
 
     def has_work(self) -> bool:
         """Whether `serve` or `follow_ended` is due."""
-        return len(self.participant.awaited.ready) > 0 or len(self.ended) > 0
+        return len(self.participant.awaited.ready) > 0 or len(self.ended) > 0 or self._has_run
 
     def tick(self) -> None:
         """A node that does not try a woken command holds up nobody for long."""
@@ -235,7 +237,8 @@ class Waiters:
     def follow_ended(self, successors: list[Try]) -> None:
         """Opens the tries that are over, or has them wait for those to which they have passed on."""
         ended, self.ended = self.ended, []
-        if len(ended) > 0:
+        if len(ended) > 0 or self._has_run:
+            self._has_run = False
             self._wake_firsts()
         for tried in ended:
             behind = [each for each in successors if each.number <= tried.last_number]
@@ -256,9 +259,8 @@ class Waiters:
     def note_run(self, origin: Origin) -> None:
         """A woken client's move has run, and now waits for other tries. Those must not wait for it in turn."""
         tried = self.try_of(origin)
-        if tried is not None and not tried.is_over:
-            tried.is_over = True
-            self._wake_firsts()
+        if tried is not None:
+            tried.is_over = self._has_run = True
 
     def _wake_firsts(self) -> None:
         """Wakes the waiters again that are no longer behind, because a node may be unable to send a guest."""

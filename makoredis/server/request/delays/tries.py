@@ -6,7 +6,6 @@ respond when the tries have ended. It runs nothing until they have, unless a lea
 """
 
 from collections.abc import Callable
-from functools import partial
 from typing import Final
 
 from makoredis.base.ids import ShardId
@@ -49,7 +48,7 @@ class _Hold(Job):
 
     def _go_on(self) -> None:
         if self._names:
-            _ask(self._requests, self._session, self._names, 0, self._go_on, follows_commit=False)
+            _ask(self._requests, self._session, self._names[0][1], self._names, 0, self._go_on, follows_commit=False)
         else:
             self.recall()
 
@@ -77,25 +76,38 @@ def awaits_tries(requests: Requests, session: Session) -> bool:
     if not names or (request.routes[0].kind == BLOCKING and request.routes[0].name not in _MOVES):
         return False  # a pop wakes nobody
     if job is not None and job.has_waited():
-        # A client that was woken earlier may be waiting for this one.
-        _ask(requests, session, names, session.seen_ts, partial(requests.end, session), follows_commit=True)
+        # The leader of its source is asked first, and so learns that the tries behind this one may run.
+        _await_in_move(requests, session, request.commands[0][1], names)
         return True
     session.follow_reply(_Hold(requests, session, list(names)).begin)
     return False
 
 
+def _await_in_move(requests: Requests, session: Session, key: bytes, names: list[Name]) -> None:
+    """Ends a move behind the tries that it has caused. A client that was woken earlier may be waiting for this one."""
+
+    def go_on() -> None:
+        if names:
+            _await_in_move(requests, session, names[0][1], names)
+        else:
+            requests.end(session)
+
+    _ask(requests, session, key, names, session.seen_ts, go_on, follows_commit=True)
+
+
 def _ask(
     requests: Requests,
     session: Session,
+    key: bytes,
     names: list[Name],
     since_ts: int,
     then: Callable[[], None],
     *,
     follows_commit: bool,
 ) -> None:
-    """Asks the leader of the first key, and removes the keys of its shard from `names`."""
+    """Asks the leader of a key, and removes the keys of its shard from `names`."""
     table = requests.shards.slots.table
-    shard = table.shard_of(names[0][1])
+    shard = table.shard_of(key)
     own = [name for name in names if table.shard_of(name[1]) == shard]
     names[:] = [name for name in names if table.shard_of(name[1]) != shard]
     part = Part(AWAIT_TRIES, [], after_ts=since_ts, names=own)

@@ -99,6 +99,19 @@ def test_workers_that_two_shards_have_in_opposite_order_do_not_wait_for_each_oth
     assert sorted(last_replies(workers)) == [["a", "1"], ["a", "2"]]
 
 
+@pytest.mark.parametrize("modes", [["PING"], ["PING", "PING", "CLIENT NO-TOUCH ON"]], ids=["guests", "mixed"])
+@pytest.mark.parametrize("pushes", [["RPUSH a 1 2 3"], ["MULTI", "RPUSH a 1 2", "RPUSH c 3 4", "EXEC"]], ids=len)
+def test_workers_in_a_cycle_of_queues_do_not_wait_for_each_other(world, pushes, modes):
+    workers = []
+    for number in range(16):
+        move = "BLMOVE c a LEFT RIGHT 0" if number % 2 else "BLMOVE a c LEFT RIGHT 0"
+        workers.append(world.send(1 + number * number % 3, modes[number % len(modes)], move))
+        world.run(10)
+    world.send(2, *pushes)
+    world.run(world.participant(3).resolve_after_us // 2000)
+    assert [len(replies(each)) for each in workers] == [2] * 16
+
+
 def test_a_worker_that_leaves_while_it_is_behind_gets_no_job(world):
     first, gone, last = [line_up(world, node, "BLPOP c a 0")[0] for node in (1, 3, 3)]
     world.slow[3, 1] = 20_000
