@@ -69,6 +69,8 @@ CLOCK_SECONDS = 5.0
 """Between two words on this node's clock to its peers."""
 SILENT_SECONDS_MAX = 3 * CLOCK_SECONDS
 """Clients are told that a peer is down after this long without a word, as after Redis's `cluster-node-timeout`."""
+_TCP_NOTSENT_LOWAT: Final = 25
+"""This is Linux's number of the option, whose name conda's `socket` lacks."""
 
 
 class _Link:
@@ -707,7 +709,7 @@ class Transport:
 def _keep_short(sock: socket.socket, size: int) -> None:
     """How much the system takes of a connection beyond what it is sending; 0: as much as ever. Others wait for that."""
     with suppress(OSError):  # it has ended, which the next event tells
-        sock.setsockopt(socket.IPPROTO_TCP, getattr(socket, "TCP_NOTSENT_LOWAT", 25), size)  # conda lacks the name
+        sock.setsockopt(socket.IPPROTO_TCP, _TCP_NOTSENT_LOWAT, size)
 
 
 def is_cut(sock: socket.socket) -> bool:
