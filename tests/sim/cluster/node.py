@@ -106,7 +106,9 @@ class Process:
         self.is_up = True
         if self.is_archived:
             self.begin_archiving()
-        self.node.connect(self.server.reactor, lambda sock: True)
+        self.node.connect(self.server.reactor)
+        if self.node.transport is not None:  # simulated sockets have no owner in /proc
+            self.node.transport.callers._admits = lambda sock: True
         self._own_fd = self.open_file(self)
         self.server.reactor.watch(self._own_fd, READABLE, self._run_actions)
         self._timer = self.server.timer.run()
