@@ -172,7 +172,7 @@ class RequestParser:
         self._bulk_length = -1
         self._bulk: BytesIO | None = None  # which hands out what it has gathered without copying it
         self.at_boundary = authenticated and not is_binary
-        """Nothing is kept and nothing is special, so the next chunk may be split, here or by `split_columns`."""
+        """Nothing is kept and nothing is special, so the next chunk may be split."""
         self.broken = False
         self.error: Error | None = None
 
