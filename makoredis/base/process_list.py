@@ -13,15 +13,18 @@ _BEGINS_SECRET = re.compile(
 
 
 def without_secrets(words: list[bytes]) -> list[bytes]:
-    """Returns the words with `*` for each byte between a secret's option and the next long option."""
-    shown, is_secret = [], False
+    """Returns the words with `*` for each byte between a secret's option and the next long option.
+
+    The word behind such an option is hidden even if it looks like an option, and so is everything behind `each`.
+    """
+    shown, is_secret, is_value, is_command = [], False, False, False
     for word in words:
-        if option := _BEGINS_SECRET.match(word):
-            kept, is_secret = option[0], True
-        else:
-            is_secret = is_secret and not word.startswith(b"--")
-            kept = b"" if is_secret else word
+        option = _BEGINS_SECRET.match(word)
+        is_secret = option is not None or is_value or (is_secret and not word.startswith(b"--"))
+        kept = b"" if is_value or is_command else option[0] if option else b"" if is_secret else word
         shown.append(kept.ljust(len(word), b"*"))
+        is_value = option is not None and option[0] == word and not word.endswith(b"=")
+        is_command = is_command or word == b"each"
     return shown
 
 

@@ -75,6 +75,15 @@ def test_each_form_of_a_secret_is_hidden(shown):
     assert without_secrets(shown.replace("**", "pw").encode().split()) == shown.encode().split()
 
 
+@pytest.mark.parametrize("secret", ["--s3", "--s3-pass", "--pass3", "--user", "-a3"])
+@pytest.mark.parametrize(
+    "line", ["makoredis --requirepass {} --masterauth {}", "makoctl each CONFIG SET masterauth {}"]
+)
+def test_a_secret_that_looks_like_an_option_is_hidden(line, secret):
+    shown = without_secrets(line.replace("{}", secret).encode().split())
+    assert shown.count(b"*" * len(secret)) >= line.count("{}") and shown[-1] == b"*" * len(secret)
+
+
 def test_the_process_list_shows_no_password(tmp_path):
     (port,) = free_ports(1)
     words = [sys.executable, "-m", "makoredis", "--dir", tmp_path, "--requirepass", "sésame", "--port", str(port)]
