@@ -43,7 +43,8 @@ from makoredis.admin.feed.position import Logs, logs_text, parse_position, posit
 from makoredis.admin.feed.timeline import Item, Timeline
 from makoredis.admin.feed.translation import INTERNAL_KEYS, NotPublished, Wanted, commands_of, in_databases, steps_of
 from makoredis.admin.loader import bulk
-from makoredis.admin.loader.backup_file import BackupFile, NotABackup
+from makoredis.admin.loader.backup_file import BackupFile, NotABackup, incomplete_text
+from makoredis.admin.loader.replay import Piece
 from makoredis.base.record import changed, record
 from makoredis.base.uptime import monotonic
 from makoredis.cluster.directory.shard_set import METADATA
@@ -134,6 +135,17 @@ class Snapshot:
     """The keys, a few at a time. It can be called again."""
     items: Callable[[], Iterator[list[bulk.Item]]]
     """It yields the same keys for a load."""
+
+
+class DamagedKeys(Failed):
+    """A snapshot lacks keys, because their values are damaged."""
+
+
+def _whole(backup: BackupFile, pieces: Iterator[Piece], wanted: Wanted | None) -> Iterator[Piece]:
+    """Yields a backup's pieces, and then raises DamagedKeys if they lack a wanted key."""
+    yield from pieces
+    if keys := [(db, key) for db, key in backup.damaged if wanted is None or wanted(key)]:
+        raise DamagedKeys(incomplete_text(keys))
 
 
 def consumer_name(text: str) -> str:
@@ -450,7 +462,11 @@ class Feed:
             definitions = backup.definitions()
             self._note_settings(backup.head.settings)
             self._skip_to(backup.ts, definitions)
-            yield Snapshot(definitions, backup.pieces, backup.items)
+            yield Snapshot(
+                definitions,
+                lambda: _whole(backup, backup.pieces(), self._wanted),
+                lambda: _whole(backup, backup.items(), self._wanted),
+            )
 
     def _download(self, file: IO[bytes]) -> BackupFile:
         """A backup that is not older than the feed's start. After a failure, another node is asked."""

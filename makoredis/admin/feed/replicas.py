@@ -24,7 +24,7 @@ import trio
 
 from makoredis.admin.archive.archive import Stopped, report
 from makoredis.admin.common.wire import Address, Failed, Refused
-from makoredis.admin.feed.feed import TEMPORARY_US, Feed, OtherCluster, Subscription, Unreachable
+from makoredis.admin.feed.feed import TEMPORARY_US, DamagedKeys, Feed, OtherCluster, Subscription, Unreachable
 from makoredis.admin.feed.replica_forms import ReplicaForms, Unsupported
 from makoredis.base.addresses import address_text
 from makoredis.version import VERSION
@@ -39,6 +39,8 @@ SILENCE_SECONDS = 60.0
 KEEPALIVE_SECONDS = 1.0
 RIVAL_SECONDS = 2.5
 """A link that is heard from within this time is not taken over: another replica has the same replication id."""
+DAMAGED_SECONDS = 30.0
+"""A replica waits so long after a copy with a damaged key, because each attempt costs the source a backup."""
 REFUSAL_SECONDS = 2.0
 """A refused replica is kept waiting for so long, because Redis comes back at once."""
 BACK_OFF_SECONDS_MAX = 300.0
@@ -152,6 +154,9 @@ class _Master:
             remedy = "restart this command with a node of the cluster that it is to serve"
             report("warning", f"replica {link.name} gets no data: {reason}; {remedy}")
             await trio.sleep(REFUSAL_SECONDS)
+        except* DamagedKeys as group:
+            report("warning", f"replica {link.name} gets no data: {_text(group)}")
+            await trio.sleep(DAMAGED_SECONDS)
         except* (Failed, Refused, OSError) as group:
             report("warning", f"replica {link.name}: {_text(group)}")
         except* _BROKEN:

@@ -221,6 +221,13 @@ def damaged_texts(keys: Iterable[tuple[int, bytes]]) -> list[str]:
     return [f"the damaged key {shown(key)} in db {number}" for number, key in sorted(keys)]
 
 
+def incomplete_text(keys: Iterable[tuple[int, bytes]]) -> str:
+    """Returns why a copy is refused, given some keys of `BackupFile.damaged`."""
+    first, *others = damaged_texts(keys)
+    more = f" and {len(others):,} more" * bool(others)
+    return f"the copy would lack {first}{more}; DEL or SET each key that `makoctl health` names, and try again"
+
+
 def left_out_text(left_out: list[str]) -> str:
     """Returns the end of a tool's summary, which is empty if the tool has left nothing out."""
     more = f" and {len(left_out) - LEFT_OUT_SHOWN:,} more" * (len(left_out) > LEFT_OUT_SHOWN)

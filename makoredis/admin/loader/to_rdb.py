@@ -9,7 +9,7 @@ import time
 from collections.abc import Callable, Iterator
 from typing import IO
 
-from makoredis.admin.loader.backup_file import BackupFile, NotABackup
+from makoredis.admin.loader.backup_file import BackupFile, NotABackup, incomplete_text
 from makoredis.data.values import Hash
 from makoredis.server.state.takeovers import TAKEOVERS, release, takeovers_of
 from makoredis.server.transfer.rdb_file import Key, keys_in_memory, origin_of, write_file
@@ -44,13 +44,17 @@ def _live_keys(backup: BackupFile, show: Callable[[int], object]) -> Iterator[Ke
 
 
 def main() -> int:
-    """Takes the Redis version and `rdbcompression` as its arguments. Prints why it fails."""
+    """Takes the Redis version and `rdbcompression` as its arguments. Prints why it fails; damage gives 2."""
     try:
-        convert(BackupFile(sys.stdin.buffer), sys.stdout.buffer, sys.argv[1].encode(), compresses="no" not in sys.argv)
+        backup = BackupFile(sys.stdin.buffer)
+        convert(backup, sys.stdout.buffer, sys.argv[1].encode(), compresses="no" not in sys.argv)
         sys.stdout.buffer.flush()
     except (NotABackup, OSError) as error:
         print(error.strerror if isinstance(error, OSError) else error, file=sys.stderr)
         return 1
+    if backup.damaged:
+        print(incomplete_text(backup.damaged), file=sys.stderr)
+        return 2
     return 0
 
 

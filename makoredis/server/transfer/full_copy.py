@@ -128,6 +128,8 @@ class FullCopy(ClientThread):
                         lines = process.communicate(timeout=10 * _LOOK_SECONDS)[1].decode(errors="replace").splitlines()
             finally:
                 process.kill()
+        if process.returncode == 2 and lines:
+            raise Ends(Error(f"ERR {lines[-1]}"))
         if process.returncode:
             raise Ends(Error(_NO_SPACE.format(lines[-1] if lines else "its converter was killed")))
         for line in lines:
