@@ -30,6 +30,11 @@ class SourceIndexes:
             with suppress(ClientError):
                 command.handler(Access(self._space, Random(0)), *write[1:])
 
+    def entries(self) -> dict[bytes, bytes]:
+        """Returns the catalog's entry of each index, by the index's name."""
+        catalog = self._space.catalog
+        return {index.name: catalog[index_entry(index.name)] for index in definitions(catalog)}
+
     def check(self, target: Target) -> None:
         """Raises Failed unless the target has each index as the source has it. Raises: Refused."""
         catalog = self._space.catalog

@@ -36,6 +36,9 @@ class SourceLibraries:
         self._codes = new if flushes else self._codes | new
         return deletions + [[b"FUNCTION", b"LOAD", code] for code in new.values()]
 
+    def codes(self) -> dict[bytes, bytes]:
+        return dict(self._codes)
+
     def names(self) -> set[bytes]:
         return set(self._codes)
 

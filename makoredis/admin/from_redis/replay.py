@@ -134,14 +134,17 @@ class Replay:
         if self.claim is None:
             return [request]
         if name == b"FUNCTION":
-            earlier = self.libraries.names()
+            earlier = self.libraries.codes()
             writes = self.libraries.one_by_one(request)
+            self.claim.check_redefinition("function library", earlier, self.libraries.codes())
             if self.claim.may_share_keys:
                 self._send()
-                self.libraries.check_new(self.target, earlier)
+                self.libraries.check_new(self.target, set(earlier))
             return writes
         if _OF_INDEXES(name):
+            earlier = self.indexes.entries()
             self.indexes.apply(request)
+            self.claim.check_redefinition("index", earlier, self.indexes.entries())
         elif name == b"FLUSHALL" or (name == b"FLUSHDB" and self._db == 0):
             self.indexes = SourceIndexes({})
         return [request]

@@ -250,6 +250,23 @@ class Claim:
         if request[0] == b"RESTORE-ASKING" if self._is_cluster else self._own.is_shared and replaces:
             raise self._migration(f"{shown(request[1])} was migrated to {self._own.source}")
 
+    def check_redefinition(self, kind: str, before: dict[bytes, bytes], after: dict[bytes, bytes]) -> None:
+        """Raises Failed if a write changes or deletes a library or an index that another source may have too."""
+        name = next((name for name, content in before.items() if after.get(name) != content), None)
+        if name is not None and self._has_unchecked_source():
+            cause = f"it changes the {kind} {shown(name)}, which another source may have too"
+            raise Failed(f"a write of {self._own.source} was not repeated: {cause}; change it after the takeover")
+
+    def _has_unchecked_source(self) -> bool:
+        """Returns whether the target may have the data of a source whose tool will not check its definitions again."""
+        self.check(at_once=True)
+        if self._own.is_shared or not self._own.slots:
+            return self._own.is_shared or bool(only_keys(self.kept))
+        others = mask_of(ALL_SLOTS)
+        for each in self._records.read():
+            others &= ~mask_of(each.slots)
+        return bool(others) and any(scope.keys_in(self._target, others.to_bytes(len(self._own.slots), "little")))
+
     def make_way(self, db: int, request: Request) -> None:
         """Deletes the kept data that a write uses, since the source lacked it. Raises: Failed without --replace."""
         names, is_shared = scope.reached_by(db, request, self.kept), self._own.is_shared
