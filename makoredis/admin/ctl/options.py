@@ -109,6 +109,8 @@ def _add_recover(add: Callable[[str, str], argparse.ArgumentParser]) -> None:
     recover = add("recover", "continue after nodes with a majority of some shard are lost for good")
     recover.add_argument("--lost", required=True, type=_ids, metavar="ID,ID", help="the nodes that will never return")
     recover.add_argument("--yes", action="store_true", help="carry the plan out (default: only print it)")
+    broken = "go on although a slot migration is partial, which breaks the slots that it has moved"
+    recover.add_argument("--accept-partial-migration", action="store_true", help=broken)
 
 
 def _ids(text: str) -> list[int]:

@@ -20,6 +20,7 @@ from makoredis.base.console import time_text
 from makoredis.base.errors import ClientError
 from makoredis.base.ids import ShardId
 from makoredis.cluster.identity.plan import (
+    SLOT_TABLE,
     Audit,
     Order,
     Survivor,
@@ -35,6 +36,7 @@ from makoredis.cluster.reports import group_name
 ASK_SECONDS = 30.0
 PARTIAL_LINES_MAX = 100
 """The text lists so many partial transactions; `--json` has all."""
+PARTIAL_MIGRATION = "a slot migration is partial, so the keys of its slots can be lost, outdated or unreachable"
 
 Facts = dict[str, Any]
 T = TypeVar("T")
@@ -54,6 +56,12 @@ def run(client: Client, options: argparse.Namespace) -> Facts:
     if not options.yes:
         recovery.audit()
         return recovery.report("Nothing was changed. To carry this out, add --yes.")
+    if not options.accept_partial_migration:
+        recovery.audit()
+        if recovery.report("")["has_partial_migration"]:
+            remedy = "start a lost node, promote a standby, or restore a backup"
+            last = "--accept-partial-migration saves the other slots"
+            raise Failed(f"{PARTIAL_MIGRATION}; nothing was changed: {remedy}; if you cannot, {last}")
     recovery.carry_out()
     done = "The plan is carried out."
     if options.no_wait:
@@ -177,6 +185,8 @@ class Recovery:
             lines.append(f"partial transaction at {_time(each.ts)}: {shards}; keys: {' '.join(each.keys) or 'none'}")
         if len(partial) > PARTIAL_LINES_MAX:
             lines.append(f"and {len(partial) - PARTIAL_LINES_MAX:,} more partial transactions; --json lists all")
+        if has_partial_migration := any(SLOT_TABLE in each.keys for each in partial):
+            lines.append(PARTIAL_MIGRATION)
         if unlisted_ts:
             lines.append(f"transactions up to {_time(unlisted_ts)} may be partial too: they are in no log any more")
         elif audits and not partial:
@@ -190,6 +200,7 @@ class Recovery:
             "survivors": sorted(self._survivors),
             "shards": [_order_facts(order) for order in orders],
             "partial_transactions": [msgspec.structs.asdict(each) for each in partial],  # type: ignore[arg-type]
+            "has_partial_migration": has_partial_migration,
             "rolled_back_keys": rolled_back,
             "unlisted_until_us": unlisted_ts or None,
             "is_carried_out": self._is_carried_out,

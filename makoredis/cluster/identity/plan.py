@@ -19,6 +19,8 @@ from makoredis.txn.entries import ClosedEpochs
 
 TERMS_AHEAD = 1000
 """A forced term is so far above all known ones, because the lost replicas may have had later leaders."""
+SLOT_TABLE = "«slot table»"
+"""This stands among a transaction's keys for its change of a slot table. The names of real keys are ASCII."""
 
 
 class ReplicaState(Wire):

@@ -9,7 +9,7 @@ from makoredis.base.record import changed
 from makoredis.cluster.directory.shard_set import METADATA
 from makoredis.cluster.group.replica import ShardReplica
 from makoredis.cluster.identity.evidence import History, closed_ts_of, closing_entry, gather_evidence
-from makoredis.cluster.identity.plan import Audit, Order, ReplicaState, Survivor, Transaction
+from makoredis.cluster.identity.plan import SLOT_TABLE, Audit, Order, ReplicaState, Survivor, Transaction
 from makoredis.cluster.identity.registry import without_lost
 from makoredis.cluster.membership.members import notes_of, numbered, wanted_members, with_notes, with_shards
 from makoredis.cluster.net.messages import Standing
@@ -17,6 +17,7 @@ from makoredis.cluster.node import Node
 from makoredis.cluster.reports import group_name
 from makoredis.consensus.force import force
 from makoredis.consensus.types import Configuration, Entry, EntryKind
+from makoredis.data.slot_table import SLOT_TABLE_DB, SLOT_TABLE_KEY
 from makoredis.txn.entries import TransactionRecord, decode_payload
 from makoredis.txn.state.follower import replica_of
 
@@ -87,6 +88,8 @@ def audit(node: Node, closed_ts: Mapping[int, int]) -> Audit:
             if any(ts > closed_ts.get(other, ts) for other, _, ts in cross.dependencies):
                 keys = [*dict.fromkeys(effect.key for effect in record.effects if effect.key is not None)][:KEYS_MAX]
                 names = [repr(key[:200])[2:-1] for key in keys]
+                if any(effect.key == SLOT_TABLE_KEY and effect.db == SLOT_TABLE_DB for effect in record.effects):
+                    names = [SLOT_TABLE, *(name for name in names if name != SLOT_TABLE_KEY.decode())]
                 transactions.append(Transaction(cross.id, record.ts, shard, cross.dependencies, names))
     return Audit(transactions, since_ts)
 

@@ -14,6 +14,7 @@ from makoredis.base.record import changed
 from makoredis.cluster.identity import plan
 from makoredis.cluster.membership.members import placement_of
 from makoredis.consensus.core import ElectionRule
+from makoredis.data.slots import slot_of
 from tests.sim.cluster.recovering import recover, recovery
 from tests.sim.cluster.world import MS, World
 
@@ -113,8 +114,33 @@ def test_the_list_is_shown_even_if_the_wait_times_out(monkeypatch, capsys) -> No
     monkeypatch.setattr(command, "Recovery", lambda *_: recovery(world, lost))
     client = MagicMock(**{"wait_for.side_effect": NotYet("still in progress")})
     with pytest.raises(NotYet):
-        command.run(client, Namespace(lost=lost, yes=True, no_wait=False, json=False))
+        command.run(client, Namespace(lost=lost, yes=True, accept_partial_migration=False, no_wait=False, json=False))
     assert f"lost on shard 1; keys: {keys[1]}" in capsys.readouterr().err
+
+
+@pytest.mark.parametrize("loses_source", [False, True])
+def test_a_partial_slot_migration_is_refused(monkeypatch, loses_source: bool) -> None:
+    world = five()
+    placed = replicas(world)
+    lost, survivor = placed[1][1:], placed[1][0]
+    other = next(shard for shard, nodes in placed.items() if shard and len({*nodes} - {*lost}) > 1)
+    source, target = (1, other) if loses_source else (other, 1)
+    slot = slot_of(key_of(world, source).encode())
+    world.node(survivor).crash()
+    world.run(2000)
+    assert world.ask(lost[0], f"MAKO MOVE SLOTS {slot} {slot} TO {target}") == "OK"
+    world.run(1000)
+    lose(world, lost)
+    world.node(survivor).start()
+    world.run(2000)
+    monkeypatch.setattr(command, "Recovery", lambda *_: recovery(world, lost))
+    options = Namespace(lost=lost, yes=True, accept_partial_migration=False, no_wait=True, json=False)
+    with pytest.raises(Failed, match="--accept-partial-migration"):
+        command.run(MagicMock(), options)
+    assert not any(each.node.identity.lost() for each in world.up())
+    options.accept_partial_migration = True
+    report = command.run(MagicMock(), options)
+    assert report["is_carried_out"] and "a slot migration is partial" in report["text"]
 
 
 def test_a_transaction_that_is_lost_on_one_shard_is_listed() -> None:
