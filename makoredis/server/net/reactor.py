@@ -353,7 +353,9 @@ class Reactor:
         else:
             commands = parser.parse(data)
             if 0 < len(commands) <= REQUESTS_PER_LOOK and not parser.broken:
-                self.dispatcher.take(session, commands)
+                may_stray = session.reads_here and len(commands) == 1
+                if not (may_stray and self.dispatcher.redirects_stray_write(session, commands[0])):
+                    self.dispatcher.take(session, commands)
                 return
             backlog.add_parsed(commands)
         self._advance(session)

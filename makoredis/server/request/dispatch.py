@@ -11,6 +11,7 @@ from makoredis.base.errors import ClientError
 from makoredis.base.uptime import monotonic
 from makoredis.cluster.node import Node
 from makoredis.commands.guards import NO_ROOM
+from makoredis.data.slots import slot_of
 from makoredis.server.acl.control import AccessControl
 from makoredis.server.config.config import Config
 from makoredis.server.execute.handlers import Handlers
@@ -33,6 +34,7 @@ from makoredis.server.sessions.wait import REPLY
 from makoredis.server.settings.admission import Admission
 from makoredis.server.state.conditions import OUT_OF_MEMORY, Conditions
 from makoredis.server.state.outage import OVERDUE, ends_by_close
+from makoredis.server.state.topology import moved_to_master, shows_cluster
 from makoredis.server.stats.counters import Stats
 from resp.encode import encode
 from resp.replies import QUEUED
@@ -41,6 +43,8 @@ _NOT_QUEUED = frozenset(("EXEC", "DISCARD", "MULTI", "WATCH", "QUIT", "RESET"))
 _LEAVE_SHARDS_ALONE = frozenset(("connection", "transactions", "pubsub"))
 """The groups of commands that give no consensus group anything to do. Behind any other all groups are looked at."""
 _SENTINEL_PORT: Final = Port.SENTINEL
+_FALL_BACK_ON_REPLICAS: Final = (b"ioredis", b"iovalkey")
+"""The cluster clients of these libraries send all commands to replicas once their only master is lost."""
 _BEFORE_AUTH = frozenset(("AUTH", "HELLO", "QUIT", "RESET"))
 
 
@@ -106,6 +110,23 @@ class Dispatcher:
                 if count:
                     self.router.start(session)
                 return
+
+    def redirects_stray_write(self, session: Session, argv: list[bytes]) -> bool:
+        """Answers MOVED if a READONLY session's lone command shows that it has lost its master (docs/adr/0280)."""
+        if not session.library_name.startswith(_FALL_BACK_ON_REPLICAS) or session.is_occupied():
+            return False
+        route = self.routes.find_valid(argv)
+        if route is None or not route.is_write or not route.accepts(len(argv)):
+            return False
+        keys = route.keys(argv)
+        if len(keys) == 0 or not shows_cluster(self.node, self.config):
+            return False
+        error = moved_to_master(self.node, session, slot_of(keys[0]))
+        if error is not None:
+            session.note_command(argv)
+            session.answer(self.stats.error_reply(error))
+            _end_command(session, route)
+        return error is not None
 
     def _is_stepwise(self) -> bool:
         """Whether every command has to pass `process` by itself."""

@@ -248,6 +248,17 @@ def moved(node: Node, session: Client, slot: int) -> ClientError | None:
     return None if address is None else ClientError(f"MOVED {slot} {address[0]}:{address[1]}")
 
 
+def moved_to_master(node: Node, session: Client, slot: int) -> ClientError | None:
+    """Returns the redirection to the master that CLUSTER SLOTS names, which may be this node."""
+    has_tls = session.has_tls
+    sole = sole_master(node, has_tls=has_tls)
+    if sole is None:
+        address = node.cluster_client_addresses(has_tls=has_tls).get(shown_masters(node)[shard_of_slot(node, slot).id])
+    else:
+        address = node.client_addresses(has_tls=has_tls).get(sole)
+    return None if address is None else ClientError(f"MOVED {slot} {address[0]}:{address[1]}")
+
+
 def live_peers(group: ShardReplica) -> int:
     """How many other replicas answer a group's leader, which is on this node. One that is being filled is none yet."""
     status = group.core.status()
