@@ -224,17 +224,10 @@ def test_redis_refuses_its_outdated_append_only_file(configured, tmp_path, befor
         assert server.start().client().keys() == [b"new"]
 
 
-def test_a_copied_folder_and_an_interrupted_save_are_no_other_data(configured, tmp_path):
+def test_a_copied_folder_has_no_other_data(configured, tmp_path):
     server, dump = configured().start(), tmp_path / "dump.rdb"
-    assert server.client().set("key", 1) and server.client().save()
-    previous = dump.read_bytes()
     assert server.client().set("key", 2) and server.stop() == 0
-    dump.rename(tmp_path / "temp-1.rdb")
-    dump.write_bytes(previous)
-    assert server.start().client().get("key") == b"2"
-    server.kill()
-    shutil.copy(tmp_path / "temp-1.rdb", dump)
-    (tmp_path / "temp-1.rdb").unlink()
+    os.replace(shutil.copy(dump, tmp_path / "copy"), dump)
     assert server.start().client().get("key") == b"2"
 
 

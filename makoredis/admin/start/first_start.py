@@ -96,7 +96,9 @@ def load_redis_files(config: Config, settings: NodeSettings, progress: Callable[
     if has_data(data):
         shutil.rmtree(data / STAGING, ignore_errors=True)
         is_alone = len(settings.members) == 1 and not (data / MEMBER_FILE).exists()
-        _check_no_other_data(files, data, is_append_only=is_append_only, is_alone=is_alone)
+        was_loaded = any(name.startswith(files.single_append_file.name) for name in read_known(data))
+        is_in_use = config.table["appendonly"] == "yes" or was_loaded
+        _check_no_other_data(files, data, is_append_only=is_append_only and is_in_use, is_alone=is_alone)
         _report_unknown(files, data, is_append_only=is_append_only)
     elif files.exist():
         source = files.dump

@@ -19,7 +19,10 @@ from makoredis.base.files import replace_file
 from makoredis.server.config.parameters import ParameterTable
 
 KNOWN_FILE = "redis-files.json"
-OUTDATED = b"makoredis has newer data than this append-only file; move the file away, and start Redis on its dump\n"
+OUTDATED = (
+    b"makoredis may have newer data than this append-only file. To load its dump, move the file away and start Redis "
+    b"with --appendonly no. To load this file, as after a rehearsal, delete this line\n"
+)
 """Redis prints the line of a manifest that it cannot read."""
 _SAMPLE_BYTES = 1 << 16
 _OWN_MARK = b"\xfa\x0dmakoredis-ver"
@@ -114,9 +117,7 @@ def has_other_data(data_directory: Path, path: Path) -> bool:
     known = read_known(data_directory)
     if any(fingerprint(path) in marks[:1] for marks in known.values()):
         return False
-    # A crash in a save may have left the new dump under its temporary name, and the previous one in its place.
-    unnamed = any([fingerprint(each)] == known.get(path.name, [])[:1] for each in path.parent.glob("temp-*.rdb"))
-    return not (is_own_dump(path) and (unnamed or path.name not in known))
+    return path.name in known or not is_own_dump(path)
 
 
 def is_own_dump(path: Path) -> bool:

@@ -39,6 +39,8 @@ _POINTS_SECONDS = 1.0
 """How often `save` points are checked."""
 _BROKEN = 255
 """Exit status of a writer that failed without an errno."""
+_REPLACED = "replaced dump"
+"""The previous dump stays known under this name until it is gone, so that a start after a crash accepts either."""
 
 
 class Saves:
@@ -277,10 +279,12 @@ class Saves:
             copy_access(dump, new)
         if dump.exists():
             keep_unless_own(data, dump)
-        sync_directory(dump.parent)  # after a power cut, a start tells this save from other data by the temporary file
-        write_known(data, {**read_known(data), dump.name: marks_of(new)})
+        known = {**read_known(data), dump.name: marks_of(new)}
+        known.pop(_REPLACED, None)
+        write_known(data, {**known, _REPLACED: marks_of(dump) if dump.exists() else []})
         new.replace(dump)
         sync_directory(dump.parent)
+        write_known(data, known)
 
     def _succeed(self) -> None:
         self._error, self._saved_at, self._ended_at = "", time.time(), self.clock.steady
