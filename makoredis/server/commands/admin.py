@@ -98,7 +98,12 @@ def _must_save(server: "Server") -> bool:
 
 def save_at_stop(server: "Server", words: list[bytes]) -> Save:
     """Returns the save that SHUTDOWN needs with these options."""
-    return Save(partial(_must_save, server), partial(_save_or_refuse, server, words))
+
+    def is_due() -> bool:
+        # The node serves on while its leaderships move, so a dump that has ended by now may be too old.
+        return _must_save(server) or (b"SAVE" in words and server.saves_at_stop and server.saves.keeps_dump())
+
+    return Save(is_due, partial(_save_or_refuse, server, words))
 
 
 def _save_or_refuse(server: "Server", words: list[bytes]) -> bool:

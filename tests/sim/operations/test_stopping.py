@@ -127,6 +127,18 @@ def test_clients_are_told_before_they_are_closed():
     assert listener.session.closed_reason == "shutdown"
 
 
+def test_shutdown_save_is_refused_if_its_dump_fails_while_the_node_still_serves(tmp_path, monkeypatch):
+    world = World()
+    process = world.follower()
+    process.server.config.redis_directory, process.server.stop.on_end = tmp_path, Mock()
+    monkeypatch.setattr("os.fork", Mock(side_effect=OSError(12, "Cannot allocate memory")))
+    monkeypatch.setattr("makoredis.base.console.log", Mock())  # the simulation fails at a logged error
+    operator = world.send(process.id, "SHUTDOWN SAVE")
+    world.run(2000)
+    assert "Errors trying to SHUTDOWN" in str(replies(operator)) and not process.server.stop.has_begun
+    assert world.ask(process.id, "SET key 1") == "OK" and not process.server.stop.on_end.called
+
+
 def test_a_drained_node_is_not_ready():
     world = World()
     readiness = Readiness(world.node(2).server)
