@@ -14,16 +14,16 @@ class CopyMark:
 
     def set(self, *, hides_keys: bool) -> None:
         """Records the load. If it `hides_keys`, clients get LOADING until it has ended."""
-        self._change(b"BEGIN", *self._name, b"%d" % hides_keys)
+        if self._target.facts.get("marks_copies"):
+            self._change(b"BEGIN", *self._name, b"%d" % hides_keys)
 
     def clear(self, *, ends_others: bool = False) -> None:
         """Removes the mark, and those of earlier loads if this one has replaced their keys."""
-        self._change(*([b"ABANDON"] if ends_others else [b"END", *self._name]))
+        if "marks_copies" in self._target.facts:  # below the level too, where a former standby may have its source's
+            self._change(*([b"ABANDON"] if ends_others else [b"END", *self._name]))
 
     def _change(self, *words: bytes) -> None:
         """Repeats a change until nothing is left to change, because one that overlaps with another is dropped."""
-        if not self._target.facts.get("marks_copies"):
-            return
         self._target.ask(b"MAKO", b"RESTORE", *words)
         for _ in attempts(PATIENCE_SECONDS):
             if self._target.ask(b"MAKO", b"RESTORE", *words) is None:

@@ -6,10 +6,12 @@ from makoredis.admin.archive.archive import report
 from makoredis.admin.archive.moments import moment_text
 from makoredis.admin.common.wire import Address, Failed, Outcome, Refused, error_text
 from makoredis.admin.from_redis.takeover import fail_copied_takeovers
+from makoredis.admin.loader.takeover_records import Records
 from makoredis.admin.loader.target import Target
 from makoredis.admin.standby.connection import Standby
 from makoredis.admin.standby.overview import user_lines
 from makoredis.admin.standby.writer import Writer
+from makoredis.server.state.takeovers import problem_of
 from makoredis.server.transfer.standby_position import POSITION_KEY, ts_of
 from resp.replies import Error, Reply
 
@@ -48,6 +50,9 @@ def promote(standby: Standby) -> int:
             for source in fail_copied_takeovers(target):
                 state = "its deadlines are corrected, but keys of that Redis may be missing; see `makoctl health`"
                 report("warning", f"the standby has an unfinished takeover from {source}: {state}")
+            for load in Records(target).loads():
+                until_then = "; until then, clients get LOADING" * load.hides_keys
+                report("warning", f"as at its source, {problem_of(load)}{until_then}")
     standby.set_mark(None)
     delete_position(standby, mark.database)
     return 0 if mark.is_copying else ts_of(writer.position.encode())

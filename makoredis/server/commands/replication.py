@@ -190,7 +190,8 @@ def mark_load(server: "Server", session: Session, action: bytes, *words: bytes) 
     is_begin = form == (b"BEGIN", 3) and words[2] in (b"0", b"1")
     if form != (b"ABANDON", 0) and not ((is_begin or form == (b"END", 2)) and name[0] in LOADS):
         raise SYNTAX_ERROR
-    server.node.levels.require(COPY_MARKS, f"MAKO RESTORE {form[0].decode()}")
+    if is_begin:  # a standby has its source's records at any level, and must be able to remove them
+        server.node.levels.require(COPY_MARKS, "MAKO RESTORE BEGIN")
     present = server.settings.local.takeovers()
     records = copies_of(present)
     meant = [each for each in records if each.kind != TAKEOVER and name in ((), (each.kind, each.source))]

@@ -120,7 +120,7 @@ class Conditions:
         lack = self.node.identity.refusal
         if lack is not None and route.row.group != "connection" and not route.name.startswith(_WITHOUT_DATA):
             return ClientError(lack)
-        is_hidden = self._copying is not None and session.tool < Tool.RESTORE and not session.is_internal
+        is_hidden = self._copying is not None and session.tool < Tool.RESTORE
         if is_hidden and route.is_on_keys() and route.name not in _SHOWING_NO_KEY:
             return self._copying
         return self.standby.refusal(session, route) if self.config.data.is_standby else None

@@ -200,7 +200,8 @@ class Standby:
                 own.sendall(encode_command((b"GET", POSITION_KEY)))
                 own.setblocking(False)
                 self._poll = own, ReplyParser()
-                self._reactor.adopt(other, min(self.mark.database, self._conditions.config.databases - 1))
+                database = min(self.mark.database, self._conditions.config.databases - 1)
+                self._reactor.adopt(other, database, ignores_maxmemory=True)  # as a tool, from which no key is hidden
 
     def _take_reply(self, sock: socket.socket, parser: ReplyParser) -> None:
         try:

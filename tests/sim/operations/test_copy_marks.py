@@ -1,0 +1,38 @@
+"""The mark of an unfinished copy hides the keys from every client, and can be removed at every feature level."""
+
+from types import SimpleNamespace
+
+import pytest
+
+import makoredis
+from makoredis.admin.loader.copy_mark import CopyMark
+from makoredis.base.record import wire_encode
+from makoredis.server.state.takeovers import Takeover
+from tests.sim.cluster.world import World
+
+
+@pytest.mark.parametrize("by_tool", [False, True])
+def test_a_mark_that_a_standby_has_copied_can_be_removed_at_level_9(by_tool):
+    world = World(level_max=9)
+    records = wire_encode([Takeover(b"", "monday.backup", "", b"", None, kind="restore", hides_keys=True)])
+    world.send(1).say([b"MAKO", b"STANDBY", b"SETTAKEOVERS", b"", records])
+    world.run(500)
+    assert "LOADING the restore of monday.backup" in str(world.ask(2, "GET key"))
+    assert "finalize" in str(world.ask(2, "MAKO RESTORE BEGIN import other.rdb 1"))
+    if by_tool:
+        facts = world.ask(2, "MAKO RESTORE")
+        target = SimpleNamespace(facts=dict(zip(facts[::2], facts[1::2])))
+        target.ask = lambda *words: world.ask(2, [word.decode() for word in words])
+        CopyMark(target, "restore", "tuesday.backup").clear(ends_others=True)
+    else:
+        assert world.ask(2, "MAKO RESTORE ABANDON") == "OK"
+    assert world.ask(3, "GET key") is None
+
+
+def test_an_embedded_node_hides_the_keys_from_its_program():
+    with makoredis.open() as db:
+        db.redis().execute_command("MAKO", "RESTORE", "BEGIN", "restore", "monday.backup", 1)
+        with pytest.raises(makoredis.DatabaseError, match="restore of monday"):
+            db.get(b"key")
+        db.redis().execute_command("MAKO", "RESTORE", "ABANDON")
+        assert db.get(b"key") is None
