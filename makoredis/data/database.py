@@ -369,7 +369,7 @@ class Database:
         """Removes a key and its deadline. Returns both (deadline 0 = none), None if there was no such key."""
         resting = self._resting
         if resting is not None and self._wake_for_change(key):
-            self.reset_use_count(key)
+            self.forget_use(key)
         number = slot_of(key)
         value = self._pop_awake(number, key)
         if value is None:
@@ -708,6 +708,8 @@ class Database:
         resting = self._resting
         if resting is None:
             resting = self._resting = self._slots.resting = RestingKeys(self.dictionary)
+            oldest_ms = self._touched_before_since_ms or min(self.touched.values(), default=0)
+            resting.since_ms = oldest_ms and oldest_ms + self._step_ms
             self._slots.offer_more(1)  # an empty database is listed at once
             self._report_use()
         return resting
@@ -723,19 +725,19 @@ class Database:
 
     def rest(self, count: int, now_ms: int, is_fresh: bool, config: DataConfig) -> None:
         """Packs up to `count` of the fresh or of the woken keys. No command may hold a value of this database.
-        `now_ms` stands for a use that was never noted, as on a follower; 0 leaves that unknown."""
+        `now_ms` stands for the time of a write that was not noted as a use, as on a follower; 0 leaves it unknown."""
         resting = self._resting
         if resting is None:
             return
         self.tally.settle()
         for _ in range(min(count, resting.fresh_count if is_fresh else resting.woken_count)):
             key = resting.next_key(is_fresh)
-            resting.withdraw(key)
+            written_ms = 0 if resting.withdraw(key) else now_ms
             number, deadline_ms = slot_of(key), self._expires.get(key)
             value = value_in(self._slots[number], key)
             if value is None or isinstance(value, Cold) or not may_rest(value, config):
                 continue
-            if resting.add(number, key, value, deadline_ms, self._use_to_keep(key, now_ms), config.compresses):
+            if resting.add(number, key, value, deadline_ms, self._use_to_keep(key, written_ms), config.compresses):
                 self._pop_awake(number, key)
                 self.forget_use(key)
                 if self._expires.pop(key) != 0:

@@ -271,7 +271,7 @@ class SlotArray:
             following, keys = self.scan(number, max(resting.listed_to, number << HASH_BITS) & HASH_MAX, count)
             for key in keys:
                 if value_in(self[number], key) is not None:
-                    resting.offer(key)
+                    resting.offer_old(key)
             resting.listed_to, count = (number << HASH_BITS) + (following or HASH_MAX + 1), count - len(keys)
         if count > 0:
             resting.listed_to = POSITION_MAX + 1

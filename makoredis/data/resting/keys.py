@@ -30,6 +30,8 @@ _RECORD_OVERHEAD_SHARE: Final = 32
 _IS_DROPPABLE: Final = 1
 _SAVING_SHIFT: Final = 1
 """A *saving* is a number of bytes above this flag."""
+_IS_OLD: Final = -1
+"""This stands for the saving of a fresh key that has not been stored since packing began."""
 _crc32: Final[Any] = crc32
 
 
@@ -129,18 +131,23 @@ class RestingKeys:
         if key not in self._woken.savings:
             self._fresh.savings[key] = 0
 
+    def offer_old(self, key: bytes) -> None:
+        """Does the same for an awake key that may be from before packing began."""
+        if key not in self._woken.savings:
+            self._fresh.savings.setdefault(key, _IS_OLD)
+
     def next_key(self, is_fresh: bool) -> bytes:
         """Returns the key that has waited longest in one of the queues. `withdraw` has to follow."""
         return self._fresh.first() if is_fresh else self._woken.first()
 
-    def withdraw(self, key: bytes) -> None:
-        """Takes an awake key out of the queues, with its saving."""
+    def withdraw(self, key: bytes) -> bool:
+        """Takes an awake key out of the queues, with its saving. Returns whether it is from before packing began."""
         saving = self._woken.savings.pop(key, None)
         if saving is None:
-            self._fresh.savings.pop(key, None)
-        else:
-            self.woken_bytes -= saving >> _SAVING_SHIFT
-            self._count(saving, -1)
+            return self._fresh.savings.pop(key, 0) == _IS_OLD
+        self.woken_bytes -= saving >> _SAVING_SHIFT
+        self._count(saving, -1)
+        return False
 
     def add(self, number: int, key: bytes, value: Value, deadline_ms: int, use: int, compresses: bool) -> bool:
         """Makes a record of a key that is in no page or queue. Returns False if it has to stay awake."""

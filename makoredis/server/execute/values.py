@@ -81,7 +81,7 @@ def fetch(
     found: list[Fetched] = []
     for number, key in keys:
         database = access.space.databases[number]
-        value = database.get(key)
+        value = database.peek(key)
         if value is None:
             continue
         since = None if participant is None else difference(participant, number, key, value, known_ts)

@@ -66,8 +66,10 @@ class Packer:
             self._begin()
         self._changed_ms = self._changed_ms if looked == self._looked else self._clock.steady_ms
         self._looked, self._config.compresses = looked, self._node.levels.active >= DICTIONARIES
-        for _, resting in self._packing():
+        for database, resting in self._packing():
             resting.since_ms = resting.since_ms or self._clock.now_ms
+            if len(database.touched) > database.touched_max:  # waking a key notes its use, also on a follower
+                database.forget_oldest_uses(self._clock.now_ms)
             if resting.compressor.is_new and self._config.maxmemory_bytes:
                 self._save_dictionary(resting)
         if self._job is None and self._step():

@@ -1,0 +1,83 @@
+"""What packing must not do to a node: keep the uses of deleted keys, make idle keys look used, or wake all keys."""
+
+from random import Random
+from types import SimpleNamespace
+
+from makoredis.base.levels import LEVEL_MAX
+from makoredis.data import database as databases
+from makoredis.data.access import Access
+from makoredis.data.config import DataConfig
+from makoredis.data.effects import Delete, SetString
+from makoredis.data.encoding import decode_value
+from makoredis.data.keyspace import Keyspace
+from makoredis.server.execute.values import fetch
+from makoredis.server.memory.packing import Packer
+
+NOW_MS = 1_800_000_000_000
+KEYS = [b"key:%d" % number for number in range(1000)]
+
+
+def node_with(keys):
+    """Returns a keyspace whose keys have no known use, as after a start or on a follower, and its packer and clock."""
+    space, clock = Keyspace(config=DataConfig(unpacked_keys=0)), SimpleNamespace(now_ms=NOW_MS, steady_ms=0)
+    jobs, levels = SimpleNamespace(start=lambda name, steps, debt: list(steps)), SimpleNamespace(active=LEVEL_MAX)
+    node = SimpleNamespace(spaces=lambda: [space], jobs=jobs, levels=levels)
+    for key in keys:
+        SetString(0, key, b"value").apply(space)
+    return space, Packer(node, space.config, clock, lambda: 0), clock
+
+
+def pack(packer):
+    packer._job = None
+    packer.tick()
+
+
+def lfu_follower():
+    space, packer, clock = node_with([b"other"])
+    space.config.counts_uses = True
+    space.by_id[0].count_uses(Random(1))
+    pack(packer)
+    for key in KEYS:
+        SetString(0, key, b"value").apply(space)
+    pack(packer)
+    assert packer.packed_count() == len(KEYS) + 1
+    return space, packer, clock
+
+
+def test_a_follower_notes_no_use_of_the_packed_keys_that_it_deletes():
+    space, _, _ = lfu_follower()
+    for key in KEYS:
+        Delete(0, key).apply(space)
+    assert len(space.by_id[0].touched) == 0
+
+
+def test_a_follower_forgets_the_uses_of_keys_that_it_has_changed_and_deleted():
+    space, packer, clock = lfu_follower()
+    for key in KEYS:
+        SetString(0, key, b"other").apply(space)
+        Delete(0, key).apply(space)
+    clock.now_ms += 100
+    pack(packer)
+    assert len(space.by_id[0].touched) <= databases.TOUCHED_MIN
+
+
+def test_keys_that_were_not_used_since_the_start_stay_the_idlest_when_packing_begins():
+    space, packer, clock = node_with([b"unused", b"first", b"second"])
+    database = space.by_id[0]
+    database.note_use_now(b"first", NOW_MS - 60_000)
+    database.note_use_now(b"second", NOW_MS - 8000)
+    pack(packer)
+    SetString(0, b"replicated", b"value").apply(space)
+    clock.now_ms += 8000
+    pack(packer)
+    assert packer.packed_count() == 4
+    assert sorted(database.keys(), key=database.known_use) == [b"unused", b"first", b"second", b"replicated"]
+    assert database.last_use(b"unused", clock.now_ms) == NOW_MS - 60_000
+
+
+def test_sending_a_whole_shard_to_a_coordinator_wakes_no_key():
+    space, packer, _ = node_with(KEYS)
+    pack(packer)
+    rows = fetch(None, Access(space, Random(1)), [(0, key) for key in KEYS])
+    assert [(row.key, decode_value(row.encoded)) for row in rows] == [(key, b"value") for key in KEYS]
+    assert packer.packed_count() == len(KEYS)
