@@ -51,6 +51,7 @@ class ClusterClient:
         """Each new connection is passed to `greet` after its login."""
         self.seed = seed
         self.reply_seconds = reply_seconds
+        self.before_connect: Callable[[], object] = lambda: None
         self._greet = greet
         self._members = deque([seed])
         self._wire: Wire | None = None
@@ -113,6 +114,7 @@ class ClusterClient:
         raise AllRefused(failures)
 
     def _connect(self, work: Callable[[Wire], T]) -> tuple[Wire, T]:
+        self.before_connect()
         wire = Wire(self._members[0], self.reply_seconds)
         try:
             self._greet(wire)

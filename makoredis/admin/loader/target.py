@@ -43,7 +43,7 @@ class Target:
         self.retries = -1
         """It rises with each repeated batch, and with each connection but the first."""
         self._patience_seconds = patience_seconds
-        self._loads = loads
+        self._loads, self._fences = loads, False
         self._greeting: Words = (b"MAKO", b"RESTORE", b"OVERCOMMIT")
         self._client = ClusterClient(address, greet=self._greet)
         try:
@@ -63,6 +63,11 @@ class Target:
         """Uses another login from the next request on."""
         self._client.close()
         self.address, self._client = address, ClusterClient(address, greet=self._greet)
+
+    def fence_with(self, fence: Callable[[], object]) -> None:
+        """Makes each retry begin with a call that voids the earlier connections. Raises: Refused."""
+        self.wire()
+        self._client.before_connect, self._fences = fence, True
 
     def obey_maxmemory(self) -> None:
         """Ends the exemption from `maxmemory`, before writes whose size was not checked. Raises: Refused."""
@@ -97,6 +102,8 @@ class Target:
         due: list[int] = []
         for _ in attempts(self._patience_seconds):
             self.retries += bool(due)
+            if due and self._fences:
+                self.close()
             for at, reply in zip(due, self._exchange([requests[at] for at in due])):
                 replies[at] = reply
             if not (due := [at for at, each in enumerate(replies) if _is_transient(each)]):

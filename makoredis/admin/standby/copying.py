@@ -50,6 +50,7 @@ def copy(feed: Feed, standby: Standby, mark: Mark, users: Users, *, refusal: str
             standby.set_mark(changed(mark, is_copying=True))
             target.close()  # the next connection may write
             users.copy()  # before there is data to protect
+            target.fence_with(lambda: standby.set_mark(standby.mark))  # a hung node may still forward an attempt
             for words in commands:
                 target.ask(*words)
             with closing(Writer(standby, standby.patience_seconds)) as writer:
