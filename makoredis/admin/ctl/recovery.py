@@ -24,6 +24,7 @@ from makoredis.cluster.identity.plan import (
     Audit,
     Order,
     Survivor,
+    do_tables_differ,
     extended,
     members_of,
     partial_transactions,
@@ -185,7 +186,8 @@ class Recovery:
             lines.append(f"partial transaction at {_time(each.ts)}: {shards}; keys: {' '.join(each.keys) or 'none'}")
         if len(partial) > PARTIAL_LINES_MAX:
             lines.append(f"and {len(partial) - PARTIAL_LINES_MAX:,} more partial transactions; --json lists all")
-        if has_partial_migration := any(SLOT_TABLE in each.keys for each in partial):
+        has_unlisted_step = bool(unlisted_ts) and do_tables_differ(orders, audits, self._survivors.values())
+        if has_partial_migration := has_unlisted_step or any(SLOT_TABLE in each.keys for each in partial):
             lines.append(PARTIAL_MIGRATION)
         if unlisted_ts:
             lines.append(f"transactions up to {_time(unlisted_ts)} may be partial too: they are in no log any more")

@@ -119,7 +119,7 @@ def main(arguments: list[str]) -> int:
             if any(path.rglob(REPORT_FILE)):  # it may be of an interrupted run
                 _reconcile(directories, has_losses=has_losses)
             if options.alone:
-                print(carry_on(FileConfig(), NodeConfig("n1", 1), path), file=sys.stderr)
+                print(carry_on(FileConfig(), NodeConfig("n1", 1), path, checks_slots=False), file=sys.stderr)
     except Damaged as error:
         print(f"makoredis: {each}: {error.what}; {_NO_REMEDY}", file=sys.stderr)
         return 1

@@ -29,8 +29,8 @@ from makoredis.base.ids import Index, NodeId, ShardId
 from makoredis.base.record import changed
 from makoredis.cluster.directory.shard_set import METADATA, first_set, refounded
 from makoredis.cluster.group.loader import stored_set, stored_shards
-from makoredis.cluster.identity.evidence import History, closed_ts_of, closing_entry, gather_evidence
-from makoredis.cluster.identity.plan import Order, ReplicaState, Survivor, order_for
+from makoredis.cluster.identity.evidence import History, closed_ts_of, closing_entry, gather_evidence, owned_runs
+from makoredis.cluster.identity.plan import Order, ReplicaState, Survivor, has_one_owner_each, is_void, order_for
 from makoredis.cluster.membership.members import (
     located,
     notes_of,
@@ -52,6 +52,7 @@ from makoredis.consensus.types import (
 )
 from makoredis.data.config import DataConfig
 from makoredis.data.keyspace import Keyspace
+from makoredis.data.slot_table import SLOT_TABLE_DB, SLOT_TABLE_KEY, SlotTable
 from makoredis.placement.copies import lost_groups
 from makoredis.placement.model import Placement
 from makoredis.storage.directory import Identity, Intent, read_identity, worker_directories
@@ -69,9 +70,11 @@ PROBE_SECONDS = 1.0
 _ADVICE = "start all survivors and run makoctl recover --lost, or restore a backup"
 
 
-def carry_on(file: FileConfig, node: NodeConfig, path: Path) -> str:
+def carry_on(file: FileConfig, node: NodeConfig, path: Path, *, checks_slots: bool = True) -> str:
     """Makes a stopped node's data that of a cluster of its own. Returns what was done.
 
+    Args:
+        checks_slots: whether a partial slot migration is refused. A salvaged node has no other way to continue.
     Raises: Fatal for data that is not this node's, or not whole, and while a majority runs without this node.
     """
     old, member = _identity_of(path), read_member(path)
@@ -91,7 +94,7 @@ def carry_on(file: FileConfig, node: NodeConfig, path: Path) -> str:
                 f"--alone: a majority still runs (nodes {', '.join(map(str, running))}) and may have later writes; "
                 "start without this option, or stop those nodes to give their data up"
             )
-        ops = _sole_member_ops(store, address, node.name if is_described else str(old.node_id))
+        ops = _sole_member_ops(store, address, node.name if is_described else str(old.node_id), checks_slots)
         if ops and (mark := stored_mark(path)):  # a shard may lack writes that the position covers
             ops += position_ops(store.engine, mark)
             console.log("warning", INCOMPLETE)
@@ -123,7 +126,7 @@ def _identity_of(path: Path) -> Identity:
     return identity
 
 
-def _sole_member_ops(store: Store, address: Address, name: str) -> Ops:
+def _sole_member_ops(store: Store, address: Address, name: str, checks_slots: bool) -> Ops:
     """What makes this node the only member of each group; nothing if it is that."""
     own, disks = store.identity.node_id, _replicas_of(store)
     groups = {shard: disk.members for shard, disk in disks.items()}
@@ -132,6 +135,10 @@ def _sole_member_ops(store: Store, address: Address, name: str) -> Ops:
     alone = _sole_member(store, groups, address, name)
     survivor = _survey(own, alone, disks)
     orders = {shard: order_for(shard, own, [survivor], survivor.shard_set) for shard in disks}
+    shards, first = disks.keys() & survivor.shard_set.replicated(), SlotTable.divided(survivor.shard_set.first)
+    runs = (run for shard in shards for run in disks[shard].runs(first, orders))
+    if checks_slots and any(each.members() != {own} for each in groups.values()) and not has_one_owner_each(runs):
+        raise Fatal(f"--alone: node {name} has only a part of a slot migration, so keys would be lost; {_ADVICE}")
     return [op for at in disks if groups[at].members() != {own} for op in disks[at].forcing_ops(orders[at], alone)]
 
 
@@ -175,6 +182,12 @@ class _StoredReplica:
         entries = self._entries()
         closed_ts, last_term = closed_ts_of(entries, self.saved.closed_ts), entries[-1].term if entries else 0
         return ReplicaState(self.members, self.hard.term, last_term, self.log.last_index, closed_ts, True, True, False)
+
+    def runs(self, first: SlotTable, orders: dict[ShardId, Order]) -> list[tuple[int, int]]:
+        """Returns the runs of positions that it owns once the orders are carried out."""
+        rows = StateTable(self._engine, self.shard).rows_of(self._engine, (SLOT_TABLE_DB, 0, SLOT_TABLE_KEY))
+        table = next((SlotTable.decode(row[-1]) for row in rows if row[-1]), first)
+        return owned_runs(self.history(), table, lambda r: r.cross is None or not is_void(orders, r.cross.dependencies))
 
     def lacks(self, facts: list[ClosedEpochs]) -> bool:
         """Returns whether these close a later epoch than the log does."""

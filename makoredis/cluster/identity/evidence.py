@@ -8,7 +8,8 @@ and which dependencies were satisfied. A recovery that contradicted that would l
 where a `History` comes from, a running node or its disk, and in the members that the groups get.
 """
 
-from collections.abc import Collection, Iterable, Reversible
+from collections.abc import Callable, Collection, Iterable, Reversible
+from itertools import chain
 
 from makoredis.base.ids import Index, Term
 from makoredis.base.marks import rare_branch
@@ -16,6 +17,9 @@ from makoredis.base.record import record
 from makoredis.cluster.directory.shard_set import METADATA
 from makoredis.cluster.identity.plan import Order
 from makoredis.consensus.types import Entry, EntryKind
+from makoredis.data.effects.slots import AssignSlots, PutSlotTable
+from makoredis.data.keyspace import Keyspace
+from makoredis.data.slot_table import SlotTable
 from makoredis.txn.encoding import encode_payload
 from makoredis.txn.entries import ClosedEpochs, EntryPayload, TransactionRecord, decode_payload
 from makoredis.txn.state.checkpoint import known_facts
@@ -56,6 +60,20 @@ def gather_evidence(
         for (shard, epoch), ts in knowledge.proven.items():
             watermarks.setdefault(shard, []).append((epoch, ts))
     return watermarks, [*known_facts(logged), *known_facts(of_metadata)]
+
+
+def owned_runs(
+    history: History, table: SlotTable, is_kept: Callable[[TransactionRecord], bool] = lambda record: True
+) -> list[tuple[int, int]]:
+    """Returns the runs of positions that a replica owns once its log is applied to its slot table."""
+    space = Keyspace(1)
+    space.slot_table = table
+    logged = (decode_payload(each.payload).transactions for each in history.entries if each.kind == EntryKind.NORMAL)
+    for each in chain(history.undecided, chain.from_iterable(logged)):
+        for effect in each.effects:
+            if isinstance(effect, PutSlotTable | AssignSlots) and is_kept(each):
+                effect.apply(space)
+    return [(first, last) for first, last, _ in space.slot_table.runs_of(history.shard)]
 
 
 def closed_ts_of(log: Reversible[Entry], checkpoint_ts: int) -> int:

@@ -7,6 +7,8 @@ is void on all shards. One below it whose record was lost is *partial*, and is l
 
 from collections.abc import Collection, Iterable, Mapping
 
+from msgspec import field
+
 from makoredis.base.errors import ClientError
 from makoredis.base.ids import NodeId, ShardId
 from makoredis.base.record import Wire
@@ -14,6 +16,7 @@ from makoredis.cluster.directory.shard_set import METADATA, ShardSet
 from makoredis.cluster.reports import group_name
 from makoredis.consensus.quorum import has_quorum
 from makoredis.consensus.types import Configuration
+from makoredis.data.slot_table import POSITION_MAX
 from makoredis.placement.copies import lost_groups
 from makoredis.txn.entries import ClosedEpochs
 
@@ -91,6 +94,8 @@ class Audit(Wire):
     transactions: list[Transaction]
     since_ts: dict[int, int]
     """By shard, from when on its log was searched."""
+    runs: dict[int, list[tuple[int, int]]] = field(default_factory=dict)
+    """By shard, these are the runs of positions that it owns at the end of its log."""
 
 
 class Partial(Wire):
@@ -168,7 +173,7 @@ def extended(audit: Audit, later: Audit, orders: Iterable[Order]) -> Audit:
         for each in later.transactions
         if all(shard not in terms or epoch < terms[shard] for shard, epoch, _ in each.dependencies)
     ]
-    return Audit(audit.transactions + more, audit.since_ts)
+    return Audit(audit.transactions + more, audit.since_ts, audit.runs)
 
 
 def partial_transactions(
@@ -214,6 +219,33 @@ def rolled_back_keys(orders: Iterable[Order], audits: Iterable[Audit]) -> list[s
         if any(shard in forced and ts > forced[shard].final_ts for shard, _, ts in each.dependencies):
             keys.update(each.keys)
     return sorted(keys)
+
+
+def is_void(orders: Mapping[ShardId, Order], dependencies: Iterable[tuple[int, int, int]]) -> bool:
+    """Returns whether the orders roll back a transaction with these dependencies."""
+    return any(at in orders and _is_broken(orders[ShardId(at)], epoch, ts) for at, epoch, ts in dependencies)
+
+
+def has_one_owner_each(runs: Iterable[tuple[int, int]]) -> bool:
+    """Returns whether the runs of all shards cover each position once."""
+    ordered = sorted(runs)
+    return [*(first for first, _ in ordered), POSITION_MAX + 1] == [0, *(last + 1 for _, last in ordered)]
+
+
+def do_tables_differ(orders: Collection[Order], audits: Mapping[int, Audit], survivors: Iterable[Survivor]) -> bool:
+    """Returns whether the replicas that continue disagree on the slots. A step that is under way counts too."""
+    forced, runs = {order.shard: order.node for order in orders}, []
+    for shard in next(iter(orders)).shard_set.replicated():
+        copies = _replicas_of(shard, survivors)
+        if copies and shard in audits[node := forced.get(shard) or _most_complete(copies)].since_ts:
+            if shard not in audits[node].runs:  # the previous release does not report them
+                return False
+            runs += audits[node].runs[shard]
+    return not has_one_owner_each(runs)
+
+
+def _most_complete(replicas: Mapping[int, ReplicaState]) -> int:
+    return max(replicas, key=lambda node: _completeness(replicas[node]))
 
 
 def _is_beyond(fact: ClosedEpochs, shard: int, epoch: int, ts: int) -> bool:

@@ -8,7 +8,7 @@ from makoredis.base.ids import Index, NodeId, ShardId
 from makoredis.base.record import changed
 from makoredis.cluster.directory.shard_set import METADATA
 from makoredis.cluster.group.replica import ShardReplica
-from makoredis.cluster.identity.evidence import History, closed_ts_of, closing_entry, gather_evidence
+from makoredis.cluster.identity.evidence import History, closed_ts_of, closing_entry, gather_evidence, owned_runs
 from makoredis.cluster.identity.plan import SLOT_TABLE, Audit, Order, ReplicaState, Survivor, Transaction
 from makoredis.cluster.identity.registry import without_lost
 from makoredis.cluster.membership.members import notes_of, numbered, wanted_members, with_notes, with_shards
@@ -73,7 +73,7 @@ def audit(node: Node, closed_ts: Mapping[int, int]) -> Audit:
     Args:
         closed_ts: by such shard, up to where it has all.
     """
-    transactions, since_ts = [], {}
+    transactions, since_ts, runs = [], {}, {}
     for shard, group in node.shards.replicas.items():
         if not _state_of(group).has_data:
             continue
@@ -81,6 +81,7 @@ def audit(node: Node, closed_ts: Mapping[int, int]) -> Audit:
         first = next((entry for entry in log.entries if entry.kind == EntryKind.NORMAL), None)
         begins_ts = local.complete_to if first is None else decode_payload(first.payload).closed_ts
         since_ts[int(shard)] = begins_ts if log.base_index else 0
+        runs[int(shard)] = owned_runs(_history_of(node, group), local.space.slot_table or node.shards.slots.first_table)
         for record in _records(node, group):
             cross = record.cross
             if cross is None or cross.id is None:
@@ -91,7 +92,7 @@ def audit(node: Node, closed_ts: Mapping[int, int]) -> Audit:
                 if any(effect.key == SLOT_TABLE_KEY and effect.db == SLOT_TABLE_DB for effect in record.effects):
                     names = [SLOT_TABLE, *(name for name in names if name != SLOT_TABLE_KEY.decode())]
                 transactions.append(Transaction(cross.id, record.ts, shard, cross.dependencies, names))
-    return Audit(transactions, since_ts)
+    return Audit(transactions, since_ts, runs)
 
 
 def _records(node: Node, group: ShardReplica) -> Iterator[TransactionRecord]:

@@ -15,7 +15,8 @@ from makoredis.cluster.identity import plan
 from makoredis.cluster.membership.members import placement_of
 from makoredis.consensus.core import ElectionRule
 from makoredis.data.slots import slot_of
-from tests.sim.cluster.recovering import recover, recovery
+from tests.sim.cluster.recovering import continue_alone, recover, recovery
+from tests.sim.cluster.spread import SpreadWorld
 from tests.sim.cluster.world import MS, World
 
 
@@ -141,6 +142,42 @@ def test_a_partial_slot_migration_is_refused(monkeypatch, loses_source: bool) ->
     options.accept_partial_migration = True
     report = command.run(MagicMock(), options)
     assert report["is_carried_out"] and "a slot migration is partial" in report["text"]
+
+
+@pytest.mark.parametrize("way", ["alone", "recover"])
+@pytest.mark.parametrize("lagging", [0, 1, 2], ids=["neither", "source", "target"])
+def test_slot_tables_that_disagree_are_refused(monkeypatch, way: str, lagging: int) -> None:
+    world = SpreadWorld()
+    key, survivor = key_of(world, 1), world.node(1)
+    assert world.ask(2, f"SET {key} old") == "OK"
+    for shard in (1, 2):
+        world.transfer(world.node(2), shard)
+    world.run(1000)
+    if lagging:
+        survivor.group(lagging).step = lambda sender, message: None
+    assert world.ask(2, f"MAKO MOVE SLOTS {slot_of(key.encode())} {slot_of(key.encode())} TO 2") == "OK"
+    world.run(1000)
+    assert world.ask(2, "MSET a 1 b 1 c 1") == "OK"  # it proves that the step was committed
+    assert world.ask(2, f"SET {key} old") == "OK"
+    world.run(1000)
+    survivor.crash()
+    lose(world, [2, 3])
+    if way == "recover":
+        survivor.start()
+        world.run(500)
+        monkeypatch.setattr("makoredis.cluster.identity.recovery._records", lambda *_: [])  # as if compacted
+        monkeypatch.setattr(command, "unlisted_until", lambda *_: 1)
+        tool = recovery(world, [2, 3])
+        tool.audit()
+        assert tool.report("")["has_partial_migration"] == bool(lagging)
+    elif lagging:
+        with pytest.raises(Fatal, match="part of a slot migration"):
+            continue_alone(survivor)
+    else:
+        continue_alone(survivor)
+        survivor.start()
+        world.until(world.is_led)
+        assert world.ask(1, f"GET {key}") == "old"
 
 
 def test_a_transaction_that_is_lost_on_one_shard_is_listed() -> None:
