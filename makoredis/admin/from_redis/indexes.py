@@ -11,7 +11,7 @@ from makoredis.base.errors import ClientError
 from makoredis.commands import registry
 from makoredis.data.access import Access
 from makoredis.data.keyspace import Keyspace
-from makoredis.search.catalog import definitions, index_entry
+from makoredis.search.catalog import definitions, dictionaries, dictionary, encode_dictionary, index_entry
 from makoredis.search.rdb.encode import are_same
 from resp.parser import Request
 
@@ -35,8 +35,12 @@ class SourceIndexes:
         catalog = self._space.catalog
         return {index.name: catalog[index_entry(index.name)] for index in definitions(catalog)}
 
+    def terms(self) -> dict[bytes, bytes]:
+        """Returns the encoded terms of each dictionary, by its name."""
+        return {name: encode_dictionary(sorted(terms)) for name, terms in dictionaries(self._space.catalog)}
+
     def check(self, target: Target) -> None:
-        """Raises Failed unless the target has each index as the source has it. Raises: Refused."""
+        """Raises Failed unless the target has each index and dictionary as the source has it. Raises: Refused."""
         catalog = self._space.catalog
         if catalog and target.look(b"MAKO", b"DEFINITIONS") is not None:
             present = target.repeatable(catalog_of)
@@ -45,3 +49,6 @@ class SourceIndexes:
                 if entry not in present or not are_same(entry, catalog[entry], present[entry]):
                     remedy = "give all sources the same definition of it"
                     raise Failed(f"the index {shown(index.name)} is missing or different on the target; {remedy}")
+            for name, terms in dictionaries(catalog):
+                if {*terms} != {*dictionary(present, name)}:
+                    raise Failed(f"the dictionary {shown(name)} differs on the target; give all sources the same terms")

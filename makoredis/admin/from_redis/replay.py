@@ -142,9 +142,10 @@ class Replay:
                 self.libraries.check_new(self.target, set(earlier))
             return writes
         if _OF_INDEXES(name):
-            earlier = self.indexes.entries()
+            earlier, terms = self.indexes.entries(), self.indexes.terms()
             self.indexes.apply(request)
             self.claim.check_redefinition("index", earlier, self.indexes.entries())
+            self.claim.check_redefinition("dictionary", terms, self.indexes.terms())
         elif name == b"FLUSHALL" or (name == b"FLUSHDB" and self._db == 0):
             self.indexes = SourceIndexes({})
         return [request]

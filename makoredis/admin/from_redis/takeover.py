@@ -251,7 +251,7 @@ class Claim:
             raise self._migration(f"{shown(request[1])} was migrated to {self._own.source}")
 
     def check_redefinition(self, kind: str, before: dict[bytes, bytes], after: dict[bytes, bytes]) -> None:
-        """Raises Failed if a write changes or deletes a library or an index that another source may have too."""
+        """Raises Failed if a write changes or deletes a library, index or dictionary that another may have too."""
         name = next((name for name, content in before.items() if after.get(name) != content), None)
         if name is not None and self._has_unchecked_source():
             cause = f"it changes the {kind} {shown(name)}, which another source may have too"
@@ -265,7 +265,7 @@ class Claim:
         others = mask_of(ALL_SLOTS)
         for each in self._records.read():
             others &= ~mask_of(each.slots)
-        return bool(others) and any(scope.keys_in(self._target, others.to_bytes(len(self._own.slots), "little")))
+        return bool(others)
 
     def make_way(self, db: int, request: Request) -> None:
         """Deletes the kept data that a write uses, since the source lacked it. Raises: Failed without --replace."""

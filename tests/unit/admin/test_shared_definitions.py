@@ -6,13 +6,11 @@ from unittest.mock import Mock
 import pytest
 
 from makoredis.admin.common.wire import Address, Failed
-from makoredis.admin.from_redis import replay, scope, takeover
+from makoredis.admin.from_redis import indexes, replay, scope, takeover
 from makoredis.base.record import changed
-from makoredis.data.slots import slot_of
 
 LOW, HIGH = b"\xff" * 1024 + bytes(1024), bytes(1024) + b"\xff" * 1024
 KEY = b"a"
-"""It is the target's only key, and belongs to the other master."""
 CODE = b"#!lua name=lib\nredis.register_function('f', function() return 1 end)"
 CHANGES = [
     [b"FUNCTION", b"DELETE", b"lib"],
@@ -20,15 +18,17 @@ CHANGES = [
     [b"FUNCTION", b"LOAD", b"REPLACE", CODE + b" "],
     b"FT._DROPINDEXIFX index".split(),
     b"FT._ALTERIFNX index SCHEMA ADD pages NUMERIC".split(),
+    b"FT._ALIASADDIFNX latest index".split(),
+    b"FT.DICTDEL words apple".split(),
 ]
 ADDITIONS = [[b"FUNCTION", b"LOAD", b"REPLACE", CODE], b"FT._CREATEIFNX index SCHEMA title TEXT".split()]
+ADDITIONS += [b"FT.DICTADD words apple pear".split()]
 
 
 @pytest.mark.parametrize("write", CHANGES)
 @pytest.mark.parametrize("others", ["none", "running master", "ended master", "independent", "ended before"])
 def test_a_definition_stays_for_other_sources(monkeypatch, write, others):
-    assert slot_of(KEY) >= 8192
-    target = Mock(retries=0, look=lambda *_: None, ask_all=lambda _: [(b"0", [KEY])], repeatable=lambda _: [0])
+    target = Mock(retries=0, look=lambda *_: None, ask_all=lambda _: [(b"0", [])], repeatable=lambda _: [0])
     target.send_in_order.return_value = []
     monkeypatch.setattr(replay, "Target", lambda _: target)
     monkeypatch.setattr(takeover, "Evictions", Mock())
@@ -47,3 +47,16 @@ def test_a_definition_stays_for_other_sources(monkeypatch, write, others):
     with pytest.raises(Failed, match="another source may have") if is_refused else nullcontext():
         tool.apply([list(write)])
     assert target.send_in_order.called != is_refused
+
+
+@pytest.mark.parametrize("write", ["FT._ALIASADDIFNX latest index", "FT.DICTDEL words apple", "FT.DICTADD words fig"])
+def test_another_sources_change_is_found_at_the_end(write):
+    own, present = indexes.SourceIndexes({}), indexes.SourceIndexes({})
+    for addition in ADDITIONS[1:]:
+        own.apply(addition)
+        present.apply(addition)
+    target = Mock(repeatable=lambda _: present._space.catalog)
+    own.check(target)
+    present.apply(write.encode().split())
+    with pytest.raises(Failed, match="give all sources the same"):
+        own.check(target)
