@@ -6,8 +6,10 @@ written here.
 
 import math
 from collections.abc import Iterator
+from decimal import Decimal
 
 from makoredis.data.rdb.errors import BadFormat, EmptyCollection
+from makoredis.data.rdb.grisu import digits_of
 from makoredis.data.rdb.reader import Reader
 from makoredis.data.rdb.writer import Writer
 from makoredis.data.values.array import INDEX_MAX, Array
@@ -64,4 +66,8 @@ def _read_element(reader: Reader) -> bytes:
 def float_text(number: float) -> bytes:
     """Returns the element that Redis stores as this double."""
     text = format_double(number)
+    if math.isfinite(number) and not number.is_integer():
+        digits, power = digits_of(abs(number))
+        if (exact := Decimal(f"{digits}e{power}")) != Decimal(repr(abs(number))):
+            text = b"-" * (number < 0) + format(exact, "e" if b"e" in text else "f").encode()
     return text + b".0" if math.isfinite(number) and text.lstrip(b"-").isdigit() else text

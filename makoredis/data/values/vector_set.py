@@ -10,12 +10,12 @@ Invariants:
 * Row r of `vectors`, `norms` and `reaches` belongs to the element `names[r]`, and `rows` says so.
 * There are no gaps: when an element goes, that of the last row takes its place.
 
-Left out: the graph's links, which are read and forgotten, and not written. A Redis that loads such a value has all its
-elements, but finds only one of them, unless it is asked for the TRUTH.
+Left out: the graph's links, which are read and forgotten. Only an export writes some (`data.vector_graph`). A Redis
+that loads a value without links has all its elements, but finds only one of them, unless it is asked for the TRUTH.
 """
 
 from array import array
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from enum import IntEnum
 from struct import Struct
 from typing import TYPE_CHECKING, ClassVar, Final
@@ -41,7 +41,8 @@ _HAS_PROJECTION: Final = 1
 _HAS_ATTRIBUTES: Final = 2
 _NODE: Final = 1 << 24
 """A node of level 0, in the form that also tells its worst link."""
-_NODE_NUMBERS: Final = 6
+_LINKED_NODE: Final = 0
+"""This is a node of level 0 in the older form, whose worst link Redis finds by itself."""
 _NODE_NUMBERS_MIN: Final = 5
 _TWO_FLOATS = Struct("<ff")
 _ROW_BYTES: Final = 170
@@ -123,6 +124,10 @@ class VectorSet(ModuleValue):
         """The vector of a row."""
         size = self.form.vector_bytes()
         return Vector(bytes(self.vectors[row * size : (row + 1) * size]), self.norms[row], self.reaches[row])
+
+    def neighbours(self, row: int) -> Sequence[int]:
+        """Returns the rows that a row is linked to when it is saved."""
+        return ()
 
     # -- changing; effects only
 
@@ -213,7 +218,9 @@ class VectorSet(ModuleValue):
                 writer.string(self.attributes.get(element, b""))
             writer.string(self.vectors[row * size : (row + 1) * size])
             two_floats = _TWO_FLOATS.pack(self.norms[row], self.reaches[row])
-            for number in (_NODE_NUMBERS, row + 1, _NODE, 0, 2 * links, 0, int.from_bytes(two_floats, "little")):
+            ids = [each + 1 for each in self.neighbours(row)]
+            node = (_LINKED_NODE, len(ids), max(2 * links, len(ids)), *ids) if ids else (_NODE, 0, 2 * links, 0)
+            for number in (len(node) + 2, row + 1, *node, int.from_bytes(two_floats, "little")):
                 writer.unsigned(number)
             yield
 
