@@ -19,6 +19,7 @@ def test_the_decimals_of_an_array_keep_their_digits(tmp_path):
     numbers = [rng.uniform(-1, 1) * 10 ** rng.randrange(-9, 16) for _ in range(10_000)]
     singles = struct.unpack("10000f", struct.pack("10000f", *numbers))
     elements = [b"%.*g" % (digits, each) for each in singles for digits in (16, 17)]
+    elements += [b"-98889211955469920000000.0", b"8907445512555201000.0"]
     with redis_8(tmp_path) as real:
         real.execute_command("ARSET", "a", 0, *elements)
         copied = [element for _, element in restore(real.dump("a")).items()]

@@ -16,6 +16,8 @@ from makoredis.data.values.array import INDEX_MAX, Array
 from resp.numbers import format_double
 
 _STRING, _INTEGER, _FLOAT, _SHORT_STRING = range(4)
+_PRINTED_AS_INTEGER_MAX = 1 << 62
+_ZEROS_MAX = 7
 
 
 def write_array(writer: Writer, value: Array) -> Iterator[None]:
@@ -66,8 +68,9 @@ def _read_element(reader: Reader) -> bytes:
 def float_text(number: float) -> bytes:
     """Returns the element that Redis stores as this double."""
     text = format_double(number)
-    if math.isfinite(number) and not number.is_integer():
+    if math.isfinite(number) and (not number.is_integer() or abs(number) > _PRINTED_AS_INTEGER_MAX):
         digits, power = digits_of(abs(number))
         if (exact := Decimal(f"{digits}e{power}")) != Decimal(repr(abs(number))):
-            text = b"-" * (number < 0) + format(exact, "e" if b"e" in text else "f").encode()
+            has_exponent = power > _ZEROS_MAX if number.is_integer() else b"e" in text
+            text = b"-" * (number < 0) + format(exact, "e" if has_exponent else "f").encode()
     return text + b".0" if math.isfinite(number) and text.lstrip(b"-").isdigit() else text
