@@ -97,15 +97,19 @@ class Propagation:
         elif ts:
             self.floors.demand(ts)
 
+    def _demand_floors(self) -> None:
+        """Gives each change of settings the first version that includes it, and asks the leaders for that floor."""
+        for change in self.waiting:
+            if change.has_floor and not change.ts and self._settings_version >= change.settings_version:
+                change.ts = self._ts
+                self.floors.demand(change.ts)
+
     def _is_enforced(self, change: _Change) -> bool:
         if not change.has_floor:
             is_here = self._node.definitions_ts() >= change.ts
             return is_here and self.level9.is_everywhere(change.ts, change.settings_version)
         if self._ts < change.ts or self._settings_version < change.settings_version:
             return False
-        if not change.ts:
-            change.ts = self._ts
-            self.floors.demand(change.ts)
         lacking, leaders = self.floors.lacking(change.ts), self._node.shards.leaders
         return not any(change.needs_all or leaders.answers(ShardId(group)) for group in lacking)
 
@@ -196,6 +200,7 @@ class Propagation:
             self._send_to_nodes_without_log()
         if self.level9.requests:
             self.level9.respond(HasMetadata(self._node.definitions_ts(), self._local.committed.version))
+        self._demand_floors()
         has_entry = self.floors.end_turn()
         self._answer()
         return has_entry
