@@ -31,7 +31,7 @@ def make_hooks(config: Config, node: Node, listeners: Listeners, address: OwnAdd
     hooks["client-output-buffer-limit"] = config.set_output_limits
     hooks["notify-keyspace-events"] = lambda value: format_notify(parse_notify(value))
     hooks["bind"] = lambda value: _listen(listeners, replace(listeners.places, hosts=value.split()))
-    hooks["port"] = lambda value: _listen(listeners, replace(listeners.places, port=int(value), is_port_closed=True))
+    hooks["port"] = partial(_set_port, listeners)
     hooks["maxclients"] = _check_room if config.is_embedded else _make_room
     hooks["shows-cluster"] = partial(_check_shown, node)
     hooks.update((name, partial(_set_sentinel, config, node, listeners, name)) for name in SENTINEL_PARAMETERS)
@@ -91,6 +91,12 @@ def _refresh_tls(config: Config, node: Node, listeners: Listeners, address: OwnA
             config.tls.contexts = before
             raise
         address.refresh()
+
+
+def _set_port(listeners: Listeners, value: str) -> None:
+    """Moves the port, or closes it at 0. As in Redis, the present value changes nothing."""
+    if int(value) != listeners.places.port:
+        _listen(listeners, replace(listeners.places, port=int(value), is_port_closed=True))
 
 
 def _listen(listeners: Listeners, places: Places) -> None:
