@@ -117,7 +117,8 @@ class _Meeting(PeerCalls):
     def _turn(self, transport: Transport) -> None:
         """Also dials the addresses of `--join` in turn until all have called, because all nodes may have moved."""
         addresses, unheard = dict(self._addresses), self._cluster.members() - {self._settings.id, *self._hellos}
-        if self._seeds and unheard and all(hello.level_max > LEVEL_MIN for _, hello in self._hellos.values()):
+        is_seeking = unheard or not self._cluster.voters  # a new replica may not have received the members yet
+        if self._seeds and is_seeking and all(hello.level_max > LEVEL_MIN for _, hello in self._hellos.values()):
             addresses[_ANY_NODE] = self._seeds[int(uptime_seconds()) % len(self._seeds)]
         transport.set_peers(addresses)
         self._handle_events()

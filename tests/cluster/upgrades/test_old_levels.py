@@ -152,6 +152,7 @@ def test_nodes_without_a_file_meet_when_all_have_moved_and_a_survivor_needs_nobo
         first.start("--peer-port", str(former)).ready()
         second.start("--join", first.address)
         wait_for(lambda: first.members() == [1, 2] and identity_of(second)["standing"] == 3, "both are members")
+        wait_for(lambda: second.members() == [1, 2], "the new node has the members' addresses")
         write(second, "key")
         for node in commands.all:
             node.kill()
