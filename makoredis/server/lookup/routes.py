@@ -180,10 +180,11 @@ class Routes:
             self._meant[name] = ""
             if other:
                 self._meant[other] = name
-            self.direct.pop(name.encode(), None)
-            self.direct.pop(name.lower().encode(), None)
         if "RESTORE" in self._meant:  # it does the same
             self._meant.setdefault("MAKO.LOAD", "")
+        for name in self._meant:
+            self.direct.pop(name.encode(), None)
+            self.direct.pop(name.lower().encode(), None)
 
     def find(self, argv: Sequence[bytes]) -> Route:
         """The route of a request.
