@@ -342,6 +342,7 @@ def test_the_dump_has_the_keys_of_every_shard(configured: Configured, tmp_path: 
         assert makoctl(["--port", str(server.port), command]) == 0
     saved(client)
     server.kill()
+    (tmp_path / "appendonlydir").rename(tmp_path / "old-appendonlydir")
     with real_server(tmp_path) as real:
         assert real.mget(list(keys)) == list(keys.values()) and len(real.function_list()) == 1
         assert {name: each["keys"] for name, each in real.info("keyspace").items()} == {"db0": 50, "db3": 50}
