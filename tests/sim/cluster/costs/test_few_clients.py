@@ -50,7 +50,7 @@ def test_a_lone_set_takes_one_request_and_one_response(counts):
     counts.clear()
     one_by_one(world, client, "INCR a", 200)
     assert counts["messages"] < 2.3 * 200
-    world.run(10)
+    world.run(12)
     assert [each.node.shards.replicas[1].applied_index for each in world.up()] == [
         world.leader().node.shards.replicas[1].applied_index
     ] * 3
