@@ -70,6 +70,8 @@ def test_a_shard_of_small_keys_gives_up_no_larger_part_than_the_others() -> None
     world = SpreadWorld()
     counters = [f"{tag_of(world, 2)}:{number}" for number in range(50)]
     world.ask(1, *[f"INCR {key}" for key in counters])
+    world.run(2000)  # a follower applies them only when the idle shards have announced their watermarks
+    assert [key_count(each) for each in world.up()] == [50, 50, 50]
     assert world.ask(1, f"CONFIG SET maxmemory-policy allkeys-random maxmemory {room_for(40)}") == "OK"
     fill(world, 1, 80)
     world.run(500)
