@@ -84,6 +84,16 @@ def test_a_full_node_starts_within_its_limit(new_server, saves):
     assert counted(client) <= before and client.set(name(300), session(300)) and client.dbsize() == size
 
 
+def test_large_writes_in_a_row_are_refused_once_one_has_exceeded_the_limit(new_server):
+    client = new_server(parameters=FEW | {"maxmemory": LIMIT}).start().client()
+    batches = [{name(each): session(each) for each in range(start, start + 2000)} for start in range(0, 30_000, 2000)]
+    with pytest.raises(redis.OutOfMemoryError):
+        for batch in batches:
+            client.mset(batch)
+    client.delete(*names(range(2100)))
+    assert client.dbsize() > 7000 and counted(client) <= LIMIT
+
+
 def test_a_backup_of_a_full_node_fits_into_the_same_limit(new_server, tmp_path):
     parameters, file = FEW | {"maxmemory": 2 * LIMIT}, tmp_path / "backup"
     source, target = (new_server(parameters=parameters).start() for _ in range(2))

@@ -21,6 +21,7 @@ from makoredis.cluster.state.budget import BUFFER_SHARE, UNLIMITED
 from makoredis.commands.search.engine import count_indexes
 from makoredis.data.eviction import POLICIES, Order, Policy, evictable_count, typical_rank
 from makoredis.data.keyspace import Keyspace
+from makoredis.data.sizes import KEY_BYTES
 from makoredis.server.config.config import Config
 from makoredis.server.memory.accounts import MemoryAccounts
 from makoredis.server.memory.clients import ClientLimit
@@ -254,8 +255,12 @@ class Eviction:
         return self.evicted_count > count_before
 
     def _pack(self, keys: int, seconds: float) -> int:
-        """Packs keys in place of evicting them. Returns the keys' account, or -1 if the job has to go on first."""
-        has_more = self.packer.relieve(keys - self.limit, max(seconds, SLICE_SECONDS))
+        """Packs keys in place of evicting them. Returns the keys' account, or -1 if the job has to go on first.
+
+        No write is refused while keys are left to pack, so a turn packs as many as the writes can have added.
+        """
+        added_keys = (keys - self._keys_run) // KEY_BYTES
+        has_more = self.packer.relieve(keys - self.limit, max(seconds, SLICE_SECONDS), added_keys)
         keys = self.data_bytes()[0]
         if not has_more or keys <= self.limit:
             return keys

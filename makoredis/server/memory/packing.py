@@ -128,8 +128,10 @@ class Packer:
     def _rest(self, database: Database, count: int, *, is_fresh: bool) -> None:
         database.rest(count, self._clock.now_ms, is_fresh, self._config)
 
-    def relieve(self, excess_bytes: int, seconds: float) -> bool:
+    def relieve(self, excess_bytes: int, seconds: float, least_keys: int) -> bool:
         """Packs keys that have never rested, until the count has fallen by some bytes or the time is over.
+
+        The time limit applies only once `least_keys` keys are packed.
 
         Returns: whether more such keys are left.
         """
@@ -140,6 +142,7 @@ class Packer:
         for database, resting in packing:
             while resting.fresh_count > 0 or database.offer_more(STEP_KEYS):
                 self._rest(database, STEP_KEYS, is_fresh=True)
-                if self.deducted_bytes() >= wanted or monotonic() > until:
+                least_keys -= STEP_KEYS
+                if self.deducted_bytes() >= wanted or (least_keys <= 0 and monotonic() > until):
                     return any(each.has_unpacked() for _, each in packing)
         return False
