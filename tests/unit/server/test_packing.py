@@ -3,6 +3,8 @@
 from random import Random
 from types import SimpleNamespace
 
+import pytest
+
 from makoredis.base.levels import LEVEL_MAX
 from makoredis.data import database as databases
 from makoredis.data.access import Access
@@ -11,7 +13,8 @@ from makoredis.data.effects import Delete, SetString
 from makoredis.data.encoding import decode_value
 from makoredis.data.keyspace import Keyspace
 from makoredis.server.execute.values import fetch
-from makoredis.server.memory.packing import Packer
+from makoredis.server.memory import eviction
+from makoredis.server.memory.packing import STEP_KEYS, Packer
 
 NOW_MS = 1_800_000_000_000
 KEYS = [b"key:%d" % number for number in range(1000)]
@@ -81,3 +84,16 @@ def test_sending_a_whole_shard_to_a_coordinator_wakes_no_key():
     rows = fetch(None, Access(space, Random(1)), [(0, key) for key in KEYS])
     assert [(row.key, decode_value(row.encoded)) for row in rows] == [(key, b"value") for key in KEYS]
     assert packer.packed_count() == len(KEYS)
+
+
+@pytest.mark.parametrize("is_written", [True, False], ids=["by the last turn", "before a new limit"])
+def test_a_full_node_packs_added_keys_at_once_and_leaves_others_to_the_job(monkeypatch, is_written):
+    monkeypatch.setattr(eviction, "SLICE_SECONDS", -1.0)
+    space, packer, _ = node_with(KEYS)
+    space.config.maxmemory_bytes = 1
+    watcher = SimpleNamespace(packer=packer, limit=1, _job=SimpleNamespace(wake=lambda: None))
+    watcher.data_bytes = lambda: (sum(space.counts()) - packer.deducted_bytes(), 0)
+    watcher._keys_run = 0 if is_written else eviction.UNLIMITED
+    is_left_to_job = eviction.Eviction._pack(watcher, watcher.data_bytes()[0], -1.0) < 0
+    assert is_left_to_job != is_written
+    assert packer.packed_count() == len(KEYS) if is_written else 0 < packer.packed_count() <= STEP_KEYS
