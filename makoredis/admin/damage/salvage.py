@@ -106,6 +106,11 @@ def main(arguments: list[str]) -> int:
     parser.add_argument(
         "--alone", action="store_true", help="for the last copy of replicated data: leave the cluster, as a new one"
     )
+    parser.add_argument(
+        "--accept-partial-migration",
+        action="store_true",
+        help="with --alone: go on although the node has only a part of a slot migration, and lose those slots' keys",
+    )
     options = parser.parse_args(arguments)
     zero_unreadable_pages()
     path = each = options.directory
@@ -119,7 +124,8 @@ def main(arguments: list[str]) -> int:
             if any(path.rglob(REPORT_FILE)):  # it may be of an interrupted run
                 _reconcile(directories, has_losses=has_losses)
             if options.alone:
-                print(carry_on(FileConfig(), NodeConfig("n1", 1), path, checks_slots=False), file=sys.stderr)
+                checks_slots = not options.accept_partial_migration
+                print(carry_on(FileConfig(), NodeConfig("n1", 1), path, checks_slots=checks_slots), file=sys.stderr)
     except Damaged as error:
         print(f"makoredis: {each}: {error.what}; {_NO_REMEDY}", file=sys.stderr)
         return 1

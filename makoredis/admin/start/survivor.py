@@ -74,7 +74,7 @@ def carry_on(file: FileConfig, node: NodeConfig, path: Path, *, checks_slots: bo
     """Makes a stopped node's data that of a cluster of its own. Returns what was done.
 
     Args:
-        checks_slots: whether a partial slot migration is refused. A salvaged node has no other way to continue.
+        checks_slots: whether a partial slot migration is refused.
     Raises: Fatal for data that is not this node's, or not whole, and while a majority runs without this node.
     """
     old, member = _identity_of(path), read_member(path)
@@ -138,7 +138,10 @@ def _sole_member_ops(store: Store, address: Address, name: str, checks_slots: bo
     shards, first = disks.keys() & survivor.shard_set.replicated(), SlotTable.divided(survivor.shard_set.first)
     runs = (run for shard in shards for run in disks[shard].runs(first, orders))
     if checks_slots and any(each.members() != {own} for each in groups.values()) and not has_one_owner_each(runs):
-        raise Fatal(f"--alone: node {name} has only a part of a slot migration, so keys would be lost; {_ADVICE}")
+        raise Fatal(
+            f"--alone: node {name} has only a part of a slot migration, so keys would be lost; {_ADVICE}. To save the "
+            "other slots without either, run `makoredis salvage DIR --alone --accept-partial-migration`"
+        )
     return [op for at in disks if groups[at].members() != {own} for op in disks[at].forcing_ops(orders[at], alone)]
 
 

@@ -3,6 +3,7 @@
 import shutil
 import ssl
 from dataclasses import replace
+from unittest.mock import patch
 
 import pytest
 
@@ -68,8 +69,12 @@ def test_a_damaged_leader_with_the_only_copy_goes_on(tmp_path, capsys, is_cold):
         for node in cluster.nodes:
             node.kill()
         assert salvage.main([str(leader.data)]) == 1 and "--alone" in capsys.readouterr().err
-        assert salvage.main([str(leader.data), "--alone"]) == 0
-        lost = {line.split()[1].strip('"').encode() for line in capsys.readouterr().out.splitlines()}
+        with patch("makoredis.admin.start.survivor.has_one_owner_each", return_value=False):  # a partial migration
+            assert salvage.main([str(leader.data), "--alone"]) == 1
+            refusal = capsys.readouterr()
+            assert "--accept-partial-migration" in refusal.err
+            assert salvage.main([str(leader.data), "--alone", "--accept-partial-migration"]) == 0
+        lost = {line.split()[1].strip('"').encode() for line in refusal.out.splitlines()}
         assert b"key2" in lost and len(lost) < 4
         client = cluster.start(leader)[1].client()
         assert client.mget(VALUES) == [None if key in lost else value for key, value in VALUES.items()]
