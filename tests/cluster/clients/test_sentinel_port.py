@@ -37,14 +37,13 @@ class Watched:
         return [(name, "N" if name in varying else self.plain(value)) for name, value in pairs.items()]
 
     def view(self):
+        others = self.ask("SENTINEL", "SENTINELS", "m")
         return {
             "address": self.plain(" ".join(self.ask("SENTINEL", "GET-MASTER-ADDR-BY-NAME", "m"))),
             "master": self.fields(self.ask("SENTINEL", "MASTER", "m")),
             "masters": [*map(self.fields, self.ask("SENTINEL", "MASTERS"))],
             "replicas": sorted(map(self.fields, self.ask("SENTINEL", "REPLICAS", "m"))),
-            "sentinel": next(
-                self.fields(each) for each in self.ask("SENTINEL", "SENTINELS", "m") if "sentinel" in each
-            ),
+            "sentinel": [self.fields(each) for each in others if "sentinel" in each][:1],  # one without other flags
             "info": self.ask("INFO", "sentinel").split("master0:")[1].replace(",slaves", " slaves"),
             "role": self.ask("ROLE"),
         }
@@ -80,10 +79,11 @@ def test_it_says_what_a_real_sentinel_says_through_a_failover(tmp_path):
 
         def settle(what):
             try:
-                wait_for(lambda: (views := same())[0] == views[1], what)
-            finally:
+                wait_for(lambda: (views := same())[0] == views[1] and views[0]["sentinel"], what)
+            except AssertionError:
                 views = same()
-                assert views[0] == views[1]
+                assert views[0] == views[1]  # this shows the difference
+                raise
 
         settle("both know all nodes")
         for words in ("GET a", "SELECT 0", "AUTH x", "AUTH default x", "PING", "PING x", "CLIENT SETNAME x", "HELLO 4"):
