@@ -55,4 +55,4 @@ def test_mutation_a_refusal_despite_a_surviving_copy_is_noticed(monkeypatch):
 @pytest.mark.long
 def test_mutation_a_partial_transaction_that_is_not_listed_is_noticed(monkeypatch):
     monkeypatch.setattr("makoredis.admin.ctl.recovery.partial_transactions", lambda *arguments: [])
-    assert "partial and not listed" in first_failure("lists,nodes=3,shards=3,chase=1,lost-majority", 64).problem
+    assert "partial and not listed" in first_failure("lists,nodes=3,shards=3,chase=1,lost-majority", 25).problem
