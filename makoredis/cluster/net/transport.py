@@ -165,7 +165,7 @@ class Transport:
             hello: what this node says first; its clock is looked at anew each time.
             now: monotonic seconds.
             tls: None: nodes speak in the clear.
-            admits: judges a caller by its connection, if the nodes have no secret.
+            admits: judges the other end of a connection, if the nodes have no secret.
         """
         self.hello = hello
         self.poller = poller
@@ -193,6 +193,9 @@ class Transport:
         """Messages for a peer that could not be reached."""
         self.moving: set[NodeId] = set()
         """Peers that have taken or sent a part of a long message since `take_moving`."""
+        self.lost_at = -inf
+        """A connection to a peer last failed at this time."""
+        self._admits = admits
         self.callers = Callers(self, receiver, admits)
 
     # -- set-up
@@ -546,6 +549,9 @@ class Transport:
                 self._down(link, errno.errorcode.get(code, str(code)))
             elif calls_itself(sock):
                 self._down(link, "the socket connected to itself")
+            elif event & WRITABLE and not self.hello.secret and not self._admits(sock):
+                self.say(f"the peer port of node {link.node} belongs to another system user; set masterauth everywhere")
+                self._down(link, "it is not admitted")
             elif event & WRITABLE:
                 self._greet(link, sock)
             return
@@ -678,6 +684,7 @@ class Transport:
         if refusal is not None:
             self._report_refusal(link, refusal)
         if was_up:
+            self.lost_at = self.now() if is_failure else self.lost_at
             if not is_failure:
                 self.receiver.log("info", f"closed the connection to node {link.node}: {reason}")
             elif refusal is None and was_short and reason == CLOSED:

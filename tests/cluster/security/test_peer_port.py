@@ -75,6 +75,34 @@ def test_a_local_caller_is_known_by_its_system_user(monkeypatch, host):
             assert not is_own_user(sock)
 
 
+@pytest.mark.parametrize("host", ["127.0.0.1", "::1"])
+def test_a_listener_is_known_by_its_system_user_before_it_accepts(monkeypatch, host):
+    listener = socket.create_server((host, 0), family=socket.AF_INET6 if ":" in host else socket.AF_INET)
+    with listener, socket.create_connection(listener.getsockname()[:2]) as sock:
+        assert is_own_user(sock)
+        monkeypatch.setattr(os, "geteuid", lambda: os.getuid() + 1)
+        assert not is_own_user(sock)
+
+
+@pytest.mark.skipif(os.geteuid() != 0, reason="only root can open a socket as another user")
+def test_a_node_sends_nothing_to_another_user_at_a_dead_peers_port(tmp_path):
+    with Cluster(tmp_path).start() as cluster:
+        cluster[1].client().config_set("requirepass", SECRET)
+        for node in cluster.nodes:
+            node.password = SECRET
+            wait_for(lambda node=node: node.client().ping(), "it has the password")
+        cluster[3].kill()
+        os.seteuid(65534)
+        try:
+            with socket.create_server(("127.0.0.1", cluster[3].peer_port)) as listener:
+                listener.settimeout(30)
+                for _ in range(3):
+                    with listener.accept()[0] as sock:
+                        assert sock.recv(100) == b""
+        finally:
+            os.seteuid(0)
+
+
 def test_a_new_cluster_never_sends_its_secret(tmp_path, overheard):
     with Cluster(tmp_path, proxied=True, parameters={"masterauth": SECRET}, disk_ballast_bytes=0).start() as cluster:
         assert cluster[1].client().set("key", "value")
