@@ -45,6 +45,8 @@ _LEAVE_SHARDS_ALONE = frozenset(("connection", "transactions", "pubsub"))
 _SENTINEL_PORT: Final = Port.SENTINEL
 _FALL_BACK_ON_REPLICAS: Final = (b"ioredis", b"iovalkey")
 """The cluster clients of these libraries send all commands to replicas once their only master is lost."""
+_STRAY_SECONDS: Final = 600.0
+"""Such a client is redirected once, for this long after a node was lost. Otherwise it is taken for a plain one."""
 _BEFORE_AUTH = frozenset(("AUTH", "HELLO", "QUIT", "RESET"))
 
 
@@ -113,6 +115,9 @@ class Dispatcher:
 
     def redirects_stray_write(self, session: Session, argv: list[bytes]) -> bool:
         """Answers MOVED if a READONLY session's lone command shows that it has lost its master (docs/adr/0280)."""
+        transport = self.node.transport
+        if transport is None or self.node.now() - transport.lost_at > _STRAY_SECONDS or session.was_redirected:
+            return False
         if not session.library_name.startswith(_FALL_BACK_ON_REPLICAS) or session.is_occupied():
             return False
         route = self.routes.find_valid(argv)
@@ -123,7 +128,7 @@ class Dispatcher:
             return False
         error = moved_to_master(self.node, session, slot_of(keys[0]))
         if error is not None:
-            session.note_command(argv)
+            session.note_redirection(argv)
             session.answer(self.stats.error_reply(error))
             _end_command(session, route)
         return error is not None

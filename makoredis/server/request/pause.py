@@ -39,7 +39,7 @@ class Pause:
         self.writes_only = False
         self.is_for_stop = False
         self._before_stop: tuple[int, bool] = (0, False)
-        self._shared: list[bytes] | None = None
+        self._shared = NO_PAUSE
         """This is the value of the shared setting that was followed last."""
 
     def shared_value(self) -> list[bytes]:
@@ -51,7 +51,8 @@ class Pause:
 
     def follow(self, shared: list[bytes] | None) -> None:
         """Takes over the cluster's pause of writes. It ends early on no node whose clock is within the bound."""
-        if shared is None or shared == self._shared:
+        shared = shared or NO_PAUSE
+        if shared == self._shared:
             return
         self._shared = shared
         latest_ms = int(shared[0]) + self.conditions.node.settings.max_clock_offset_ms

@@ -41,6 +41,7 @@ class Client:
         self.credential = b""
         """This is the hash of the password of its last login, a marker for a certificate, or empty."""
         self.logged_in_us = 0
+        self.was_redirected = False
         self.last_command: list[bytes] = []
         self.seen_ts = 0
         """A snapshot read must not be older than this."""
@@ -219,6 +220,10 @@ class Client:
 
     def note_command(self, argv: list[bytes]) -> None:
         self.last_command = argv
+
+    def note_redirection(self, argv: list[bytes]) -> None:
+        """Notes a write that was sent to the master instead of being run. That happens once on a connection."""
+        self.last_command, self.was_redirected = argv, True
 
     def forget_arguments(self) -> None:
         """Keeps only the name of the last command, because values may be long."""

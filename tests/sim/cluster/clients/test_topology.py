@@ -124,8 +124,6 @@ def test_the_one_master_is_that_of_the_sentinels_also_during_a_failover() -> Non
 def test_a_write_of_ioredis_at_a_replica_is_sent_to_the_master(shards: int) -> None:
     """That is where its commands go once its master is lost, and only MOVED makes it reload the slots."""
     world = placed(size=3, shards=shards)
-    world.kill(world.node(world.ask(1, "CLUSTER SLOTS")[0][2][1]))
-    world.run(2000)
 
     def last_reply(node: int, library: str, *rounds: list[str]) -> Any:
         client = world.send(node, f"CLIENT SETINFO LIB-NAME {library}", "READONLY")
@@ -135,9 +133,13 @@ def test_a_write_of_ioredis_at_a_replica_is_sent_to_the_master(shards: int) -> N
         world.run(200)
         return replies(client)[-1]
 
+    assert [last_reply(node, "ioredis", ["SET other 1"]) for node in world.members] == ["OK"] * 3
+    world.kill(world.node(world.ask(1, "CLUSTER SLOTS")[0][2][1]))
+    world.run(2000)
     for node in world.members:
         host, port, *_ = world.ask(node, "CLUSTER SLOTS")[0][2]
         assert str(last_reply(node, "ioredis", ["SET k 1"])) == f"MOVED {slot_of(b'k')} {host}:{port}"
+        assert last_reply(node, "ioredis", ["SET k 1"], ["SET other 1"]) == "OK", "a plain client goes on"
         assert last_reply(node, "ioredis", ["GET k"]) is None
         assert last_reply(node, "ioredis", ["READWRITE"], ["SET other 1"]) == "OK"
         assert last_reply(node, "ioredis", ["GET other", "SET other 1"]) == "OK", "a pipeline might not be repeated"
