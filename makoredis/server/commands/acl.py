@@ -70,12 +70,12 @@ def _permissions(selector: Selector) -> list[tuple[Any, Any]]:
 def acl_setuser(server: "Server", session: Session, name: bytes, *rules: bytes) -> Reply:
     local, request = server.settings.local, digest([b"SETUSER", name, *rules])
     if local.repeated(request) is not None:
-        return OK
+        return server.settings.replicate(session, "ACL|SETUSER", [], OK)
     before = local.users([name])[USER + name]
     server.acl.set_user(name, list(rules))
     hashed = [hashed_rule(rule) for rule in join_selectors(list(rules))]
     edit = Edit(USER + name, before, hashed, server.acl.allows_all_channels(), request=(request, 0))
-    return server.settings.replicate(session, [edit], OK)
+    return server.settings.replicate(session, "ACL|SETUSER", [edit], OK)
 
 
 @session_command("ACL|DELUSER", "Deletes ACL users, and terminates their connections.")
@@ -85,10 +85,10 @@ def acl_deluser(server: "Server", session: Session, *names: bytes) -> Reply:
     request = digest([b"DELUSER", *names])
     count = server.settings.local.repeated(request)
     if count is not None:
-        return count
+        return server.settings.replicate(session, "ACL|DELUSER", [], count)
     deleted = [name for name in names if server.acl.delete_user(session, name)]
     edits = [Edit(USER + name, None, request=(request, len(deleted))) for name in deleted]
-    return server.settings.replicate(session, edits, len(deleted))
+    return server.settings.replicate(session, "ACL|DELUSER", edits, len(deleted))
 
 
 @session_command("ACL|CAT", "Lists the ACL categories, or the commands inside a category.")
@@ -177,7 +177,7 @@ def acl_load(server: "Server", session: Session) -> Reply:
     local.note_file(users)
     # A changed user is deleted first, so that the other nodes close its connections too.
     deletions = [Edit(key, None) for key, rules in before.items() if users[key] not in (None, rules)]
-    return server.settings.replicate(session, [*deletions, *local.edits(users)], OK)
+    return server.settings.replicate(session, "ACL|LOAD", [*deletions, *local.edits(users)], OK)
 
 
 @session_command("ACL|SAVE", "Saves the effective ACL rules in the configured ACL file.")

@@ -184,21 +184,21 @@ def client_pause(server: "Server", session: Session, timeout: bytes, *mode: byte
     if server.node.is_replicated:
         server.node.levels.require(AUTHORITY, "CLIENT PAUSE in a cluster")
     server.pause.start(until_ms, writes_only=what == b"WRITE")
-    return _share_pause(server, session)
+    return _share_pause(server, session, "CLIENT|PAUSE")
 
 
 @session_command("CLIENT|UNPAUSE", "Resumes processing commands from paused clients.")
 def client_unpause(server: "Server", session: Session) -> Reply:
     server.pause.end()
-    return _share_pause(server, session)
+    return _share_pause(server, session, "CLIENT|UNPAUSE")
 
 
-def _share_pause(server: "Server", session: Session) -> Reply:
+def _share_pause(server: "Server", session: Session, command: str) -> Reply:
     """Has the other nodes follow this node's pause of writes. The reply waits until all leaders enforce it."""
     if not server.node.is_replicated or server.node.levels.active < AUTHORITY:
         return OK
     edits = server.settings.local.edits({PAUSE: server.pause.shared_value()})
-    return server.settings.replicate(session, edits, OK)
+    return server.settings.replicate(session, command, edits, OK)
 
 
 @session_command("CLIENT|UNBLOCK", "Unblocks a client blocked by a blocking command from a different connection.")

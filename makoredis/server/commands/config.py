@@ -34,7 +34,8 @@ def config_set(server: "Server", session: Session, *pairs: bytes) -> Reply:
         server.config.table.check_remote([name for name, _ in changes])
     server.set_parameters(changes)
     local = server.settings.local
-    return server.settings.replicate(session, local.edits(local.parameters(name for name, _ in changes)), OK)
+    edits = local.edits(local.parameters(name for name, _ in changes))
+    return server.settings.replicate(session, "CONFIG|SET", edits, OK) if edits else OK
 
 
 @session_command("CONFIG|RESETSTAT", "Resets the server's statistics.")

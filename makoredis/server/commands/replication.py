@@ -169,7 +169,7 @@ def _set_mark(server: "Server", session: Session, token: bytes, encoded: bytes) 
         raise ClientError("ERR invalid standby mark") from None
     if token != (b"" if present is None else present.token) and encoded != local.standby_mark():
         raise ClientError(FENCED)
-    return _compare_and_set(server, session, STANDBY, local.standby_mark(), encoded)
+    return _compare_and_set(server, session, "MAKO|STANDBY", STANDBY, local.standby_mark(), encoded)
 
 
 def _set_takeovers(server: "Server", session: Session, expected: bytes, encoded: bytes) -> Reply:
@@ -180,7 +180,7 @@ def _set_takeovers(server: "Server", session: Session, expected: bytes, encoded:
         raise ClientError("ERR invalid takeover records") from None
     if expected != server.settings.local.takeovers():
         return None
-    return _compare_and_set(server, session, TAKEOVERS, expected, encoded)
+    return _compare_and_set(server, session, "MAKO|STANDBY", TAKEOVERS, expected, encoded)
 
 
 def mark_load(server: "Server", session: Session, action: bytes, *words: bytes) -> Reply:
@@ -204,17 +204,19 @@ def mark_load(server: "Server", session: Session, action: bytes, *words: bytes) 
         new = records if own in records else [*new, own]
     if new == records:
         return None
-    return _compare_and_set(server, session, TAKEOVERS, present, wire_encode(new) if new else b"")
+    return _compare_and_set(server, session, "MAKO|RESTORE", TAKEOVERS, present, wire_encode(new) if new else b"")
 
 
-def _compare_and_set(server: "Server", session: Session, key: bytes, present: bytes, encoded: bytes) -> Reply:
+def _compare_and_set(
+    server: "Server", session: Session, command: str, key: bytes, present: bytes, encoded: bytes
+) -> Reply:
     local = server.settings.local
     if server.node.is_replicated and server.node.full_disk.refusal is not None and encoded != present:
         raise ClientError(server.node.full_disk.refusal)
     edits = local.edits({key: [encoded] if encoded else None})
     if server.node.is_replicated:
         edits = [changed(edit, seen_version=local.committed.version) for edit in edits]
-    return server.settings.replicate(session, edits, OK)
+    return server.settings.replicate(session, command, edits, OK)
 
 
 def users_to_compare(server: "Server", session: Client) -> Reply:

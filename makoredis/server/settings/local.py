@@ -30,6 +30,7 @@ from makoredis.server.settings.model import (
     SHARED_PARAMETERS,
     SHOWS_CLUSTER,
     USER,
+    Author,
     Edit,
     Entries,
     Settings,
@@ -86,6 +87,10 @@ class LocalSettings:
         """These are the users' keys in `_digests`, or None if those have changed."""
         self._left_out: dict[bytes, bytes] = {}
         self._in_force: Entries = {}
+        self._uncommitted: set[bytes] = set()
+        """These keys are in force only by this node's pending edits."""
+        self._at_start: Entries = {}
+        """These are the shared parameters and the default user, as the node's files or the defaults gave them."""
         self._saved: dict[bytes, bytes] = {}
         """This is `Settings.saved` of the settings in force."""
         self._repeats_until = -inf
@@ -99,6 +104,7 @@ class LocalSettings:
         """
         named = self._acl.start()
         self.stated = self.parameters(self._config.stated) | self.users(named)
+        self._at_start = self.parameters(SHARED_PARAMETERS) | self.users([DEFAULT])
         self._digests = {key: digest(value) for key, value in self.stated.items()}
         self._sorted_users = None
         stored = _read(self._path)
@@ -179,18 +185,23 @@ class LocalSettings:
         self._delete_replaced_users(settings)
         entries, before = dict(settings.entries), self._in_force
         parameters: dict[str, str] = {}
-        for key, value in _differing(entries, before):
-            if key.startswith(USER):
+        gone = [(key, self._without_entry(key)) for key in before.keys() - entries.keys()]
+        for key, value in _differing(entries, before) + gone:
+            if key.startswith(USER) and (value is not None or key != DEFAULT_USER):
                 self._acl.put_user(key.removeprefix(USER), value)
             elif value is not None and key.decode() in SHARED_PARAMETERS:
                 parameters[key.decode()] = value[0].decode("utf-8", "surrogateescape")
-        for key in before.keys() - entries.keys():
-            if key.startswith(USER) and key != DEFAULT_USER:
-                self._acl.put_user(key.removeprefix(USER), None)
         self._in_force = entries
+        self._uncommitted = entries.keys() - self.committed.entries.keys() if self.pending else set()
         has_new_state = any(entries.get(key) != before.get(key) for key in (STANDBY, TAKEOVERS, PAUSE))
         if self._config.adopt(parameters) or has_new_state:
             self._on_change()
+
+    def _without_entry(self, key: bytes) -> Value:
+        """Returns the value of a key whose entry has gone. After a dropped edit, that is the node's own value."""
+        if key not in self._uncommitted:
+            return None
+        return self._at_start.get(key, self.stated.get(key) if key in self._digests else None)
 
     def _delete_replaced_users(self, settings: Settings) -> None:
         """Deletes the users that were deleted and created again since the last refresh, with their connections."""
@@ -234,9 +245,17 @@ class LocalSettings:
         self._refresh()
         self.save()
 
+    def author(self, user: bytes, command: str) -> Author:
+        """Returns the author of the edits of a command that has just run."""
+        key = USER + user
+        return Author(key, command, key in self._in_force, self._saved.get(CREATED + key, b""))
+
+    def last_number(self) -> int:
+        """Returns the number of this node's last edit."""
+        return max([self.committed.applied.get(self._node.settings.id, 0), *(edit.number for edit in self.pending)])
+
     def _enqueue(self, edits: list[Edit]) -> None:
-        last = max([self.committed.applied.get(self._node.settings.id, 0), *(edit.number for edit in self.pending)])
-        self.pending += [changed(edit, number=number) for number, edit in enumerate(edits, last + 1)]
+        self.pending += [changed(edit, number=number) for number, edit in enumerate(edits, self.last_number() + 1)]
 
     def note_file(self, entries: Entries) -> None:
         """A command has read these from this node's files, or written them there, so they are no edit at a start."""

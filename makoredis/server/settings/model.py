@@ -7,6 +7,7 @@ from hashlib import sha256
 from itertools import filterfalse, repeat
 
 from makoredis.base.record import Wire, changed, field, wire_decoder, wire_encode
+from makoredis.commands.table import TABLE
 from makoredis.server.users.selector import BadRule
 from makoredis.server.users.user import DEFAULT, User, password_rules, user_from
 
@@ -54,6 +55,17 @@ class Source(IntEnum):
     """The value lists the keys of the users in its files."""
 
 
+class Author(Wire):
+    """The user whose command has made an edit, as its node knew it. Fields are a file format."""
+
+    key: bytes
+    command: str
+    is_entry: bool
+    """Whether the cluster's settings had the user. Otherwise it was only in files."""
+    created: bytes
+    """This is its value under `CREATED`, which differs for a new user of the same name."""
+
+
 class Edit(Wire):
     """One change of one user or parameter. Fields are a file format."""
 
@@ -73,6 +85,8 @@ class Edit(Wire):
     """A digest of the ACL command, and how many users it has deleted."""
     seen_version: int | None = None
     """Makes it a compare-and-set: it is dropped if another such edit was committed after that version."""
+    author: Author | None = None
+    """The edit is dropped if this user has lost the right to it; from feature level 10 on."""
 
 
 class Settings(Wire):
@@ -96,6 +110,8 @@ class Settings(Wire):
     """The version that the last edit with a `seen_version` has made."""
     changed_us: int = 0
     """The leader has made this version at this time of its wall clock; from feature level 10 on."""
+    dropped: dict[int, int] = field(default_factory=dict)
+    """By node, the number of its last edit whose author had lost the right to it."""
 
 
 decode_settings: Callable[[bytes], Settings] = wire_decoder(Settings)
@@ -118,7 +134,13 @@ def edited(settings: Settings, node: int, edits: Iterable[Edit]) -> Settings:
         return settings
     entries, saved = dict(settings.entries), dict(settings.saved)
     file_users, compared = dict(settings.file_users), settings.compared_version
+    dropped, author, is_allowed = dict(settings.dropped), None, True
     for edit in new:
+        if edit.author != author:  # so a command that revokes its own right is applied whole
+            author, is_allowed = edit.author, edit.author is None or _has_right(edit.author, entries, saved)
+        if not is_allowed:
+            dropped[node] = edit.number
+            continue
         if edit.seen_version is not None:
             if edit.seen_version < compared:
                 continue
@@ -142,7 +164,19 @@ def edited(settings: Settings, node: int, edits: Iterable[Edit]) -> Settings:
         entries.update(changes)
     applied = {**settings.applied, node: new[-1].number}
     version, request = settings.version + 1, new[-1].request
-    return Settings(version, entries, applied, saved, settings.shares_files, request, node, file_users, compared)
+    if not is_allowed:
+        request = (b"", 0)
+    shares = settings.shares_files
+    return Settings(version, entries, applied, saved, shares, request, node, file_users, compared, dropped=dropped)
+
+
+def _has_right(author: Author, entries: Entries, saved: dict[bytes, bytes]) -> bool:
+    if author.key not in entries:
+        return not author.is_entry
+    rules = entries[author.key]
+    if rules is None or saved.get(CREATED + author.key, b"") != author.created:
+        return False
+    return user_from(b"", rules).check(TABLE[author.command], author.command.encode().split(b"|")) is None
 
 
 def _creates_user(entries: Entries, edit: Edit) -> bool:
@@ -163,7 +197,8 @@ def pruned(settings: Settings, nodes: Collection[int]) -> Settings:
         if key.startswith(USER) and key not in in_files and key != DEFAULT_USER:
             saved.pop(key, None)
     applied = {node: number for node, number in settings.applied.items() if node in nodes}
-    return changed(settings, entries=entries, applied=applied, saved=saved, file_users=file_users)
+    dropped = {node: number for node, number in settings.dropped.items() if node in nodes}
+    return changed(settings, entries=entries, applied=applied, saved=saved, file_users=file_users, dropped=dropped)
 
 
 def with_files(settings: Settings, stated: Entries) -> Settings:

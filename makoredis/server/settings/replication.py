@@ -51,6 +51,7 @@ from resp.replies import Error, Reply
 KEY = b"settings"
 """In database 0 of the metadata group."""
 RETRY_SECONDS = 0.5
+DROPPED = Error(b"UNKNOWN a user lost its rights while its change was under way, so this one may not have been made")
 
 
 @dataclass(slots=True)
@@ -59,8 +60,9 @@ class _Held:
 
     session: Session
     data: bytes
-    number: int
-    """Of its last edit."""
+    first: int
+    last: int
+    """Its edits are among those from the first number to the last."""
     deadline: float
     needs_all: bool
     """See `Propagation.wait`."""
@@ -95,7 +97,7 @@ class SharedSettings:
         self._sent_at = -inf
         self._held: list[_Held] = []
         self.in_exec: dict[int, int] = {}
-        """The sessions whose running EXEC has made an edit, each with the edit's number."""
+        """The sessions whose running EXEC has made an edit, each with the number of its first one."""
         self._inbox: dict[NodeId, SettingsRequest] = {}
         """At the leader."""
         self._checked: tuple[object, Settings | None, bool] = (None, None, False)
@@ -126,21 +128,27 @@ class SharedSettings:
 
     # -- commands
 
-    def replicate(self, session: Session, edits: list[Edit], reply: Reply) -> Reply:
-        """Replicates what a command has changed on this node. Returns what its handler returns. Raises: ClientError."""
-        if not edits:
-            return reply
-        self.local.list_file_users()
-        self.local.submit(edits)
-        self.ask()
+    def replicate(self, session: Session, command: str, edits: list[Edit], reply: Reply) -> Reply:
+        """Replicates what a command has changed on this node. Returns what its handler returns. Raises: ClientError.
+
+        Without edits, the reply still waits for the leaders: the command may repeat one that has ended in UNKNOWN.
+        """
+        local, first = self.local, self.local.last_number() + 1
+        if edits:
+            if self._node.is_replicated and self._node.levels.active >= AUTHORITY and not session.is_internal:
+                author = local.author(session.user.name, command)
+                edits = [changed(edit, author=author) for edit in edits]
+            local.list_file_users()
+            local.submit(edits)
+            self.ask()
         if not self._node.is_replicated:  # the file makes it durable
-            if self.local.failure:
-                raise ClientError(f"MISCONF the change is applied, but could not be saved: {self.local.failure}")
+            if local.failure:
+                raise ClientError(f"MISCONF the change is applied, but could not be saved: {local.failure}")
             return reply
         if session.in_exec:
-            self.in_exec[session.id] = self.local.pending[-1].number
+            self.in_exec.setdefault(session.id, first)
             return reply
-        self._hold(session, encode(reply, session.protocol), self.local.pending[-1].number)
+        self._hold(session, encode(reply, session.protocol), first)
         return NO_REPLY
 
     def keep_single(self) -> None:
@@ -162,12 +170,12 @@ class SharedSettings:
         """For a session in `in_exec`: the reply waits for the changes that its block has made."""
         self._hold(session, data, self.in_exec.pop(session.id))
 
-    def _hold(self, session: Session, data: bytes, number: int) -> None:
+    def _hold(self, session: Session, data: bytes, first: int) -> None:
         self._agenda.announce(SETTINGS)
         deadline = self._node.now() + self._config.request_timeout_seconds
         pending = self.local.pending
         needs_all = not pending or any(edit.key and decides_rights(edit.key) for edit in pending)
-        self._held.append(_Held(session, data, number, deadline, needs_all))
+        self._held.append(_Held(session, data, first, self.local.last_number(), deadline, needs_all))
         self._clients.waits.hold(session)
 
     # -- the turn
@@ -213,7 +221,9 @@ class SharedSettings:
     def _release(self, held: _Held) -> bool:
         """Passes a reply on if its edit is committed or overdue. Returns whether it has."""
         committed = self.local.committed
-        if committed.applied.get(self._node.settings.id, 0) >= held.number:
+        if committed.dropped.get(self._node.settings.id, 0) >= held.first:
+            self._reply(held, DROPPED)
+        elif committed.applied.get(self._node.settings.id, 0) >= held.last:
             self.propagation.wait(partial(self._reply, held), version=committed.version, needs_all=held.needs_all)
         elif self._node.now() >= held.deadline:
             self._reply(held, UNKNOWN_OUTCOME)

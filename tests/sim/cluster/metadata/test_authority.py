@@ -116,6 +116,55 @@ def test_a_change_of_another_user_delays_requests_and_runs_each_once(shards):
     assert world.ask(1, "MGET a b") == ["3", "1"]
 
 
+EDITS = [
+    *("ACL SETUSER spare on nopass +@all", "ACL DELUSER default2", "ACL SETUSER default off"),
+    *("CLIENT PAUSE 99999 WRITE", "CONFIG SET maxmemory 1 requirepass mine"),
+    "MULTI / ACL SETUSER spare on / CONFIG SET maxmemory 1 / EXEC",
+]  # fmt: skip
+
+
+def edit_beside(edit, *changes):
+    """Node 3 runs an edit for the user, and is cut off before it can send that. Then node 1 makes changes."""
+    world = led_by_one()
+    change(world, "ACL SETUSER default2 on")
+    client, settings = log_in(world, 3), world.node(3).server.settings
+    client.say(*requests(edit))
+    settings._send_request = lambda send=settings._send_request: None if settings.local.pending else send()
+    world.until(lambda: settings.local.pending)
+    world.isolate(world.node(3))
+    change(world, *changes)
+    del settings._send_request
+    world.heal()
+    world.run(4000)
+    assert not settings.local.pending
+    return world, client
+
+
+@pytest.mark.parametrize("edit", EDITS)
+@pytest.mark.parametrize("revocation", [["ACL DELUSER u"], ["ACL DELUSER u", USER], ["ACL SETUSER u -@admin"]])
+def test_an_edit_that_began_before_its_user_lost_the_right_is_dropped(edit, revocation):
+    world, client = edit_beside(edit, *revocation)
+    assert client.session.closed_reason is not None or str(replies(client)[-1]).startswith("UNKNOWN")
+    for node in world.members:
+        assert {*world.ask(node, "ACL USERS")} - {"u"} == {"default", "default2"}
+        assert world.ask(node, "CONFIG GET maxmemory") == ["maxmemory", "0"]
+        assert world.ask(node, "SET a 1") == "OK"
+
+
+@pytest.mark.parametrize("other", ["ACL SETUSER u resetpass >new -flushall", "ACL DELUSER default2"])
+def test_an_edit_outlasts_a_change_that_leaves_its_user_the_right(other):
+    world, client = edit_beside("CONFIG SET maxmemory 1gb", other)
+    assert replies(client)[-1] == "OK"
+    assert world.ask(1, "CONFIG GET maxmemory") == ["maxmemory", str(2**30)]
+
+
+def test_a_user_may_delete_itself_together_with_others():
+    world = led_by_one()
+    change(world, "ACL SETUSER v on")
+    log_in(world, 3, "ACL DELUSER u v")
+    assert world.ask(1, "ACL USERS") == ["default"]
+
+
 def test_a_write_that_ran_before_the_change_is_answered_with_its_result():
     world = led_by_one()
     client = log_in(world, 3)
@@ -451,6 +500,19 @@ def test_a_change_is_not_confirmed_while_a_shard_may_not_know_it():
     client = world.send(node, USER)
     world.until(lambda: replies(client), 40_000)
     assert str(replies(client)[0]).startswith("UNKNOWN the change is committed")
+
+
+@pytest.mark.parametrize("command", ["ACL DELUSER u", "MULTI / ACL DELUSER u / EXEC"])
+def test_a_repeated_deletion_is_not_confirmed_either(command):
+    world = World(shards=3, replication_factor=1)
+    node = world.leader(0).id
+    change(world, USER, node=node)
+    world.isolate(world.leader(next(shard for shard in (1, 2, 3) if world.leader(shard) is not world.leader(0))))
+    for _ in range(2):
+        client = Client(world.node(node), requests(command))
+        world.run(1000)
+        world.until(lambda client=client: len(replies(client)) == len(requests(command)), 40_000)
+        assert str(replies(client)[-1]).startswith("UNKNOWN the change is committed")
 
 
 def test_a_command_that_changes_no_definition_waits_for_no_shard():
