@@ -4,7 +4,7 @@ A `Pending` says which consumer by name, not by reference: it stays free of refe
 cyclic collector, however many of them there are.
 """
 
-from bisect import bisect_left
+from bisect import bisect_left, insort
 from collections.abc import Iterator
 from typing import Final
 
@@ -31,8 +31,8 @@ Other groups do not pay for that index. It is not counted, because the count mus
 """
 _RANKS_PER_READ: Final = 32
 _SLACK = 8
-_INSERTED_MAX = 64
-"""Sorting everything, which is nearly in order, takes no longer than inserting more ids than this."""
+_BLOCK_MAX: Final = 512
+"""A longer block of pending ids is cut in two."""
 
 
 def incremented(count: int) -> int:
@@ -64,20 +64,16 @@ def _tie_breaker(id: int, pending: Pending) -> bytes:
 class PendingList:
     """Pending entries by id, and in the order of their ids.
 
-    `_order` holds every id in `entries`, and ids that have gone: entries mostly come in at the end and go from the
-    front, so that leaving gaps and closing them now and then costs less than keeping a tree (0.2 µs against 1.5 µs to
-    add one to a SortedDict). Ids that come in before the end wait in `_late` until the order matters: when entries of
-    several consumers are read back, or claimed from another one, that is once for all of them.
+    The ids ascend through a list of blocks, so a change moves the ids of one block at most. No block is empty, and
+    `_lasts` has the last id of each.
     """
 
-    __slots__ = ("_head", "_late", "_order", "_peak", "entries")
+    __slots__ = ("_blocks", "_lasts", "_peak", "entries")
 
     def __init__(self) -> None:
         self.entries: dict[int, Pending] = {}
-        self._order: list[int] = []
-        self._head = 0
-        """Ids in front of this place have gone."""
-        self._late: list[int] = []
+        self._blocks: list[list[int]] = []
+        self._lasts: list[int] = []
         self._peak = 0
         """The most entries since the dict was built, which keeps the room for them."""
 
@@ -93,76 +89,74 @@ class PendingList:
     def put(self, id: int, pending: Pending) -> None:
         """Adds or replaces the entry with this id."""
         if id not in self.entries:
-            order = self._order
-            if not order or id > order[-1]:
-                order.append(id)
-            else:
-                self._late.append(id)
+            self._insert(id)
             self._peak = max(self._peak, len(self.entries) + 1)
         self.entries[id] = pending
 
-    def _settled(self) -> list[int]:
-        """The order, with what came late in its place."""
-        late = self._late
-        if len(late) > _INSERTED_MAX:
-            self._order = sorted(self.entries)
-            self._head = 0
-        else:
-            for id in late:
-                if id in self.entries:
-                    self._insert(id)
-        late.clear()
-        return self._order
-
     def _insert(self, id: int) -> None:
-        order = self._order
-        at = bisect_left(order, id)
-        if order[at] != id:
-            order.insert(at, id)
-        self._head = min(self._head, at)
+        blocks, lasts = self._blocks, self._lasts
+        if len(blocks) == 0:
+            self._blocks, self._lasts = [[id]], [id]
+            return
+        if id > lasts[-1]:
+            at = len(blocks) - 1
+            blocks[at].append(id)
+            lasts[at] = id
+        else:
+            at = bisect_left(lasts, id)
+            insort(blocks[at], id)
+        block = blocks[at]
+        if len(block) > _BLOCK_MAX:
+            half = len(block) // 2
+            blocks[at : at + 1] = [block[:half], block[half:]]
+            lasts.insert(at, block[half - 1])
 
     def remove(self, id: int) -> Pending | None:
         """Removes the entry with this id, if there is one, and returns it."""
-        if self._late:
-            self._settled()
         removed = self.entries.pop(id, None)
         if removed is None:
             return None
-        order, entries = self._order, self.entries
-        if not entries:
-            entries.clear()  # frees the table
-            order.clear()
-            self._head = self._peak = 0
-            return removed
-        if 2 * self._peak > 3 * len(entries) + _SLACK:
-            kept = dict(entries.items())
-            entries.clear()
-            entries.update(kept)
-            self._peak = len(entries)
-        while order[-1] not in entries:
-            order.pop()
-        while order[self._head] not in entries:
-            self._head += 1
-        if 2 * len(order) > 3 * len(entries) + _SLACK:
-            self._order = [id for id in order if id in entries]
-            self._head = 0
+        blocks, lasts = self._blocks, self._lasts
+        at = 0 if id <= lasts[0] else bisect_left(lasts, id)
+        block = blocks[at]
+        block.pop(0 if id == block[0] else bisect_left(block, id))
+        if len(block) > 0:
+            lasts[at] = block[-1]
+        else:
+            blocks.pop(at)
+            lasts.pop(at)
+        if len(blocks) == 0 or 2 * self._peak > 3 * len(self.entries) + _SLACK:
+            self._shrink()
         return removed
+
+    def _shrink(self) -> None:
+        """Frees the room of removed entries. A third of them have gone since the last time, which pays for it."""
+        entries = self.entries
+        kept = dict(entries.items())
+        entries.clear()
+        entries.update(kept)
+        self._peak = len(entries)
+        if len(self._blocks) > 1:
+            ids = [id for block in self._blocks for id in block]
+            self._blocks = [ids[at : at + _BLOCK_MAX] for at in range(0, len(ids), _BLOCK_MAX)]
+            self._lasts = [block[-1] for block in self._blocks]
 
     def ids_from(self, first: int = 0) -> Iterator[int]:
         """The ids from `first` on, ascending. The list must not change meanwhile."""
-        order, entries = self._settled(), self.entries
-        for at in range(bisect_left(order, first, self._head), len(order)):
-            if order[at] in entries:
-                yield order[at]
+        blocks = self._blocks
+        start = bisect_left(self._lasts, first)
+        for at in range(start, len(blocks)):
+            block = blocks[at]
+            for place in range(bisect_left(block, first) if at == start else 0, len(block)):
+                yield block[place]
 
     def first(self) -> int:
         """The lowest id; there is one."""
-        order = self._settled()
-        return order[self._head]
+        return self._blocks[0][0]
 
     def last(self) -> int:
         """The highest id; there is one."""
-        return self._settled()[-1]
+        return self._lasts[-1]
 
 
 class Consumer:
