@@ -1,12 +1,13 @@
 """Commands on single bits and on whole bitmaps.
 
-Changing a bit of a bitmap of 100 MB touches one byte. Counting and combining go through Python's integers, in chunks
-that stay in the processor's cache: 3 ms per MB to count, 4 ms per MB to combine two.
+Changing a bit of a bitmap of 100 MB touches one byte. numpy counts and combines bitmaps, in chunks that stay in the
+CPU's cache.
 """
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from functools import partial, reduce
 from operator import and_, or_, xor
+from typing import Any
 
 from makoredis.base.errors import ClientError
 from makoredis.commands.arguments import SYNTAX_ERROR, int64
@@ -15,6 +16,7 @@ from makoredis.commands.string_ranges import resolve_range
 from makoredis.data import events
 from makoredis.data.access import Access
 from makoredis.data.effects import Delete, SetRange, SetString
+from makoredis.data.lazy_numpy import numpy
 from resp.numbers import parse_integer
 
 BAD_OFFSET = ClientError("ERR bit offset is not an integer or out of range")
@@ -22,8 +24,11 @@ BAD_BIT = ClientError("ERR bit is not an integer or out of range")
 BIT_NEITHER = ClientError("ERR The bit argument must be 1 or 0.")
 NOT_TAKES_ONE = ClientError("ERR BITOP NOT must be called with a single source key.")
 
-_CHUNK_BYTES = 1 << 16
-_INVERTED = bytes(255 - byte for byte in range(256))
+_CHUNK_BYTES = 1 << 18
+_ROW_BYTES = 512
+"""numpy counts whole rows, of one or more 64-bit words. A call of it costs more than a shorter rest does."""
+_SEARCHED_BYTES = 1 << 13
+"""BITPOS compares this many bytes at once, and then steps through those that differ."""
 _FIRST_ONE = bytes(8 - byte.bit_length() for byte in range(256))
 """For each byte, the position of its first 1 bit from the left; 8 when there is none."""
 
@@ -91,10 +96,12 @@ def _is_in_bits(unit: Sequence[bytes]) -> bool:
 
 
 def _count(value: bytes | bytearray, places: range) -> int:
-    total = 0
-    with memoryview(value) as view:
-        for at in range(places.start, places.stop, _CHUNK_BYTES):
-            total += int.from_bytes(view[at : min(at + _CHUNK_BYTES, places.stop)], "little").bit_count()
+    rest = places.stop - len(places) % _ROW_BYTES
+    total = int.from_bytes(value[rest : places.stop], "little").bit_count()
+    for at in range(places.start, rest, _CHUNK_BYTES):
+        np = numpy()
+        words = np.frombuffer(value, "u8", min(_CHUNK_BYTES, rest - at) // 8, at)
+        total += int(np.add.reduce(np.bitwise_count(words), dtype="u4"))
     return total
 
 
@@ -130,9 +137,9 @@ def _find_bit(value: bytes | bytearray, wanted: int, bits: range) -> int:
         at = 8 * head + _FIRST_ONE[first]
         return at if at < bits.stop else -1
     boring = b"\x00" if wanted else b"\xff"
-    block = boring * min(_CHUNK_BYTES, stop - head - 1)
-    for start in range(head + 1, stop, _CHUNK_BYTES):
-        chunk = value[start : min(start + _CHUNK_BYTES, stop)]
+    block = boring * min(_SEARCHED_BYTES, stop - head - 1)
+    for start in range(head + 1, stop, _SEARCHED_BYTES):
+        chunk = value[start : min(start + _SEARCHED_BYTES, stop)]
         if chunk == block:
             continue
         rest = chunk.lstrip(boring)
@@ -143,23 +150,23 @@ def _find_bit(value: bytes | bytearray, wanted: int, bits: range) -> int:
     return -1
 
 
-def _in_one(numbers: list[int]) -> int:
-    """The bits that are set in one of the numbers and no other."""
-    once = more = 0
-    for number in numbers:
-        more |= once & number
-        once |= number
+def _in_one(first: Any, rest: Iterator[Any]) -> Any:
+    """Returns the bits that are set in one of the arrays and no other."""
+    once, more = first, first & 0
+    for array in rest:
+        once, more = once | array, more | once & array
     return once & ~more
 
 
-_OPERATIONS: dict[bytes, Callable[[list[int]], int]] = {
-    b"AND": partial(reduce, and_),
-    b"OR": partial(reduce, or_),
-    b"XOR": partial(reduce, xor),
+_OPERATIONS: dict[bytes, Callable[[Any, Iterator[Any]], Any]] = {
+    b"AND": lambda first, rest: reduce(and_, rest, first),
+    b"OR": lambda first, rest: reduce(or_, rest, first),
+    b"XOR": lambda first, rest: reduce(xor, rest, first),
+    b"NOT": lambda first, _: ~first,
     b"ONE": _in_one,
-    b"DIFF": lambda numbers: numbers[0] & ~reduce(or_, numbers[1:]),
-    b"DIFF1": lambda numbers: ~numbers[0] & reduce(or_, numbers[1:]),
-    b"ANDOR": lambda numbers: numbers[0] & reduce(or_, numbers[1:]),
+    b"DIFF": lambda first, rest: first & ~reduce(or_, rest),
+    b"DIFF1": lambda first, rest: ~first & reduce(or_, rest),
+    b"ANDOR": lambda first, rest: first & reduce(or_, rest),
 }
 _OF_FIRST_AND_REST = frozenset((b"DIFF", b"DIFF1", b"ANDOR"))
 
@@ -167,7 +174,7 @@ _OF_FIRST_AND_REST = frozenset((b"DIFF", b"DIFF1", b"ANDOR"))
 @command("BITOP", "Performs bitwise operations on multiple strings, and stores the result.")
 def bitop(access: Access, operation: bytes, destination: bytes, *sources: bytes) -> int:
     name = operation.upper()
-    if name not in _OPERATIONS and name != b"NOT":
+    if name not in _OPERATIONS:
         raise SYNTAX_ERROR
     if name == b"NOT" and len(sources) != 1:
         raise NOT_TAKES_ONE
@@ -177,7 +184,7 @@ def bitop(access: Access, operation: bytes, destination: bytes, *sources: bytes)
     access.notes_misses = access.counts_lookups = False
     length = max(map(len, operands))
     if length:
-        result = bytes(operands[0].translate(_INVERTED)) if name == b"NOT" else _combine(_OPERATIONS[name], operands)
+        result = _combine(_OPERATIONS[name], operands)
         access.find(destination, is_use=True)
         access.apply(SetString(access.database.id, destination, result))
         access.notify(events.STRING, b"set", destination)
@@ -187,13 +194,18 @@ def bitop(access: Access, operation: bytes, destination: bytes, *sources: bytes)
     return length
 
 
-def _combine(operation: Callable[[list[int]], int], operands: list[bytes | bytearray]) -> bytes:
+def _combine(operation: Callable[[Any, Iterator[Any]], Any], operands: list[bytes | bytearray]) -> bytes:
     """The operation over all operands, the shorter ones padded with zeros."""
     length = max(map(len, operands))
     chunks = []
     for start in range(0, length, _CHUNK_BYTES):
-        size = min(_CHUNK_BYTES, length - start)
-        # Little-endian, so that a chunk cut short is padded at its end.
-        numbers = [int.from_bytes(operand[start : start + size], "little") for operand in operands]
-        chunks.append(operation(numbers).to_bytes(size, "little"))
+        arrays: Any = map(partial(_chunk, start, min(_CHUNK_BYTES, length - start)), operands)
+        chunks.append(operation(next(arrays), arrays))
     return b"".join(chunks)
+
+
+def _chunk(start: int, size: int, value: bytes | bytearray) -> Any:
+    """Returns some bytes of a string as an array, with zeros behind the string's end."""
+    if len(value) >= start + size:
+        return numpy().frombuffer(value, "u1", size, start)
+    return numpy().frombuffer(value[start:].ljust(size, b"\0"), "u1")

@@ -145,13 +145,21 @@ def pfcount(access: Access, *keys: bytes) -> Reply:
 def _union(access: Access, keys: tuple[bytes, ...]) -> tuple[bytes, bool]:
     """The registers of several keys together, and whether one of them is dense."""
     registers = b""
-    is_dense = False
+    dense_values: list[bytes | bytearray] = []
     for key in keys:
         value = _get(access, key)
-        if value is not None:
-            is_dense = is_dense or value[4] != SPARSE
-            registers = dense.merged(registers, _registers(value)) if registers else _registers(value)
-    return registers or bytes(dense.REGISTER_COUNT), is_dense
+        if value is not None and value[4] != SPARSE:
+            dense_values.append(value)
+        elif value is not None:
+            registers = _raised_by(registers, value)
+    if dense_values:
+        registers = _raised_by(registers, dense.dense_union(dense_values))
+    return registers or bytes(dense.REGISTER_COUNT), len(dense_values) > 0
+
+
+def _raised_by(registers: bytes, value: bytes | bytearray) -> bytes:
+    """Returns the larger of some registers, which may be empty, and those of a HyperLogLog."""
+    return dense.merged(registers, _registers(value)) if registers else _registers(value)
 
 
 @command("PFMERGE", "Merges one or more HyperLogLog values into a single key.")

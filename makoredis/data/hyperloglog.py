@@ -8,14 +8,14 @@ keeps the longest (Flajolet et al., 2007). The estimate is Ertl's (arXiv:1702.01
 * dense: 12288 bytes, registers from the lowest bit up;
 * sparse: run lengths (`makoredis.data.hyperloglog_sparse`).
 
-Work on all registers goes through C: base64 cuts 12 kB into groups of 6 bits, and the larger of two registers is found
-for all of them at once by arithmetic on one integer of 16 kB.
+numpy does the work on all registers.
 """
 
 import math
-from binascii import a2b_base64, b2a_base64
-from typing import Final
+from functools import cache
+from typing import Any, Final
 
+from makoredis.data.lazy_numpy import numpy
 from makoredis.data.murmur import hash64
 
 REGISTER_COUNT: Final = 16384
@@ -35,11 +35,8 @@ _ALPHA: Final = 0.721347520444481703680
 
 _MURMUR_SEED: Final = 0xADC83B19
 
-_BASE64: Final = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/"
-_FROM_BASE64: Final = bytes.maketrans(_BASE64, bytes(range(64)))
-_TO_BASE64: Final = bytes(_BASE64) + bytes(192)
-
-_HIGH_BITS: Final = int.from_bytes(b"\x80" * REGISTER_COUNT, "little")
+_UNION_STEP: Final = 16
+"""A union reads this many values at once, which fit into the CPU's cache."""
 
 
 class Corrupted(Exception):
@@ -76,36 +73,62 @@ def dense_change(value: bytes | bytearray, index: int, count: int) -> tuple[int,
 
 def dense_registers(value: bytes | bytearray) -> bytes:
     """All registers of a dense HyperLogLog, one byte each."""
-    return b2a_base64(value[: HEADER_SIZE - 1 : -1], newline=False).translate(_FROM_BASE64)[::-1]
+    # Three bytes hold four registers. Each word begins a byte early, so that the last one ends within the string.
+    words = numpy().ndarray(REGISTER_COUNT // 4, "<u4", value, HEADER_SIZE - 1, (3,)) >> 8
+    words = words & 0xFFF | words << 4 & 0xFFF0000
+    return bytes((words & 0x3F003F | words << 2 & 0x3F003F00).astype("<u4", copy=False))
 
 
 def pack_dense(registers: bytes | bytearray) -> bytes:
     """The dense form of the registers, without the header."""
-    return a2b_base64(registers[::-1].translate(_TO_BASE64))[::-1]
+    np = numpy()
+    words = np.frombuffer(registers, "<u4")
+    words = words & 0x3F003F | words >> 2 & 0xFC00FC0
+    words = words & 0xFFF | words >> 4 & 0xFFF000
+    packed = np.empty((len(words), 3), "u1")
+    packed[:, 0], packed[:, 1], packed[:, 2] = words, words >> 8, words >> 16
+    return bytes(packed)
+
+
+@cache
+def _lane_masks() -> list[tuple[int, Any]]:
+    """Returns offsets and masks that leave at most one whole register in each 16-bit word of a dense value.
+
+    Six bytes hold eight registers. Registers 2 and 5 cross an even offset, so their words begin at odd ones.
+    """
+    masks = []
+    for offset, registers in ((0, (0, 3, 6)), (0, (1, 4, 7)), (1, (2, 5))):
+        pattern = sum([63 << 6 * register for register in registers]).to_bytes(6, "little")
+        whole = bytes(HEADER_SIZE) + pattern * (REGISTER_COUNT // 8)
+        masks.append((offset, numpy().frombuffer(whole[offset : DENSE_SIZE - offset], "<u2")))
+    return masks
+
+
+def dense_union(values: list[bytes | bytearray]) -> bytes | bytearray:
+    """Returns the largest registers of one or more dense values, as a dense value without `MAGIC`."""
+    np, union = numpy(), values[0]
+    for at in range(1, len(values), _UNION_STEP):
+        rows = [union, *values[at : at + _UNION_STEP]]
+        joined, largest = b"".join(rows), np.zeros(DENSE_SIZE, "u1")
+        for offset, mask in _lane_masks():
+            words = np.ndarray((len(rows), len(mask)), "<u2", joined, offset, (DENSE_SIZE, 2))
+            part = largest[offset : DENSE_SIZE - offset].view("<u2")
+            part |= np.maximum.reduce(words & mask)
+        union = bytes(largest)
+    return union
 
 
 def merged(first: bytes, second: bytes) -> bytes:
     """The larger of each two registers, given one byte each."""
-    one, other = int.from_bytes(first, "little"), int.from_bytes(second, "little")
-    # In each byte: 128 + one - other has the high bit exactly if one ≥ other, and never borrows from its neighbour.
-    at_least = (one | _HIGH_BITS) - other & _HIGH_BITS
-    take_one = at_least - (at_least >> 7)
-    return (other ^ (one ^ other) & take_one).to_bytes(REGISTER_COUNT, "little")
+    np = numpy()
+    return bytes(np.maximum(np.frombuffer(first, "u1"), np.frombuffer(second, "u1")))
 
 
 def histogram(registers: bytes) -> list[int]:
     """How many registers hold each of the values 0 to 63."""
-    found = [0] * 64
-    if registers.count(0, 0, 256) > 128:  # mostly zeros, which the other counts need not pass
-        registers = registers.translate(None, b"\0")
-    left = len(registers)
-    for count in range(64):
-        found[count] = registers.count(count)
-        left -= found[count]
-        if not left:
-            break
-    found[0] += REGISTER_COUNT - len(registers)
-    return found
+    np = numpy()
+    counts: list[int] = np.bincount(np.frombuffer(registers, "u1"), minlength=64).tolist()
+    return counts
 
 
 def estimate(histogram: list[int]) -> int:

@@ -1,6 +1,7 @@
 """Bits, bit fields, parts of strings and LCS against a real redis-server."""
 
 from itertools import chain
+from random import Random
 from typing import Any
 
 import pytest
@@ -125,3 +126,15 @@ REQUESTS = (
 @given(requests=sequences(*REQUESTS))
 def test_random(differential: Differential, requests: list[list[bytes]]) -> None:
     differential.check(requests)
+
+
+def test_long_bitmaps_of_different_lengths(differential: Differential) -> None:
+    """The lengths lie on both sides of a row and of a chunk."""
+    rng, lengths = Random(1), {"a": 600_001, "b": 262_144, "c": 262_150, "d": 511, "e": 1031}
+    requests: list[Any] = [["SET", key, rng.randbytes(length)] for key, length in lengths.items()]
+    requests += ["SETBIT a 4800000 1", "BITOP NOT to a", "GET to", "SETBIT far 4000003 1", "BITPOS far 1"]
+    for operation in ("AND", "OR", "XOR"):
+        requests += [f"BITOP {operation} to c a b", "GET to", f"BITOP {operation} to d a none e", "GET to"]
+    for key, length in lengths.items():
+        requests += [f"BITCOUNT {key}", f"BITCOUNT {key} 3 -2", f"BITCOUNT {key} 13 {7 * length} BIT"]
+    differential.check([*requests, "APPEND a x", "BITCOUNT a"])

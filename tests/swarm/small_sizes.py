@@ -11,6 +11,8 @@ from tests.swarm.limits import set_limit
 
 SIZES: dict[str, tuple[int, ...]] = {
     "commands.bits._CHUNK_BYTES": (8, 24),
+    "commands.bits._ROW_BYTES": (8,),
+    "commands.bits._SEARCHED_BYTES": (8, 24),
     "commands.glob._COMPILED_LENGTH_MAX": (0,),
     "commands.hashes._LISTED_PER_PICK": (0, 2),
     "commands.keys._MOVED_FROM": (0, 3),
@@ -42,7 +44,7 @@ SIZES: dict[str, tuple[int, ...]] = {
     "data.values.set.PACKED_MEMBERS_MAX": (2, 5, 70),
     "data.values.sorted_set.PACKED_MEMBERS_MAX": (2, 5, 20),
     "data.values.sorted_set._FIRST_STEP": (1,),
-    "data.values.stream_group._INSERTED_MAX": (1,),
+    "data.values.stream_group._BLOCK_MAX": (2, 4),
     "data.values.stream_group._RANKED_FROM": (2, 4),
     "data.values.stream_group._RANKS_PER_READ": (2,),
     "data.values.top_k._STEP": (2,),

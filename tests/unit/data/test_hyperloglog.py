@@ -56,6 +56,14 @@ def test_registers_packed_and_merged(seed: int) -> None:
     assert [one.count(value) for value in range(64)] == counts
 
 
+@pytest.mark.parametrize("count", [1, 2, 17, 18, 40])
+def test_a_union_has_the_largest_of_each_register(count: int) -> None:
+    rng = Random(count)
+    registers = [bytes(rng.choices(range(64), [50 * count] + [1] * 63, k=dense.REGISTER_COUNT)) for _ in range(count)]
+    values = [rng.choice([bytes, bytearray])(rng.randbytes(dense.HEADER_SIZE) + dense.pack_dense(r)) for r in registers]
+    assert dense.dense_registers(dense.dense_union(values)) == bytes(map(max, zip(*registers)))
+
+
 @pytest.mark.parametrize("count", [10, 1000, 100_000])
 def test_the_estimate_is_near(count: int) -> None:
     registers = bytearray(dense.REGISTER_COUNT)
