@@ -97,7 +97,7 @@ def pairs_reply(access: Access, members: Sequence[bytes], scores: Sequence[float
     if access.protocol == 2:
         flat: list[object] = [None] * (2 * len(members))
         flat[::2] = members
-        flat[1::2] = map(format_double, scores)
+        flat[1::2] = [format_double(score) for score in scores]
         return flat
     return nested_pairs_reply(access, members, scores)
 

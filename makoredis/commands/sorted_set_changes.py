@@ -39,6 +39,14 @@ def is_negative_zero(score: float) -> bool:
     return score == 0.0 and math.copysign(1.0, score) < 0
 
 
+def has_negative_zero(scores: list[float]) -> bool:
+    """Compiled, this loop is several times faster than `any` and `map`."""
+    for score in scores:  # noqa: SIM110
+        if is_negative_zero(score):
+            return True
+    return False
+
+
 def notify_removal(access: Access, key: bytes, event: bytes, is_last: bool) -> None:
     """Notes that members were removed, and the key with the last of them."""
     access.notify(events.ZSET, event, key)
@@ -61,7 +69,7 @@ def store_scores(access: Access, key: bytes, scores: dict[bytes, float], event: 
     access.notes_misses = access.counts_lookups = False
     if scores:
         config = access.space.config
-        if len(scores) <= config.zset_max_listpack_entries and any(map(is_negative_zero, scores.values())):
+        if len(scores) <= config.zset_max_listpack_entries and has_negative_zero(list(scores.values())):
             longest = max(scores, key=len)
             if len(longest) <= config.zset_max_listpack_value:
                 scores = {member: score + 0.0 for member, score in scores.items()}

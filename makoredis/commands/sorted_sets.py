@@ -8,7 +8,12 @@ from makoredis.commands.arguments import SYNTAX_ERROR, pick_count, wrong_arity
 from makoredis.commands.registry import command
 from makoredis.commands.scan_options import parse_cursor, parse_scan_options
 from makoredis.commands.sorted_set_arguments import pairs_reply, score_argument, score_reply
-from makoredis.commands.sorted_set_changes import is_negative_zero, notify_removal, without_signs_of_zero
+from makoredis.commands.sorted_set_changes import (
+    has_negative_zero,
+    is_negative_zero,
+    notify_removal,
+    without_signs_of_zero,
+)
 from makoredis.data import events
 from makoredis.data.access import WRONG_TYPE, Access
 from makoredis.data.effects import SortedSetPut, SortedSetRemove
@@ -85,7 +90,7 @@ def _allows(options: set[bytes], old: float | None, score: float) -> bool:
 def put_scores(access: Access, key: bytes, members: tuple[bytes, ...], scores: list[float], options: set[bytes]) -> int:
     """Sets scores as far as ZADD's options allow. Returns how many members are new (with CH: or have another score)."""
     value = access.sorted_set(key)
-    if any(map(is_negative_zero, scores)):
+    if has_negative_zero(scores):
         scores = without_signs_of_zero(access.space.config, value, members, scores)
     changes: dict[bytes, float] = {}
     added = updated = 0

@@ -59,6 +59,22 @@ def _unpack_scores(packed: bytes, at: i64, count: int) -> list[float]:
     return scores
 
 
+def _in_order(by_member: dict[bytes, float]) -> tuple[list[bytes], list[float]]:
+    """Returns members and their scores by rank. Sorting by one key, and then the ties, is faster than sorting pairs."""
+    boxed: dict[bytes, Any] = by_member
+    members = sorted(boxed, key=boxed.__getitem__)
+    scores: list[Any] = [boxed[member] for member in members]
+    start = 0
+    for at in range(1, len(members) + 1):
+        if at < len(members) and float(scores[at]) == float(scores[start]):
+            continue
+        if at - start > 1:
+            tied = members[start:at] = sorted(members[start:at])
+            scores[start:at] = [boxed[member] for member in tied]  # zero has two signs
+        start = at
+    return members, scores
+
+
 @mypyc_attr(acyclic=True)
 class SortedSet:
     """Members with scores (never NaN). Ranks count from 0, lowest score first, ties by the members' bytes.
@@ -81,8 +97,7 @@ class SortedSet:
         self.is_copy = False
         """Whether it is a copy of a resting value, which must not be changed."""
         if scores:
-            pairs = sorted([(score, member) for member, score in scores.items()])
-            self._assign([member for _, member in pairs], [score for score, _ in pairs])
+            self._assign(*_in_order(scores))
 
     @staticmethod
     def in_order(members: list[bytes], scores: list[float]) -> "SortedSet":
@@ -266,7 +281,8 @@ class SortedSet:
             self._count, self._by_member, self._ranking = len(members), None, None
         else:
             self._packed, self._count = b"", 0
-            self._by_member, self._ranking = ScanDict(dict(zip(members, scores))), Ranking(scores, members)
+            self._by_member, self._ranking = ScanDict(None, len(members)), Ranking(scores, members)
+            self._by_member.extend(members, scores)
 
     def _change_form_if_due(self) -> None:
         length = len(self)

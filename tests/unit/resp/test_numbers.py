@@ -43,6 +43,16 @@ def test_what_is_no_double(text: bytes) -> None:
     assert parse_double(text) is None
 
 
+@given(st.from_regex(rb"-?[0-9]{0,22}\.[0-9]{1,22}", fullmatch=True))
+def test_a_fraction_is_read_as_the_nearest_double(text: bytes) -> None:
+    assert repr(parse_double(text)) == repr(float(text))
+
+
+@given(st.floats(0.001, 9999).filter(lambda value: value % 1))
+def test_a_fraction_is_written_with_the_shortest_digits(value: float) -> None:
+    assert (format_double(value), format_double(-value)) == (b"%r" % value, b"-%r" % value)
+
+
 @given(st.floats(allow_nan=False))
 def test_a_double_survives_its_text(value: float) -> None:
     assert parse_double(format_double(value)) == value
