@@ -36,6 +36,9 @@ COPY_MARKS: Final = 10
 SENTINEL_SETTINGS: Final = 10
 """The master's name and the Sentinel port's login are shared parameters."""
 
+REDIS_8_VALUES: Final = 10
+"""Shared parameters may name the newer classes of notifications, which are then logged, and the `-lrm` policies."""
+
 LEVEL_MAX: Final = 10
 """CONTRIBUTING.md says how to add a level."""
 

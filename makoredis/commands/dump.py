@@ -10,7 +10,7 @@ from makoredis.data import blocks, events
 from makoredis.data.access import Access
 from makoredis.data.effects import Delete, PutValue
 from makoredis.data.encoding import encode_put
-from makoredis.data.keyspace import Cold
+from makoredis.data.keyspace import Cold, Content
 from makoredis.data.rdb.errors import BadFormat
 from makoredis.data.rdb.payload import dump as dump_value
 from makoredis.data.rdb.payload import is_intact
@@ -48,8 +48,8 @@ def dump(access: Access, key: bytes) -> bytes | None:
 @command("RESTORE", "Creates a key from the serialized representation of a value.")
 def restore(access: Access, key: bytes, time_to_live: bytes, payload: bytes, *words: bytes) -> Reply:
     options = _options(words)
-    exists = access.find(key, is_use=True) is not None
-    if exists and not options.replaces:
+    old = access.find(key, is_use=True)
+    if old is not None and not options.replaces:
         raise KEY_EXISTS
     ttl_ms = int64(time_to_live)
     if ttl_ms < 0:
@@ -63,7 +63,7 @@ def restore(access: Access, key: bytes, time_to_live: bytes, payload: bytes, *wo
     db = access.database.id
     deadline_ms = ttl_ms if options.is_absolute or not ttl_ms else access.now_ms + ttl_ms
     if deadline_ms > INT64_MAX or (deadline_ms and access.has_passed(deadline_ms)):  # in Redis the sum wraps around
-        if exists:
+        if old is not None:
             access.apply(Delete(db, key))
             access.notify(events.GENERIC, b"del", key)
         return OK
@@ -71,9 +71,15 @@ def restore(access: Access, key: bytes, time_to_live: bytes, payload: bytes, *wo
     access.put_used(PutValue(db, key, encoded, deadline_ms), options.idle_ms, options.use_count)
     if type(value) is TimeSeries:
         cut_ties(access, key)
-    access.notify(events.NEW, b"new", key)
-    access.notify(events.GENERIC, b"restore", key)
+    _notify_restored(access, key, old, type(value))
     return OK
+
+
+def _notify_restored(access: Access, key: bytes, old: Content | None, kind: type) -> None:
+    if old is not None:  # `Access.apply` has noted a key that did not exist
+        access.notify(events.NEW, b"new", key)
+    access.notify(events.GENERIC, b"restore", key)
+    access.notify_overwritten(key, old, kind)
 
 
 @command("MAKO.LOAD", "Creates many small keys from a block of values, as RESTORE does for one.")
@@ -89,10 +95,10 @@ def load(access: Access, mode: bytes, values: bytes, *keys: bytes) -> Reply:
     effect_count, undo_count, notice_count = len(access.effects), len(access.undo), len(access.notices)
     kept: list[Reply] = []
     for at in range(len(keys)):
-        exists = access.find(keys[at], is_use=True) is not None
-        if exists and not replaces:
+        old = access.find(keys[at], is_use=True)
+        if old is not None and not replaces:
             kept.append(at)
-        elif not _load_key(access, effects[at], exists):
+        elif not _load_key(access, effects[at], old):
             access.rollback_to(effect_count, undo_count)
             del access.notices[notice_count:]
             raise BAD_FORMAT
@@ -113,11 +119,11 @@ def _named_block(values: bytes, keys: list[bytes]) -> blocks.Block:
     return block
 
 
-def _load_key(access: Access, effect: PutValue, exists: bool) -> bool:
+def _load_key(access: Access, effect: PutValue, old: Content | None) -> bool:
     """Returns False if the value is not valid."""
     key, deadline_ms = effect.key, effect.deadline_ms
     if deadline_ms != 0 and access.has_passed(deadline_ms):
-        if exists:
+        if old is not None:
             access.apply(Delete(effect.db, key))
             access.notify(events.GENERIC, b"del", key)
         return True
@@ -127,8 +133,8 @@ def _load_key(access: Access, effect: PutValue, exists: bool) -> bool:
         return False
     if effect.encoded[0] == _MODULE_TAG and type(access.database.get(key)) is not Document:
         return False
-    access.notify(events.NEW, b"new", key)
-    access.notify(events.GENERIC, b"restore", key)
+    if access.space.config.notify_events:
+        _notify_restored(access, key, old, type(access.database.peek(key)))
     return True
 
 

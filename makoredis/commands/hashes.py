@@ -76,7 +76,7 @@ def _put(
     if keep_deadlines and value is not None and access.space.config.is_followed:
         publish_fields(access, key, value, pairs)
     if access.space.config.notify_events:
-        access.notify(events.HASH, event, key)
+        access.notify_fields(event, key, pairs[::2])
 
 
 @command("HSETNX", "Sets the value of a field in a hash only when the field doesn't exist.")
@@ -156,7 +156,7 @@ def remove_fields(access: Access, key: bytes, value: Hash, fields: list[bytes]) 
     """Deletes fields, all of which are in the hash at `key`."""
     is_last = len(fields) == len(value)
     access.apply(HashDelete(access.database.id, key, fields))
-    access.notify(events.HASH, b"hdel", key)
+    access.notify_fields(b"hdel", key, fields)
     if is_last:
         access.notify(events.GENERIC, b"del", key)
 

@@ -11,7 +11,6 @@ from makoredis.commands.deadlines import KEYWORDS
 from makoredis.commands.hashes import remove_fields
 from makoredis.commands.publishing import publish_fields
 from makoredis.commands.registry import command
-from makoredis.data import events
 from makoredis.data.access import Access
 from makoredis.data.deadlines import FIELD_DEADLINE_MAX
 from makoredis.data.effects import HashExpire, HashSet
@@ -20,6 +19,7 @@ from resp.replies import Reply
 
 _NO_FIELD, _NO_DEADLINE = -2, -1
 _NOT_MET, _SET, _DELETED = 0, 1, 2
+_FIELD_COUNT_MAX = 2**31 - 1
 
 _NEGATIVE = ClientError("ERR invalid expire time, must be >= 0")
 _NO_FIELDS_KEYWORD = ClientError("ERR Mandatory argument FIELDS is missing or not at the right position")
@@ -28,7 +28,12 @@ _FIELD_COUNT_NOT_POSITIVE = ClientError("ERR Number of fields must be a positive
 _FIELD_COUNT_WRONG = ClientError("ERR The `numfields` parameter must match the number of arguments")
 _FIELD_COUNT_INVALID = ClientError("ERR invalid number of fields")
 _ONE_CONDITION = ClientError("ERR Only one of FXX or FNX arguments can be specified")
-_ONE_DEADLINE = ClientError("ERR Only one of EX, PX, EXAT, PXAT or KEEPTTL arguments can be specified")
+_MANY_CONDITIONS = ClientError("ERR Multiple condition flags specified")
+_FIELDS_MISSING = ClientError("ERR missing FIELDS argument")
+_FIELDS_TWICE = ClientError("ERR FIELDS keyword specified multiple times")
+_FIELDS_EMPTY = ClientError("ERR FIELDS requires at least numfields and one field argument")
+_TOO_FEW_FIELDS = ClientError("ERR wrong number of arguments")
+_TIME_MISSING = ClientError("ERR missing expire time")
 
 _CONDITIONS: dict[bytes, Callable[[int, int], bool]] = {
     b"NX": lambda old, new: old == 0,
@@ -60,11 +65,10 @@ def hpexpireat(access: Access, key: bytes, time: bytes, *rest: bytes) -> Reply:
 
 
 def _expire(access: Access, name: str, key: bytes, time: bytes, unit: int, base: int, rest: Sequence[bytes]) -> Reply:
-    """`time` counts in `unit` milliseconds from `base` on; `rest` is `[NX|XX|GT|LT] FIELDS numfields field …`."""
+    """`time` counts in `unit` milliseconds from `base` on; `rest` has FIELDS, and perhaps a condition."""
     value = access.stored_hash(key)
     deadline = _deadline(name, time, unit, base)
-    condition = _CONDITIONS.get(rest[0].upper())
-    fields = _fields(rest if condition is None else rest[1:], _FIELD_COUNT_TOO_SMALL)
+    condition, fields = _expire_arguments(rest)
     value = access.expire_among(key, value, fields)
     if value is None:
         return [_NO_FIELD] * len(fields)
@@ -85,6 +89,44 @@ def _expire(access: Access, name: str, key: bytes, time: bytes, unit: int, base:
     return results
 
 
+def _expire_arguments(rest: Sequence[bytes]) -> tuple[Callable[[int, int], bool] | None, list[bytes]]:
+    """Returns the condition, which may stand before or behind the fields, and the fields."""
+    conditions: dict[bytes, None] = {}
+    fields: list[bytes] = []
+    at = 0
+    while at < len(rest):
+        word = rest[at].upper()
+        if word in _CONDITIONS:
+            conditions[word] = None
+            at += 1
+        elif word != b"FIELDS":
+            raise _unknown(rest[at])
+        elif fields:
+            raise _FIELDS_TWICE
+        elif at + 2 >= len(rest):
+            raise _FIELDS_EMPTY
+        else:
+            fields = _counted(rest, at + 1, 1, _FIELD_COUNT_TOO_SMALL)
+            at += 2 + len(fields)
+    if not fields:
+        raise _FIELDS_MISSING
+    if len(conditions) > 1:
+        raise _MANY_CONDITIONS
+    return _CONDITIONS[next(iter(conditions))] if conditions else None, fields
+
+
+def _counted(rest: Sequence[bytes], at: int, width: int, count_error: ClientError) -> list[bytes]:
+    """Returns the arguments behind the count at a position, which has `width` of them for each field."""
+    end = at + 1 + width * ranged(rest[at], 1, _FIELD_COUNT_MAX, count_error)
+    if end > len(rest):
+        raise _TOO_FEW_FIELDS
+    return list(rest[at + 1 : end])
+
+
+def _unknown(word: bytes) -> ClientError:
+    return ClientError(f"ERR unknown argument: {printable(word)}")
+
+
 def _put_deadline(access: Access, key: bytes, value: Hash, fields: list[bytes], deadline: int) -> None:
     """Sets when fields, all of which are in the hash at `key`, expire; in the past, they go."""
     if access.has_passed(deadline):
@@ -92,7 +134,7 @@ def _put_deadline(access: Access, key: bytes, value: Hash, fields: list[bytes], 
         remove_fields(access, key, value, fields)
     else:
         access.apply(HashExpire(access.database.id, key, fields, deadline))
-        access.notify(events.HASH, b"hexpire", key)
+        access.notify_fields(b"hexpire", key, fields)
 
 
 def _deadline(name: str, time: bytes, unit: int, base: int) -> int:
@@ -111,19 +153,13 @@ def _deadline_option(access: Access, name: str, keyword: bytes, time: bytes) -> 
     return _deadline(name, time, unit, access.now_ms if keyword in (b"EX", b"PX") else 0)
 
 
-def _fields(arguments: Sequence[bytes], count_error: ClientError) -> Sequence[bytes]:
-    """`FIELDS numfields field …` → the fields."""
-    if not arguments or arguments[0].upper() != b"FIELDS":
-        raise _NO_FIELDS_KEYWORD
-    count = ranged(arguments[1], 1, INT64_MAX, count_error) if len(arguments) > 1 else 0
-    if count != len(arguments) - 2:
-        raise _FIELD_COUNT_WRONG
-    return arguments[2:]
-
-
 def _named(access: Access, key: bytes, value: Hash | None, rest: Sequence[bytes]) -> tuple[Hash | None, list[bytes]]:
     """Parses `FIELDS numfields field …`. Returns the hash in which none of them has expired, and the fields."""
-    fields = list(_fields(rest, _FIELD_COUNT_NOT_POSITIVE))
+    if rest[0].upper() != b"FIELDS":
+        raise _NO_FIELDS_KEYWORD
+    fields = list(rest[2:])
+    if ranged(rest[1], 1, INT64_MAX, _FIELD_COUNT_NOT_POSITIVE) != len(fields):
+        raise _FIELD_COUNT_WRONG
     return access.expire_among(key, value, fields), fields
 
 
@@ -181,7 +217,7 @@ def _persist(access: Access, key: bytes, fields: list[bytes]) -> None:
     """Clears the deadlines of fields, all of which have one."""
     if fields:
         access.apply(HashExpire(access.database.id, key, fields, 0))
-        access.notify(events.HASH, b"hpersist", key)
+        access.notify_fields(b"hpersist", key, fields)
 
 
 # -- with the values
@@ -190,13 +226,8 @@ def _persist(access: Access, key: bytes, fields: list[bytes]) -> None:
 @command("HGETEX", "Returns the values of fields in a hash after setting or clearing their expiration time.")
 def hgetex(access: Access, key: bytes, *rest: bytes) -> Reply:
     value = access.stored_hash(key)
-    keyword, deadline = rest[0].upper(), 0
-    if keyword in KEYWORDS:
-        deadline = _deadline_option(access, "hgetex", keyword, rest[1])
-        rest = rest[2:]
-    elif keyword == b"PERSIST":
-        rest = rest[1:]
-    value, fields = _named(access, key, value, rest)
+    _, _, keyword, deadline, fields = _options(access, "hgetex", rest)
+    value = access.expire_among(key, value, fields)
     if value is None:
         return [None] * len(fields)
     replies = value.get_all(fields)
@@ -221,7 +252,7 @@ def hgetdel(access: Access, key: bytes, *rest: bytes) -> Reply:
 
 @command("HSETEX", "Sets the values of fields in a hash, and optionally their expiration time.")
 def hsetex(access: Access, key: bytes, *rest: bytes) -> Reply:
-    of_key, condition, keyword, deadline, pairs = _hsetex_arguments(access, rest)
+    of_key, condition, keyword, deadline, pairs = _options(access, "hsetex", rest)
     fields = list(dict.fromkeys(pairs[::2]))
     value = access.hash_for(key, fields)
     if of_key and (value is None) is not (of_key == b"NX"):
@@ -233,7 +264,7 @@ def hsetex(access: Access, key: bytes, *rest: bytes) -> Reply:
     access.apply(HashSet(access.database.id, key, pairs, keyword == b"KEEPTTL" and value is not None))
     if keyword == b"KEEPTTL" and value is not None and access.space.config.is_followed:
         publish_fields(access, key, value, pairs)
-    access.notify(events.HASH, b"hset", key)
+    access.notify_fields(b"hset", key, pairs[::2])
     if keyword in KEYWORDS:
         value = access.stored_hash(key)
         assert value is not None
@@ -241,33 +272,44 @@ def hsetex(access: Access, key: bytes, *rest: bytes) -> Reply:
     return 1
 
 
-def _hsetex_arguments(access: Access, rest: Sequence[bytes]) -> tuple[bytes, bytes, bytes, int, list[bytes]]:
-    """Returns Valkey's NX or XX, FNX or FXX, the deadline's keyword, the deadline, and the pairs behind FIELDS."""
+def _options(access: Access, name: str, rest: Sequence[bytes]) -> tuple[bytes, bytes, bytes, int, list[bytes]]:
+    """Parses the arguments of HGETEX or HSETEX, which may come in any order.
+
+    Returns: Valkey's NX or XX, FNX or FXX, the deadline's keyword, the deadline, and the arguments behind FIELDS.
+    """
+    sets = name == "hsetex"
+    timeless = b"KEEPTTL" if sets else b"PERSIST"
     of_key = condition = keyword = b""
-    deadline = 0
-    words = iter(rest)
-    for raw in words:
-        word = raw.upper()
+    listed: list[bytes] = []
+    at = deadline = 0
+    while at < len(rest):
+        word = rest[at].upper()
+        at += 1
         if word == b"FIELDS":
-            count = ranged(next(words, b""), 1, INT64_MAX, _FIELD_COUNT_INVALID)
-            pairs = list(words)
-            if len(pairs) != 2 * count:
-                raise wrong_arity("HSETEX")
-            return of_key, condition, keyword, deadline, pairs
-        if word in (b"NX", b"XX"):
-            if of_key not in (b"", word):
-                raise SYNTAX_ERROR
-            of_key = word
-        elif word in (b"FNX", b"FXX"):
+            if listed or at == len(rest):
+                raise _FIELDS_TWICE if listed else wrong_arity(name)
+            listed = _counted(rest, at, 2 if sets else 1, _FIELD_COUNT_INVALID)
+            at += 1 + len(listed)
+        elif word in KEYWORDS or word == timeless:
+            if keyword:
+                keywords = f"EX, PX, EXAT, PXAT or {timeless.decode()}"
+                raise ClientError(f"ERR Only one of {keywords} arguments can be specified")
+            keyword = word
+            if word != timeless:
+                if at == len(rest):
+                    raise _TIME_MISSING
+                deadline = _deadline_option(access, name, word, rest[at])
+                at += 1
+        elif sets and word in (b"FNX", b"FXX"):
             if condition:
                 raise _ONE_CONDITION
             condition = word
-        elif word in KEYWORDS or word == b"KEEPTTL":
-            if keyword:
-                raise _ONE_DEADLINE
-            keyword = word
-            if word in KEYWORDS:
-                deadline = _deadline_option(access, "hsetex", word, next(words, b""))
+        elif sets and word in (b"NX", b"XX"):
+            if of_key not in (b"", word):
+                raise SYNTAX_ERROR
+            of_key = word
         else:
-            raise ClientError(f"ERR unknown argument: {printable(raw)}")
-    raise _NO_FIELDS_KEYWORD
+            raise _unknown(rest[at - 1])
+    if not listed:
+        raise _FIELDS_MISSING
+    return of_key, condition, keyword, deadline, listed

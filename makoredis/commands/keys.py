@@ -75,14 +75,15 @@ def _rename(access: Access, source: bytes, destination: bytes, overwrites: bool)
         raise NO_SUCH_KEY
     if source == destination:
         return False
-    is_taken = access.find(destination, is_use=True) is not None
-    if is_taken and not overwrites:
+    old = access.find(destination, is_use=True)
+    if old is not None and not overwrites:
         return False
-    _move(access, source, value, access, destination, is_taken=is_taken)
+    _move(access, source, value, access, destination, is_taken=old is not None)
     if type(value) is TimeSeries:
         take_ties_along(access, source, destination)
     access.notify(events.GENERIC, b"rename_from", source)
     access.notify(events.GENERIC, b"rename_to", destination)
+    access.notify_overwritten(destination, old, type(value))
     return True
 
 
@@ -136,7 +137,8 @@ def copy(access: Access, source: bytes, destination: bytes, *options: bytes) -> 
         return 0
     access.notes_misses = access.counts_lookups = False
     target = access if number == access.number else access.in_database(number)
-    is_taken = target.find(destination, is_use=True) is not None
+    old = target.find(destination, is_use=True)
+    is_taken = old is not None
     if is_taken and not replaces:
         return 0
     if _is_paged(value) and is_shared_by_copies(value) and _is_local(access, source, destination):
@@ -150,6 +152,7 @@ def copy(access: Access, source: bytes, destination: bytes, *options: bytes) -> 
     if is_taken:
         target.notify(events.NEW, b"new", destination)
     target.notify(events.GENERIC, b"copy_to", destination)
+    target.notify_overwritten(destination, old, type(value))
     return 1
 
 

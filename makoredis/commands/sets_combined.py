@@ -114,11 +114,12 @@ def _store(access: Access, destination: bytes, keys: Sequence[bytes], combine: _
     """Replaces what `destination` held by the result, whatever it was; an empty result only deletes it."""
     members = combine([access.set(key) for key in keys])
     access.notes_misses = access.counts_lookups = False
-    is_new = access.find(destination, is_use=True) is None
+    old = access.find(destination, is_use=True)
     if members:
         access.apply(PutValue(access.database.id, destination, encode_members(members)))
+        access.notify_overwritten(destination, old, Set)
         access.notify(events.SET, event, destination)
-    elif not is_new:
+    elif old is not None:
         access.apply(Delete(access.database.id, destination))
         access.notify(events.GENERIC, b"del", destination)
     return len(members)

@@ -177,9 +177,10 @@ def _store(access: Access, destination: bytes, result: list[Any]) -> int:
     """Makes the result a list; what was missing becomes an empty string."""
     access.notes_misses = access.counts_lookups = False
     if result:
-        access.find(destination, is_use=True)
+        old = access.find(destination, is_use=True)
         elements = [b"" if element is None else element for element in result]
         access.apply(PutValue(access.database.id, destination, encode_value(List(elements))))
+        access.notify_overwritten(destination, old, List)
         access.notify(events.LIST, b"sortstore", destination)
     elif access.find(destination, is_use=True) is not None:
         access.apply(Delete(access.database.id, destination))

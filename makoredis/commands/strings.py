@@ -25,6 +25,7 @@ from makoredis.commands.table import COMPARISONS
 from makoredis.data import events
 from makoredis.data.access import WRONG_TYPE, Access
 from makoredis.data.effects import Delete, SetDeadline, SetString
+from makoredis.data.effects.base import PutBack
 from makoredis.data.effects.bodies.strings import KEEP_DEADLINE, put_string
 from resp.numbers import LongDouble
 from resp.replies import OK, Reply
@@ -53,8 +54,8 @@ def set_(access: Access, key: bytes, value: bytes, *options: bytes) -> Reply:
     return OK
 
 
-def _put(access: Access, key: bytes, value: bytes, deadline_ms: int = 0) -> None:
-    """Sets a string whatever was there before, as SET does."""
+def _put(access: Access, key: bytes, value: bytes, deadline_ms: int = 0, notes_expire: bool = False) -> None:
+    """Sets a string whatever was there before, as SET does. With `notes_expire`, that event precedes `set`."""
     database = access.database
     if database.deadline_count:
         access.find(key)
@@ -66,6 +67,10 @@ def _put(access: Access, key: bytes, value: bytes, deadline_ms: int = 0) -> None
         access.undo.append(put_string(database, key, value, deadline_ms))  # access.apply, without the calls
         access.effects.append(effect)
     if access.space.config.notify_events:
+        undo = access.undo[-1]
+        access.notify_overwritten(key, undo.value if isinstance(undo, PutBack) else None, bytes)
+        if notes_expire:
+            access.notify(events.GENERIC, b"expire", key)
         access.notify(events.STRING, b"set", key)
 
 
@@ -253,9 +258,7 @@ def msetex(access: Access, key_count: bytes, *rest: bytes) -> int:
     if condition and any((access.find(key, is_use=True) is None) is not (condition == b"NX") for key in keys):
         return 0
     for key, value in zip(keys, rest[1:end:2]):
-        _put(access, key, value, deadline_ms)
-        if deadline_ms > 0:
-            access.notify(events.GENERIC, b"expire", key)
+        _put(access, key, value, deadline_ms, notes_expire=deadline_ms > 0)
     return 1
 
 

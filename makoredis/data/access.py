@@ -17,8 +17,8 @@ from makoredis.data.deadlines import Deadlines
 from makoredis.data.effects import Delete, Effect, ExchangeDatabases, HashDelete, PutValue, Undo
 from makoredis.data.effects.base import Forget
 from makoredis.data.key_order import BUILD_STEP_KEYS, KeyOrder, KeyRange, Row
-from makoredis.data.keyspace import Cold, Content, Database, Keyspace
-from makoredis.data.values import Hash, List, Set, SortedSet, Stream, Value
+from makoredis.data.keyspace import Cold, Content, Database, Keyspace, kind_of
+from makoredis.data.values import TYPE_NAMES, Hash, List, Set, SortedSet, Stream, Value
 
 _NEVER: Final = 1 << 61
 """Later than any `now_ms`."""
@@ -223,7 +223,7 @@ class Access:
         elif is_gone and not self.is_replica:
             self.apply(Delete(self.database.id, key))
             self.space.expired_field_count += count
-            self.notify(events.HASH, b"hexpired", key)
+            self.notify_fields(b"hexpired", key, value.names() if self.notes_fields() else ())
         if is_gone and not self.is_replica:
             self.notify(events.GENERIC, b"del", key)
         return None if is_gone else value
@@ -249,7 +249,7 @@ class Access:
         if len(fields) > 0:
             self.apply(HashDelete(self.database.id, key, fields))
             self.space.expired_field_count += len(fields)
-            self.notify(events.HASH, b"hexpired", key)
+            self.notify_fields(b"hexpired", key, fields)
 
     def unexpired(self, value: Hash, fields: Iterable[bytes] | None = None) -> Hash:
         """Returns a hash for reading some fields, or all: a copy of the live ones among them if any has expired."""
@@ -486,6 +486,24 @@ class Access:
         """Notes a keyspace notification, if anybody wants its class."""
         if self.space.config.notify_events & event_class:
             self.notices.append((event_class, event, key, self.number))
+
+    def notes_fields(self) -> bool:
+        """Returns whether anybody wants to hear which fields of a hash have changed."""
+        wanted = self.space.config.notify_events
+        return wanted & events.HASH != 0 and wanted & events.SUBKEY_CHANNELS != 0
+
+    def notify_fields(self, event: bytes, key: bytes, fields: Sequence[bytes]) -> None:
+        """Notes a keyspace notification about some fields of a hash."""
+        self.notify(events.HASH, event, key)
+        if self.notes_fields():
+            self.notices.append((events.FIELDS, events.fields_text(event, fields), key, self.number))
+
+    def notify_overwritten(self, key: bytes, old: Content | None, kind: type) -> None:
+        """Notes that a value of this type has replaced the old one as a whole, if there was one."""
+        if old is not None and self.space.config.notify_events & (events.OVERWRITTEN | events.TYPE_CHANGED):
+            self.notify(events.OVERWRITTEN, b"overwritten", key)
+            if TYPE_NAMES[kind_of(old)] != TYPE_NAMES[kind]:
+                self.notify(events.TYPE_CHANGED, b"type_changed", key)
 
     def publish(self, channel: bytes, message: bytes, is_sharded: bool = False) -> int:
         """Notes a message for a channel. Returns how many clients would get it now."""

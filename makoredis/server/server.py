@@ -58,6 +58,7 @@ from makoredis.fastpath.pool import Record
 from makoredis.server.acl.control import AccessControl
 from makoredis.server.acl.log import AclLog
 from makoredis.server.config.config import Config
+from makoredis.server.config.newer_values import check_stated_levels
 from makoredis.server.crossshard.fetching import Fetching
 from makoredis.server.crossshard.scheduler import Scheduler
 from makoredis.server.execute.handlers import Handlers
@@ -332,6 +333,8 @@ class Server(Stages):
         config.name_unused(config.stated)
         self.memory.leave_out_since(loaded_bytes)
         self.config_changed()
+        if self.node.identity.is_admitted:
+            check_stated_levels(config.table, self.node.levels.active)
         self.settings.start()
 
     def connect(self) -> None:

@@ -44,12 +44,16 @@ def agree_on(request: str) -> bool:
 
 _LAG = re.compile(rb"(\r\n(?:entries-read|lag)\r\n)(?::-?\d+|\$-1|_)\r\n")
 """Ours are those of Redis 8, with which `test_streams_of_redis_8.py` compares them."""
+_NEWER_CHOICES = re.compile(rb"(?<=Ag\$lshzxeKEtmdn)\w+|(?:volatile|allkeys)-lrm, ")
+"""Errors of CONFIG SET list the classes of notifications and the eviction policies of Redis 8.8."""
 
 
 def common(heard: bytes) -> bytes:
     """Replies without that in which an older server differs."""
     if ON_THE_PATH < (8, 0):
         heard = _LAG.sub(rb"\1", heard)
+    if ON_THE_PATH < (8, 8):
+        heard = _NEWER_CHOICES.sub(b"", heard)
     if IS_OLDER:
         for pattern, text in _TEXTS:
             heard = pattern.sub(text, heard)

@@ -126,7 +126,7 @@ class Config:
         data.counts_uses = table["maxmemory-policy"].endswith("-lfu")
         data.shares_integers = not self.maxmemory_bytes or not table["maxmemory-policy"].endswith(("-lru", "-lfu"))
         wanted = parse_notify(table["notify-keyspace-events"])
-        self.notify_events = wanted if wanted & (events.KEYSPACE | events.KEYEVENT) else 0
+        self.notify_events = wanted if wanted & (events.KEYSPACE | events.KEYEVENT | events.SUBKEY_CHANNELS) else 0
         data.notify_events = self.notify_events | self._notify_elsewhere
 
     def notify_others(self, wanted: int) -> None:
@@ -229,7 +229,7 @@ def parse_notify(value: str) -> int:
     mask = 0
     for letter in value:
         if letter not in events.LETTERS:
-            raise BadValue("Invalid event class character. Use 'Ag$lshzxeKEtmdn'.")
+            raise BadValue("Invalid event class character. Use 'Ag$lshzxeKEtmdnocaSTIV'.")
         mask |= events.LETTERS[letter]
     return mask
 
@@ -240,4 +240,4 @@ def format_notify(mask: int) -> str:
         text = "A"
     else:
         text = "".join(letter for letter in "g$lshzxetda" if mask & events.LETTERS[letter])
-    return text + "".join(letter for letter in "KEmn" if mask & events.LETTERS[letter])
+    return text + "".join(letter for letter in "nocKEmSTIV" if mask & events.LETTERS[letter])

@@ -10,6 +10,7 @@ from makoredis.base.tls import BadTls
 from makoredis.cluster.net.own_address import OwnAddress
 from makoredis.cluster.node import Node
 from makoredis.server.config.config import Config, format_notify, parse_notify, set_log_level
+from makoredis.server.config.newer_values import check_level
 from makoredis.server.config.parameters import PARAMETERS, BadValue, Hooks
 from makoredis.server.config.persistence import Persistence
 from makoredis.server.config.places import Places
@@ -29,7 +30,8 @@ def make_hooks(config: Config, node: Node, listeners: Listeners, address: OwnAdd
     """Each hook may refuse a value with `BadValue`, or return it in its canonical form."""
     hooks = Persistence(node, config).hooks()
     hooks["client-output-buffer-limit"] = config.set_output_limits
-    hooks["notify-keyspace-events"] = lambda value: format_notify(parse_notify(value))
+    hooks["notify-keyspace-events"] = partial(_set_notify, node)
+    hooks["maxmemory-policy"] = lambda value: check_level("maxmemory-policy", value, node.levels.active)
     hooks["bind"] = lambda value: _listen(listeners, replace(listeners.places, hosts=value.split()))
     hooks["port"] = partial(_set_port, listeners)
     hooks["maxclients"] = _check_room if config.is_embedded else _make_room
@@ -54,6 +56,13 @@ def _set_sentinel(config: Config, node: Node, listeners: Listeners, name: str, v
         _listen(listeners, replace(listeners.places, sentinel_tls_port=int(value)))
     elif node.levels.active < SENTINEL_SETTINGS:
         raise BadValue(refusal_text(name, SENTINEL_SETTINGS, node.levels.active).removeprefix("ERR "))
+
+
+def _set_notify(node: Node, value: str) -> str:
+    """Raises: BadValue."""
+    letters = format_notify(parse_notify(value))
+    check_level("notify-keyspace-events", letters, node.levels.active)
+    return letters
 
 
 def _check_shown(node: Node, value: str) -> None:

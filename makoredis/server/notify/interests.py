@@ -30,7 +30,7 @@ from makoredis.server.state.peer_leases import PeerLeases
 from makoredis.server.state.topology import is_cluster_client
 
 _LITERAL_START = re.compile(rb"[^*?[\\]*")
-_KEYSPACE_PREFIX = b"__key"
+_KEYSPACE_PREFIXES = (b"__key", b"__sub")
 
 CHANNEL, PATTERN, SHARD_CHANNEL, EVENTS = range(4)
 
@@ -197,5 +197,5 @@ def _gets_notifications(session: Client) -> bool:
 
 def _may_be_of_keys(name: bytes) -> bool:
     """Whether a channel or a pattern may get keyspace notifications."""
-    literal = _LITERAL_START.findall(name[: len(_KEYSPACE_PREFIX)])[0]
-    return literal == _KEYSPACE_PREFIX or (literal != name and _KEYSPACE_PREFIX.startswith(literal))
+    literal = _LITERAL_START.findall(name[: len(_KEYSPACE_PREFIXES[0])])[0]
+    return any(literal == each or (literal != name and each.startswith(literal)) for each in _KEYSPACE_PREFIXES)

@@ -135,13 +135,32 @@ def _as_messages(notices: Notices, wanted: int) -> Iterator[tuple[bytes | None, 
     for event_class, event, key, placed_number in notices:
         if event_class >= events.MESSAGE:
             yield None, (key, event, event_class == events.SHARD_MESSAGE)
-        if not wanted & event_class or key.startswith(PRIVATE_RECORDS):
+        names_fields = event_class == events.FIELDS
+        if not wanted & (events.HASH if names_fields else event_class) or key.startswith(PRIVATE_RECORDS):
             continue
         number = placed_number & ((1 << events.POSITION_SHIFT) - 1)
+        if names_fields:
+            for channel, text in _subkey_messages(event, key, number, wanted):
+                yield key, (channel, text, False)
+            continue
         if wanted & events.KEYSPACE:
             yield key, (b"__keyspace@%d__:%b" % (number, key), event, False)
         if wanted & events.KEYEVENT:
             yield key, (b"__keyevent@%d__:%b" % (number, event), key, False)
+
+
+def _subkey_messages(fields_text: bytes, key: bytes, number: int, wanted: int) -> Iterator[tuple[bytes, bytes]]:
+    """Yields the channel and the text of each message about the fields of a hash."""
+    event, _, listed = fields_text.partition(b"|")
+    if wanted & events.SUBKEYSPACE:
+        yield b"__subkeyspace@%d__:%b" % (number, key), fields_text
+    if wanted & events.SUBKEYEVENT:
+        yield b"__subkeyevent@%d__:%b" % (number, event), b"%d:%b|%b" % (len(key), key, listed)
+    if wanted & events.SUBKEYSPACE_ITEM and b"\n" not in key:  # the channel would be ambiguous
+        for field in events.split_fields(listed):
+            yield b"__subkeyspaceitem@%d__:%b\n%b" % (number, key, field), event
+    if wanted & events.SUBKEYSPACE_EVENT:
+        yield b"__subkeyspaceevent@%d__:%b|%b" % (number, event, key), listed
 
 
 def _push(ts: int, subscribers: Subscribers, items: tuple[bytes, ...]) -> None:
