@@ -1,8 +1,8 @@
 -- cjson: JSON as the lua-cjson 2.1.0 of redis-server reads and writes it, with its error texts.
 --
--- A table is an array if all its keys are positive integers (unless it is too sparse), so an empty one is {}. Numbers
--- have 14 significant digits. Decoding takes what strtod takes: hexadecimal, inf, nan, leading zeros; a zero byte ends
--- the text.
+-- A table is an array if all its keys are positive integers (unless it is too sparse), so an empty one is {}, unless
+-- its metatable has __is_cjson_array. Numbers have 14 significant digits. Decoding takes what strtod takes: hexadecimal,
+-- inf, nan, leading zeros; a zero byte ends the text.
 
 local core = ...
 
@@ -11,6 +11,9 @@ local floor, huge, concat = math.floor, math.huge, table.concat
 local byte, char, find, format, gsub, lower, match, sub =
   string.byte, string.char, string.find, string.format, string.gsub, string.lower, string.match, string.sub
 local fail, argument_error, null, check_string = core.fail, core.argument_error, core.null, core.check_string
+local setmetatable, raw_metatable = setmetatable, debug.getmetatable
+
+local ARRAY_METATABLE = core.protect { __is_cjson_array = true }
 
 local ESCAPES = { ['"'] = '\\"', ["\\"] = "\\\\", ["/"] = "\\/", ["\b"] = "\\b", ["\t"] = "\\t", ["\n"] = "\\n",
   ["\f"] = "\\f", ["\r"] = "\\r", ["\127"] = "\\u007f" }
@@ -118,6 +121,10 @@ function encode_value(settings, out, length, value, depth)
     depth = depth + 1
     if depth > settings.encode_max_depth then
       fail("Cannot serialise, excessive nesting (" .. depth .. ")")
+    end
+    local metatable = raw_metatable(value)
+    if metatable and metatable.__is_cjson_array then
+      return encode_array(settings, out, length, value, #value, depth)
     end
     local count = array_length(settings, value)
     if count and count > 0 then
@@ -303,6 +310,9 @@ end
 local function decode_array(settings, text, at, depth)
   descend(settings, depth, at)
   local items, index = {}, 0
+  if settings.decode_array_with_array_mt then
+    setmetatable(items, ARRAY_METATABLE)
+  end
   local code
   code, at = skip_space(text, at)
   if code == 93 then
@@ -385,6 +395,7 @@ local function defaults()
     encode_sparse_convert = false, encode_sparse_ratio = 2, encode_sparse_safe = 10,
     encode_max_depth = 1000, decode_max_depth = 1000, encode_invalid_numbers = 0, decode_invalid_numbers = true,
     encode_keep_buffer = true, encode_number_precision = 14, number_format = "%.14g",
+    decode_array_with_array_mt = false,
   }
 end
 
@@ -508,6 +519,11 @@ local function new_library()
   function library.decode_invalid_numbers(...)
     check_count(1, ...)
     return set_switch(settings, "decode_invalid_numbers", (...), 1)
+  end
+
+  function library.decode_array_with_array_mt(...)
+    check_count(1, ...)
+    return set_switch(settings, "decode_array_with_array_mt", (...), 1)
   end
 
   function library.new()

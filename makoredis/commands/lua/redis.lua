@@ -206,7 +206,7 @@ local function read_only_libraries()
   return {
     string = core.string_library, table = protect(core.table_library), math = protect(core.math_library),
     coroutine = protect(core.coroutine_library), cjson = protect(core.cjson), cmsgpack = protect(core.cmsgpack),
-    struct = protect(core.struct), bit = protect(core.bit),
+    struct = protect(core.struct), bit = protect(core.bit), os = protect { clock = os.clock },
   }
 end
 

@@ -32,7 +32,8 @@ _LIBRARY_FIELDS = frozenset(
     b"call pcall acl_check_cmd sha1hex error_reply status_reply setresp set_repl log encode decode pack unpack rep "
     b"find match gmatch gfind gsub unpack_one unpack_limit size insert random randomseed create wrap resume band bor "
     b"bxor bnot tobit tohex lshift rshift arshift rol ror bswap encode_sparse_array encode_max_depth decode_max_depth "
-    b"encode_number_precision encode_keep_buffer encode_invalid_numbers decode_invalid_numbers".split()
+    b"encode_number_precision encode_keep_buffer encode_invalid_numbers decode_invalid_numbers "
+    b"decode_array_with_array_mt".split()
 )
 
 
