@@ -188,6 +188,8 @@ MEANINGS = {
     "slowlog-log-slower-than": "`SLOWLOG` records commands slower than this many microseconds; negative = off.",
     "latency-tracking": "Whether `INFO latencystats` shows how long commands took.",
     "latency-tracking-info-percentiles": "The percentiles that `INFO latencystats` shows.",
+    "slowlog-entry-max-argc": "Maximum number of arguments in an entry of `SLOWLOG`.",
+    "slowlog-entry-max-string-len": "Maximum length in bytes of an argument there.",
     "slowlog-max-len": "Maximum number of entries in `SLOWLOG`.",
     "stream-idmp-duration": "Seconds for which `XADD IDMP` remembers an ID, in streams without `XCFGSET`.",
     "stream-idmp-maxsize": "Number of IDs per producer that `XADD IDMP` remembers, in streams without `XCFGSET`.",
@@ -292,7 +294,7 @@ PARAMETERS_HEAD = """\
 
 Redis parameters go under `parameters:` in a YAML file, except for `bind`, `port`, `dir` and `durability`, which have
 their own keys above. `CONFIG SET` changes the mutable ones, and `CONFIG REWRITE` writes them back to the file. Every
-parameter of Redis 7.2 is accepted. These have an effect:
+parameter of Redis 8.8 is accepted. These have an effect:
 """
 
 
@@ -346,7 +348,7 @@ def _rest() -> str:
     lines = ["### Without effect", "", "These are validated and shown, but do not work as in Redis:", "", *shown, ""]
     lines += ["These are only validated, stored and shown, for clients and tools that use them:", ""]
     lines += [_wrapped(rest), ""]
-    lines += ["These older names are aliases:", "", _wrapped(aliases)]
+    lines += ["These other names are aliases:", "", _wrapped(aliases)]
     return "\n".join(lines) + "\n"
 
 

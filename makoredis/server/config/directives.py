@@ -1,39 +1,28 @@
 """Directives of Redis 2.8 to 8.8 and of Valkey that are no parameters here: CONFIG does not know them, a file may."""
 
 SYNONYMS = {
-    "aof-rewrite-cpulist": "aof_rewrite_cpulist",
-    "bgsave-cpulist": "bgsave_cpulist",
-    "bio-cpulist": "bio_cpulist",
     "commandlog-execution-slower-than": "slowlog-log-slower-than",
     "commandlog-slow-execution-max-len": "slowlog-max-len",
     "primaryauth": "masterauth",
     "primaryuser": "masteruser",
-    "server-cpulist": "server_cpulist",
 }
-"""Newer names of parameters."""
+"""Valkey's names of parameters."""
 
 _PASSED_OVER = """
     gopher-enabled list-max-ziplist-entries list-max-ziplist-value lua-replicate-commands
-
-    aof-load-broken aof-load-broken-max-size aof-load-corrupt-tail-max-size array-slice-size array-sparse-kmax
-    array-sparse-kmin cluster-compatibility-sample-ratio cluster-ping-interval
-    cluster-slot-migration-handoff-max-lag-bytes cluster-slot-migration-write-pause-timeout cluster-slot-stats-enabled
-    hide-user-data-from-log key-memory-histograms lookahead max-new-connections-per-cycle
-    max-new-tls-connections-per-cycle replica-full-sync-buffer-limit slowlog-entry-max-argc
-    slowlog-entry-max-string-len
-    vset-force-single-threaded-execution
+    aof-load-broken aof-load-broken-max-size
 
     active-defrag-cycle-us cluster-announce-client-ipv4 cluster-announce-client-ipv6
     cluster-announce-client-port cluster-announce-client-tls-port cluster-blacklist-ttl cluster-config-save-behavior
     cluster-databases cluster-manual-failover-timeout cluster-slot-migration-log-max-len commandlog-large-reply-max-len
     commandlog-large-request-max-len commandlog-reply-larger-than commandlog-request-larger-than debug-context
     dual-channel-replication-enabled enable-debug-assert events-per-io-thread extended-redis-compatibility hash-seed
-    import-mode log-format log-timestamp-format mptcp prefetch-batch-max-size rdb-version-check rdma-bind
+    import-mode log-format log-timestamp-format mptcp rdb-version-check rdma-bind
     rdma-completion-vector rdma-port rdma-rx-size repl-mptcp slot-migration-max-failover-repl-bytes
     tls-auto-reload-interval unixsocketgroup
 """
 PASSED_OVER = frozenset(_PASSED_OVER.split())
-"""Without effect: those that Redis has dropped, those since Redis 7.4, and Valkey's. Their values are not checked."""
+"""Without effect: those that Redis has dropped, and Valkey's. Their values are not checked."""
 
 MODULE_PREFIXES = ("search-", "ts-")
 """Parameters of Redis 8's bundled modules; those that are not known here are passed over too."""

@@ -1,4 +1,4 @@
-"""The parameters of CONFIG GET and CONFIG SET: all that Redis 7.2 shows, and makoredis's own.
+"""The parameters of CONFIG GET and CONFIG SET: all that Redis 8.8 shows, and makoredis's own.
 
 `parameters.json` says of each its kind, default and limits. A parameter that means something here has a hook in
 `makoredis.server.config.config`; any other is checked, stored and echoed, because clients and tools set it and look at
@@ -124,14 +124,19 @@ def _choice(parameter: Parameter, value: str) -> str:
     raise BadValue("argument(s) must be one of the following: " + ", ".join(parameter.choices))
 
 
-def _shutdown_flags(parameter: Parameter, value: str) -> str:
+def _choices(parameter: Parameter, value: str) -> str:
     """Several of the choices; the first one stands for none of the others."""
     words = value.lower().split(" ")
     for word in words:
         _choice(parameter, word)
-    if "save" in words and "nosave" in words:
-        raise BadValue("shutdown options SAVE and NOSAVE can't be used simultaneously")
     return " ".join(choice for choice in parameter.choices[1:] if choice in words) or parameter.choices[0]
+
+
+def _shutdown_flags(parameter: Parameter, value: str) -> str:
+    flags = _choices(parameter, value)
+    if {"save", "nosave"}.issubset(flags.split()):
+        raise BadValue("shutdown options SAVE and NOSAVE can't be used simultaneously")
+    return flags
 
 
 def _amount(parameter: Parameter, value: str) -> str:
@@ -189,6 +194,7 @@ _NORMALISE: dict[str, Callable[[Parameter, str], str]] = {
     "memory_or_percent": _memory_or_percent,
     "permissions": _permissions,
     "choice": _choice,
+    "choices": _choices,
     "shutdown_flags": _shutdown_flags,
     "amount": _amount,
     "compactions": _compactions,

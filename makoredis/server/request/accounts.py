@@ -4,7 +4,6 @@ A request may be run more than once, and on other nodes. It counts once, where i
 time and its errors are those of the run which the answer comes from.
 """
 
-
 from makoredis.server.config.config import Config
 from makoredis.server.lookup.reach import EXEC, MULTI
 from makoredis.server.lookup.routes import Route
@@ -41,6 +40,8 @@ class Accounts:
         latency.threshold_ms = table.integer("latency-monitor-threshold")
         slowlog.threshold_us = table.integer("slowlog-log-slower-than")
         slowlog.length_max = table.integer("slowlog-max-len")
+        slowlog.arguments_max = table.integer("slowlog-entry-max-argc")
+        slowlog.argument_bytes_max = table.integer("slowlog-entry-max-string-len")
         slowlog.trim()
         thresholds_us = [slowlog.threshold_us] if slowlog.threshold_us >= 0 else []
         if latency.threshold_ms:
