@@ -11,6 +11,7 @@ from typing import Final, Protocol
 
 from makoredis.base import console
 from makoredis.base.ids import NodeId, ShardId
+from makoredis.base.levels import RENEWALS
 from makoredis.base.record import changed
 from makoredis.base.tls import Poller
 from makoredis.base.uptime import uptime_seconds
@@ -208,6 +209,7 @@ class Node(Host):
         self.inbox.add_receivers()
         self.identity = NodeIdentity(self.store, self.membership, self.resizer.hosting, self.outbox, self.rng)
         self.levels = self.identity.levels
+        shards.coordinator.timeouts.may_renew = self.levels.active >= RENEWALS
         if self.durability is Durability.INTERVAL:
             self._choose_syncs()
         load_decided(self.store, shards.knowledge)
@@ -520,10 +522,8 @@ class Node(Host):
         """About `tick_seconds` have passed, or more on a quiet node."""
         self.beat()
         if self.transport is not None:
-            for peer in self.transport.take_moving():
-                self.note_alive(peer, is_working=False)
-                for message in self.transport.long_messages(peer):
-                    self.inbox.note_working(peer, message, 0)
+            self._note_long_messages(self.transport)
+        self.shards.coordinator.timeouts.may_renew = self.levels.active >= RENEWALS
         if self.is_replicated and self.disk.state is DiskState.RUNNING:
             self._marks.tick(self.shards, self.now(), self._mark_age_seconds())
         self.account_time()
@@ -548,6 +548,15 @@ class Node(Host):
             self._look_around()
         is_refusing = self.full_disk.refusal is not None
         self.keepers.tick(self.settings.log_bytes_per_checkpoint, self.disk.state, is_refusing=is_refusing)
+
+    def _note_long_messages(self, transport: Transport) -> None:
+        """Counts the pieces that have moved since the last tick. A stream of short messages is no progress of one."""
+        for peer in transport.take_moving():
+            self.note_alive(peer, is_working=False)
+            for message in transport.long_messages(peer):
+                self.inbox.note_working(peer, message, 0)
+            if peer in self.inbox.long_work.busy_peers(self.now(), self.settings.tick_seconds):
+                self.shards.note_progress(peer, is_working=False)
 
     def _choose_syncs(self) -> None:
         must_sync = self.effective_durability() is Durability.SYNC or self._unwritten_terms > 0

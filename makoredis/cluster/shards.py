@@ -502,14 +502,23 @@ class Shards:
 
     def keep_locks(self, now: float) -> None:
         """The coordinator is in the middle of a long run: tells the leaders on other nodes to keep its locks."""
-        for number, prepare in self.coordinator.prolong(self._started_us + int(now * 1e6)):
+        for number, renewal in self.coordinator.prolong(self._started_us + int(now * 1e6)):
             if self.leaders.of(ShardId(number))[0] != self.node:
-                self._to_leader(ShardId(number), prepare)
+                self._to_leader(ShardId(number), renewal)
                 self._outside.flush()
 
     def note_alive(self, node: NodeId) -> None:
         """Another node is working, or a long message of it is under way, so nothing else can come from there."""
         self.coordinator.wait_for(self.leaders.note_alive(node))
+
+    def note_progress(self, node: NodeId, *, is_working: bool) -> None:
+        """Has transactions wait for a node that exchanges one long message with this one, or that `is_working`."""
+        self.coordinator.hold_repeats([shard for shard in self.slots.shards if self.leaders.of(shard)[0] == node])
+        for replica in self.replicas.values():
+            if replica.participant is not None:
+                replica.announce()
+                replica.set_time()
+                replica.participant.two_phase.wait_for(node, is_working=is_working)
 
     def hear(self, sender: NodeId, message: Announced, since: float) -> None:
         """Takes in watermarks, which came after `since` in monotonic seconds."""

@@ -95,7 +95,7 @@ class Prepare(Wire, tag=1):
     may_wait: bool
     """For `Way.LEND`: whether it waits for its keys."""
     patience_us: int = 0
-    """So much later than it does else a participant gives up a coordinator that it hears no more."""
+    """A participant waits this much longer for a silent coordinator. It is 0 from feature level 10 on."""
     replaces: TransactionId | None = None
     """An attempt that its coordinator gives up for this one, which gets its locks ahead of those who wait for them."""
     earliest_ts: int = 0
@@ -221,6 +221,12 @@ class Received(Wire, tag=12):
     id: TransactionId
 
 
+class Renew(Wire, tag=13):
+    """The coordinator still wants a large attempt. From feature level 10 on, this replaces a copy of its prepare."""
+
+    id: TransactionId
+
+
 class Aborted(Wire, tag=6):
     """This shard has not committed the transaction and never will, or what it commits is void."""
 
@@ -287,8 +293,8 @@ class Fate(IntEnum):
     ABORTED = 2
 
 
-FromCoordinator = Prepare | Lock | Commit | Received | Abort
-ShardMessage = Union[Prepare, Lock, Commit, Received, Abort, Query, Answer]  # noqa: UP007 - msgspec
+FromCoordinator = Prepare | Lock | Commit | Received | Renew | Abort
+ShardMessage = Union[Prepare, Lock, Commit, Received, Renew, Abort, Query, Answer]  # noqa: UP007 - msgspec
 """For a shard's leader."""
 CoordinatorMessage = Union[Proposed, Prepared, Refused, Committed, Aborted]  # noqa: UP007
 """For the coordinator of a transaction."""

@@ -1,18 +1,15 @@
-"""How long both sides of a two-phase commit wait for long messages."""
+"""Which messages of a two-phase commit are long, and when both sides repeat those."""
 
 from typing import Final
 
-MEBIBYTE_US: Final = 200_000
-"""So long each of a message's mebibytes may take to arrive, on a busy machine or a slow network."""
 LONG_BYTES = 1 << 20
 """Results from this length on are logged only if their coordinator does not confirm them in time."""
 LOGGED_EXCESS_BYTES = 1024
 """The same holds for results that are so much longer than their commands, so the log's size follows the writes."""
-
-
-def sending_us(size: int) -> int:
-    """How long so many bytes may be on their way before they count as lost: no time at all below a mebibyte."""
-    return (size >> 20) * MEBIBYTE_US
+LARGE_BYTES: Final = 1 << 20
+"""A message of this size takes too long to send and to handle for a repeat at every tick."""
+QUIET_TICKS: Final = 4
+"""A large message is repeated only after this many ticks without progress of its receiver."""
 
 
 def is_long(size: int) -> bool:

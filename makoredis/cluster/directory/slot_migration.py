@@ -184,12 +184,12 @@ class Mover:
         ticket.is_begun = True
         if ticket.copy is not None:
             part = stage(ticket.copy)
-            coordinator.begin(ticket, {ticket.target: part}, is_read_only=False, result_bytes=len(part.operation))
+            coordinator.begin(ticket, {ticket.target: part}, is_read_only=False)
             return True
         copies = [] if ticket.sender is None else ticket.sender.outgoing.copies
         parts = batch(ticket.shard, ticket.target, ticket.first, ticket.last, copies)
         combine = partial(self._combine, ticket)
-        coordinator.begin(ticket, parts, is_read_only=False, combine=combine, result_bytes=ticket.size)
+        coordinator.begin(ticket, parts, is_read_only=False, combine=combine, is_large=ticket.size > 0)
         return True
 
     def _next_batch(self, replica: ShardReplica, space: Keyspace, goal: Goal, process: int) -> MoveTicket | None:

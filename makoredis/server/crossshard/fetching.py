@@ -41,14 +41,10 @@ from makoredis.server.notify.pubsub import PubSub
 from makoredis.server.sessions.request import Request
 from makoredis.server.state.oversize import TOO_LARGE, Oversize
 from makoredis.server.turn.clock import TurnClock
-from makoredis.txn.coordinator.timeouts import PATIENCE_MAX_US
+from makoredis.txn.coordinator.timeouts import LARGE_KEYS
 from makoredis.txn.messages import Part
 from resp.encode import encode
 
-NAME_US: Final = 25
-"""What it takes to list, send and take in the name of a key, on a busy machine."""
-FEW_NAMES: Final = 1000
-"""So many fit into the time that any transaction has."""
 RUNS_MAX = 32
 """How often a command is repeated because it touched keys that it had not named; then it locks whole shards."""
 WHOLE_RUNS_MAX: Final = 2
@@ -112,7 +108,7 @@ class Fetching:
     def widen(self, member: Member, missing: Missing) -> None:
         """Has a request's next run get what the last one has lacked."""
         needs = member.own_needs()
-        needs.missing, member.names = None, [*member.names, *missing.names]
+        needs.missing, needs.seconds, member.names = None, 0.0, [*member.names, *missing.names]
         needs.whole_runs += needs.walks is not None and len(missing.names) > 0
         if len(member.names) > NAMES_MAX:
             needs.is_escalated, needs.walks = True, needs.walks or set()
@@ -199,28 +195,25 @@ class Fetching:
             return False
         return not any(route.reach is Reach.DEFINITIONS for route in request.routes)
 
-    def expected_us(self, member: Member) -> int:
-        """About how long a request holds its locks."""
+    def is_large(self, member: Member) -> bool:
+        """Returns whether a request's transaction is large (`Plan.is_large`), although it may name few keys."""
         needs = member.own_needs()
-        if needs.is_escalated and (len(member.names) > NAMES_MAX or self._remote_key_count() > FEW_NAMES):
-            return PATIENCE_MAX_US
-        walked = 0
-        for number in needs.walks or ():
-            walked += sum(self._sizes(number))
-        for number, wanted in needs.ranges:
-            sizes = self._sizes(number)
-            walked += sum(sizes) if wanted.limit is None else sum([min(size, wanted.limit) for size in sizes])
-        return int(needs.seconds * 1e6) + NAME_US * max(0, walked - FEW_NAMES)
+        if needs.seconds > self.node.settings.tick_seconds:
+            return True
+        if needs.is_escalated and len(member.names) + self._remote_key_count() > LARGE_KEYS:
+            return True
+        ranges = [number for number, wanted in needs.ranges if wanted.limit is None or wanted.limit > LARGE_KEYS]
+        return any(self._key_count(number) > LARGE_KEYS for number in [*(needs.walks or ()), *ranges])
 
-    def _sizes(self, number: int) -> list[int]:
-        """How many keys each shard has in a database."""
-        shards, sizes = self.shards, list[int]()
+    def _key_count(self, number: int) -> int:
+        """Returns how many keys all shards have in a database."""
+        shards, count = self.shards, 0
         for shard in shards.slots.shards:
             if shards.holds(shard):
-                sizes.append(shards.snapshot.local[shard].space.databases[number].size)
+                count += shards.snapshot.local[shard].space.databases[number].size
             elif (summary := self.node.summaries.of(shard)) is not None and number in summary.databases:
-                sizes.append(summary.databases[number][0])
-        return sizes
+                count += summary.databases[number][0]
+        return count
 
     # -- a transaction
 
@@ -340,9 +333,10 @@ class Fetching:
             names = names if needs.missing is None else needs.missing.names | names
             own = missing.with_names(names)
             needs.missing = own if own else None
-        needs.seconds = self.node.now() - began
-        if needs.seconds > self.node.settings.tick_seconds:
-            member.may_join = False  # only a transaction of its own gets the time that it needs
+        seconds = self.node.now() - began
+        needs.seconds += seconds
+        if seconds > self.node.settings.tick_seconds:
+            member.may_join = False  # a group would wait for its next run
             self.node.keep_alive()
         if self.scripting.kill_count > kill_count:
             needs.is_killed = sum([not route.kind & (MULTI | EXEC) for route in request.routes]) == 1

@@ -49,7 +49,7 @@ class Needs:
         self.whole_runs = 0
         """This many runs have locked whole shards, and still lacked keys."""
         self.seconds = 0.0
-        """How long the last run took."""
+        """Its runs have taken this long since it last found more keys."""
         self.is_escalated = False
         """Whether it locks all shards whole, and may touch any key (`escalation`)."""
         self.is_killed = False

@@ -233,7 +233,7 @@ class Scheduler:
             is_independent=is_independent,
             is_mixed=group.is_mixed,
             replaces=replaces,
-            combine_us=self.fetching.expected_us(first) if is_alone and group.is_fetched else 0,
+            is_large=is_alone and group.is_fetched and self.fetching.is_large(first),
             since_us=self._as_us(first.session.wait.since) if is_alone else 0,
             author=first.session.id if is_alone else 0,
             blocked=first.blocked_shards() if is_alone else (),
@@ -254,7 +254,14 @@ class Scheduler:
             return None
         if not group.is_fetched:
             return self._count_votes(group, results)
+        if not group.is_shared and self._has_run_out(group.members[0]):
+            group.members[0].is_overdue = True
+            return None
         return self.fetching.combine(group, results, self.coordinator.combined_ts(), partial(self._run, group))
+
+    def _has_run_out(self, member: Member) -> bool:
+        """Returns whether a request's void runs have taken its whole timeout. Its deadline stands still during them."""
+        return 1e6 * member.own_needs().seconds >= self.coordinator.timeouts.give_up_after_us
 
     def _count_votes(self, group: Group, results: Mapping[int, bytes]) -> Effects:
         """The shards commit what they have prepared, unless one votes no or a blocked client would be overtaken."""

@@ -95,10 +95,10 @@ class Plan:
         self.session = 0
         """See `Prepare`."""
         self.give_up_us = 0
-        self.patience_us = 0
-        """So much longer than usual everybody waits."""
-        self.sending_us = 0
-        """How long a commit with the coordinator's effects may be on its way."""
+        self.is_large = False
+        """Whether its messages or its work cost too much for a repeat at every tick. Then it sends `Renew`."""
+        self.may_be_late = True
+        """Whether its responses should take no longer than the usual ones."""
         self.conflict_count = 0
         """How often a shard has refused an attempt for a lock."""
         self.home: tuple[int, int] | None = None
@@ -126,6 +126,8 @@ class Attempt:
         self.phase_us = 0
         """The phase ends when a shard that it waits for has been silent for this long."""
         self.resend_us = 0
+        self.quiet_ticks = 0
+        """This many more repeats of a large attempt are left out. Progress of one of its shards resets the count."""
         self.proposals: dict[int, Proposed] = {}
         self.withheld: dict[int, list[tuple[int, bytes]]] = {}
         """The shards that have said that a proposal will follow, with the keys that they wait for."""

@@ -32,14 +32,7 @@ from makoredis.base.record import wire_encode
 from makoredis.data.effects import Effect
 from makoredis.txn.coordinator.attempt import Attempt, Combine, Conclude, Finished, Phase, Plan, Verdict
 from makoredis.txn.coordinator.liveness import Liveness
-from makoredis.txn.coordinator.timeouts import (
-    GIVE_UP_AFTER_US,
-    LOAN_CONFLICTS_MAX,
-    NEVER_US,
-    PATIENCE_MAX_US,
-    RETRY_AFTER_US,
-    Timeouts,
-)
+from makoredis.txn.coordinator.timeouts import GIVE_UP_AFTER_US, LOAN_CONFLICTS_MAX, NEVER_US, RETRY_AFTER_US, Timeouts
 from makoredis.txn.coordinator.ways import Ways
 from makoredis.txn.messages import (
     Abort,
@@ -56,10 +49,11 @@ from makoredis.txn.messages import (
     Received,
     Refusal,
     Refused,
+    Renew,
     TransactionId,
     Way,
 )
-from makoredis.txn.timing import is_long, sending_us
+from makoredis.txn.timing import LARGE_BYTES, QUIET_TICKS, is_long
 from makoredis.txn.watermark.tracker import Knowledge
 from makoredis.txn.watermark.vectors import Vector, WireVector, from_wire, join, join_into, to_wire
 
@@ -124,8 +118,7 @@ class Coordinator:
         is_independent: bool = False,
         is_tentative: bool = False,
         replaces: TransactionId | None = None,
-        result_bytes: int = 0,
-        combine_us: int = 0,
+        is_large: bool = False,
         since_us: int = 0,
         author: int = 0,
         is_mixed: bool = False,
@@ -143,8 +136,7 @@ class Coordinator:
             is_tentative: whether it is declined if the first attempt fails, for whatever reason, or would wait for a
                 silent shard or a long-held lock: it is that of several clients, and only some may have to.
             replaces: the attempt whose `combine` is running (`combined`), and will decline it; see `Prepare`.
-            result_bytes: how long the results will be, if that is known and much.
-            combine_us: how long it will take to combine them, if that is known.
+            is_large: whether it is known to be large (`Plan`), although its parts may be short.
             since_us: when its time limit began, if it has waited elsewhere; 0: now.
             author: the session of the one client that it stands for, if there is one (`authors`).
             is_mixed: whether a tentative one is declined as soon as a response is late: some clients can do without.
@@ -160,7 +152,7 @@ class Coordinator:
         plan.uses_time, plan.author, plan.authority = uses_time, author, authority
         plan.set_version = self.knowledge.set_version if set_version is None else set_version
         plan.wants_exposed, plan.avoids_exposed = wants_exposed, avoids_exposed
-        self.timeouts.set_limits(plan, since_us or self.now_us, result_bytes, combine_us)
+        self.timeouts.set_limits(plan, since_us or self.now_us, is_large=is_large)
         if is_independent and not is_read_only:
             plan.session = self._take_session()
         replaced = None if replaces is None else self._by_id.get(replaces)
@@ -181,7 +173,7 @@ class Coordinator:
         plan = Plan(ticket, parts, False, None)
         plan.wants_exposed = is_shared
         plan.home, plan.conclude, plan.is_tentative, plan.set_version = home, conclude, True, self.knowledge.set_version
-        self.timeouts.set_limits(plan, self.now_us, 0, 0)
+        self.timeouts.set_limits(plan, self.now_us, is_large=False)
         self.begun += 1
         self._start(self.ways.next(plan), list(parts) if len(parts) == 1 else [])
 
@@ -211,7 +203,6 @@ class Coordinator:
         self.liveness.forgive_pause(self._by_id.values(), now_us, pause_us)
         for attempt in list(self._by_id.values()):
             self._on_time(attempt)
-        self._messages += self.timeouts.due_aborts(now_us)
 
     def settle(self) -> None:
         """The node's knowledge has grown."""
@@ -238,6 +229,12 @@ class Coordinator:
         for attempt in self._by_id.values():
             if attempt.phase is not Phase.PAUSING and any(shard in shards for shard in attempt.missing()):
                 attempt.phase_ends_us = max(attempt.phase_ends_us, self.now_us + self.timeouts.prepare_timeout_us)
+
+    def hold_repeats(self, shards: Collection[int]) -> None:
+        """The leaders of these shards show progress, so large messages for them are not repeated yet."""
+        for attempt in self._by_id.values():
+            if attempt.plan.is_large and any(shard in attempt.plan.parts for shard in shards):
+                attempt.quiet_ticks = QUIET_TICKS
 
     def expect_recovery(self) -> None:
         """Shards may lose committed entries. Then their `Aborted` no longer proves that the others have no effects."""
@@ -285,20 +282,15 @@ class Coordinator:
         attempt = self._by_id[self.combined]
         attempt.notices, attempt.shown_us = notices, shown_us
 
-    def prolong(self, now_us: int) -> list[tuple[int, Prepare]]:
-        """Time passes within it. That does not count against the time limit, and the commit gets as much again.
-
-        Returns: by shard, what has to be sent at once so that its leader keeps the locks.
-        """
+    def prolong(self, now_us: int) -> list[tuple[int, FromCoordinator]]:
+        """Notes that time passes within it. Returns, by shard, what has to be sent at once to keep the locks."""
         attempt = self._combining
         if attempt is None or now_us <= self.now_us:
             return []
-        self.timeouts.note_silence(attempt.plan, now_us - self.now_us)
         self.now_us = now_us
         if now_us < attempt.resend_us:
             return []
-        self._note_sent(attempt)
-        return [(shard, self._prepare_for(attempt, shard)) for shard in attempt.votes]
+        return self._renewals(attempt, attempt.votes, is_held=self.timeouts.holds_repeat(attempt, now_us))
 
     # -- beginnings and ends of attempts
 
@@ -338,7 +330,6 @@ class Coordinator:
         assert attempt.phase is not Phase.COMMITTING or attempt.plan.is_read_only, "a commit is never aborted"
         for shard in attempt.plan.parts:
             self._messages.append((shard, Abort(attempt.id, attempt.started_ts)))
-        self.timeouts.note_abort(attempt, self.now_us)
 
     def _decline(self, attempt: Attempt) -> Finished:
         self._abort(attempt)
@@ -360,7 +351,15 @@ class Coordinator:
     # -- sending
 
     def _note_sent(self, attempt: Attempt) -> None:
-        attempt.resend_us = self.now_us + self.timeouts.resend_us(attempt.plan)
+        self.timeouts.note_sent(attempt, self.now_us)
+
+    def _renewals(self, attempt: Attempt, shards: Iterable[int], *, is_held: bool) -> list[tuple[int, FromCoordinator]]:
+        """Returns what tells shards that this node still wants an attempt. Without `is_held`, a repeat is due."""
+        if not is_held:
+            self._note_sent(attempt)
+        if attempt.plan.is_large and self.timeouts.may_renew:
+            return [(shard, Renew(attempt.id)) for shard in shards]
+        return [] if is_held else [(shard, self._prepare_for(attempt, shard)) for shard in shards]
 
     def _send_prepares(self, attempt: Attempt) -> None:
         self._note_sent(attempt)
@@ -382,7 +381,7 @@ class Coordinator:
             plan.parts[shard],
             plan.is_read_only,
             attempt.may_wait_at(shard),
-            plan.patience_us,
+            self.timeouts.patience_us(plan),
             attempt.replaces,
             int(attempt.has_answered(shard)),
             False,
@@ -405,7 +404,6 @@ class Coordinator:
 
     def _send_commits(self, attempt: Attempt) -> None:
         self._note_sent(attempt)
-        attempt.resend_us += attempt.plan.sending_us
         id, ts, vector, session = attempt.id, attempt.ts, attempt.dependencies, attempt.plan.session
         for shard, epoch in attempt.epochs:
             if shard not in attempt.committed:
@@ -466,8 +464,6 @@ class Coordinator:
         elif refusal.reason == Refusal.CONFLICT:
             self._on_conflict(attempt, refusal.shard)
         else:
-            if refusal.reason == Refusal.OVER:
-                self.timeouts.note_given_up(attempt, self.now_us)
             self._pause(attempt)
 
     def _on_conflict(self, attempt: Attempt, shard: int) -> None:
@@ -500,7 +496,6 @@ class Coordinator:
             return
         if attempt.phase is Phase.RUNNING:
             self._abort(attempt)
-        self.timeouts.note_given_up(attempt, self.now_us)
         # Not at once: why it was aborted, the lack of a lease for example, may last for the rest of the turn.
         self._pause(attempt)
 
@@ -680,14 +675,11 @@ class Coordinator:
         attempt.awaited, attempt.effects = list(attempt.dependencies), []
 
     def _announce_long_commit(self, attempt: Attempt) -> None:
-        """All shards get all effects. They have to wait for them, or would ask each other meanwhile."""
+        """All shards get all effects, which may make the commit large. Below level 10, the prepare has to say so."""
         plan = attempt.plan
-        size = max(sum(len(vote.results) for vote in attempt.votes.values()), len(wire_encode(attempt.effects)))
-        plan.sending_us = min(sending_us(size), PATIENCE_MAX_US)
-        if plan.sending_us > plan.patience_us:
-            plan.patience_us = plan.sending_us
-            for shard in attempt.votes:
-                self._send_prepare(attempt, shard)
+        if not plan.is_large and len(wire_encode(attempt.effects)) >= LARGE_BYTES:
+            plan.is_large = True
+            self._messages += self._renewals(attempt, attempt.votes, is_held=False)
 
     def _note_author(self, attempt: Attempt) -> None:
         plan = attempt.plan
@@ -751,6 +743,9 @@ class Coordinator:
     def _resend(self, attempt: Attempt) -> None:
         """Repeats what has no response. The shards that have answered hear that this node is alive."""
         phase = attempt.phase
+        if phase is not Phase.PAUSING and self.timeouts.holds_repeat(attempt, self.now_us):
+            self._messages += self._renewals(attempt, attempt.plan.parts, is_held=True)
+            return
         if phase is Phase.PREPARING:
             self._send_prepares(attempt)
         elif phase is Phase.LOCKING:
@@ -760,9 +755,9 @@ class Coordinator:
             self.wanted += attempt.awaited
         elif phase is not Phase.PAUSING:
             self._send_commits(attempt)
-        for shard in attempt.plan.parts if attempt.is_undecided() and attempt.way is not Way.READ else ():
-            if attempt.has_answered(shard):
-                self._send_prepare(attempt, shard)
+        if attempt.is_undecided() and attempt.way is not Way.READ:
+            answered = [shard for shard in attempt.plan.parts if attempt.has_answered(shard)]
+            self._messages += self._renewals(attempt, answered, is_held=False)
 
     def _give_up(self, attempt: Attempt) -> None:
         if attempt.may_have_written():

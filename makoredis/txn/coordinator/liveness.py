@@ -117,7 +117,7 @@ class Liveness:
         late = [
             shard
             for shard in attempt.missing()
-            if shard in self._response_us and not plan.patience_us
+            if shard in self._response_us and plan.may_be_late
             and min(waited_us, now_us - self._heard_us[shard])
             >= max(late_us_min, LATE_FACTOR * self._response_us[shard])
         ]  # fmt: skip

@@ -28,6 +28,7 @@ from makoredis.txn.messages import (
     WatchedKey,
 )
 from makoredis.txn.shard.awaited import AwaitedKeys
+from makoredis.txn.shard.commit.long_responses import LongResponses
 from makoredis.txn.shard.commit.undecided import Refusals, Results, Undecided
 from makoredis.txn.shard.floor import Floor
 from makoredis.txn.shard.held import Held
@@ -103,6 +104,7 @@ class ShardState:
         """Of those outcomes whose effects the coordinator has worked out. They have all shards', and are not logged."""
         self.refused = Refusals()
         self.results: dict[TransactionId, Results] = {}
+        self.long_responses = LongResponses()
         self.is_running_decided = False
         """Whether the program is running a part that is decided, and so cannot vote no."""
         self._when_granted: dict[Hashable, Callable[[], bool]] = {}

@@ -7,12 +7,7 @@ import pytest
 from makoredis.data.effects import SetString
 from makoredis.txn.coordinator.attempt import Verdict
 from makoredis.txn.coordinator.coordinator import Coordinator
-from makoredis.txn.coordinator.timeouts import (
-    FEW_KEYS,
-    PATIENCE_MAX_US,
-    PATIENCE_PER_KEY_US,
-    RETRY_AFTER_US,
-)
+from makoredis.txn.coordinator.timeouts import LEVEL_9_PATIENCE_US, RETRY_AFTER_US
 from makoredis.txn.entries import ClosedEpochs
 from makoredis.txn.messages import (
     Abort,
@@ -26,8 +21,9 @@ from makoredis.txn.messages import (
     Proposed,
     Refusal,
     Refused,
+    Renew,
 )
-from makoredis.txn.timing import sending_us
+from makoredis.txn.timing import QUIET_TICKS
 from makoredis.txn.watermark.tracker import Knowledge
 
 PARTS = {1: Part(b"x", []), 2: Part(b"y", [])}
@@ -75,33 +71,6 @@ def test_an_aborted_attempt_is_not_repeated_in_the_same_turn() -> None:
     assert (1, Prepare) in sent(coordinator)
 
 
-def test_what_takes_long_to_work_out_is_waited_for_the_next_time() -> None:
-    """A script of four seconds: meanwhile the shards give it up."""
-    coordinator = Coordinator(1, 7, in_first_epoch([1, 2]), give_up_after_us=30_000_000)
-    coordinator.tick(1_000_000)
-    coordinator.begin("ticket", PARTS, is_read_only=False, combine=lambda results: {1: [], 2: []})
-    prepared(coordinator, 1)
-    prepared(coordinator, 2)
-    coordinator.take_output()
-    coordinator.tick(5_000_000)
-    coordinator.step(Aborted(next(iter(coordinator._by_id)), 1))
-    coordinator.tick(5_000_000 + RETRY_AFTER_US)
-    messages, _ = coordinator.take_output()
-    prepares = [message for _, message in messages if isinstance(message, Prepare)]
-    assert [prepare.patience_us for prepare in prepares] == [8_000_000] * 2
-
-
-def patience_of_attempts(coordinator: Coordinator) -> list[int]:
-    """Nobody answers: what each attempt asks shards to wait beyond the usual time."""
-    found: list[int] = []
-    while len(coordinator):
-        messages, _ = coordinator.take_output()
-        found += [message.patience_us for _, message in messages if isinstance(message, Prepare)][:1]
-        transaction = next(iter(coordinator._by_id.values()))
-        coordinator.tick(min(transaction.phase_ends_us, transaction.plan.give_up_us))
-    return found
-
-
 @pytest.mark.parametrize("is_tentative", [False, True])
 def test_a_leader_that_responds_to_others_is_waited_for(is_tentative) -> None:
     """It is busy, and a retry would only add to its queue. The attempt is given up when it falls silent."""
@@ -116,56 +85,55 @@ def test_a_leader_that_responds_to_others_is_waited_for(is_tentative) -> None:
     assert (1, Abort) in sent(coordinator)
 
 
-def test_a_coordinator_that_was_too_slow_for_a_shard_asks_for_more_time() -> None:
-    coordinator = begun(is_read_only=False)
-    coordinator.now_us += 400_000
-    coordinator.step(Refused(next(iter(coordinator._by_id)), 1, 1, Refusal.OVER))
-    coordinator.take_output()
-    coordinator.tick(coordinator.now_us + RETRY_AFTER_US)
-    assert [message.patience_us for _, message in coordinator.take_output()[0][:2]] == [800_000] * 2
-
-
-def test_who_is_silent_is_not_waited_for_longer() -> None:
-    """The next leader is to be asked soon."""
-    coordinator = Coordinator(1, 7, in_first_epoch([1, 2]))
-    coordinator.suspect(frozenset({2}))
-    coordinator.begin("ticket", PARTS, is_read_only=True)
-    assert set(patience_of_attempts(coordinator)) == {0}
-
-
-def test_what_takes_many_keys_is_waited_for_longer() -> None:
-    """Else it would begin anew, and take as long again."""
-    coordinator = Coordinator(1, 7, in_first_epoch([1, 2]))
+def begun_large(*, may_renew: bool = True) -> Coordinator:
+    coordinator = Coordinator(1, 7, in_first_epoch([1, 2]), give_up_after_us=30_000_000)
+    coordinator.timeouts.may_renew = may_renew
     coordinator.tick(1_000_000)
     locks = [KeyLock(0, b"%d" % number, True) for number in range(10_000)]
     coordinator.begin("ticket", {1: Part(b"x", locks), 2: Part(b"y", locks)}, is_read_only=False)
-    messages, _ = coordinator.take_output()
-    patience_us = (20_000 - FEW_KEYS) * PATIENCE_PER_KEY_US
-    assert [message.patience_us for _, message in messages if isinstance(message, Prepare)] == [patience_us] * 2
-    coordinator.tick(1_000_000 + coordinator.timeouts.prepare_timeout_us)
-    assert sent(coordinator) == []
-    coordinator.tick(1_000_000 + coordinator.timeouts.resend_after_us + patience_us // 4)
-    assert sent(coordinator) == [(1, Prepare), (2, Prepare)]
-    coordinator.tick(1_000_000 + coordinator.timeouts.prepare_timeout_us + patience_us)
-    assert sent(coordinator) == [(1, Abort), (2, Abort), (1, Prepare), (2, Prepare)]
+    return coordinator
 
 
-def test_shards_wait_longer_for_a_commit_that_is_long() -> None:
-    """A value that is copied from one to another: it is sent to all, and not again before it had time to arrive."""
-    coordinator = Coordinator(1, 7, in_first_epoch([1, 2]), give_up_after_us=30_000_000)
-    coordinator.tick(1_000_000)
-    coordinator.begin("ticket", PARTS, is_read_only=False, combine=lambda results: {1: [], 2: []})
-    coordinator.take_output()
-    coordinator.step(Prepared(next(iter(coordinator._by_id)), 1, 1, 100, [], bytes(20 << 20)))
+def next_tick(coordinator: Coordinator) -> list[tuple[int, type]]:
+    coordinator.tick(coordinator.now_us + coordinator.timeouts.resend_after_us)
+    return sent(coordinator)
+
+
+def test_a_large_prepare_is_repeated_only_when_its_shard_shows_no_progress() -> None:
+    coordinator = begun_large()
+    assert [message.patience_us for _, message in coordinator.take_output()[0]] == [0, 0]
+    prepared(coordinator, 2)
+    for _ in range(200):
+        coordinator.wait_for([1])
+        coordinator.hold_repeats([1])
+        assert next_tick(coordinator) == [(1, Renew), (2, Renew)]
+    for _ in range(QUIET_TICKS - 1):
+        assert next_tick(coordinator) == [(1, Renew), (2, Renew)]
+    assert next_tick(coordinator) == [(1, Prepare), (2, Renew)]
+
+
+def test_below_level_10_a_large_attempt_asks_for_patience_and_sends_no_renewal() -> None:
+    coordinator = begun_large(may_renew=False)
+    assert [message.patience_us for _, message in coordinator.take_output()[0]] == [LEVEL_9_PATIENCE_US] * 2
+    prepared(coordinator, 2)
+    assert [each for _ in range(QUIET_TICKS + 1) for each in next_tick(coordinator)] == [(1, Prepare), (2, Prepare)]
+
+
+@pytest.mark.parametrize("may_renew", [False, True])
+def test_a_long_commit_of_short_votes_is_not_repeated_at_once(may_renew: bool) -> None:
+    """The values may have been borrowed, or be the client's."""
+    coordinator, effect = Coordinator(1, 7, in_first_epoch([1, 2])), SetString(0, b"key", bytes(3 << 20))
+    coordinator.timeouts.may_renew = may_renew
+    coordinator.begin("ticket", PARTS, is_read_only=False, combine=lambda results: {1: [effect]})
+    sent(coordinator)
+    prepared(coordinator, 1)
     prepared(coordinator, 2)
     messages, _ = coordinator.take_output()
-    assert [type(message) for _, message in messages] == [Prepare, Prepare, Commit, Commit]
-    patience_us = sending_us(20 << 20)
-    assert [message.patience_us for _, message in messages if isinstance(message, Prepare)] == [patience_us] * 2
-    coordinator.tick(1_000_000 + patience_us)
-    assert sent(coordinator) == []
-    coordinator.tick(1_000_000 + 2 * patience_us)
-    assert sent(coordinator) == [(1, Commit), (2, Commit)]
+    patience = [each.patience_us for _, each in messages if isinstance(each, Prepare)]
+    assert patience == ([] if may_renew else [LEVEL_9_PATIENCE_US] * 2)
+    for _ in range(QUIET_TICKS):
+        assert next_tick(coordinator) == [(1, Renew), (2, Renew)] * may_renew
+    assert next_tick(coordinator) == [(1, Commit), (2, Commit)]
 
 
 def test_a_vote_that_may_be_under_way_is_waited_for() -> None:
@@ -194,14 +162,6 @@ def test_nor_is_it_late(is_under_way: bool) -> None:
         coordinator.wait_for([1] if is_under_way else [])
         coordinator.tick(coordinator.now_us + coordinator.timeouts.resend_after_us * 2 // 3)
     assert ((2, Abort) in sent(coordinator)) != is_under_way
-
-
-def test_patience_has_an_end() -> None:
-    coordinator = Coordinator(1, 7, in_first_epoch([1]))
-    locks = [KeyLock(0, b"%d" % number, True) for number in range(200_000)]
-    coordinator.begin("ticket", {1: Part(b"x", locks)}, is_read_only=False)
-    ((_, message),), _ = coordinator.take_output()
-    assert isinstance(message, Prepare) and message.patience_us == PATIENCE_MAX_US
 
 
 def test_nobody_is_prepared_while_a_silent_shard_is_waited_for() -> None:
@@ -302,17 +262,6 @@ def test_nor_do_they_wait_together_for_locks_that_its_node_may_have_left() -> No
     proposed(coordinator, 2)
     coordinator.suspect(frozenset([3]))
     assert [each.verdict for each in coordinator.take_output()[1]] == [Verdict.DECLINED]
-
-
-def test_participants_wait_for_long_effects_of_short_votes() -> None:
-    """The values may have been borrowed, or be the client's."""
-    coordinator, effect = Coordinator(1, 7, in_first_epoch([1, 2])), SetString(0, b"key", bytes(3 << 20))
-    coordinator.begin("ticket", PARTS, is_read_only=False, combine=lambda results: {1: [effect]})
-    sent(coordinator)
-    prepared(coordinator, 1)
-    prepared(coordinator, 2)
-    messages, _ = coordinator.take_output()
-    assert [each.patience_us for _, each in messages if isinstance(each, Prepare)] == [sending_us(3 << 20)] * 2
 
 
 def test_a_decided_write_is_not_retried_when_its_deadline_moves() -> None:

@@ -24,7 +24,7 @@ from makoredis.txn.messages import (
 )
 from makoredis.txn.shard.participant import Participant
 from makoredis.txn.shard.recovery import recover
-from makoredis.txn.timing import sending_us
+from makoredis.txn.timing import QUIET_TICKS
 from makoredis.txn.watermark.tracker import Knowledge
 from tests.unit.txn.test_recovery import leader, program
 
@@ -88,7 +88,7 @@ def test_nobody_is_asked_while_the_coordinator_says_that_it_is_alive() -> None:
 
 
 def test_who_is_told_to_be_patient_waits_longer_for_the_coordinator() -> None:
-    """It has many values to work on."""
+    """A coordinator asks for that below feature level 10."""
     participant = fresh()
     patience_us = 2 * participant.resolve_after_us
     participant.step(Prepare(ID, 0, [(0, 2), (1, 3)], 90, PART, False, False, patience_us, way=Way.TRY))
@@ -104,11 +104,13 @@ def test_a_long_vote_is_not_repeated_while_it_is_on_its_way() -> None:
     participant = fresh()
     participant.program = lambda access, operation: bytes(20 << 20)
     vote(participant)
-    for _ in range(10):
-        participant.now_us += sending_us(20 << 20) // 11
+    for tick in range(100 + QUIET_TICKS):
+        if tick <= 100:
+            participant.two_phase.wait_for(0, is_working=False)
+        participant.tick(participant.now_us + 50_000)
         participant.step(prepare())
     assert not participant.take_output().to_nodes
-    participant.now_us += sending_us(20 << 20) // 5
+    participant.tick(participant.now_us + 50_000)
     vote(participant)
 
 

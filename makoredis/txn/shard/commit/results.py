@@ -11,7 +11,7 @@ from makoredis.txn.dedup.table import COORDINATOR_SESSIONS
 from makoredis.txn.messages import Commit, Committed, Prepare, TransactionId
 from makoredis.txn.shard.commit.undecided import Results
 from makoredis.txn.shard.state import ShardState
-from makoredis.txn.timing import LOGGED_EXCESS_BYTES, sending_us
+from makoredis.txn.timing import LOGGED_EXCESS_BYTES
 
 
 class ResultSender:
@@ -46,9 +46,15 @@ class ResultSender:
         if kept is None:
             return False
         self._keep(kept)
-        if self.state.now_us >= kept.repeat_us:
+        if not self.state.long_responses.has(id):
             self._send(kept)
         return True
+
+    def renew(self, id: TransactionId) -> None:
+        """Keeps the results of a coordinator that is not silent, if they are here."""
+        kept = self.state.results.get(id)
+        if kept is not None:
+            self._keep(kept)
 
     def send_logged(self, commit: Commit) -> None:
         """Answers a repeated commit from the log."""
@@ -76,12 +82,12 @@ class ResultSender:
     def _keep(self, kept: Results) -> None:
         state = self.state
         state.results[kept.message.id] = kept
-        kept.deadline_us = state.now_us + state.resolve_after_us + sending_us(kept.size)
+        kept.deadline_us = state.now_us + state.resolve_after_us
 
     def _send(self, kept: Results) -> None:
         state = self.state
         state.send(kept.node, kept.message)
-        kept.repeat_us = state.now_us + sending_us(kept.size)
+        state.long_responses.note(kept.message.id, kept.node, kept.size)
         if not kept.is_long:
             del state.results[kept.message.id]
 

@@ -20,6 +20,7 @@ from makoredis.txn.messages import (
     Received,
     Refusal,
     Refused,
+    Renew,
     ShardMessage,
     Way,
 )
@@ -65,8 +66,23 @@ class TwoPhaseCommit:
             if transaction.prepare.id in prepared:
                 self.inquiry.inquire(transaction)
         self.results.tick(now_us)
-        self.voting.tick(now_us)
+        self.state.long_responses.tick()
         self.state.check_postponed()
+
+    def wait_for(self, node: int, *, is_working: bool) -> None:
+        """Notes a node's progress: it exchanges a long message with this one, or it `is_working`.
+
+        A working coordinator cannot renew its attempts, so its keepalives do that.
+        """
+        state = self.state
+        state.long_responses.wait_for(node)
+        if not is_working:
+            return
+        for item in state.prepared.values():
+            if item.prepare.coordinator == node:
+                item.deadline_us = state.deadline_us(item.prepare)
+        for id in [id for id, kept in state.results.items() if kept.node == node]:
+            self.results.renew(id)
 
     def closable_ts(self, last_ts: int) -> int:
         """Up to where no vote is undecided, of what has a timestamp up to `last_ts`."""
@@ -103,8 +119,10 @@ class TwoPhaseCommit:
             state.refuse(message, Refusal.EPOCH)
         elif not state.may_commit(id, message.started_ts):
             state.refuse(message, Refusal.OVER)
-        elif state.has_committed(id) or id in self.voting.long_reads:
+        elif state.has_committed(id):
             return  # a late copy: what is committed must not be prepared, and committed, once more
+        elif message.way == Way.READ and state.long_responses.has(id):
+            return
         elif state.floor.refuses(message.authority):
             rare_branch("authority: a prepare is outdated")
             state.refuse(message, Refusal.OUTDATED)
@@ -136,6 +154,9 @@ class TwoPhaseCommit:
     def _drop_results(self, absent: None, message: Received) -> None:
         self.state.results.pop(message.id, None)
 
+    def _keep_results(self, absent: None, message: Renew) -> None:
+        self.results.renew(message.id)
+
     def _recall(self, absent: None, message: Query) -> None:
         self.inquiry.answer_from_outcome(message)
 
@@ -145,7 +166,7 @@ class TwoPhaseCommit:
         """A duplicate, or the coordinator's word to a frozen transaction: the other participants know more."""
 
     def _renew(self, transaction: Undecided, message: Prepare) -> None:
-        """The coordinator is alive. It may lack the response, need more patience, or have given up a try."""
+        """The coordinator is alive. It may lack the response, or have given up a try."""
         transaction.deadline_us = self.state.deadline_us(message)
         if transaction.is_tried and message.way == Way.QUEUE:
             transaction.prepare = message
@@ -156,14 +177,18 @@ class TwoPhaseCommit:
     def _repeat(self, transaction: Undecided, message: Prepare) -> None:
         """Sends the response again, if the coordinator lacks it."""
         transaction.prepare = message
-        if message.earliest_ts or self.state.now_us < transaction.repeat_us:
+        if message.earliest_ts:
             return
         if transaction.has_voted():
-            self.voting.vote(transaction)
+            self._repeat_vote(transaction)
         elif transaction.is_ordered() and transaction.stage is not Stage.PLACED:
             self.ordering.propose(transaction)
 
-    def _hear(self, transaction: Undecided, message: Lock) -> None:
+    def _repeat_vote(self, transaction: Undecided) -> None:
+        if not self.state.long_responses.has(transaction.prepare.id):
+            self.voting.vote(transaction)
+
+    def _hear(self, transaction: Undecided, message: Lock | Renew) -> None:
         transaction.deadline_us = self.state.deadline_us(transaction.prepare)
 
     def _fix(self, transaction: Undecided, message: Lock) -> None:
@@ -172,8 +197,7 @@ class TwoPhaseCommit:
 
     def _vote_again(self, transaction: Undecided, message: Lock) -> None:
         self._hear(transaction, message)
-        if self.state.now_us >= transaction.repeat_us:
-            self.voting.vote(transaction)
+        self._repeat_vote(transaction)
 
     def _decide(self, transaction: Undecided, message: Commit) -> None:
         self.ordering.fix_to_run(transaction, message)
@@ -202,7 +226,7 @@ Handler = Callable[[TwoPhaseCommit, Any, Any], None]
 
 
 def _row(*handlers: Handler) -> dict[type, Handler]:
-    return dict(zip((Prepare, Lock, Commit, Received, Abort, Query, Answer), handlers, strict=True))
+    return dict(zip((Prepare, Lock, Commit, Received, Renew, Abort, Query, Answer), handlers, strict=True))
 
 
 def _table() -> dict[Stage, dict[type, Handler]]:
@@ -211,16 +235,17 @@ def _table() -> dict[Stage, dict[type, Handler]]:
     renew, repeat, hear, fix = TwoPhaseCommit._renew, TwoPhaseCommit._repeat, TwoPhaseCommit._hear, TwoPhaseCommit._fix
     vote, decide, commit = TwoPhaseCommit._vote_again, TwoPhaseCommit._decide, TwoPhaseCommit._commit
     abort, answer, resolve = TwoPhaseCommit._abort, TwoPhaseCommit._answer, TwoPhaseCommit._resolve
+    keep = TwoPhaseCommit._keep_results
     return {
-        #                           Prepare Lock    Commit   Received Abort   Query   Answer
-        Stage.ABSENT:          _row(arrive, deny,   outcome, drop,    abort,  recall, ignore),
-        Stage.WAITING:         _row(renew,  hear,   ignore,  ignore,  abort,  answer, ignore),
-        Stage.PROPOSED:        _row(renew,  fix,    decide,  ignore,  abort,  answer, ignore),
-        Stage.PLACED:          _row(renew,  hear,   ignore,  ignore,  abort,  answer, ignore),
-        Stage.DECIDED:         _row(ignore, hear,   ignore,  ignore,  abort,  answer, ignore),
-        Stage.VOTED:           _row(renew,  vote,   commit,  ignore,  abort,  answer, ignore),
-        Stage.FROZEN_PROPOSAL: _row(repeat, ignore, ignore,  ignore,  ignore, answer, resolve),
-        Stage.FROZEN_VOTE:     _row(repeat, ignore, ignore,  ignore,  ignore, answer, resolve),
+        #                           Prepare Lock    Commit   Received Renew   Abort   Query   Answer
+        Stage.ABSENT:          _row(arrive, deny,   outcome, drop,    keep,   abort,  recall, ignore),
+        Stage.WAITING:         _row(renew,  hear,   ignore,  ignore,  hear,   abort,  answer, ignore),
+        Stage.PROPOSED:        _row(renew,  fix,    decide,  ignore,  hear,   abort,  answer, ignore),
+        Stage.PLACED:          _row(renew,  hear,   ignore,  ignore,  hear,   abort,  answer, ignore),
+        Stage.DECIDED:         _row(ignore, hear,   ignore,  ignore,  ignore, abort,  answer, ignore),
+        Stage.VOTED:           _row(renew,  vote,   commit,  ignore,  hear,   abort,  answer, ignore),
+        Stage.FROZEN_PROPOSAL: _row(repeat, ignore, ignore,  ignore,  ignore, ignore, answer, resolve),
+        Stage.FROZEN_VOTE:     _row(repeat, ignore, ignore,  ignore,  ignore, ignore, answer, resolve),
     }  # fmt: skip
 
 

@@ -77,8 +77,6 @@ class Undecided:
         self.inquiry_count = 0
         self.may_vote = True
         """Synchronous execution: whether the vote is durable."""
-        self.repeat_us = 0
-        """When a copy of the prepare is answered again. A long vote is still on its way before."""
         self._locks = prepare.part.locks
 
     @property
@@ -141,8 +139,6 @@ class Results:
         """Whether they are kept until the coordinator confirms them."""
         self.unlogged_session = session if self.is_long else 0
         """The `Prepare.session` of a write whose results are not in the log. They hold the watermark."""
-        self.repeat_us = 0
-        """Long ones are still on their way before this."""
         self.deadline_us = 0
         """When the coordinator counts as silent."""
 

@@ -15,7 +15,6 @@ from makoredis.txn.shard.locks import Name
 from makoredis.txn.shard.order import Place
 from makoredis.txn.shard.pending import PendingTransaction, has_bound, latest_ts, vector_of
 from makoredis.txn.shard.state import ShardState
-from makoredis.txn.timing import sending_us
 from makoredis.txn.watermark.vectors import from_wire, join_into, to_wire
 
 
@@ -24,12 +23,6 @@ class Voting:
 
     def __init__(self, state: ShardState) -> None:
         self.state = state
-        self.long_reads: dict[TransactionId, int] = {}
-        """Until when a long response to a `Way.READ` is on its way."""
-
-    def tick(self, now_us: int) -> None:
-        if self.long_reads:
-            self.long_reads = {id: until_us for id, until_us in self.long_reads.items() if until_us > now_us}
 
     # -- a read in one round
 
@@ -46,8 +39,7 @@ class Voting:
         results = state.program(access, message.part.operation)
         access.rollback()
         state.send(message.coordinator, Prepared(message.id, state.shard, state.epoch, 0, [], results))
-        if sending_us(len(results)):
-            self.long_reads[message.id] = state.now_us + sending_us(len(results))
+        state.long_responses.note(message.id, message.coordinator, len(results))
         return True
 
     def is_unchanged(self, names: list[Name], ts: int) -> bool:
@@ -183,7 +175,7 @@ class Voting:
         """Sends a vote, for the first time or again."""
         if transaction.may_vote:
             state, prepare, vector = self.state, transaction.prepare, to_wire(transaction.vector)
-            transaction.repeat_us = state.now_us + sending_us(len(transaction.results))
+            state.long_responses.note(prepare.id, prepare.coordinator, len(transaction.results))
             ts, results, exposed = transaction.proposal_ts, transaction.results, transaction.exposed
             vote = Prepared(prepare.id, state.shard, state.epoch, ts, vector, results, [], exposed)
             state.send(prepare.coordinator, vote)

@@ -2,9 +2,6 @@
 
 import pytest
 
-from makoredis.server.crossshard import fetching
-from makoredis.server.crossshard.workspace import Scratch
-from tests.sim.cluster.spread import SpreadWorld
 from tests.sim.cluster.world import MS, World, replies
 
 
@@ -64,23 +61,3 @@ def test_a_loop_that_spins_is_replaced_after_sixty_timeouts():
     leader = world.leader()
     leader.work(100_000 * MS)
     assert 30_000 < failover_ms(world, leader) < 32_000
-
-
-@pytest.mark.parametrize("is_escalated", [False, True])
-def test_a_long_command_over_several_shards_ends(monkeypatch, is_escalated, run=Scratch.run):
-    """A single command cannot renew its locks, so the other leaders end their epochs meanwhile."""
-    monkeypatch.setattr(fetching, "RUNS_MAX", 0 if is_escalated else fetching.RUNS_MAX)
-    world, runs = SpreadWorld(), []
-    world.ask(1, "SADD c member")
-
-    def run_slowly(*arguments):
-        process = world.node(1)
-        runs.append(run(*arguments))
-        process.node.keepalives.watch(world.clock.now + 2000 * MS)
-        process.pause_within_turn(2000 * MS)
-        process.before_read()
-
-    monkeypatch.setattr(Scratch, "run", run_slowly)
-    client = world.send(1, "SUNIONSTORE b c")
-    world.until(lambda: replies(client))
-    assert replies(client) == [1] and len(runs) <= 3  # the return of a leadership costs one more

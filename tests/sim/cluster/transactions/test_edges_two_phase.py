@@ -3,7 +3,6 @@
 import pytest
 
 from makoredis.base.record import changed
-from makoredis.txn.coordinator.timeouts import Timeouts
 from makoredis.txn.messages import Abort, Commit
 from makoredis.txn.shard.commit.inquiry import Inquiry
 from makoredis.txn.shard.commit.voting import Voting
@@ -136,18 +135,14 @@ def test_the_lost_node_of_a_small_escalated_script_blocks_no_shard_for_long(faul
     assert replies(writer) == ["OK"] and writer.waited_ms() < 2000
 
 
-@pytest.mark.parametrize("is_repeated", [True, False])
-def test_a_lost_abort_of_an_escalated_script_blocks_no_shard_for_long(is_repeated, monkeypatch):
+def test_a_lost_abort_of_an_escalated_script_blocks_no_shard_for_long(monkeypatch):
     monkeypatch.setattr("makoredis.server.crossshard.fetching.RUNS_MAX", 0)
-    monkeypatch.setattr("makoredis.server.crossshard.fetching.FEW_NAMES", -1)  # as if it had to copy many keys
-    if not is_repeated:
-        monkeypatch.setattr(Timeouts, "due_aborts", lambda self, now_us: [])
+    monkeypatch.setattr("makoredis.server.crossshard.fetching.LARGE_KEYS", -1)  # as if it had to copy many keys
     world = SpreadWorld()
     lost = lose(world.participant(2), Abort, 1)
     world.node(3).fill_disk()  # its vote makes the coordinator abort
     world.send(1, ["EVAL", TRANSFER, "2", "b", "c"])
     world.until(lambda: lost)
-    assert world.participant(2).prepared[lost[0].id].prepare.patience_us >= 10_000_000
     writer = world.send(2, "SET {c}other 1")
     world.until(lambda: replies(writer))
-    assert replies(writer) == ["OK"] and (writer.waited_ms() < 1000) == is_repeated
+    assert replies(writer) == ["OK"] and writer.waited_ms() < 1000
