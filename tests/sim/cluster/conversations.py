@@ -315,7 +315,8 @@ class Conversations:
             (target := Speaker(self, new.process)).cacher, new.cacher = new.party, Party()
             redirection = ["REDIRECT", str(*target.ask([["CLIENT", "ID"]], [...]))]
         self.world.run(rng.choice((0, 100)))
-        new.party.allowed.update([*KEYS, *(f"once{at}" for at in range(20))] * 3 * ("BCAST" in mode))
+        written = [*KEYS, *QUEUES, *(f"once{at}" for at in range(20))]  # its node may still apply earlier writes
+        new.party.allowed.update(written * 3 * ("BCAST" in mode))
         new.ask([["CLIENT", "TRACKING", "ON", *mode, *redirection]], ["OK"])
         return new
 
