@@ -73,6 +73,8 @@ class BlockedClient(Job):
         self.argv = argv
         """For the next try."""
         self.began = began
+        self.began_ms = owner.clock.steady_ms
+        """The timeout counts from here, because the first try may wait for a failover."""
         self.is_caching = is_caching
         """Whether CLIENT CACHING was said of it."""
         self.blocked: Blocked | None = None
@@ -302,7 +304,7 @@ class Waiting:
     def _on_blocked(self, waiter: BlockedClient, blocked: Blocked) -> None:
         session = waiter.session
         if waiter.blocked is None and blocked.timeout_ms:
-            waiter.deadline_ms = self.clock.steady_ms + blocked.timeout_ms
+            waiter.deadline_ms = waiter.began_ms + blocked.timeout_ms
             self.waits.set_alarm(waiter.session, waiter.deadline_ms)
         if blocked.again_ms:  # a stream has named it by the wall clock
             blocked = changed(blocked, again_ms=blocked.again_ms + round(1000 * (self.clock.steady - self.clock.now)))
