@@ -105,7 +105,8 @@ def main(words: list[str]) -> int:
         if options.tls:
             parameters |= Authority(Path(folder, "authority")).parameters() | {"tls-cluster": "yes"}
         times = failover(options.count, **keys, parameters=parameters)
-    print(f"{len(times)} kills: median {statistics.median(times):.2f} s, worst {max(times):.2f} s")
+    median, quick = statistics.median(times), sum(each < 1 for each in times)
+    print(f"{len(times)} kills: median {median:.3f} s, {quick} under 1 s, worst {max(times):.3f} s")
     return 0
 
 

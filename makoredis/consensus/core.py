@@ -65,7 +65,9 @@ class CoreConfig:
     """In force before the first entry. The same on all first members; empty for one that will be added later."""
     election_rule: ElectionRule = ElectionRule.RAFT
     election_ticks: int = 10
-    """A follower campaigns after this to twice this without a leader; a leader without quorum resigns after it."""
+    """The first follower campaigns after this many ticks without a leader. A leader without a quorum resigns then."""
+    rotation: int = 0
+    """This rotates the order in which followers campaign, so that a dead node's groups get different leaders."""
     heartbeat_ticks: int = 1
     preferred: NodeId | None = None
     """The leader hands over to this node whenever it is caught up and has been stable for a while."""

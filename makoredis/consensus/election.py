@@ -8,7 +8,8 @@ Nobody consents while it hears a live leader, with one exception: a leader that 
 That promise, kept for an election timeout after the last message of a leader *of any term*, is what leader leases
 stand on; it also binds a node's own candidacy.
 
-Left out: priorities other than the preferred leader's shorter timeout.
+Timeouts are ranked (docs/adr/0294): the replicas that may lead campaign one after the other, in an order that each
+computes by itself. Ranks decide only when a replica asks, never who gets a vote.
 """
 
 from makoredis.base.ids import NodeId
@@ -26,12 +27,35 @@ from makoredis.consensus.quorum import VoteResult, vote_result
 from makoredis.consensus.state import QUICK_ELECTIONS, RaftState
 from makoredis.consensus.types import Role
 
+RANKS_PER_TIMEOUT = 5
+RANK_TICKS_MIN = 2
+"""Two replicas' timers differ by up to a tick, and a campaign needs time to reach the next rank."""
+
 
 def tick_election(state: RaftState) -> None:
     """Not a leader: campaigns when no leader was heard for a while; at once if no other vote is needed."""
     state.election_elapsed += 1
-    if state.election_elapsed >= state.election_timeout or (state.is_only_voter and not state.is_leader_live):
+    overdue = state.election_elapsed - state.election_timeout
+    if (overdue >= 0 and overdue >= rank_ticks(state)) or (state.is_only_voter and not state.is_leader_live):
         campaign(state)
+    elif state.role is Role.PRE_CANDIDATE:
+        _request_pre_votes(state)
+
+
+def rank_ticks(state: RaftState) -> int:
+    """Returns how much later than the first rank this replica campaigns.
+
+    The last leader has the last rank. Until there has been one, the preferred leader has the first. Later that
+    preference does not count, because the nodes may disagree on it, and two would then have the same rank.
+    """
+    configuration, config = state.configuration, state.config
+    voters = sorted({*configuration.voters, *configuration.outgoing})
+    order = [node for node in voters if configuration.may_lead(node) and node != state.last_leader]
+    first = config.rotation % max(1, len(order))
+    if state.last_leader is None and state.preferred in order:
+        first = order.index(state.preferred)
+    rank = (order.index(state.node) - first) % len(order) if state.node in order else len(order)
+    return rank * max(RANK_TICKS_MIN, config.election_ticks // RANKS_PER_TIMEOUT)
 
 
 def campaign(state: RaftState) -> None:
@@ -43,9 +67,7 @@ def campaign(state: RaftState) -> None:
         _begin_election(state, is_transfer=False)
         return
     state.become_pre_candidate()
-    request = PreVoteRequest(state.next_term, state.log.last_index, state.log.last_term)
-    for voter in other_voters(state):
-        state.send(voter, request)
+    _request_pre_votes(state)
     count(state, state.node, True)
 
 
@@ -117,6 +139,14 @@ def other_voters(state: RaftState) -> list[NodeId]:
     """Everybody whose vote counts, but this node."""
     configuration = state.configuration
     return sorted({*configuration.voters, *configuration.outgoing} - {state.node})
+
+
+def _request_pre_votes(state: RaftState) -> None:
+    """Asks the voters that have not responded. A voter ignores the request while its promise to the leader lasts."""
+    request = PreVoteRequest(state.next_term, state.log.last_index, state.log.last_term)
+    for voter in other_voters(state):
+        if voter not in state.votes:
+            state.send(voter, request)
 
 
 def _begin_election(state: RaftState, is_transfer: bool) -> None:

@@ -47,8 +47,8 @@ from makoredis.consensus.types import (
 BALLOT_NODES = 4096
 """Multi-Paxos: a ballot is its round times this plus the node. Two nodes that share a remainder compete as in Raft."""
 QUICK_ELECTIONS = 2
-"""After so many terms in a row without a leader, each one doubles the election timeout: syncs or round trips may take
-longer than it. One split vote costs nothing."""
+"""After this many terms in a row without a leader, ranks have failed, and election timeouts are random. Each further
+term doubles them: syncs or round trips may take longer than one."""
 ELECTION_DOUBLINGS_MAX = 7
 
 
@@ -148,6 +148,10 @@ class RaftState:
         self.role = Role.FOLLOWER
         self.is_leader = False
         self.leader: NodeId | None = None
+        self.last_leader: NodeId | None = None
+        """This is the latest leader that this process has known."""
+        self.failed_leader: NodeId | None = None
+        """This leader was replaced after an election timeout of silence. The driver clears it."""
 
         self.now = 0
         self.election_elapsed = 0
@@ -366,6 +370,8 @@ class RaftState:
         self.track_members()
         for progress in self.peers.values():  # the first responses may take as long as the votes did
             progress.busy_until = self.now + 2 * self.election_elapsed
+        if self.last_leader is not None and self.last_leader in self.peers:
+            self.peers[self.last_leader].moved_at = self.heard_at  # log witnesses need not wait for a dead leader
         self._change(Role.LEADER, self.node)
         self.change_pending = True
         self.active_at = self.now
@@ -416,11 +422,11 @@ class RaftState:
             self.closed_transfers.append(number)
 
     def draw_election_timeout(self) -> None:
-        """Restarts the election timer with a new random timeout (§5.2); the preferred leader's is the shortest."""
+        """Restarts the election timer (§5.2). `election.tick_election` adds the delay of this replica's rank."""
         ticks = self.config.election_ticks
         self.election_elapsed = 0
         self.election_timeout = ticks
-        if self.preferred != self.node:
+        if self.leaderless_terms >= QUICK_ELECTIONS:
             self.election_timeout += self.rng.randrange(ticks)
         if self.is_reluctant or self.node in self.slow:
             self.election_timeout += 2 * ticks
@@ -440,6 +446,10 @@ class RaftState:
         self.leader = leader
         if leader is not None:
             self.leaderless_terms = 0
+            is_silent = self.now - self.heard_at >= self.config.election_ticks
+            if is_silent and self.last_leader not in (None, leader, self.node):
+                self.failed_leader = self.last_leader
+            self.last_leader = leader
         self.is_role_changed = True
         self.is_quiesced = False
         self.draw_election_timeout()

@@ -129,11 +129,6 @@ def test_requests_beside_a_fault_have_the_times_of_the_guarantees(fault):
     Waits(1, 3, fault=fault, election_ms=500, groups=groups).run()
 
 
-def test_a_failover_goes_on_after_split_votes():
-    (run := Waits(101495586)).run()
-    assert run.split_votes
-
-
 def test_a_failover_that_takes_too_long_is_noticed():
     run = Waits(1, 3, fault="hang", election_ms=5000, groups=[Group("write", 12)])
     endure = run._endure

@@ -204,6 +204,7 @@ class GroupLoader:
                 Configuration(),  # the checkpoint has it
                 election_rule=settings.election_rule,
                 election_ticks=settings.election_ticks,
+                rotation=max(0, shard - 1),  # the metadata group follows the first shard
                 lease_reads=settings.lease_reads,
                 preferred=preferred,
                 quiesce_ticks=settings.quiesce_ticks,

@@ -277,6 +277,6 @@ def test_a_follower_that_is_slow_keeps_up_all_the_same(tmp_path: Path) -> None:
 
 @pytest.mark.long
 def test_the_next_write_after_a_leader_is_killed_comes_soon() -> None:
-    times = failover(20)
-    assert statistics.median(times) <= 1.0
-    assert max(times) <= 2.5
+    times = sorted(failover(100))
+    assert statistics.median(times) <= 0.65
+    assert times[98] < 1.0 and times[99] <= 2.5

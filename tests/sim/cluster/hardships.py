@@ -44,10 +44,6 @@ FAULTS = {
     "deafness": 4500,
 }
 """Each fault excuses errors and waits for this many milliseconds."""
-SPLIT_VOTE_MS = 1000
-"""The next election begins at most this long after a split vote."""
-WITNESS_MS = 1000
-"""Beside a witness only one survivor can lead. If the witness refuses its first campaign, another timeout passes."""
 ORDER = (*FAULTS, "lost majority", "hang", "second failover")
 _WITHOUT_WITNESS = tuple(each for each in deployments.LAYOUTS if each != "a witness")
 LAYOUTS = {"lost majority": ("five nodes",), "cut link": ("three nodes", "five voters")}
@@ -133,7 +129,7 @@ class Hardships(Waits):
         self.drawn.setdefault("groups", self._draw_clients())
         self.victims, self.lost, self.excused_us = list[Any](), set[int](), 0
         self.spared, self.turns, self.costs = list[Client](), 0, dict[str, int]()
-        self.is_struck, self.excused_split_votes = False, 0
+        self.is_struck = False
         self.waits_us = defaultdict[Group, list[int]](list)
 
     def _draw_clients(self) -> list[Group]:
@@ -163,7 +159,7 @@ class Hardships(Waits):
                 self._add(group, group.pause_ms * MS * group.size)
             usual = self._judge(JUDGED_MS)
             self._strike()
-            self._judge_after(FAULTS[drawn["fault"]] + WITNESS_MS * bool(drawn["settings"].get("witnesses")), usual)
+            self._judge_after(FAULTS[drawn["fault"]], usual)
             self._check_slow_node()
             self._heal()
             self._judge_after(RETURN_MS, usual)
@@ -323,9 +319,6 @@ class Hardships(Waits):
         usual_ms = WAIT_MS + WAIT_MS_PER_CLIENT * len(self.clients)
         for _ in range(milliseconds // 50):
             self.world.run(50)
-            if self.is_struck and (split_votes := self._note_split_votes()) > self.excused_split_votes:
-                self.excused_split_votes = split_votes
-                self.excused_us = max(self.excused_us, self.clock.now + SPLIT_VOTE_MS * MS)
             for client in filter(self._is_judged, self.clients):
                 waited_ms = (self.clock.now - max(client.waiting_since_us(), self.excused_us)) // MS
                 assert waited_ms <= usual_ms, f"a request waits too long: {waited_ms} ms for {client.text[:200]}"

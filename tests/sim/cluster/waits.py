@@ -13,7 +13,6 @@ from unittest.mock import patch
 
 import hiredis
 
-from makoredis.consensus.types import Role
 from tests.sim.cluster import cores
 from tests.sim.cluster.sockets import ClientSocket
 from tests.sim.cluster.world import MS, Connection, World
@@ -67,8 +66,6 @@ ATTEMPTS_MAX = 4
 """A request over several shards takes at most this many attempts on average."""
 FAULTS = {"hang": (2, 0), "crash": (2, 0), "hung disk": (2, 4000), "cut link": (4, 4000)}
 """Requests that a fault touches may wait longer by these election timeouts and milliseconds (docs/guarantees.md)."""
-SPLIT_VOTES_MAX = 2
-"""A split vote adds up to two election timeouts to a failover. A run is excused this many, if it has them."""
 CALM_MS, AFTERMATH_MS = 2500, 1500
 
 
@@ -162,7 +159,6 @@ class Waits:
         } | focus
         self.answered, self.draws, self.jobs = Counter[str](), Counter[int](), Counter[str]()
         self.filled_us, self.clients, self.victim = dict[str, int](), list[Client](), None
-        self.split_votes = set[tuple[int, int]]()
 
     def _draw_groups(self) -> list[Group]:
         rng, keys = self.rng, self.rng.choice((1, 1, 3))
@@ -232,22 +228,13 @@ class Waits:
             spared_ms = max(spared_ms, WAIT_MS + self.drawn["election_ms"] // 2)
         for _ in range(milliseconds // 50):
             self.world.run(50)
-            split_ms = 2 * self.drawn["election_ms"] * self._note_split_votes() if excused_ms else 0
             for client in (each for each in self.clients if each.process is not self.victim):
                 is_spared = client.group.is_bystander() and (spares_bystanders or not excused_ms)
                 waited_ms = (self.clock.now - client.waiting_since_us()) // MS
                 what = "a worker sleeps beside a job" if client.group.kind == "queue" else "a request waits too long"
-                assert waited_ms <= (spared_ms if is_spared else usual_ms + excused_ms + split_ms), (
+                assert waited_ms <= (spared_ms if is_spared else usual_ms + excused_ms), (
                     f"{what}{' beside a fault' * bool(excused_ms)}: {waited_ms} ms for {client.text} of {client.group}"
                 )
-
-    def _note_split_votes(self) -> int:
-        """Notes each term that has several candidates, and returns how many of those terms are excused so far."""
-        for shard in self.shards:
-            states = [each.group(shard).core.state for each in self.world.up() if each.has_group(shard)]
-            terms = Counter(each.term for each in states if each.role is Role.CANDIDATE)
-            self.split_votes |= {(shard, term) for term, candidates in terms.items() if candidates > 1}
-        return min(len(self.split_votes), SPLIT_VOTES_MAX)
 
     def _check_counts(self) -> None:
         attempts = sum(each.node.shards.coordinator.attempts for each in self.world.up())

@@ -295,12 +295,61 @@ def test_a_paused_follower_reads_its_messages_before_it_campaigns() -> None:
 
 
 def test_the_preferred_node_has_the_shortest_timeout() -> None:
-    timeouts = {
-        node: Bench(THREE, preferred=NodeId(2), seed=seed)[node].state.election_timeout
-        for seed in range(20)
-        for node in (1, 2, 3)
-    }
-    assert timeouts[2] == 10 <= min(timeouts.values())
+    bench = Bench(THREE, preferred=NodeId(2))
+    bench.tick_all(10)
+    assert bench.role(2) is Role.LEADER and not bench.sent_by(1, PreVoteRequest) + bench.sent_by(3, PreVoteRequest)
+
+
+def ticks_until_campaign(bench: Bench, node: int) -> int:
+    bench.isolate(node)
+    ticks = 0
+    while bench.role(node) is Role.FOLLOWER:
+        bench.tick(node)
+        ticks += 1
+    return ticks
+
+
+@pytest.mark.parametrize(("rotation", "expected"), [(0, [10, 12, 14]), (1, [14, 10, 12]), (5, [12, 14, 10])])
+def test_followers_campaign_by_rank_whatever_they_prefer(rotation: int, expected: list[int]) -> None:
+    bench = Bench(configuration(1, 2, 3, 4, 5, witnesses=(1,)), rotation=rotation)
+    bench.lead(3)
+    for node in (2, 4, 5):
+        bench[node].prefer(NodeId(node))
+    assert [ticks_until_campaign(bench, node) for node in (2, 4, 5)] == expected
+
+
+@pytest.mark.parametrize("late_ticks", range(9))
+def test_a_campaign_succeeds_as_soon_as_a_late_voters_promise_ends(late_ticks: int) -> None:
+    bench = Bench(configuration(1, 2, 3, witnesses=(3,)))
+    bench.lead(1)
+    bench.crash(1)
+    bench.tick(2, late_ticks)
+    bench.tick_all(9)
+    assert bench.term(2) == bench.term(3) == 1
+    bench.tick_all()
+    assert bench.role(2) is Role.LEADER
+
+
+@pytest.mark.parametrize("fault", ["deaf", "behind"])
+def test_the_next_rank_wins_if_the_first_cannot(fault: str) -> None:
+    bench = Bench(configuration(1, 2, 3, 4, 5))
+    bench.lead(1)
+    bench.cuts |= {(other, 2) for other in ((1, 3, 4, 5) if fault == "deaf" else (1,))}
+    if fault == "behind":
+        bench.propose(1, b"x")
+        bench.settle()
+    bench.crash(1)
+    bench.tick_all(12)
+    assert bench.role(3) is Role.LEADER and bench.term(3) == 2
+
+
+def test_two_nodes_that_claim_the_same_rank_still_elect_a_leader() -> None:
+    bench = Bench(THREE)
+    bench.crash(1)
+    for node in (2, 3):
+        bench[node].prefer(NodeId(node))
+    bench.tick_all(100)
+    assert Role.LEADER in (bench.role(2), bench.role(3))
 
 
 def test_what_was_accepted_from_one_leader_is_not_acknowledged_to_the_next() -> None:
