@@ -725,7 +725,7 @@ class Shards:
             self.send(NodeId(node), ToCoordinator(wire_encode(answer)))
 
     def _to_leader(self, shard: ShardId, message: ShardMessage) -> None:
-        leader, _ = self.leaders.of(shard)
+        leader = self.leaders.audible(shard) if type(message) is Prepare else self.leaders.of(shard)[0]
         if shard not in self.replicas and self.slots.set.is_removed(shard):
             self._answer_for_removed(shard, message)
         elif leader == self.node:

@@ -41,6 +41,8 @@ class Leaders:
         self.silent_seconds = SILENT_SECONDS_MIN
         self.announce_seconds = 0.0
         """Between two announcements of a leader. It is not silent before it has left out two."""
+        self.unheard: frozenset[int] = frozenset()
+        """These members have sent this node no report for about two seconds (`connectivity`)."""
         self.quiesced: set[ShardId] = set()
         """Local groups that were quiesced when they were looked at last."""
         self._quiesced_at: dict[ShardId, float] = {}
@@ -159,6 +161,14 @@ class Leaders:
         """The same as `of`, but the leader is 0 unless a message would reach it."""
         leader, term = self.of(shard)
         return (leader, term) if leader and self.is_there(leader) else (0, term)
+
+    def audible(self, shard: ShardId) -> int:
+        """Returns a shard's leader, or 0 if this node would not hear its response.
+
+        A prepare takes a place there, and all later places wait until this node has fixed it or has given up.
+        """
+        leader, _ = self.of(shard)
+        return 0 if leader in self.unheard and not self.answers(shard) else leader
 
     def terms(self) -> list[int]:
         """Changes when the term of any group does."""

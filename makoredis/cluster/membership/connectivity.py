@@ -11,6 +11,8 @@ node's *reach* is the number of its links. A leader hands over when another node
 * A leadership moves only to a strictly greater reach, so it comes to rest while the links stay as they are.
 * A node with a lesser reach is not given a leadership for being the preferred leader, until its links have been whole
   for `AVOID_SECONDS`. So a link that flaps does not move leaders back and forth.
+* The same holds for a node that has failed twice as a leader within `FLAP_SECONDS`. An avoided node's time begins again
+  whenever it is silent.
 * A slow node (`slowness`) hands over in the same way, to any node with at least its reach. A transfer writes nothing.
 * A node's own stall, such as a long script, cuts no link: it has neither read nor sent reports in that time.
 
@@ -48,6 +50,8 @@ STALL_SECONDS = 1.1
 """A longer time between two ticks is a stall of this node. An idle node ticks once a second."""
 AVOID_SECONDS = 10.0
 """So long after a cut link was last seen, the nodes at its ends are not preferred leaders."""
+FLAP_SECONDS = 60.0
+"""A leader that is replaced for its silence twice within this time is avoided too."""
 AVOID_SLOW_SECONDS = 30.0
 """A node that was slow is avoided for longer, because it may seem well only while it leads nothing."""
 DELAY_FRESH_SECONDS = 1.2
@@ -81,6 +85,8 @@ class Connectivity:
         self._lesser_since: dict[NodeId, float] = {}
         """The nodes that have a lesser reach than another one."""
         self._avoided_until: dict[NodeId, float] = {}
+        self._failed_at: dict[NodeId, float] = {}
+        """This has the last time at which each node was replaced as a leader for its silence."""
         self._successors: dict[ShardId, Successors] = {}
         """Of the groups that this node is handing over."""
         self.shortage = 0
@@ -111,10 +117,12 @@ class Connectivity:
         self._peers = membership.statuses[METADATA].configuration.members() - {self.node}
         own_links = self._find_links(now, can_lead=not own.is_full)
         heard = [*map(NodeId, own_links.heard)]
+        membership.shards.leaders.unheard = self._peers.difference(heard)
         self._report(own_links, now, membership.metadata.leader, own)
         reports = {self.node: own_links, **{peer: self._reports[peer] for peer in heard}}
         reaches = {node: len({*report.linked, *self._excused(node, now)}) for node, report in reports.items()}
         self._compare(reaches, now)
+        self._note_failures(membership, heard, now)
         slow = self._note_delays(heard, now)
         for group in membership.shards.groups.values():
             group.core.state.slow = slow
@@ -138,6 +146,23 @@ class Connectivity:
         }
         for group in led:
             self._hand_over(group, better, now)
+
+    def _note_failures(self, membership: Membership, heard: list[NodeId], now: float) -> None:
+        """Avoids a leader that has failed again, and keeps avoiding the nodes that are silent."""
+        for group in membership.shards.groups.values():
+            node, group.core.state.failed_leader = group.core.state.failed_leader, None
+            if node is not None:
+                # Its groups fail over one by one, so it has failed again only if it has been heard in between.
+                if now - FLAP_SECONDS < self._failed_at.get(node, -inf) < self._heard_at.get(node, -inf):
+                    self._avoid(node, now)
+                self._failed_at[node] = now
+        for node in self._peers.intersection(self._avoided_until):
+            followers = [each.peers[node] for each in membership.statuses.values() if node in each.peers]
+            if node not in heard or not all(each.is_live for each in followers):
+                self._avoid(node, now)
+
+    def _avoid(self, node: NodeId, now: float) -> None:
+        self._avoided_until[node] = max(now + AVOID_SECONDS, self._avoided_until.get(node, now))
 
     def _note_delays(self, heard: list[NodeId], now: float) -> frozenset[NodeId]:
         """Returns the slow nodes, and avoids them from now on."""
@@ -190,7 +215,7 @@ class Connectivity:
         return self._own.can_lead and has_quorum(members, {self.node, *able})
 
     def avoided(self) -> Collection[NodeId]:
-        """Returns the nodes that are slow or at the ends of a cut link, or were so lately."""
+        """Returns the nodes that are slow, keep failing or are at the ends of a cut link, or were so lately."""
         return self._avoided_until.keys()
 
     def _find_links(self, now: float, *, can_lead: bool) -> Links:
@@ -229,7 +254,7 @@ class Connectivity:
         self._avoided_until = {node: until for node, until in self._avoided_until.items() if until > now}
         for node, since in self._lesser_since.items():
             if now - since >= CONFIRM_SECONDS:
-                self._avoided_until[node] = max(now + AVOID_SECONDS, self._avoided_until.get(node, now))
+                self._avoid(node, now)
 
     def _hand_over(self, group: ShardReplica, better: dict[NodeId, int], now: float) -> None:
         """Transfers one group to a node with the greatest reach among those of `better` that can lead it."""
