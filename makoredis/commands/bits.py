@@ -68,15 +68,14 @@ def getbit(access: Access, key: bytes, offset: bytes) -> int:
 
 @command("BITCOUNT", "Counts the number of set bits (population counting) in a string.")
 def bitcount(access: Access, key: bytes, *limits: bytes) -> int:
+    if len(limits) > 3:
+        raise SYNTAX_ERROR
+    first, last = int64(limits[0]) if limits else 0, int64(limits[1]) if len(limits) > 1 else -1
+    in_bits = _is_in_bits(limits[2:])
     value = access.string(key)
     if value is None:
         return 0
-    if not limits:
-        return _count(value, range(len(value)))
-    if len(limits) > 3:
-        raise SYNTAX_ERROR
-    first, last = int64(limits[0]), int64(limits[1]) if len(limits) > 1 else -1
-    if not _is_in_bits(limits[2:]):
+    if not in_bits:
         return _count(value, resolve_range(first, last, len(value)))
     bits = resolve_range(first, last, 8 * len(value))
     if not bits:
@@ -110,17 +109,17 @@ def bitpos(access: Access, key: bytes, bit: bytes, *limits: bytes) -> int:
     wanted = int64(bit)
     if wanted not in (0, 1):
         raise BIT_NEITHER
+    if len(limits) > 3:
+        raise SYNTAX_ERROR
+    first = int64(limits[0]) if limits else 0
+    in_bits = _is_in_bits(limits[2:])
+    last = int64(limits[1]) if len(limits) > 1 else -1
     value = access.string(key)
     if value is None:
         return -1 if wanted else 0
-    if len(limits) > 3:
-        raise SYNTAX_ERROR
-    in_bits = _is_in_bits(limits[2:])
     length = 8 * len(value) if in_bits else len(value)
     # Unlike elsewhere, what lies before the string is its beginning, at either end.
-    first = max(int64(limits[0]), -length) if limits else 0
-    last = max(int64(limits[1]), -length) if len(limits) > 1 else -1
-    places = resolve_range(first, last, length)
+    places = resolve_range(max(first, -length), max(last, -length), length)
     if not places:
         return -1
     bits = places if in_bits else range(8 * places.start, 8 * places.stop)
@@ -185,8 +184,9 @@ def bitop(access: Access, operation: bytes, destination: bytes, *sources: bytes)
     length = max(map(len, operands))
     if length:
         result = _combine(_OPERATIONS[name], operands)
-        access.find(destination, is_use=True)
+        old = access.find(destination, is_use=True)
         access.apply(SetString(access.database.id, destination, result))
+        access.notify_overwritten(destination, old, bytes)
         access.notify(events.STRING, b"set", destination)
     elif access.find(destination, is_use=True) is not None:
         access.apply(Delete(access.database.id, destination))

@@ -73,8 +73,9 @@ def store_scores(access: Access, key: bytes, scores: dict[bytes, float], event: 
             longest = max(scores, key=len)
             if len(longest) <= config.zset_max_listpack_value:
                 scores = {member: score + 0.0 for member, score in scores.items()}
-        access.find(key, is_use=True)
+        old = access.find(key, is_use=True)
         access.apply(PutValue(access.database.id, key, encode_scores(scores)))
+        access.notify_overwritten(key, old, SortedSet)
         access.notify(events.ZSET, event, key)
     elif access.delete(key):
         access.notify(events.GENERIC, b"del", key)

@@ -68,6 +68,7 @@ def xgroup_create(access: Access, key: bytes, name: bytes, id: bytes, *options: 
             publish(access, key)
     elif name in stream.groups:
         raise GROUP_EXISTS
+    entries_read = _at_most_added(access, stream, entries_read)
     access.apply(StreamPutGroup(db, key, name, pack_id(last_id), entries_read))
     if access.space.config.is_followed:
         read = [b"ENTRIESREAD", b"%d" % entries_read] if entries_read >= 0 else []
@@ -83,9 +84,17 @@ def xgroup_setid(access: Access, key: bytes, name: bytes, id: bytes, *options: b
     if len(options) > 2:
         raise SubcommandError("XGROUP", "SETID")
     last_id = stream.last_id if id == b"$" else any_id(id)
+    entries_read = _at_most_added(access, stream, entries_read)
     access.apply(StreamPutGroup(access.database.id, key, name, pack_id(last_id), entries_read))
     access.notify(events.STREAM, b"xgroup-setid", key)
     return OK
+
+
+def _at_most_added(access: Access, stream: Stream | None, entries_read: int) -> int:
+    """Limits ENTRIESREAD, so that a group's lag is not negative. A standby keeps the number that its source has."""
+    if access.space.config.is_standby:
+        return entries_read
+    return min(entries_read, 0 if stream is None else stream.entries_added)
 
 
 @command("XGROUP|DESTROY", "Destroys a consumer group.")

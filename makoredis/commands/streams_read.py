@@ -296,10 +296,9 @@ def _parse_option(request: _Request, words: tuple[bytes, ...], at: int, is_group
         return at + 2
     if option == b"STREAMS" and more:
         if more % 2:
-            symbol = ">" if is_group else "$"
+            ids = "an ID or '>'" if is_group else "an ID, '+', or '$'"
             raise ClientError(
-                f"ERR Unbalanced '{request.name}' list of streams: for each stream key an ID or '{symbol}' must be "
-                "specified."
+                f"ERR Unbalanced '{request.name}' list of streams: for each stream key {ids} must be specified."
             )
         request.streams_at = at + 1
         request.keys = words[at + 1 : at + 1 + more // 2]

@@ -1,4 +1,4 @@
-"""The options of the hash commands in any order, and the libraries of scripts, against Redis 8.8."""
+"""The forms of commands and the libraries of scripts that have changed since Redis 7.2, against Redis 8.8."""
 
 # ruff: noqa: F811 - the fixtures are imported
 
@@ -26,6 +26,23 @@ def test_options_of_hash_commands_in_any_order(redis_8):
         redis_8.check(["SET s x", *requests], protocols=[2])
 
 
+RANGES = """
+BITCOUNT no|s|l 0,-1|0,x|x,0|0,1,BIT|0,1,x|x,1,x|0,1,BIT,x|
+BITPOS no|s|l 0|1|2 0|x|0,-1|0,x|0,1,BIT|0,x,x|x,1,x|0,1,BIT,x|
+"""
+
+
+def test_a_range_of_bits_is_checked_before_the_key(redis_8):
+    for requests in drawn(RANGES, {}, 10):
+        redis_8.check(["SET s text", "RPUSH l a", *requests], protocols=[2])
+
+
+def test_a_group_has_not_read_more_entries_than_were_added(redis_8):
+    groups = ["XGROUP CREATE x g 0 MKSTREAM ENTRIESREAD 9", "XADD x 1 a 1", "XGROUP CREATE x h $ ENTRIESREAD 9"]
+    later = ["XADD x 2 a 1", "XINFO GROUPS x", "XGROUP SETID x g 1 ENTRIESREAD 9", "XINFO GROUPS x"]
+    redis_8.check([*groups, *later, "XREAD COUNT 1 STREAMS x"])
+
+
 NAMES = """
 local names = {}
 for name, value in pairs(_G) do
@@ -51,6 +68,7 @@ MARKED = "local json = cjson.new() json.decode_array_with_array_mt(true) "
     "script",
     [
         "local began = os.clock() while os.clock() - began < 0.01 do end return type(began)",
+        "return redis.acl_check_cmd('get')",
         "os.clock = nil",
         "return os.execute('true')",
         "return {cjson.decode_array_with_array_mt(), cjson.encode(cjson.decode('[[]]'))}",

@@ -190,7 +190,7 @@ GLOBALS = [
     "return type(__redis__err__handler)",
     "return math.random() < 1",
     "return redis.setresp(3)",
-    "return {type(redis.REDIS_VERSION), type(cjson.encode), type(os), type(string.rep)}",
+    "return {type(redis.REDIS_VERSION), type(cjson.encode), type(io), type(string.rep)}",
     "return loadstring('return redis.call(\"ping\")')()",
     "return redis.sha1hex('x')",
 ]

@@ -17,9 +17,7 @@ ZSCAN z|no 0 NOSCORES MATCH,a*|COUNT,5|NOSCORES|
 
 def test_hashes_bits_and_scans(valkey):
     for requests in drawn(GRAMMAR, {"<n>": range(-9, 9)}):
-        # Redis 7.2, unlike Valkey, looks at BITCOUNT's key before its arguments.
-        known = [words for words in requests if words[:2] != ["BITCOUNT", "h"] or words[-1] not in ("x", "BIT")]
-        valkey.check(["SET s foobar", "ZADD z 1 a 2 b 3 ab", *known])
+        valkey.check(["SET s foobar", "ZADD z 1 a 2 b 3 ab", *requests])
 
 
 def test_polygons(valkey):

@@ -7,6 +7,8 @@ import re
 import shutil
 import subprocess
 
+from resp.numbers import parse_integer
+
 MAKOREDIS = (7, 2)
 
 
@@ -54,10 +56,16 @@ def common(heard: bytes) -> bytes:
         heard = _LAG.sub(rb"\1", heard)
     if ON_THE_PATH < (8, 8):
         heard = _NEWER_CHOICES.sub(b"", heard)
+        heard = heard.replace(b"an ID, '+', or '$'", b"an ID or '$'")
     if IS_OLDER:
         for pattern, text in _TEXTS:
             heard = pattern.sub(text, heard)
     return heard
+
+
+def _has_bad_range(words: list[bytes]) -> bool:
+    units = [word.upper() for word in words[2:]]
+    return units not in ([], [b"BIT"], [b"BYTE"]) or any(parse_integer(word) is None for word in words[:2])
 
 
 def is_open(argv: list[bytes]) -> bool:
@@ -65,6 +73,8 @@ def is_open(argv: list[bytes]) -> bool:
     name = argv[0].upper()
     if name == b"BITCOUNT" and len(argv) == 3:  # Valkey decides a range without an end
         return True
+    if name in (b"BITCOUNT", b"BITPOS") and ON_THE_PATH < (7, 4) and _has_bad_range(argv[2 + (name == b"BITPOS") :]):
+        return True  # it looks at the key first; `test_forms_of_redis_8.py` compares these errors
     if name == b"MEMORY":
         return "jemalloc" not in _PROGRAM
     # Ours are those of 7.0, so that it can load them, too.

@@ -65,8 +65,8 @@ class Host(Protocol):
     def call(self, argv: tuple[bytes, ...], protocol: int) -> Reply:
         """Executes a command; `protocol` is 2 or 3 as the script chose. A command's error is returned, not raised."""
 
-    def may_run(self, argv: Sequence[bytes]) -> bool | None:
-        """Whether the caller's permissions allow a command. None: there is no such command."""
+    def may_run(self, argv: Sequence[bytes]) -> bool | bytes | None:
+        """Whether the caller's permissions allow a command, or an error's text. None: there is no such command."""
 
     def log(self, level: int, message: bytes) -> None:
         """Takes a line for the server's log; 0 = debug … 3 = warning."""
@@ -191,6 +191,8 @@ class _Bridge:
     def _may_run(self, argv: Sequence[bytes]) -> Any:
         assert self.host is not None
         allowed = self.host.may_run(argv)
+        if isinstance(allowed, bytes):
+            return allowed, crossing.REFUSED
         return _UNKNOWN_COMMAND if allowed is None else allowed
 
     def log(self, level: int, message: bytes) -> Any:

@@ -4,7 +4,7 @@ local core = ...
 
 local error, type, tonumber, select, next, pairs = error, type, tonumber, select, next, pairs
 local xpcall, pcall, setfenv, tostring, unpack = xpcall, pcall, setfenv, tostring, unpack
-local gcinfo = gcinfo
+local gcinfo, clock = gcinfo, os.clock
 local GIVEN_TOKENS, SCRIPT_KB_MAX = core.given_tokens, core.script_kb_max
 local ipairs, concat, dump, loadstring = ipairs, table.concat, string.dump, loadstring
 local byte, find, sub = string.byte, string.find, string.sub
@@ -206,7 +206,7 @@ local function read_only_libraries()
   return {
     string = core.string_library, table = protect(core.table_library), math = protect(core.math_library),
     coroutine = protect(core.coroutine_library), cjson = protect(core.cjson), cmsgpack = protect(core.cmsgpack),
-    struct = protect(core.struct), bit = protect(core.bit), os = protect { clock = os.clock },
+    struct = protect(core.struct), bit = protect(core.bit), os = protect { clock = clock },
   }
 end
 

@@ -369,10 +369,12 @@ class ScriptRun:
         error.__traceback__ = None  # constants would gather tracebacks for ever
         return Error(error.text)
 
-    def may_run(self, argv: Sequence[bytes]) -> bool | None:
+    def may_run(self, argv: Sequence[bytes]) -> bool | bytes | None:
         command = self._find(argv)
         if command is None:
             return None
+        if not command.row.accepts(len(argv)):
+            return b"ERR Wrong number of args for redis.acl_check_cmd()"
         if not self._is_restricted or self._surroundings is None:
             return True
         return self._surroundings.is_permitted(command.row, argv)

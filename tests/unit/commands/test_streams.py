@@ -87,7 +87,7 @@ def test_xread_in_resp3_is_a_map(space: Keyspace) -> None:
 
 
 def test_unbalanced_streams_name_the_command(space: Keyspace) -> None:
-    with pytest.raises(ClientError, match="Unbalanced 'xread' list of streams: for each stream key an ID or '\\$'"):
+    with pytest.raises(ClientError, match=r"Unbalanced 'xread' list of streams: .* an ID, '\+', or '\$'"):
         run(access_at(space), "XREAD STREAMS a b 0")
     with pytest.raises(ClientError, match="Unbalanced 'xreadgroup' list of streams: for each stream key an ID or '>'"):
         run(access_at(space), "XREADGROUP GROUP g c STREAMS a b 0")
@@ -268,7 +268,10 @@ def test_waiting_until_an_entry_was_left_for_long_enough(space: Keyspace) -> Non
     [
         ("XREADGROUP GROUP g c CLAIM 5.5 STREAMS s >", "ERR min-idle-time is not an integer"),
         ("XREADGROUP GROUP g c CLAIM -1 STREAMS s >", "ERR min-idle-time must be a positive integer"),
-        ("XREAD CLAIM 1 STREAMS s 0", "ERR The CLAIM option is only supported by XREADGROUP. You called XREAD instead.")
+        (
+            "XREAD CLAIM 1 STREAMS s 0",
+            "ERR The CLAIM option is only supported by XREADGROUP. You called XREAD instead.",
+        ),
     ],
 )
 def test_what_is_wrong_with_claim(space: Keyspace, line: str, error: str) -> None:

@@ -123,8 +123,9 @@ def test_a_slow_decay_takes_few_steps(decay, left, tolerance):
 
 
 def test_the_counters_of_a_stream_stay_within_64_bits(access):
-    run(access, f"XGROUP|CREATE k g 0 MKSTREAM ENTRIESREAD {INT64_MAX}")
+    run(access, "XGROUP|CREATE k g 0 MKSTREAM")
     run(access, f"XSETID k 1-1 ENTRIESADDED {INT64_MAX}")
+    run(access, f"XGROUP|SETID k g 0 ENTRIESREAD {INT64_MAX}")
     run(access, "XADD k 2-1 a b")
     run(access, "XREADGROUP GROUP g c STREAMS k >")
     run(access, f"XCLAIM k g c 0 2-1 RETRYCOUNT {INT64_MAX}")

@@ -70,7 +70,7 @@ def test_no_object_of_python_is_in_reach(interpreter: Interpreter) -> None:
 
 @pytest.mark.parametrize(
     "name",
-    ["python", "os", "io", "debug", "package", "require", "dofile", "loadfile", "print", "getfenv", "newproxy", "lupa"],
+    ["python", "io", "debug", "package", "require", "dofile", "loadfile", "print", "getfenv", "newproxy", "lupa"],
 )
 def test_absent_globals(interpreter: Interpreter, name: str) -> None:
     reply = run(interpreter, f"return {name}")
@@ -192,7 +192,7 @@ def test_a_plain_search_has_no_pattern(interpreter: Interpreter) -> None:
 UNGUARDED = """
 assert error gcinfo ipairs rawequal select tonumber tostring type coroutine.running coroutine.status coroutine.yield
 string.byte string.char string.dump string.format string.len string.lower string.reverse string.sub string.upper
-table.concat table.foreach table.foreachi table.getn table.maxn table.remove table.setn table.sort
+table.concat table.foreach table.foreachi table.getn table.maxn table.remove table.setn table.sort os.clock
 """
 """Beside those of `math`. None recurses in C on its input, except `table.sort` to a logarithmic depth."""
 
